@@ -2,7 +2,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseRunFile, resolveJob } from '../src/config/run-file.ts';
-import type { DataSurroundings } from '../src/island/data/data-port.ts';
+import type { DataPlatform } from '../src/island/data/data-port.ts';
 import { openDelivered } from '../src/island/data/delivered-data.ts';
 import { PieceFiles } from '../src/island/node/data/piece-files.ts';
 import { DataRequests } from '../src/island/node/transport/data-requests.ts';
@@ -89,7 +89,7 @@ function writeCorpus(home: string, megabytes: number): string {
   return 'corpus.txt';
 }
 
-function surroundings(port: number, folder: string): DataSurroundings & { bytes(): number; close(): void } {
+function surroundings(port: number, folder: string): DataPlatform & { bytes(): number; close(): void } {
   const requests = new DataRequests([
     { url: `ws://127.0.0.1:${port}/v1/run`, fingerprint: undefined, localAddress: undefined },
   ]);

@@ -1,4 +1,4 @@
-import { writeWhole } from '../src/util/files.ts';
+import { writeFileAtomic } from '../src/util/files.ts';
 import { describeMachine, thisMachine } from './machine.ts';
 
 /** One figure that the docs may quote (DESIGN, section 9). */
@@ -33,7 +33,10 @@ export function publish(bench: string, startedAt: Date, figures: readonly Figure
   const machine = thisMachine();
   console.log(`\non ${describeMachine(machine)}`);
   if (json === undefined) return;
-  writeWhole(json, `${JSON.stringify({ bench, startedAt: startedAt.toISOString(), machine, figures }, null, 2)}\n`);
+  writeFileAtomic(
+    json,
+    `${JSON.stringify({ bench, startedAt: startedAt.toISOString(), machine, figures }, null, 2)}\n`,
+  );
 }
 
 export function median(values: readonly number[]): number {

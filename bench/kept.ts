@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
-import { writeWhole } from '../src/util/files.ts';
+import { writeFileAtomic } from '../src/util/files.ts';
 import type { Figure } from './figures.ts';
 import { describeMachine, thisMachine } from './machine.ts';
 
@@ -33,7 +33,7 @@ export class Kept {
       console.error(`  ${id}: ${Number(value.toPrecision(4))} ${unit}${met === false ? '  MISSED' : ''}`);
     if (before === undefined && this.#about !== undefined) {
       const lines = [...this.#read(), { key, figures }].map((line) => `${JSON.stringify(line)}\n`);
-      writeWhole(this.#file, lines.join(''));
+      writeFileAtomic(this.#file, lines.join(''));
     }
     return figures;
   }

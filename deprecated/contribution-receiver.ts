@@ -1,24 +1,24 @@
-import { isConsistent, mostLength } from '../src/coordinator/core/claims.ts';
+import { isConsistent, maxUpdateNorm } from '../src/coordinator/core/claims.ts';
 import type { Event } from '../src/coordinator/core/events.ts';
 import { lateOf } from '../src/coordinator/core/late-updates.ts';
 import { has } from '../src/coordinator/core/persistent-map.ts';
 import { islandOf } from '../src/coordinator/core/roster.ts';
-import { isAwaited, mayCome } from '../src/coordinator/core/schedule.ts';
+import { acceptsUpload, isAwaited } from '../src/coordinator/core/schedule.ts';
 import type { FragmentState, RunSettings, RunState } from '../src/coordinator/core/state.ts';
 import type { Butterfly } from '../src/coordinator/features/butterfly/server-exchange.ts';
 import type { RelaySums } from '../src/coordinator/features/relay/server-sums.ts';
 import type { SecureSums } from '../src/coordinator/features/secagg/server-sums.ts';
-import { type AskedMoments, MOST_ROUNDS } from '../src/coordinator/features/verification/server.ts';
+import { MAX_VERIFIED_ROUNDS, type OptimizerStateRequests } from '../src/coordinator/features/verification/server.ts';
 import { faultOf } from '../src/coordinator/server/fault.ts';
 import type { ServerOptions } from '../src/coordinator/server/options.ts';
 import type { Peer } from '../src/coordinator/server/peer.ts';
 import type { Receipts } from '../src/coordinator/server/receipts.ts';
-import type { HandedInWork } from '../src/coordinator/server/work-checks.ts';
+import type { SubmittedWork } from '../src/coordinator/server/work-checks.ts';
 import { mostInnerSteps } from '../src/outer/settings.ts';
 import { type Offer, offerHash } from '../src/protocol/butterfly.ts';
 import type { Content, EncodedFragment, Transfer } from '../src/protocol/frame.ts';
 import { isSignedBy, updateText } from '../src/protocol/identity.ts';
-import type { HandedInThrough } from '../src/protocol/relay.ts';
+import type { RelayHeldUpdate } from '../src/protocol/relay.ts';
 import { workText } from '../src/protocol/work.ts';
 import { HelioError } from '../src/util/errors.ts';
 import type { EffectRunner } from './effect-runner.ts';
@@ -33,7 +33,7 @@ type Claimed = Pick<Contribution, 'fragment' | 'version' | 'round' | 'steps' | '
 export interface ReceiverContext {
   readonly butterfly: Butterfly;
   readonly secureSums: SecureSums;
-  readonly askedMoments: AskedMoments;
+  readonly askedMoments: OptimizerStateRequests;
   readonly relaySums: RelaySums;
   state(): RunState;
   /** Reports an update as received or rejected. */
@@ -79,7 +79,7 @@ export class ContributionReceiver {
     if (content.kind !== 'contribution') return false;
     const begun = peer.begun.get(content.fragment) ?? 0;
     if (begun >= MAX_CONCURRENT_UPLOADS) return false;
-    if (!mayCome(this.#options.settings, this.#context.state(), { ...content, island: peer.name })) return false;
+    if (!acceptsUpload(this.#options.settings, this.#context.state(), { ...content, island: peer.name })) return false;
     peer.begun.set(content.fragment, begun + 1);
     return true;
   }
@@ -123,7 +123,7 @@ export class ContributionReceiver {
   async takeThrough(
     peer: Peer,
     island: string,
-    { length, hash, signature, ...update }: HandedInThrough,
+    { length, hash, signature, ...update }: RelayHeldUpdate,
   ): Promise<void> {
     const { relay } = peer;
     if (relay === undefined)
@@ -200,7 +200,7 @@ export class ContributionReceiver {
       return undefined;
     }
     const { fragments, islands } = this.#context.state();
-    return mostLength(settings, fragments[fragment]!, islandOf(islands, island)!.paces[fragment]!, claim, nowMs());
+    return maxUpdateNorm(settings, fragments[fragment]!, islandOf(islands, island)!.paces[fragment]!, claim, nowMs());
   }
 
   async #keep(
@@ -229,7 +229,7 @@ export class ContributionReceiver {
       // A coarser codec could hide false work.
       if (codec !== settings.outer.upCodec)
         return out(`its work is verified, which requires the codec ${settings.outer.upCodec}, not ${codec}`);
-      const mostSteps = MOST_ROUNDS * mostInnerSteps(settings.outer);
+      const mostSteps = MAX_VERIFIED_ROUNDS * mostInnerSteps(settings.outer);
       if (steps > mostSteps)
         return out(`its work is verified, which allows at most ${mostSteps} steps per round, not ${steps}`);
       // The original buffer is transferred to the aggregation thread.
@@ -271,7 +271,7 @@ export class ContributionReceiver {
     { fragment, version, round, steps, tokens, work }: Contribution,
     update: EncodedFragment,
     hash: string,
-  ): HandedInWork {
+  ): SubmittedWork {
     const { aggregation, job } = this.#options;
     const { fragments, islands } = this.#context.state();
     return {

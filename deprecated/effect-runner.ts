@@ -1,13 +1,13 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { RunMetrics } from '../src/coordinator/api/metrics.ts';
-import type { Effect, RunRecord, Word } from '../src/coordinator/core/events.ts';
+import type { ControlMessage, Effect, RunRecord } from '../src/coordinator/core/events.ts';
 import { islandOf } from '../src/coordinator/core/roster.ts';
-import { placeOf } from '../src/coordinator/core/schedule.ts';
+import { fragmentCursorOf } from '../src/coordinator/core/schedule.ts';
 import type { RunState } from '../src/coordinator/core/state.ts';
 import type { Butterfly } from '../src/coordinator/features/butterfly/server-exchange.ts';
 import type { RelaySums } from '../src/coordinator/features/relay/server-sums.ts';
 import type { SecureSums } from '../src/coordinator/features/secagg/server-sums.ts';
-import { thriftyCodecs } from '../src/coordinator/features/slow-links/adaptive-compression.ts';
+import { fallbackCodecs } from '../src/coordinator/features/slow-links/adaptive-compression.ts';
 import type { Decision } from '../src/coordinator/server/effect-executor.ts';
 import type { ServerOptions } from '../src/coordinator/server/options.ts';
 import type { Peer } from '../src/coordinator/server/peer.ts';
@@ -36,7 +36,7 @@ export interface EffectContext {
     readonly sums: RelaySums;
     /** Sends a merge result to every relay. */
     push(packed: Packed): void;
-    tell(message: Word): void;
+    tell(message: ControlMessage): void;
   };
   /** Where an island gets its training data. */
   dataFor(peer: Peer): DataOffer;
@@ -203,7 +203,7 @@ export class EffectRunner {
     this.#context.relays().push(packed);
     for (const island of receivers) {
       const peer = this.#peerOf(island, decision);
-      peer?.channel.send({ kind: 'place', ...placeOf(settings, decision.state, fragment, island) });
+      peer?.channel.send({ kind: 'place', ...fragmentCursorOf(settings, decision.state, fragment, island) });
       if (gathering?.sendTo(peer) !== true) this.#transfer(peer, packed);
       const turn = this.#yieldTurn();
       if (turn !== undefined) await turn;
@@ -236,7 +236,7 @@ export class EffectRunner {
       job,
       manifest: {
         ...manifestOf(aggregation.fragments),
-        ...(peer.capabilities.includes('thin-link') ? thriftyCodecs(settings) : {}),
+        ...(peer.capabilities.includes('thin-link') ? fallbackCodecs(settings) : {}),
       },
       hostKey,
       data: this.#context.dataFor(peer),
@@ -261,7 +261,7 @@ export class EffectRunner {
       const whole = await this.#whole(fragment, state);
       const { version } = state.fragments[fragment]!;
       const gathering = await this.#context.butterfly.gatherWhole(peer, whole, { fragment, version });
-      peer.channel.send({ kind: 'place', ...placeOf(this.#options.settings, state, fragment, island) });
+      peer.channel.send({ kind: 'place', ...fragmentCursorOf(this.#options.settings, state, fragment, island) });
       if (gathering === undefined) this.#transfer(peer, whole);
       else gathering.sendToNewcomer(peer);
     }

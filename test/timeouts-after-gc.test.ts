@@ -3,7 +3,7 @@ import type { AddressInfo } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { S3Client } from '../src/coordinator/store/s3-client.ts';
 import { fetchJson } from '../src/energy/sources/answer.ts';
-import { askForPiece } from '../src/island/features/butterfly/piece-client.ts';
+import { downloadPiece as askForPiece } from '../src/island/features/butterfly/piece-client.ts';
 
 /**
  * Node holds two kinds of abort signal only weakly: the signal inside a `Request`, and the sources of

@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { parseArgs } from 'node:util';
-import { keptIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { islandPath } from '../../src/protocol/messages.ts';
@@ -36,7 +36,7 @@ const lie = (): Lie => {
 };
 
 const { addresses, run, secure, fingerprint, invitation } = readLink(positionals[0]!);
-const identity = await keptIdentity(path.join(values.state!, 'island.key'));
+const identity = await loadOrCreateIdentity(path.join(values.state!, 'island.key'));
 await runIsland({
   routes: addresses.map((address) => ({
     url: `${secure ? 'wss' : 'ws'}://${address}${islandPath(run)}`,

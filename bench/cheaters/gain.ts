@@ -1,4 +1,9 @@
-import { chanceAfter, chanceOfCheck, HELD, NEWCOMER } from '../../src/market/core/verification-rate.ts';
+import {
+  chanceAfter,
+  chanceOfCheck,
+  NEWCOMER_RELIABILITY,
+  PAYMENT_HOLD,
+} from '../../src/market/core/verification-rate.ts';
 import type { Random } from '../../src/util/random.ts';
 
 /** What a provider earns who cheats, by the market's own rules of how often work is looked at and how long its pay is held. */
@@ -27,12 +32,13 @@ export function gainOf({ costs, found, honestFor }: Way, rate: number, contribut
     const cheats = stood >= honestFor;
     gain -= COST * (cheats ? costs : 1);
     held++;
-    const looked = rate > 0 && (isFirst || random.uniform() < rate * chanceAfter(chanceOfCheck(NEWCOMER), stood));
+    const looked =
+      rate > 0 && (isFirst || random.uniform() < rate * chanceAfter(chanceOfCheck(NEWCOMER_RELIABILITY), stood));
     isFirst = false;
     if (looked) looks++;
     if (looked && cheats && random.uniform() < found) [held, stood, isFirst] = [0, 0, true];
     else if (looked) stood++;
-    if (held <= HELD.rounds) continue;
+    if (held <= PAYMENT_HOLD.rounds) continue;
     held--;
     gain++;
   }

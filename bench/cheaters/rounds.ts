@@ -4,7 +4,7 @@ import path from 'node:path';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import type { Batch } from '../../src/data/batches.ts';
 import type { Assignment } from '../../src/island/core/trainer-interface.ts';
-import { NodeTrainerMachine } from '../../src/island/node/trainer/platform.ts';
+import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer, type RepeatedRound } from '../../src/island/trainer/local-trainer.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
@@ -80,10 +80,10 @@ export const CHEATS: readonly Cheat[] = [
 ];
 
 /** A trainer that may look at a part of each batch alone. */
-class Machine extends NodeTrainerMachine {
+class Machine extends NodeTrainerPlatform {
   ofBatch = 1;
 
-  override async openData(...args: Parameters<NodeTrainerMachine['openData']>) {
+  override async openData(...args: Parameters<NodeTrainerPlatform['openData']>) {
     const { sizes, data } = await super.openData(...args);
     const batches = async (step: number): Promise<Batch> => {
       const batch = await data.batches(step);

@@ -1,7 +1,7 @@
 import type { Effect, Event } from '../../src/coordinator/core/events.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import type { RunState } from '../../src/coordinator/core/state.ts';
-import { react } from '../../src/coordinator/state-machine.ts';
+import { transition } from '../../src/coordinator/state-machine.ts';
 import { settingsFor } from '../../test/coordinator/world.ts';
 
 /** The pure machine alone, with islands that do what they should: milliseconds of a round of due, contributions and a merge. */
@@ -13,7 +13,7 @@ export function roundMs(islands: number, rounds = 3): number {
   let state: RunState = initialState(settings);
   let nowMs = 0;
   const happens = (event: Event): readonly Effect[] => {
-    const step = react(settings, state, event, nowMs);
+    const step = transition(settings, state, event, nowMs);
     ({ state } = step);
     return step.effects;
   };

@@ -12,7 +12,7 @@ import {
   RESOLUTIONS,
   RUN_RESOLUTIONS,
 } from '../../src/coordinator/store/downsample.ts';
-import { MOST_BUCKETS, MOST_RECORDS } from '../../src/coordinator/store/series.ts';
+import { MAX_BUCKETS, MAX_RECORDS } from '../../src/coordinator/store/series.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
@@ -71,7 +71,7 @@ async function writeWeek(file: string, share: number): Promise<number> {
       await store.keep({ records: [], buckets: buckets.slice(i, i + 2_000) });
   };
   for (const { resolutionS } of RESOLUTIONS) {
-    const buckets = Math.min(WEEK_S / resolutionS, (share * MOST_BUCKETS) / ISLANDS);
+    const buckets = Math.min(WEEK_S / resolutionS, (share * MAX_BUCKETS) / ISLANDS);
     for (let bucketS = endS - buckets * resolutionS; bucketS < endS; bucketS += resolutionS)
       await keep(islandsAt(bucketS, resolutionS));
   }
@@ -81,7 +81,7 @@ async function writeWeek(file: string, share: number): Promise<number> {
       own.push({ island: '', resolutionS, bucketS, points: totalsAt(bucketS + resolutionS - T) });
     await keep(own);
   }
-  for (let at = 0; at < share * MOST_RECORDS; at += 1_000)
+  for (let at = 0; at < share * MAX_RECORDS; at += 1_000)
     await store.keep({
       records: Array.from({ length: 1_000 }, (_, i) => ({ atS: T + 30 * (at + i), record: mergeAt(at + i) })),
       buckets: [],

@@ -1,5 +1,5 @@
 import { syntheticGrid, zoneOf } from '../../src/energy/grid/index.ts';
-import { type Expected, planRun } from '../../src/energy/schedule/index.ts';
+import { type IslandEnergyOutlook, planRun } from '../../src/energy/schedule/index.ts';
 import { HOUR_MS, type Series, valueAt } from '../../src/energy/series.ts';
 import type { Figure } from '../figures.ts';
 import { type Losses, lossesOf } from './curtail-training.ts';
@@ -164,7 +164,7 @@ function run(grids: readonly Series[], startMs: number, rule: Rule): Outcome {
  */
 function planned(grids: readonly Series[], deadlineMs: number, limitG = Number.POSITIVE_INFINITY): Rule {
   return (nowMs, left) => {
-    const expected = grids.map((grid, site): Expected => {
+    const expected = grids.map((grid, site): IslandEnergyOutlook => {
       const said = forecastFrom(grid, {
         issuedMs: nowMs,
         hours: FORECAST_HOURS,

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { keptIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import type { CoordinatorConnection, OwnerRules } from '../../src/island/core/platform.ts';
 import { runIsland } from '../../src/island/node/run-island.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
@@ -84,7 +84,7 @@ async function measure(folder: string, host: Host, events: number): Promise<read
       localAddress: undefined,
     })),
     name: 'attic',
-    identity: await keptIdentity(path.join(folder, 'island.key')),
+    identity: await loadOrCreateIdentity(path.join(folder, 'island.key')),
     invitation,
     software: 'heliotrope bench',
     threads: 1,

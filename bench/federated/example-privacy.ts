@@ -1,6 +1,6 @@
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { type ExampleSet, rowsByNumber, rowsOfSet } from '../../src/data/examples.ts';
-import type { CheckpointPlace } from '../../src/island/trainer/checkpoint.ts';
+import type { IslandCheckpointStore } from '../../src/island/trainer/checkpoint.ts';
 import { PrivateExamples } from '../../src/island/trainer/dp-sgd.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
@@ -17,7 +17,7 @@ const MODEL: ModelConfig = {
   task: 'classification',
 };
 const [IMAGES, BATCH] = [60_000, 64];
-const NOWHERE: CheckpointPlace = {
+const NOWHERE: IslandCheckpointStore = {
   names: async () => [],
   write: async () => {},
   open: () => Promise.reject(new Error('nothing is kept')),

@@ -1,10 +1,15 @@
-import { carryOut } from '../../src/market/core/market.ts';
+import { executeCommand } from '../../src/market/core/market.ts';
 import { bidsOn } from '../../src/market/core/matching/bidding.ts';
-import { missingOf, takenOf } from '../../src/market/core/matching/capacity.ts';
+import { missingIslands, reservedIslands } from '../../src/market/core/matching/capacity.ts';
 import { choose } from '../../src/market/core/matching/choose.ts';
 import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
 import { type Market, newMarket } from '../../src/market/core/model/state.ts';
-import { type OfferTerms, perMTokensMicro, speedFor, type Wants } from '../../src/market/core/model/terms.ts';
+import {
+  type OfferTerms,
+  type OrderRequirements,
+  perMTokensMicro,
+  speedFor,
+} from '../../src/market/core/model/terms.ts';
 import { type Random, seededRandom } from '../../src/util/random.ts';
 import { loadHighs } from '../energy/solvers/milp.ts';
 import { keyOf, offerOf } from './people.ts';
@@ -20,7 +25,7 @@ const FLOP_PER_TOKEN = 1e6;
 
 interface Small {
   readonly offers: readonly OfferTerms[];
-  readonly orders: readonly Wants[];
+  readonly orders: readonly OrderRequirements[];
 }
 
 /** @returns for each seed, the gain of the market over that of the optimum */
@@ -57,14 +62,14 @@ function smallMarket(random: Random): Small {
   return { offers, orders };
 }
 
-const priceOf = (offer: OfferTerms, wants: Wants): number =>
+const priceOf = (offer: OfferTerms, wants: OrderRequirements): number =>
   perMTokensMicro({
     price: { perMTokensMicro: 0, perHourMicro: offer.perHourMicro },
     tokensPerS: speedFor(offer, wants),
   });
 
 /** What an island of an offer gains for an order in an hour. */
-const gainAnHour = (offer: OfferTerms, wants: Wants): number =>
+const gainAnHour = (offer: OfferTerms, wants: OrderRequirements): number =>
   ((wants.maxPerMTokensMicro! - priceOf(offer, wants)) * speedFor(offer, wants) * HOUR_S) / 1e6;
 
 /** In CPLEX's format: how many islands of each offer each order has in each hour. */
@@ -101,7 +106,7 @@ function gainOf({ offers, orders }: Small): number {
   const market = newMarket();
   let commands = 0;
   const act: Act = (by, command) =>
-    carryOut(market, { command, id: `c${++commands}`, by, nowS: NOW_S, heardS: () => NOW_S }).id;
+    executeCommand(market, { command, id: `c${++commands}`, by, nowS: NOW_S, heardS: () => NOW_S }).id;
   const tenant = keyOf('t', 0);
   act(null, { kind: 'top-up', account: tenant, amountMicro: 1e12, reference: '1' });
   for (const [i, offer] of offers.entries()) act(keyOf('p', i), { kind: 'offer', offer });
@@ -119,7 +124,7 @@ function gainOf({ offers, orders }: Small): number {
   }, 0);
 }
 
-type Act = (by: string | null, command: Parameters<typeof carryOut>[1]['command']) => string;
+type Act = (by: string | null, command: Parameters<typeof executeCommand>[1]['command']) => string;
 
 /** All bid, and the tenant chooses. @returns whether he took any */
 function round(market: Market, order: string, offers: readonly OfferTerms[], act: Act): boolean {
@@ -127,8 +132,8 @@ function round(market: Market, order: string, offers: readonly OfferTerms[], act
   if (market.orders.get(order)!.life.state !== 'open') return false;
   for (const provider of asked) {
     const offer = offers[Number.parseInt(provider.slice(1), 10)]!;
-    const room = missingOf({ market }, market.orders.get(order)!);
-    const taken = takenOf(market, provider);
+    const room = missingIslands({ market }, market.orders.get(order)!);
+    const taken = reservedIslands(market, provider);
     for (const bid of bidsOn({ id: order, wants, room }, offer, taken, { noticeS: 60, validS: 60 }, NOW_S))
       act(provider, { kind: 'bid', bid });
   }

@@ -2,7 +2,7 @@ import path from 'node:path';
 import type { Database } from '../../src/coordinator/store/database.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
 import { imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
-import { type Asked, carryOut, type Done, tick } from '../../src/market/core/market.ts';
+import { type CommandRequest, type CommandResult, executeCommand, tick } from '../../src/market/core/market.ts';
 import { type Market, newMarket, restore } from '../../src/market/core/model/state.ts';
 import { MarketStore } from '../../src/market/server/market-store.ts';
 import { HelioError } from '../../src/util/errors.ts';
@@ -30,7 +30,7 @@ const AT_ONCE = 3;
 /** A life has so many writes at most; to begin one takes nine. */
 const MOST_WRITES = 40;
 
-type Step = (market: Market) => Done;
+type Step = (market: Market) => CommandResult;
 
 export async function surviveCrashes(folder: string, crashes: number): Promise<Survived> {
   const file = path.join(folder, 'crashes.sqlite');
@@ -74,7 +74,7 @@ export async function surviveCrashes(folder: string, crashes: number): Promise<S
 }
 
 /** What was done before its answer was lost is refused now: that is the answer. */
-function again(step: Step, market: Market): Done | undefined {
+function again(step: Step, market: Market): CommandResult | undefined {
   try {
     return step(market);
   } catch (error) {
@@ -121,7 +121,7 @@ function stepOf(number: number): Step {
   const asked = make({ deal, tenant, provider, nowS });
   const around = { nowS, heardS: () => nowS };
   if (asked === undefined) return (market) => tick(market, nowS, () => nowS, deal % 10 === 0);
-  return (market) => carryOut(market, { ...asked, ...around, id: asked.id ?? `c${number}` });
+  return (market) => executeCommand(market, { ...asked, ...around, id: asked.id ?? `c${number}` });
 }
 
 interface Parties {
@@ -130,7 +130,7 @@ interface Parties {
   readonly provider: string;
   readonly nowS: number;
 }
-type Part = Pick<Asked, 'by' | 'command' | 'receipts'> & { readonly id?: string };
+type Part = Pick<CommandRequest, 'by' | 'command' | 'receipts'> & { readonly id?: string };
 
 const work = ({ deal, provider, nowS }: Parties, merged: number): Part => ({
   by: provider,

@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { trainingOf } from '../../src/island/core/layout.ts';
-import type { Rented } from '../../src/market/agents/tenant/tenant.ts';
+import type { RentalSummary } from '../../src/market/agents/tenant/tenant.ts';
 import { flopPerTokenOf, sustainedTokensPerS } from '../../src/market/core/model/throughput.ts';
-import type { Mine } from '../../src/market/server/schema.ts';
+import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { BENCHMARK_PARAMETERS, measureSpeed } from '../../src/run/estimate/benchmark.ts';
 import { flopPerStep, measureSpeeds } from '../../src/run/market/workload.ts';
@@ -88,14 +88,17 @@ export async function earnings(short: boolean): Promise<readonly Figure[]> {
     const at = ['--market', url];
     const home = ['--yes', '--roof', 'none', '--lat', '48', '--lon', '8', '--mode', 'always', '--threads', '1'];
     await commands.until('provider', ['provide', ...at, '--price', `${PRICE_MICRO / 1e6}`, ...home], /(offered as)/);
-    const { key } = await commands.json<Mine>('tenant', ['market', 'status', ...at]);
+    const { key } = await commands.json<ParticipantView>('tenant', ['market', 'status', ...at]);
     await commands.json('operator', ['ledger', 'top-up', `funds:${key}`, '10']);
     const figures: Figure[] = [];
     for (const name of short ? (['tiny', 'large'] as const) : (['micro', 'tiny', 'small', 'large'] as const)) {
       const file = writeRun(folder, name, { outer: { innerSteps: 10 }, stop: { minutes: short ? 0.75 : 2 } });
       const train = ['train', file, '--on', 'market', ...at, '--budget', '1', '--port', '0'];
-      const { rented, islandDetails, parameters } = await commands.json<Summary & { rented: Rented }>('tenant', train);
-      const { leases, offer } = await commands.json<Mine>('provider', ['market', 'status', ...at]);
+      const { rented, islandDetails, parameters } = await commands.json<Summary & { rented: RentalSummary }>(
+        'tenant',
+        train,
+      );
+      const { leases, offer } = await commands.json<ParticipantView>('provider', ['market', 'status', ...at]);
       // The island's own timers, which the bill does not use.
       const { computeS, waitS, exchangeS, evaluateS } = islandDetails[0]!;
       const trainingS = computeS + waitS + exchangeS + evaluateS;

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
 import { imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
-import { carryOut, type Done, tick } from '../../src/market/core/market.ts';
+import { type CommandResult, executeCommand, tick } from '../../src/market/core/market.ts';
 import type { Command } from '../../src/market/core/model/commands.ts';
 import { newMarket } from '../../src/market/core/model/state.ts';
 import { MarketStore } from '../../src/market/server/market-store.ts';
@@ -166,9 +166,9 @@ class Busy {
     this.#store = store;
   }
 
-  do(by: string | null, command: Command): { readonly done: Done; readonly written: Promise<void> } {
+  do(by: string | null, command: Command): { readonly done: CommandResult; readonly written: Promise<void> } {
     const asked = { command, id: `c${++this.#commands}`, by, nowS: NOW_S, heardS: () => NOW_S };
-    const done = carryOut(this.market, asked);
+    const done = executeCommand(this.market, asked);
     return { done, written: this.#store.write(done) };
   }
 
@@ -176,7 +176,7 @@ class Busy {
   async all(
     count: number,
     make: (i: number) => readonly [by: string, command: Command],
-    each: (done: Done, ms: number) => void = () => {},
+    each: (done: CommandResult, ms: number) => void = () => {},
   ): Promise<number> {
     const startMs = performance.now();
     let written: Promise<void>[] = [];

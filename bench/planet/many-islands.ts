@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { IslandExchange } from '../../src/island/core/trainer-interface.ts';
-import { NodeTrainerMachine } from '../../src/island/node/trainer/platform.ts';
+import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { routesOf } from '../../src/island/node/transport/routes.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { type Ending, IslandSession } from '../../src/island/runtime.ts';
@@ -23,7 +23,7 @@ const endings = await Promise.all(names.map(island));
 process.exit(endings.every((ending) => ending === 'finished') ? 0 : 1);
 
 async function island(name: string): Promise<Ending> {
-  const machine = new NodeTrainerMachine();
+  const machine = new NodeTrainerPlatform();
   machine.useDelivery({ routes, patienceMs: 300_000, cacheBytes: 1e8 });
   const connection = new ReconnectingConnection({ openWire: openWebSocket, routes, patienceS: 300, log: () => {} });
   const host = {

@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { writeWhole } from '../../src/util/files.ts';
+import { writeFileAtomic } from '../../src/util/files.ts';
 import type { Figure } from '../figures.ts';
 import { lineChart, type Series } from './chart.ts';
 import type { Results } from './pool.ts';
@@ -165,7 +165,7 @@ export function writeReport(folder: string, sections: readonly Section[], result
     .map((section) => [section, summariesOf(section, results, page)] as const)
     .filter(([, summaries]) => summaries.length > 0)
     .map(([section, summaries]) => sectionText(folder, section, summaries, page.get(section.id)?.caveat));
-  writeWhole(path.join(folder, 'quality.md'), `${HEAD}\n${parts.join('\n')}`);
+  writeFileAtomic(path.join(folder, 'quality.md'), `${HEAD}\n${parts.join('\n')}`);
 }
 
 const HEAD = `# How good training across islands is
@@ -284,7 +284,7 @@ function plotOf(folder: string, section: Section, summaries: readonly Summary[])
     '<style>text{font:12px system-ui,sans-serif;fill:#444}.title{font-weight:600}.grid{stroke:#ddd}</style>';
   const sized = svg!.replace('<svg ', '<svg xmlns="http://www.w3.org/2000/svg" width="720" height="340" ');
   const back = '<rect width="720" height="340" fill="#fff"/>';
-  writeWhole(path.join(folder, file), `${sized.replace(/>\n/, `>${style}${back}\n`)}${legend}</svg>\n`);
+  writeFileAtomic(path.join(folder, file), `${sized.replace(/>\n/, `>${style}${back}\n`)}${legend}</svg>\n`);
   return `![${section.title}](${file})\n\n`;
 }
 

@@ -1,11 +1,11 @@
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import type { Effect, Event } from '../../src/coordinator/core/events.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
-import { isAwaited, placeOf } from '../../src/coordinator/core/schedule.ts';
+import { fragmentCursorOf, isAwaited } from '../../src/coordinator/core/schedule.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { isOver } from '../../src/coordinator/core/state.ts';
-import { thriftyCodecs } from '../../src/coordinator/features/slow-links/adaptive-compression.ts';
-import { react } from '../../src/coordinator/state-machine.ts';
+import { fallbackCodecs } from '../../src/coordinator/features/slow-links/adaptive-compression.ts';
+import { transition } from '../../src/coordinator/state-machine.ts';
 import type { BatchSource } from '../../src/data/batches.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import {
@@ -16,7 +16,7 @@ import {
   newIsland,
 } from '../../src/island/core/state.ts';
 import { activity } from '../../src/island/core/state-machine.ts';
-import { reactIsland } from '../../src/island/features/table.ts';
+import { transitionIsland } from '../../src/island/features/table.ts';
 import type { Trainer } from '../../src/ml/training/trainer.ts';
 import { type Fragment, manifestOf, pack, unpack } from '../../src/outer/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
@@ -24,7 +24,7 @@ import { upCodecsOf } from '../../src/outer/up-codecs.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { standing } from '../../src/protocol/standing.ts';
+import { explainedStatus } from '../../src/protocol/standing.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import type { Random } from '../../src/util/random.ts';
 import type { Attack, Regions } from './trial.ts';
@@ -95,7 +95,7 @@ type Met = (IslandEffect & { readonly kind: 'meet' })['content'];
 const TICK_MS = 250;
 /** While all rest. */
 const QUIET_TICK_MS = 5_000;
-const REST = standing('away', 'dirty-power', null);
+const REST = explainedStatus('away', 'dirty-power', null);
 
 export async function runVirtually(options: VirtualOptions): Promise<VirtualOutcome> {
   const world = new VirtualRun(options);
@@ -220,7 +220,7 @@ class VirtualRun {
   }
 
   async #dispatch(event: Event): Promise<void> {
-    const { state, effects } = react(this.#settings, this.#state, event, this.#nowMs);
+    const { state, effects } = transition(this.#settings, this.#state, event, this.#nowMs);
     this.#state = state;
     for (const effect of effects) await this.#perform(effect);
   }
@@ -238,7 +238,7 @@ class VirtualRun {
         const { form, codec } = encoded;
         for (const name of effect.receivers) {
           const receiver = this.#islands.find((other) => other.name === name)!;
-          const place = placeOf(this.#settings, this.#state, fragment, name);
+          const place = fragmentCursorOf(this.#settings, this.#state, fragment, name);
           const { runStep } = this.#state.fragments[fragment]!;
           const content: Merged = { kind: 'merged', ...place, runStep, form, codec };
           this.#bytes += encoded.payload.length;
@@ -271,13 +271,13 @@ class VirtualRun {
   async #welcome(island: Island, fragments: readonly number[]): Promise<void> {
     const { outer } = this.#options;
     const job = { outer: { ...outer, strategy: 'auto' }, model: {} } as unknown as Job;
-    const manifest = { ...manifestOf(this.#options.fragments), ...thriftyCodecs(this.#settings) };
+    const manifest = { ...manifestOf(this.#options.fragments), ...fallbackCodecs(this.#settings) };
     const welcome = { kind: 'welcome', run: 'virtual', job, manifest, hostKey: '', data: { kind: 'private' } } as const;
     const rest = { shard: { index: 0, count: 1 }, restore: null, fragments: [...fragments], beginnings: [] };
     await this.#tell(island, { kind: 'told', message: { ...welcome, ...rest } });
     await this.#tell(island, { kind: 'received', content: { kind: 'preparation' } });
     for (const fragment of fragments) {
-      const place = placeOf(this.#settings, this.#state, fragment, island.name);
+      const place = fragmentCursorOf(this.#settings, this.#state, fragment, island.name);
       const { version, runStep } = this.#state.fragments[fragment]!;
       await this.#tell(island, { kind: 'told', message: { kind: 'place', ...place } });
       await this.#tell(island, { kind: 'received', content: { kind: 'global', fragment, version, runStep } });
@@ -291,7 +291,7 @@ class VirtualRun {
   }
 
   async #tell(island: Island, event: IslandEvent): Promise<void> {
-    const { state, effects } = reactIsland(island.state, event);
+    const { state, effects } = transitionIsland(island.state, event);
     island.state = state;
     for (const effect of effects) await this.#act(island, effect);
     // Who held goes on at once if it may.

@@ -3,7 +3,7 @@ import { fragmentsOf } from '../../src/island/core/layout.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters } from '../../src/ml/tensor/parameters.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
-import { writeWhole } from '../../src/util/files.ts';
+import { writeFileAtomic } from '../../src/util/files.ts';
 import type { Figure } from '../figures.ts';
 import { materialOf } from '../quality/material.ts';
 import type { SizeName } from '../quality/trial.ts';
@@ -93,7 +93,7 @@ export function writeReport(file: string, results: ReadonlyMap<string, Result>):
     const own = all.filter(({ row }) => titleOf(row) === title);
     return `## ${title}\n\n| | loss | gap | fewer bytes | rate, of those tried |\n| --- | --- | --- | --- | --- |\n${own.map((best) => line(best, all)).join('\n')}\n`;
   });
-  writeWhole(file, `${HEAD.replace('DEVICES', devices)}\n${parts.join('\n')}`);
+  writeFileAtomic(file, `${HEAD.replace('DEVICES', devices)}\n${parts.join('\n')}`);
 }
 
 const MODELS: Readonly<Record<SizeName, string>> = { small: 'Small model (0.14 M)', medium: 'Medium model (1.1 M)' };

@@ -1,6 +1,6 @@
 import { siteFolder } from '../island/node/storage/state-folder.ts';
 import { isLoopback } from '../net/address.ts';
-import { LinkTurns } from '../net/bandwidth-limiter.ts';
+import { BandwidthLimiter } from '../net/bandwidth-limiter.ts';
 import type { Served } from '../run/network/addresses.ts';
 import type { TlsOptions } from '../run/network/tls.ts';
 
@@ -58,9 +58,9 @@ export const hostOptions = (
   blobs: options.blobs,
 });
 
-function bandwidthLimiter(bitsPerS: number | undefined): LinkTurns | undefined {
+function bandwidthLimiter(bitsPerS: number | undefined): BandwidthLimiter | undefined {
   if (bitsPerS === undefined) return undefined;
-  const limiter = new LinkTurns();
+  const limiter = new BandwidthLimiter();
   limiter.share.bitsPerS = bitsPerS;
   return limiter;
 }
@@ -73,7 +73,7 @@ interface ListenAddress {
 }
 
 /** The listen address and TLS mode. A resumed run defaults to its previous ones, where its islands reconnect. */
-export function placeOf(
+export function listenAddress(
   { host, port, tls, tlsCert }: Pick<ServeOptions, 'host' | 'port' | 'tls' | 'tlsCert'>,
   before: Pick<Served, 'listens' | 'secure'> | undefined,
 ): ListenAddress {

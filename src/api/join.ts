@@ -4,8 +4,8 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { availableParallelism, hostname } from 'node:os';
 import path from 'node:path';
-import { keptIdentity } from '../config/identity-file.ts';
-import { keptJobOf } from '../config/run-file.ts';
+import { loadOrCreateIdentity } from '../config/identity-file.ts';
+import { storedJobOf } from '../config/run-file.ts';
 import { requireApproved, type Terms } from '../island/core/contract.ts';
 import type { DataAccess } from '../island/core/data-access.ts';
 import { answeredIn } from '../island/node/federation/answer-log.ts';
@@ -22,7 +22,7 @@ import { CODE_PATTERN } from '../net/lan/join-code.ts';
 import type { Identity } from '../protocol/identity.ts';
 import type { InvitationLink } from '../protocol/invitation.ts';
 import { readLink } from '../protocol/invitation.ts';
-import type { Place } from '../protocol/place.ts';
+import type { IslandLocation } from '../protocol/place.ts';
 import type { LinkOptions } from '../provider/bandwidth-limits.ts';
 import { openIslandLink } from '../provider/bandwidth-limits.ts';
 import type { OpenSite } from '../provider/control-loop.ts';
@@ -98,7 +98,7 @@ export async function joinRun(
   const { notify: log } = context;
   requireProvider(options.device);
   // `train` sets HELIOTROPE_KEY_FILE: its islands keep their checkpoints in the run folder, but not their keys.
-  const identity = await keptIdentity(
+  const identity = await loadOrCreateIdentity(
     context.environment.HELIOTROPE_KEY_FILE ||
       path.join(options.state ?? stateFolder(context.environment), 'island.key'),
   );
@@ -218,7 +218,7 @@ async function openHome(
   { environment }: Pick<OperationContext, 'environment'>,
 ): Promise<
   | (Pick<OpenSite, 'governor' | 'close'> &
-      Partial<Pick<OpenSite, 'books' | 'onBytes' | 'linkCaps'>> & { readonly place?: Place | undefined })
+      Partial<Pick<OpenSite, 'books' | 'onBytes' | 'linkCaps'>> & { readonly place?: IslandLocation | undefined })
   | undefined
 > {
   if (simulatedHome !== undefined)
@@ -235,11 +235,11 @@ function accessOf({ data, epsilon, runFolder }: JoinOptions, answered: string): 
       answers: { file: answered, mostEpsilon: epsilon },
     };
   if (runFolder === undefined) return { kind: 'delivered' };
-  const [job, folder] = [keptJobOf(runFolder), path.resolve(runFolder)];
+  const [job, folder] = [storedJobOf(runFolder), path.resolve(runFolder)];
   return { kind: 'shared', data: job.data, folder };
 }
 
-export const SEARCH_S = 4;
+export const LAN_SEARCH_S = 4;
 
 /** Exchanges a join code for an invitation link. Returns undefined if `signal` aborts first. */
 async function redeemCode(
@@ -252,7 +252,7 @@ async function redeemCode(
     for (const address of at) found({ name: 'the given address', addresses: [address], secure: undefined });
     if (at.length > 0) return;
     await findRuns(
-      SEARCH_S,
+      LAN_SEARCH_S,
       ({ run, addresses, secure, takesCodes }) => takesCodes && found({ name: run, addresses, secure }),
       ended,
     );

@@ -5,7 +5,7 @@ import { explainSystemError, HelioError } from '../util/errors.ts';
 const FILE_ERROR = /^(ENOENT|EISDIR|ENOTDIR|EACCES|EPERM|EROFS|ENOSPC|EDQUOT|ELOOP|ENAMETOOLONG)$/;
 
 /** The error as a HelioError, or undefined if it is unexpected. */
-export function foreseen(error: unknown): HelioError | undefined {
+export function asHelioError(error: unknown): HelioError | undefined {
   if (error instanceof HelioError) return error;
   const { code = '', path } = (error ?? {}) as NodeJS.ErrnoException;
   return FILE_ERROR.test(code)

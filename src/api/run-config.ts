@@ -8,7 +8,7 @@ import { movePaths } from '../config/job-paths.ts';
 import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { readRunFileAndBase } from '../run/folder/find-model.ts';
-import { writeWhole } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
 import { scratchFolder } from '../util/scratch-folder.ts';
 import type { RunConfig } from './types.ts';
 
@@ -37,6 +37,6 @@ export async function temporaryRunFile(config: object, islands: number | undefin
   const { base } = resolve().model;
   if (base !== undefined) await fetchHubModel(base);
   const file = path.join(scratchFolder(tmpdir(), 'heliotrope-run'), 'run.yaml');
-  writeWhole(file, portableRunFile(resolve(), folder));
+  writeFileAtomic(file, portableRunFile(resolve(), folder));
   return file;
 }

@@ -11,10 +11,10 @@ import { findRun } from '../run/folder/run-folder.ts';
 import type { RunOrigin } from '../run/lifecycle/open-run.ts';
 import { lastServed } from '../run/network/addresses.ts';
 import { readJson } from '../util/files.ts';
-import { severalOf } from '../util/format.ts';
+import { abbreviatedList } from '../util/format.ts';
 import type { OperationContext } from './context.ts';
 import type { ServeOptions } from './host-options.ts';
-import { hostOptions, placeOf } from './host-options.ts';
+import { hostOptions, listenAddress } from './host-options.ts';
 
 export const SERVE_DEFAULTS = { lan: true, wait: 3_600, lease: 15, storePatience: 86_400 } as const;
 
@@ -39,8 +39,8 @@ export const serveRun = (
     lingerS: options.linger,
   });
 
-export const listenAddressOf = (source: RunOrigin, options: ServeOptions): ReturnType<typeof placeOf> =>
-  placeOf(options, source.kind === 'resume' ? lastServed(source.folder) : undefined);
+export const listenAddressOf = (source: RunOrigin, options: ServeOptions): ReturnType<typeof listenAddress> =>
+  listenAddress(options, source.kind === 'resume' ? lastServed(source.folder) : undefined);
 
 /** Decides whether to start a new run or resume one. Returns 'finished' if the run to continue is complete. */
 export function runOriginOf(
@@ -82,7 +82,7 @@ function warnOfChanges(
     (key) => !isDeepStrictEqual(job[key], before[key]),
   );
   if (changed.length === 0) return;
-  const what = `${file} (with current defaults) differs from the resumed run in ${severalOf(changed)}; the run keeps its stored settings`;
+  const what = `${file} (with current defaults) differs from the resumed run in ${abbreviatedList(changed)}; the run keeps its stored settings`;
   const islands = changed.includes('islands') ? '; --islands N sets how many islands it waits for' : '';
   notify(`${what}: see ${stored}${islands}`);
 }

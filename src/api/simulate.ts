@@ -20,7 +20,7 @@ import { type Attending, simulateWorld } from '../simulate/world/world.ts';
 import { membersOf, parseWorld, type WorldFile, worldOf } from '../simulate/world-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { integer } from '../util/format.ts';
-import { byProduct } from '../util/optional-output.ts';
+import { tryOptionalOutput } from '../util/optional-output.ts';
 
 export interface SimulateOptions {
   readonly out?: string;
@@ -69,7 +69,7 @@ export async function simulateSource(source: string, file: string, options: Simu
     const outcome = await trainInWorld(world, file, out, hooks);
     return { world, outcome, seconds: elapsedS(), report: undefined };
   }
-  const replay = out === undefined ? undefined : shownIn(out, world, file);
+  const replay = out === undefined ? undefined : createReplayFolder(out, world, file);
   const paced = speed === undefined ? undefined : hooks.pace?.(speed, replay);
   const outcome = simulateWithEffectiveTokens(
     describe(world, file),
@@ -78,7 +78,7 @@ export async function simulateSource(source: string, file: string, options: Simu
   const seconds = elapsedS();
   if (out === undefined) return { world, outcome, seconds, report: undefined };
   replay?.conclude(outcome);
-  await byProduct('the report', hooks.notify, () => writeReport(out));
+  await tryOptionalOutput('the report', hooks.notify, () => writeReport(out));
   const report = path.join(out, 'report.html');
   return { world, outcome, seconds, report: existsSync(report) ? report : undefined };
 }
@@ -91,7 +91,7 @@ const MAX_REPLAY_ISLANDS = 1_000;
  *
  * @throws HelioError HELIO-1006 for too many islands, HELIO-1005 for a folder that is not empty
  */
-export function shownIn(folder: string, world: WorldFile, file: string): WorldFolder {
+export function createReplayFolder(folder: string, world: WorldFile, file: string): WorldFolder {
   const { run, islands, from } = world;
   const count = countOf(islands);
   if (count > MAX_REPLAY_ISLANDS)

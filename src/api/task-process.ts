@@ -3,7 +3,7 @@ import path from 'node:path';
 import { addPluginRules } from '../outer/plugin-rules.ts';
 import { HelioError } from '../util/errors.ts';
 import { loadPlugins } from '../util/plugins.ts';
-import { foreseen } from './known-error.ts';
+import { asHelioError } from './known-error.ts';
 import { OPERATIONS } from './operations.ts';
 import type { TaskReply, TaskRequest } from './task.ts';
 
@@ -25,7 +25,8 @@ async function run({ operation, input, options }: TaskRequest & { kind: 'start' 
     return { kind: 'result', value };
   } catch (error) {
     const what = `${operation} failed unexpectedly: ${error instanceof Error ? error.stack : error}`;
-    const known = foreseen(error) ?? new HelioError('HELIO-5003', what, 'Report this with the call that led to it.');
+    const known =
+      asHelioError(error) ?? new HelioError('HELIO-5003', what, 'Report this with the call that led to it.');
     return { kind: 'error', ...known.toJSON() };
   }
 }

@@ -5,7 +5,7 @@
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { Command } from 'commander';
-import { asTyped } from '../util/command-prefix.ts';
+import { withCommandPrefix } from '../util/command-prefix.ts';
 import { VERSION } from '../util/package.ts';
 import { JSON_OPTION, withJson } from './common/arguments.ts';
 import type { Registrar } from './common/context.ts';
@@ -80,7 +80,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
       // Each command has its own `--json`, which would otherwise be listed twice.
       visibleGlobalOptions: (self) => (self === program ? [] : program.options.filter(({ long }) => long !== '--json')),
     })
-    .configureOutput({ writeOut: (text) => process.stdout.write(asTyped(text)) })
+    .configureOutput({ writeOut: (text) => process.stdout.write(withCommandPrefix(text)) })
     .hook('preAction', useIncludedExamples)
     .exitOverride();
   const isJson = (): void => void program.setOptionValue('json', true);

@@ -1,7 +1,7 @@
 import { CommanderError, InvalidArgumentError } from 'commander';
 import pc from 'picocolors';
-import { foreseen } from '../api/known-error.ts';
-import { asTyped } from '../util/command-prefix.ts';
+import { asHelioError } from '../api/known-error.ts';
+import { withCommandPrefix } from '../util/command-prefix.ts';
 import { HelioError } from '../util/errors.ts';
 import { loadPlugins } from '../util/plugins.ts';
 import { json, plain } from '../util/terminal-text.ts';
@@ -14,7 +14,7 @@ function explain(error: unknown, argv: readonly string[]): number {
   const known =
     error instanceof InvalidArgumentError
       ? new HelioError('HELIO-1006', 'An argument of this command is invalid.', error.message)
-      : foreseen(error);
+      : asHelioError(error);
   if (argv.includes('--jsonl') || argv.includes('--json')) {
     const body = known?.toJSON() ?? {
       code: 'HELIO-0000',
@@ -25,7 +25,7 @@ function explain(error: unknown, argv: readonly string[]): number {
   } else if (known !== undefined) {
     const { red, dim } = pc.createColors(process.stderr.isTTY === true && !process.env.NO_COLOR);
     process.stderr.write(
-      `${red('error')} ${dim(known.code)} ${plain(asTyped(known.what))}\n      ${plain(asTyped(known.remedy))}\n`,
+      `${red('error')} ${dim(known.code)} ${plain(withCommandPrefix(known.what))}\n      ${plain(withCommandPrefix(known.remedy))}\n`,
     );
   }
   if (known === undefined)

@@ -8,7 +8,7 @@ import { makeFolder } from '../util/files.ts';
  * Loads the key pair from a private file, and creates the file if it does not exist.
  * @throws HelioError HELIO-3001 if the file is not an Ed25519 key, HELIO-3002 to HELIO-3004 if it cannot be written
  */
-export async function keptIdentity(file: string): Promise<Identity> {
+export async function loadOrCreateIdentity(file: string): Promise<Identity> {
   if (!existsSync(file)) await create(file);
   try {
     return await identityFromPem(readFileSync(file, 'utf8'));

@@ -1,5 +1,5 @@
 import { STRATEGIES } from '../outer/settings.ts';
-import type { Asking } from '../protocol/run-file/job.ts';
+import type { AnalyticsJob } from '../protocol/run-file/job.ts';
 import type { Question } from '../protocol/run-file/question.ts';
 import { type Job, jobSchema, type RunFile } from '../protocol/run-file/run-file.ts';
 
@@ -27,7 +27,7 @@ export function questionJob(file: RunFile, question: Question, name: string): Jo
 }
 
 /** The keys of a federated query that its author sets. */
-export const questionFile = ({ name, question, islands, energy, seed }: Asking): object => ({
+export const questionFile = ({ name, question, islands, energy, seed }: AnalyticsJob): object => ({
   name,
   question,
   islands,

@@ -12,9 +12,9 @@ import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/
 import { HelioError } from '../util/errors.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
 import { resolveInner } from './defaults/inner-defaults.ts';
-import { asOftenInShortRounds, resolveOuter, suitsTwoBits } from './defaults/outer-defaults.ts';
+import { resolveOuter, shortRoundIntervals, suitsTwoBits } from './defaults/outer-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
-import { asNamed, placeOfModel } from './hub/model.ts';
+import { placeOfModel, resolveModelName } from './hub/model.ts';
 import { questionFile, questionJob } from './question-file.ts';
 import { readSource } from './source-file.ts';
 
@@ -31,7 +31,8 @@ export const readRunFile = (file: string, islands?: number): { readonly job: Job
  * without their code.
  * @throws HelioError as {@link readRunFile}
  */
-export const keptJobOf = (folder: string): Job => readJob(path.join(folder, 'run.yaml'), { schema: withAnyRules }).job;
+export const storedJobOf = (folder: string): Job =>
+  readJob(path.join(folder, 'run.yaml'), { schema: withAnyRules }).job;
 
 function readJob(file: string, overrides: Overrides) {
   const source = readSource(file, {
@@ -62,7 +63,7 @@ export function resolveRunFile(
   source: string,
   file: string,
   folder: string,
-  { place = (named) => asNamed(named, folder), islands, schema, expand }: Overrides = {},
+  { place = (named) => resolveModelName(named, folder), islands, schema, expand }: Overrides = {},
 ): Job {
   const name = path
     .basename(file)
@@ -140,7 +141,7 @@ export function resolveJob(
   const outer = resolveOuter(file, twoBits);
   return jobSchema.parse({
     ...file,
-    ...(twoBits ? asOftenInShortRounds(file, outer.innerSteps) : {}),
+    ...(twoBits ? shortRoundIntervals(file, outer.innerSteps) : {}),
     data: file.data ?? { private: true },
     name: file.name ?? name,
     context: file.context ?? FRESH_CONTEXT,

@@ -1,10 +1,10 @@
 import type { Effect, Event } from './core/events.ts';
 import { deadlineMs } from './core/merging.ts';
-import { waitsThatEnd } from './core/pull.ts';
+import { timedOutPulls } from './core/pull.ts';
 import type { RunState } from './core/state.ts';
 import { isOver, trainedMsOf } from './core/state.ts';
 import type { ServerOptions } from './server/options.ts';
-import { react } from './state-machine.ts';
+import { transition } from './state-machine.ts';
 
 type Share = (Event & { readonly kind: 'arriving' })['shares'][number];
 type Options = Pick<ServerOptions, 'settings' | 'state' | 'store' | 'nowMs'>;
@@ -27,7 +27,7 @@ const TICK_MS = 250;
 /**
  * Holds the run's state, feeds events and ticks to the pure state machine, and logs the events that change the state.
  */
-export class StateMachine {
+export class LoggedStateMachine {
   readonly #options: Options;
   readonly #perform: (outcome: Outcome) => void;
   readonly #fail: (error: unknown) => void;
@@ -92,7 +92,7 @@ export class StateMachine {
     const { settings, nowMs } = this.#options;
     const now = nowMs();
     try {
-      const { state, effects } = react(settings, this.#state, event, now);
+      const { state, effects } = transition(settings, this.#state, event, now);
       const changed = state !== this.#state;
       this.#state = state;
       const seq = changed || effects.length > 0 ? this.#log(now, event, effects.length > 0) : 0;
@@ -115,7 +115,7 @@ export class StateMachine {
   }
 
   #tick(): void {
-    for (const fragment of waitsThatEnd(this.#state, this.#options.nowMs())) {
+    for (const fragment of timedOutPulls(this.#state, this.#options.nowMs())) {
       const shares = this.#arriving(fragment);
       if (shares.length > 0) this.take({ kind: 'arriving', fragment, shares });
     }
@@ -145,7 +145,7 @@ export class StateMachine {
 }
 
 /** Saves a snapshot on shutdown, so that the next coordinator, possibly another version, has nothing to replay. */
-export async function saveState(options: ServerOptions, machine: StateMachine): Promise<void> {
+export async function saveState(options: ServerOptions, machine: LoggedStateMachine): Promise<void> {
   const { store, aggregation, onSave, nowMs } = options;
   const now = nowMs();
   const { state } = machine;

@@ -9,7 +9,7 @@ import type { RunSettings, RunState } from './core/state.ts';
 import { trainedMsOf } from './core/state.ts';
 import { upgradeState } from './core/state-upgrade.ts';
 import { Transition } from './core/transition.ts';
-import { MERGE_FEATURES, react } from './state-machine.ts';
+import { MERGE_FEATURES, transition } from './state-machine.ts';
 import type { CommittedMerge, History, LoggedEvent, Merge, MergeRecord } from './store/run-store.ts';
 
 /** A run's state as recovered from its store, and the merges to replay on its tensors. */
@@ -29,7 +29,7 @@ export interface Recovery {
   readonly complete: string | null;
 }
 
-type Outcome = ReturnType<typeof react>;
+type Outcome = ReturnType<typeof transition>;
 
 /**
  * Replays a run's events on its latest checkpoint. A merge is committed before it is broadcast, so an uncommitted merge
@@ -60,7 +60,7 @@ export function recover({ checkpoint, events, merges, sessions }: History): Reco
     while (session + 1 < sessions.length && sessions[session + 1]!.seq < logged.seq) session++;
     const { settings } = sessions[session]!;
     const own = recorded.get(logged.seq) ?? [];
-    let outcome = react(settings, state, logged.event, logged.atMs);
+    let outcome = transition(settings, state, logged.event, logged.atMs);
     if (!isAsCommitted(outcome, own)) {
       if (logged.seq > lastRecordedSeq) break;
       // A record from an old schema lists no contributors, so it cannot be applied after a divergence.
@@ -114,7 +114,7 @@ function asCommitted(
   { event, atMs }: LoggedEvent,
   recorded: readonly CommittedMerge[],
 ): Outcome {
-  const held = react(settings, state, event, atMs, false);
+  const held = transition(settings, state, event, atMs, false);
   return recorded.reduce((before: Outcome, merge) => {
     const after = applyRecord(settings, before.state, { ...merge, what: merge.what! }, atMs);
     return { state: after.state, effects: [...before.effects, ...after.effects] };

@@ -5,7 +5,7 @@ import type { Listener } from '../net/listener.ts';
 import type { Traffic } from '../net/traffic-counter.ts';
 import type { LinkQuality } from '../protocol/link-quality.ts';
 import type { HelioError } from '../util/errors.ts';
-import { httpSide } from './api/http.ts';
+import { coordinatorApi } from './api/http.ts';
 import { RunMetrics } from './api/metrics.ts';
 import { readiness } from './api/readiness.ts';
 import type { Effect, Event, RunRecord } from './core/events.ts';
@@ -13,7 +13,7 @@ import { islandOf } from './core/roster.ts';
 import type { RunSettings, RunState } from './core/state.ts';
 import type { RunEnergy } from './features/energy/run-energy.ts';
 import type { PlanView } from './features/energy/server-planner.ts';
-import { StateMachine, saveState } from './logged-state-machine.ts';
+import { LoggedStateMachine, saveState } from './logged-state-machine.ts';
 import { RunConnections } from './server/connections.ts';
 import { EffectExecutor, type ExecutorContext } from './server/effect-executor.ts';
 import type { JoinRequest } from './server/join-requests.ts';
@@ -21,7 +21,7 @@ import type { ServerOptions } from './server/options.ts';
 import type { Machine } from './server/peer.ts';
 import { Peers } from './server/peers.ts';
 import { Receipts } from './server/receipts.ts';
-import { DataDesk } from './server/shard-server.ts';
+import { ShardServer } from './server/shard-server.ts';
 import { offerForReader } from './server/table-readers.ts';
 import { offerForTextReader } from './server/text-readers.ts';
 import { UpdateReceiver } from './server/update-receiver.ts';
@@ -36,7 +36,7 @@ const SERVICE_RESTART = 1012;
  * The coordinator of one run: connects the pure state machine to sockets, tensors and storage.
  *
  * ```text
- * socket → RunConnections ── messages ──────────────→ StateMachine    logs the event; `state-machine.ts` decides
+ * socket → RunConnections ── messages ──────────────→ LoggedStateMachine    logs the event; `state-machine.ts` decides
  *                └─ uploads → UpdateReceiver ─ event ─↗    │ effects
  *                                   │ payload              ↓
  *                             WorkerAggregation ←──── EffectExecutor  merges, commits to the stores, broadcasts
@@ -49,14 +49,14 @@ const SERVICE_RESTART = 1012;
 export class RunServer {
   readonly #options: ServerOptions;
   readonly #listener: Listener;
-  readonly #machine: StateMachine;
+  readonly #machine: LoggedStateMachine;
   readonly #connections: RunConnections;
   readonly #peers: Peers;
   readonly #effects: EffectExecutor;
   readonly #receipts: Receipts;
   readonly #features: ServerFeatures;
   readonly #metrics: RunMetrics;
-  readonly #shards: DataDesk;
+  readonly #shards: ShardServer;
   readonly #detach: () => void;
   readonly #ended = Promise.withResolvers<Ending>();
 
@@ -265,8 +265,8 @@ export class RunServer {
     return this.#connections.handshake.answer(island, letIn, key);
   }
 
-  #createStateMachine(): StateMachine {
-    return new StateMachine(this.#options, {
+  #createStateMachine(): LoggedStateMachine {
+    return new LoggedStateMachine(this.#options, {
       perform: ({ effects, ...rest }) =>
         this.#effects.add(effects.map((effect) => ({ effect, ...rest, newestPeer: this.#peers.newest }))),
       failed: (error) => this.fail(error),
@@ -326,10 +326,10 @@ export class RunServer {
     }));
   }
 
-  #createShardServer(): DataDesk {
+  #createShardServer(): ShardServer {
     const options = this.#options;
     const { run, adminToken } = options;
-    return new DataDesk({
+    return new ShardServer({
       run,
       secret: adminToken,
       source: options.data,
@@ -347,7 +347,7 @@ export class RunServer {
     const options = this.#options;
     const { guard } = this.#listener;
     const { run, settings, version, adminToken } = options;
-    const app = httpSide({
+    const app = coordinatorApi({
       version,
       run,
       settings,

@@ -1,28 +1,28 @@
-import { asleepAfterRestart, islandStands } from './core/absence.ts';
+import { absenceAfterRestart, handleStatusReport } from './core/absence.ts';
 import { islandSaved } from './core/checkpoint.ts';
 import { UNKNOWN_PACE } from './core/claims.ts';
 import { islandDue } from './core/due-reports.ts';
 import { answerEvaluation } from './core/evaluation.ts';
 import type { Effect, Event } from './core/events.ts';
-import { admit, forgetKeys, leave, offend, rememberRelay, revoke } from './core/membership.ts';
+import { admit, forgetKeys, leave, recordViolation, rememberRelay, revoke } from './core/membership.ts';
 import { emptyMap } from './core/persistent-map.ts';
-import { advance, afterMerge, end, enter, islandReady } from './core/phases.ts';
-import { waitForArriving } from './core/pull.ts';
+import { advance, afterMerge, endRun, enterPhase, islandReady } from './core/phases.ts';
+import { extendPullTimeout } from './core/pull.ts';
 import { islandOf, mapIslands, trainingNames } from './core/roster.ts';
 import { nextDue } from './core/schedule.ts';
 import type { RunSettings, RunState } from './core/state.ts';
 import { isOver } from './core/state.ts';
 import { validateBeforeStop, whyComplete } from './core/stop-rules.ts';
 import { type MergeHooks, NEVER_MS, Transition } from './core/transition.ts';
-import { contributed, leftOut } from './core/updates.ts';
-import { butterflyHooks, reachable, reduced } from './features/butterfly/merge.ts';
-import { islandClaimsEnergy } from './features/energy/reports.ts';
-import { relayHooks, summed } from './features/relay/merge.ts';
-import { clipMeasured, secaggHooks, unmasked, withoutOpened } from './features/secagg/merge.ts';
+import { handleRejectedUpdate, handleUpdate } from './core/updates.ts';
+import { butterflyHooks, handleReachability, handleReduced } from './features/butterfly/merge.ts';
+import { handleEnergyReport } from './features/energy/reports.ts';
+import { handleRelaySums, relayHooks } from './features/relay/merge.ts';
+import { clipMeasured, handleUnmasked, secaggHooks, withInterruptedSums } from './features/secagg/merge.ts';
 import { linkMeasured, relayMeasured } from './features/slow-links/adaptive-compression.ts';
-import { endRests } from './features/slow-links/backpressure.ts';
+import { endBackoffPauses } from './features/slow-links/backpressure.ts';
 import { slowLinkHooks } from './features/slow-links/merge.ts';
-import { downlinkIs, mayBeSlow } from './features/slow-links/slow-downlinks.ts';
+import { detectsSlowDownlinks, handleDownlink } from './features/slow-links/slow-downlinks.ts';
 
 /** The features that hook into merges. Hooks run in this order, and each `planPull` sees the previous one's result. */
 export const MERGE_FEATURES: readonly MergeHooks[] = [secaggHooks, slowLinkHooks, relayHooks, butterflyHooks];
@@ -34,7 +34,7 @@ export const MERGE_FEATURES: readonly MergeHooks[] = [secaggHooks, slowLinkHooks
  * @param nowMs any monotonic clock
  * @param mayMerge false postpones a merge that is ready; replay uses it where no merge was committed
  */
-export function react(
+export function transition(
   settings: RunSettings,
   state: RunState,
   event: Event,
@@ -67,11 +67,11 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
     case 'due':
       return islandDue(tx, event);
     case 'contributed':
-      return contributed(tx, event);
+      return handleUpdate(tx, event);
     case 'left-out':
-      return leftOut(tx, event);
+      return handleRejectedUpdate(tx, event);
     case 'arriving':
-      return waitForArriving(tx, event);
+      return extendPullTimeout(tx, event);
     // Membership
     case 'joined':
       return admit(tx, event);
@@ -81,7 +81,7 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
       tx.island(event.island, { progress: event.progress });
       return tx.record({ kind: 'progress', island: event.island, progress: event.progress });
     case 'standing':
-      islandStands(tx, event);
+      handleStatusReport(tx, event);
       for (const work of event.due ?? []) islandDue(tx, { kind: 'due', island: event.island, ...work, slackMs: 0 });
       return;
     case 'left':
@@ -89,7 +89,7 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
     case 'revoked':
       return revoke(tx, event.invitation, event.islands);
     case 'offended':
-      return offend(tx, event.island, event.reason, event.bans);
+      return recordViolation(tx, event.island, event.reason, event.bans);
     // Validation, checkpoints and stopping
     case 'evaluated':
       return answerEvaluation(tx, event);
@@ -103,18 +103,18 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
     case 'relay-came':
       return rememberRelay(tx, event.relay);
     case 'summed':
-      return summed(tx, event);
+      return handleRelaySums(tx, event);
     // features/butterfly
     case 'reachable':
-      return reachable(tx, event);
+      return handleReachability(tx, event);
     case 'reduced':
-      return reduced(tx, event);
+      return handleReduced(tx, event);
     // features/secagg
     case 'masking':
       return tx.island(event.island, { masking: event.masking });
     case 'unmasked': {
       const { merges } = tx.state;
-      unmasked(tx, event);
+      handleUnmasked(tx, event);
       if (tx.state.merges > merges) afterMerge(tx);
       return;
     }
@@ -122,16 +122,16 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
       return clipMeasured(tx, event);
     // features/energy
     case 'energy':
-      return islandClaimsEnergy(tx, event);
+      return handleEnergyReport(tx, event);
     // features/slow-links
     case 'link':
       return linkMeasured(tx, event);
     case 'relay-link':
       return relayMeasured(tx, event);
     case 'downlink':
-      return downlinkIs(tx, event);
+      return handleDownlink(tx, event);
     case 'tick':
-      return mayBeSlow(tx.settings.outer) ? endRests(tx) : undefined;
+      return detectsSlowDownlinks(tx.settings.outer) ? endBackoffPauses(tx) : undefined;
   }
 }
 
@@ -149,10 +149,10 @@ function restart(tx: Transition, trainedMs: number): void {
     aloneSinceMs: null,
     islands: mapIslands(state.islands, (island) => ({
       ...island,
-      merged: withoutOpened(state, island.name, island.merged),
+      merged: withInterruptedSums(state, island.name, island.merged),
       // An away island returns on its own schedule.
       status: island.status === 'away' ? 'away' : 'gone',
-      ...(island.status === 'away' ? { rest: asleepAfterRestart(tx.nowMs), due: island.due.map(() => null) } : {}),
+      ...(island.status === 'away' ? { rest: absenceAfterRestart(tx.nowMs), due: island.due.map(() => null) } : {}),
       left: island.status === 'gone' ? (island.left ?? 'coordinator-restarted') : 'coordinator-restarted',
       // Timestamps from the previous process's monotonic clock are meaningless now.
       paces: island.paces.map(({ stepsPerMs }) => ({ ...UNKNOWN_PACE, stepsPerMs })),
@@ -173,6 +173,6 @@ function restart(tx: Transition, trainedMs: number): void {
     restore: state.committed?.merges === state.merges ? state.committed.id : null,
   });
   if (state.phase !== 'finished' || whyComplete(tx) === null) return;
-  enter(tx, 'finished', 'the run had already finished');
-  end(tx, 'finished', 'the stop rule is met');
+  enterPhase(tx, 'finished', 'the run had already finished');
+  endRun(tx, 'finished', 'the stop rule is met');
 }

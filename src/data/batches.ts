@@ -1,5 +1,5 @@
 import { seededRandom } from '../util/random.ts';
-import { chapters } from './permutation.ts';
+import { blockShuffle } from './permutation.ts';
 import { idOf, isMasked, type TokenStream } from './token-stream.ts';
 
 /** Inputs of one step, with targets and loss weights. */
@@ -122,7 +122,7 @@ function epochs(count: number, tokens: number, seed: number, offsetOf: (epoch: n
   const segment = Math.max(1, Math.round(SEGMENT_TOKENS / tokens));
   return (epoch: number) => {
     if (cached.epoch !== epoch)
-      cached = { epoch, offset: offsetOf(epoch), order: chapters(count, segment, seed, epoch) };
+      cached = { epoch, offset: offsetOf(epoch), order: blockShuffle(count, segment, seed, epoch) };
     return cached;
   };
 }

@@ -34,7 +34,7 @@ const SEGMENTS_PER_BLOCK = 16;
  *
  * @param segment length of a segment
  */
-export function chapters(count: number, segment: number, ...seeds: readonly number[]): (index: number) => number {
+export function blockShuffle(count: number, segment: number, ...seeds: readonly number[]): (index: number) => number {
   const whole = Math.floor(count / segment);
   if (whole <= SEGMENTS_PER_BLOCK) return permutation(count, ...seeds);
   const drawn = permutation(whole, ...seeds);

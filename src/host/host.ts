@@ -9,12 +9,12 @@ import type { Submission } from '../config/submitted-run.ts';
 import type { MarketRules } from '../market/core/model/state.ts';
 import { MarketHost, marketFolder } from '../market/server/market-host.ts';
 import { pathOf } from '../net/paths.ts';
-import { isHandedOn } from '../net/request-address.ts';
+import { isProxied } from '../net/request-address.ts';
 import { RESULT_PATH } from '../protocol/result.ts';
 import type { RunLine } from '../report/api/runs.ts';
 import { faultText } from '../report/records.ts';
 import type { AwaitedRun, OpenedRun } from '../run/lifecycle/open-run.ts';
-import { answerGift } from '../run/model-upload/awaited-model.ts';
+import { handleModelUpload } from '../run/model-upload/awaited-model.ts';
 import { type HostAddress, hostFolder, writeHostAddress } from '../run/network/host-address.ts';
 import { HostPort, namesOf, type PortOptions } from '../run/network/port.ts';
 import { ResultDownloads } from '../run/result/result-downloads.ts';
@@ -24,10 +24,10 @@ import { makeFolder } from '../util/files.ts';
 import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { hostApi } from './api/api.ts';
 import { Grants } from './auth/grants.ts';
-import { answerLater } from './failover/proxy.ts';
-import { ClusterDoors } from './failover/router.ts';
+import { respondRetryLater } from './failover/proxy.ts';
+import { ClusterRouter } from './failover/router.ts';
 import { RunRegistry, type RunRegistryOptions } from './run-registry.ts';
-import type { HostedRun } from './run-supervisor.ts';
+import type { RunSupervisor } from './run-supervisor.ts';
 
 export interface RunHostOptions
   extends Pick<PortOptions, 'host' | 'port' | 'announced' | 'origins' | 'tls'>,
@@ -53,7 +53,7 @@ export class RunHost implements Runs {
   readonly #options: RunHostOptions;
   readonly #runs: RunRegistry;
   readonly #grants: Grants;
-  readonly #router: ClusterDoors | undefined;
+  readonly #router: ClusterRouter | undefined;
   #port!: HostPort;
   #market: MarketHost | undefined;
   #closeApi: () => void = () => {};
@@ -62,7 +62,7 @@ export class RunHost implements Runs {
     this.#options = options;
     this.#runs = new RunRegistry(options, { port: () => this.#port, dashboard: () => this.#link() });
     this.#grants = new Grants(options.runs);
-    this.#router = options.cluster && new ClusterDoors(options.cluster);
+    this.#router = options.cluster && new ClusterRouter(options.cluster);
     this.results = new ResultDownloads({
       runs: options.runs,
       isRunning: (run) => ['preparing', 'awaiting', 'live'].includes(this.hosted(run)?.stage.kind ?? ''),
@@ -118,13 +118,13 @@ export class RunHost implements Runs {
           const proxy = await this.#proxyFor(request, COORDINATOR.exec(path)?.[1]);
           if (proxy !== undefined) return await proxy(request, response, null);
         } catch (error) {
-          return answerLater(response, error);
+          return respondRetryLater(response, error);
         }
         const [, ended, file] = (request.method === 'GET' && RESULT_PATH.exec(path)) || [];
         if (ended !== undefined) return this.results.answer(request, response, ended, file);
         const run = request.method === 'PUT' || request.method === 'POST' ? MODEL.exec(path)?.[1] : undefined;
         if (run === undefined) await answer(request, response);
-        else await answerGift(request, response, this.#runs.receiveModel(run, request));
+        else await handleModelUpload(request, response, this.#runs.receiveModel(run, request));
       },
       absent: (run) => this.#runs.absence(run),
       // On a single-run host, the run's coordinator handles the readiness check.
@@ -144,7 +144,7 @@ export class RunHost implements Runs {
 
   /** A request is proxied at most once, which prevents loops. */
   async #proxyFor(request: IncomingMessage, run: string | undefined) {
-    return run === undefined || isHandedOn(request) ? undefined : this.#router?.requestElsewhere(run);
+    return run === undefined || isProxied(request) ? undefined : this.#router?.requestElsewhere(run);
   }
 
   /** The host's address, for local CLI commands. */
@@ -179,7 +179,7 @@ export class RunHost implements Runs {
     await this.#runs.resumeAll();
   }
 
-  begin(opened: OpenedRun | AwaitedRun): Promise<HostedRun> {
+  begin(opened: OpenedRun | AwaitedRun): Promise<RunSupervisor> {
     return this.#runs.begin(opened);
   }
 
@@ -195,7 +195,7 @@ export class RunHost implements Runs {
     return this.#runs.find(run);
   }
 
-  hosted(run: string): HostedRun | undefined {
+  hosted(run: string): RunSupervisor | undefined {
     return this.#runs.hosted(run);
   }
 

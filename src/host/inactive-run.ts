@@ -1,4 +1,4 @@
-import type { Standing } from '../protocol/standing.ts';
+import type { ExplainedStatus } from '../protocol/standing.ts';
 import type { RunCommand } from '../report/api/commands.ts';
 import type { RunAction, RunNow, RunSource } from '../run/views/run-source.ts';
 import { HelioError } from '../util/errors.ts';
@@ -9,13 +9,13 @@ import { invitationOf, type Stage } from './run-supervisor.ts';
 /** Keeps the wrapper's identity stable, because responses are memoized by source. */
 const wrappers = new WeakMap<RunSource, { readonly stage: Stage | undefined; readonly source: RunSource }>();
 
-export type ChangeAtRest = 'resume' | 'stop' | 'remove';
+export type InactiveRunChange = 'resume' | 'stop' | 'remove';
 
 /** @param stage undefined if this process has not hosted the run */
-export function atRest(
+export function inactiveRunSource(
   ended: RunSource,
   stage: Stage | undefined,
-  change: (what: ChangeAtRest) => Promise<void>,
+  change: (what: InactiveRunChange) => Promise<void>,
 ): RunSource {
   const before = wrappers.get(ended);
   if (before !== undefined && before.stage === stage) return before.source;
@@ -32,7 +32,7 @@ export function atRest(
     now: () =>
       stage === undefined
         ? ended.now()
-        : { ...ended.now(), ...standingAtRest(ended.run, stage), invitation: invitationOf(stage) ?? null },
+        : { ...ended.now(), ...inactiveRunStatus(ended.run, stage), invitation: invitationOf(stage) ?? null },
     possible,
     act: async ({ kind }: RunCommand) => {
       if ((kind === 'resume' || kind === 'stop' || kind === 'remove') && possible().includes(kind)) return change(kind);
@@ -55,8 +55,8 @@ function remedyFor(run: string, possible: readonly RunAction[], state: string): 
 }
 
 /** The state and status implied by the run's stage, if they override those in its folder. */
-export function standingAtRest(run: string, stage: Stage): Partial<Pick<RunNow, 'state' | 'standing'>> {
-  const status = (state: string, reason: string, what: string, fix: string | null): Standing => ({
+export function inactiveRunStatus(run: string, stage: Stage): Partial<Pick<RunNow, 'state' | 'standing'>> {
+  const status = (state: string, reason: string, what: string, fix: string | null): ExplainedStatus => ({
     state,
     reason,
     next: { what, atS: null },

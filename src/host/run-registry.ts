@@ -21,15 +21,16 @@ import type { RunSource, Runs } from '../run/views/run-source.ts';
 import { withHomes } from '../run/views/with-homes.ts';
 import { HelioError } from '../util/errors.ts';
 import type { Cluster } from './failover/cluster.ts';
-import { BEAT_MS } from './failover/failure-detector.ts';
-import { LeftRuns } from './failover/moved-runs.ts';
-import type { Held } from './failover/owned-run.ts';
-import type { Look } from './failover/presence.ts';
-import { RunTaking } from './failover/run-failover.ts';
-import { atRest, type ChangeAtRest, standingAtRest } from './inactive-run.ts';
-import { HostedRun, type HostedRunOptions, invitationOf, type Stage } from './run-supervisor.ts';
+import { HOST_HEARTBEAT_MS } from './failover/failure-detector.ts';
+import { MovedRuns } from './failover/moved-runs.ts';
+import type { OwnedRun } from './failover/owned-run.ts';
+import type { ClusterSnapshot } from './failover/presence.ts';
+import { RunFailover } from './failover/run-failover.ts';
+import { type InactiveRunChange, inactiveRunSource, inactiveRunStatus } from './inactive-run.ts';
+import { invitationOf, RunSupervisor, type RunSupervisorOptions, type Stage } from './run-supervisor.ts';
 
-export interface RunRegistryOptions extends Omit<HostedRunOptions, 'port' | 'cpu' | 'emit' | 'onStage' | 'dashboard'> {
+export interface RunRegistryOptions
+  extends Omit<RunSupervisorOptions, 'port' | 'cpu' | 'emit' | 'onStage' | 'dashboard'> {
   /** Directory that contains the run folders. */
   readonly runs: string;
   /** Local directories that submitted runs may read. */
@@ -52,13 +53,13 @@ interface HostServices {
 export class RunRegistry implements Runs {
   readonly #options: RunRegistryOptions;
   readonly #host: HostServices;
-  readonly #runs = new Map<string, HostedRun>();
+  readonly #runs = new Map<string, RunSupervisor>();
   readonly #ended: EndedRuns;
   readonly #cpu = new SharedCpu();
   /** Tracks the run that each async callback belongs to, so that an uncaught error fails only that run. */
-  readonly #currentRun = new AsyncLocalStorage<HostedRun>();
-  readonly #failover: RunTaking | undefined;
-  readonly #moved: LeftRuns | undefined;
+  readonly #currentRun = new AsyncLocalStorage<RunSupervisor>();
+  readonly #failover: RunFailover | undefined;
+  readonly #moved: MovedRuns | undefined;
   #partitionTimer: NodeJS.Timeout | undefined;
   #isClosing = false;
 
@@ -68,8 +69,8 @@ export class RunRegistry implements Runs {
     this.#ended = new EndedRuns(options.runs, (run) => !this.#isLive(run) && this.#isOwn(run));
     const { cluster, isLasting } = options;
     if (cluster === undefined) return;
-    this.#moved = isLasting ? new LeftRuns(cluster) : undefined;
-    this.#failover = new RunTaking(
+    this.#moved = isLasting ? new MovedRuns(cluster) : undefined;
+    this.#failover = new RunFailover(
       cluster,
       {
         begin: (held) => this.#adopt(held),
@@ -84,7 +85,7 @@ export class RunRegistry implements Runs {
   /** Starts watching for network partitions and uncaught errors. Called once the port is open. */
   start(): void {
     if (this.#failover !== undefined)
-      this.#partitionTimer = setInterval(() => void this.#failover?.stepDown(), BEAT_MS).unref();
+      this.#partitionTimer = setInterval(() => void this.#failover?.stepDown(), HOST_HEARTBEAT_MS).unref();
     if (!this.#options.isLasting) return;
     process.on('uncaughtException', this.#onUncaught);
     process.on('unhandledRejection', this.#onUncaught);
@@ -119,7 +120,7 @@ export class RunRegistry implements Runs {
   }
 
   /** Starts a run whose folder this process has already locked. */
-  async begin(opened: OpenedRun | AwaitedRun): Promise<HostedRun> {
+  async begin(opened: OpenedRun | AwaitedRun): Promise<RunSupervisor> {
     const hosted = this.#newRun(path.basename(opened.folder));
     await this.#currentRun.run(hosted, () => hosted.begin(async () => opened));
     await this.#publishRun(hosted.run);
@@ -191,7 +192,7 @@ export class RunRegistry implements Runs {
     if (hosted?.stage.kind === 'live') return withHomes(hosted.stage.source);
     const ended =
       (await this.#ended.find(run)) ?? ((await this.#fetched(name)) ? await this.#ended.find(run) : undefined);
-    return ended && atRest(ended, hosted?.stage, (what) => this.#changeInactive(ended.run, what));
+    return ended && inactiveRunSource(ended, hosted?.stage, (what) => this.#changeInactive(ended.run, what));
   }
 
   async #fetched(run: string | undefined): Promise<boolean> {
@@ -199,12 +200,12 @@ export class RunRegistry implements Runs {
   }
 
   /** The supervisor of a run that this process hosts or has hosted. */
-  hosted(run: string): HostedRun | undefined {
+  hosted(run: string): RunSupervisor | undefined {
     return this.#runs.get(run);
   }
 
   /** Takes over or abandons runs according to the latest state of the cluster. */
-  onSnapshot(snapshot: Look): void {
+  onSnapshot(snapshot: ClusterSnapshot): void {
     this.#failover?.see(snapshot);
     void this.#moved?.look(snapshot);
   }
@@ -221,9 +222,9 @@ export class RunRegistry implements Runs {
     return this.#ended.close();
   }
 
-  #newRun(run: string): HostedRun {
+  #newRun(run: string): RunSupervisor {
     const { emit } = this.#options;
-    const hosted = new HostedRun(run, {
+    const hosted = new RunSupervisor(run, {
       ...this.#options,
       port: this.#host.port(),
       cpu: this.#cpu,
@@ -239,7 +240,7 @@ export class RunRegistry implements Runs {
   }
 
   /** Persists a stage change for the next process. A full disk loses only this record. */
-  #persistStage(hosted: HostedRun): void {
+  #persistStage(hosted: RunSupervisor): void {
     const { run, stage } = hosted;
     const { isLasting, runs, emit, cluster } = this.#options;
     const folder = path.join(runs, run);
@@ -269,7 +270,7 @@ export class RunRegistry implements Runs {
   }
 
   /** Continues a run that was taken over. @returns whether it resumed, or was restored as paused or failed */
-  async #adopt({ name, hosting }: Held): Promise<boolean> {
+  async #adopt({ name, hosting }: OwnedRun): Promise<boolean> {
     if (hosting.stage === 'live')
       return this.#resume(name).then(
         () => true,
@@ -279,7 +280,7 @@ export class RunRegistry implements Runs {
     return true;
   }
 
-  #restore(run: string, hosting: Held['hosting']): void {
+  #restore(run: string, hosting: OwnedRun['hosting']): void {
     const hosted = this.#newRun(run);
     if (hosting.stage === 'paused') hosted.restore({ kind: 'paused' });
     if (hosting.stage === 'failed')
@@ -295,7 +296,7 @@ export class RunRegistry implements Runs {
     hosted?.lose(why);
   }
 
-  async #changeInactive(run: string, what: ChangeAtRest): Promise<void> {
+  async #changeInactive(run: string, what: InactiveRunChange): Promise<void> {
     // The local folder is only a copy, so take ownership first. This succeeds only if no live host owns the run.
     if (!this.#isOwn(run) && !(await this.#fetched(run)))
       throw new HelioError(
@@ -351,7 +352,7 @@ export class RunRegistry implements Runs {
 
   #inactiveStatus(run: string): Partial<Pick<RunLine, 'state' | 'standing'>> {
     const stage = this.#runs.get(run)?.stage;
-    return stage === undefined ? {} : standingAtRest(run, stage);
+    return stage === undefined ? {} : inactiveRunStatus(run, stage);
   }
 
   /** The error for an island whose run has no coordinator here, or undefined for an unknown run. */

@@ -7,8 +7,8 @@ import type { Summary } from '../report/summary.ts';
 import { runIdentity } from '../run/folder/run-identity.ts';
 import { countFromNow, type SharedCpu } from '../run/lifecycle/costs.ts';
 import type { AwaitedRun, OpenedRun } from '../run/lifecycle/open-run.ts';
-import { beginLife, type LifeOptions, type RunLife } from '../run/lifecycle/run-handle.ts';
-import { AwaitedModel, anotherIslandSends } from '../run/model-upload/awaited-model.ts';
+import { type RunHandle, type StartRunOptions, startRun } from '../run/lifecycle/run-handle.ts';
+import { AwaitedModel, uploadInProgressError } from '../run/model-upload/awaited-model.ts';
 import { type DescriptionAnswer, requireInvited, takeDescription } from '../run/model-upload/model-description.ts';
 import type { HostPort } from '../run/network/port.ts';
 import { Refused } from '../run/network/refused.ts';
@@ -32,7 +32,7 @@ export type Stage =
   | { readonly kind: 'preparing' }
   /** Waiting for the first island to upload the model. The run then starts automatically. */
   | { readonly kind: 'awaiting'; readonly model: AwaitedModel }
-  | { readonly kind: 'live'; readonly life: RunLife; readonly source: LiveRun }
+  | { readonly kind: 'live'; readonly life: RunHandle; readonly source: LiveRun }
   /** Islands keep reconnecting until the run is resumed. */
   | { readonly kind: 'paused' }
   | { readonly kind: 'over'; readonly summary: Summary }
@@ -42,21 +42,21 @@ export type Stage =
 export const invitationOf = (stage: Stage): string | undefined =>
   stage.kind === 'live' ? stage.life.invitation : stage.kind === 'awaiting' ? stage.model.invitation : undefined;
 
-export interface HostedRunOptions extends Omit<LifeOptions, 'emit'> {
+export interface RunSupervisorOptions extends Omit<StartRunOptions, 'emit'> {
   readonly port: HostPort;
   readonly cpu: SharedCpu;
   /** Folder of this machine's home (`siteFolder`), whose island the dashboard can control. */
   readonly home: string;
   readonly emit: (run: string, line: ServeLine) => void;
   /** Called on every stage change, so that the host can persist it. */
-  readonly onStage: (run: HostedRun) => void;
+  readonly onStage: (run: RunSupervisor) => void;
 }
 
 /** Supervises one run on a host, and isolates its failures from the other runs. */
-export class HostedRun {
+export class RunSupervisor {
   /** The name of the run's folder. */
   readonly run: string;
-  readonly #options: HostedRunOptions;
+  readonly #options: RunSupervisorOptions;
   #stage: Stage = { kind: 'preparing' };
   /** Settles when the current session has ended and the folder is unlocked. */
   #sessionEnded: Promise<void> = Promise.resolve();
@@ -66,7 +66,7 @@ export class HostedRun {
   #described: PreparedRun | undefined;
   readonly #concluded = Promise.withResolvers<Summary>();
 
-  constructor(run: string, options: HostedRunOptions) {
+  constructor(run: string, options: RunSupervisorOptions) {
     this.run = run;
     this.#options = options;
     // A multi-run host reads the stage instead of awaiting this promise.
@@ -106,7 +106,7 @@ export class HostedRun {
         await this.#await(opened);
         return cpu.end();
       }
-      const life = await beginLife(opened, port, since, {
+      const life = await startRun(opened, port, since, {
         ...this.#options,
         emit: (line) => {
           if (line.kind === 'record') source?.saw(line.record);
@@ -172,7 +172,7 @@ export class HostedRun {
     await requireInvited(request, life.identity.publicKey, runIdentity(job.name, folder));
     // The run may have restarted during the check. "Settled" would send the island to a run that is not live yet.
     if (this.#stage !== stage) return this.describe(request);
-    if (this.#isBeingDescribed || this.#described !== undefined) throw anotherIslandSends();
+    if (this.#isBeingDescribed || this.#described !== undefined) throw uploadInProgressError();
     const isOpen = (): boolean =>
       this.#stage === stage &&
       isExternal(job) &&
@@ -280,7 +280,7 @@ export class HostedRun {
     });
   }
 
-  async #watch(life: RunLife, opened: OpenedRun): Promise<void> {
+  async #watch(life: RunHandle, opened: OpenedRun): Promise<void> {
     let restart: OpenedRun | undefined;
     try {
       const summary = await life.over;

@@ -5,10 +5,10 @@ import type { Summary } from '../report/summary.ts';
 import { refuseIfHosted } from '../run/folder/run-lock.ts';
 import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
 import { openRun, type RunOrigin } from '../run/lifecycle/open-run.ts';
-import type { RunLife } from '../run/lifecycle/run-handle.ts';
+import type { RunHandle } from '../run/lifecycle/run-handle.ts';
 import { requireFreePort } from '../run/network/port.ts';
 import { readJson } from '../util/files.ts';
-import { count, duration, severalOf } from '../util/format.ts';
+import { abbreviatedList, count, duration } from '../util/format.ts';
 import { RunHost, type RunHostOptions } from './host.ts';
 
 export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' | 'dataRoots' | 'isLasting'> {
@@ -110,7 +110,7 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
 async function serveResult(
   host: RunHost,
   run: string,
-  sites: ReturnType<RunLife['resultFetchers']>,
+  sites: ReturnType<RunHandle['resultFetchers']>,
   { stop, interrupt, handOver, emit, lingerS = 0 }: HostRunOptions,
 ): Promise<void> {
   const signal = AbortSignal.any([stop, interrupt, handOver].filter((each) => each !== undefined));
@@ -120,7 +120,7 @@ async function serveResult(
   if (missing.length < sites.length) say(`${count(sites.length - missing.length, 'site')} downloaded the result`);
   if (missing.length > 0)
     say(
-      `the result did not reach ${severalOf(missing.map(({ island }) => island))}: send it (heliotrope runs share ${run}), or serve it again (heliotrope serve --resume ${run} --linger 24h)`,
+      `the result did not reach ${abbreviatedList(missing.map(({ island }) => island))}: send it (heliotrope runs share ${run}), or serve it again (heliotrope serve --resume ${run} --linger 24h)`,
     );
   if (lingerS === 0 || signal.aborted) return;
   say(

@@ -12,18 +12,18 @@
 import { decodeFloats } from '../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../protocol/messages.ts';
 import { holdsOutOwn } from '../protocol/run-file/job.ts';
-import type { CoordinatorConnection, Incoming, IslandHost } from './core/platform.ts';
+import type { CoordinatorConnection, Incoming, IslandPlatform } from './core/platform.ts';
 import { SessionContext } from './core/session/context.ts';
 import type { Counters } from './core/session/counters.ts';
 import type { SessionHooks } from './core/session/feature.ts';
 import { FragmentSync } from './core/session/fragment-sync.ts';
-import { ConnectionInbox, LeftAtWork } from './core/session/inbox.ts';
+import { ConnectionInbox, TaskAbandoned } from './core/session/inbox.ts';
 import { SessionStartup } from './core/session/startup.ts';
-import type { IslandEffect, IslandEvent, Told } from './core/state.ts';
+import type { InboundMessage, IslandEffect, IslandEvent } from './core/state.ts';
 import { activity, isWanted } from './core/state-machine.ts';
 import type { IslandExchange, IslandTrainer } from './core/trainer-interface.ts';
 import { handlerFor } from './core/transition.ts';
-import { ISLAND_FEATURES, reactIsland } from './features/table.ts';
+import { ISLAND_FEATURES, transitionIsland } from './features/table.ts';
 
 export type Ending = 'finished' | 'interrupted' | 'failed';
 
@@ -43,7 +43,7 @@ export class IslandSession {
   #resultOf: string | undefined;
 
   constructor(
-    platform: IslandHost,
+    platform: IslandPlatform,
     connection: CoordinatorConnection,
     trainer: IslandTrainer,
     exchange: IslandExchange,
@@ -111,7 +111,7 @@ export class IslandSession {
     try {
       return await this.#loop();
     } catch (error) {
-      if (error instanceof LeftAtWork) return 'interrupted';
+      if (error instanceof TaskAbandoned) return 'interrupted';
       throw error;
     }
   }
@@ -171,7 +171,7 @@ export class IslandSession {
     for (const feature of this.#features) await feature.onTransfer?.(content, payload);
   }
 
-  #parse(message: CoordinatorMessage): Told {
+  #parse(message: CoordinatorMessage): InboundMessage {
     if (message.kind === 'admitted') this.#resultOf = message.capabilities.includes('result') ? message.run : undefined;
     if (message.kind !== 'welcome') return message;
     const welcome = this.#startup.welcome(message);
@@ -181,7 +181,7 @@ export class IslandSession {
 
   async #dispatch(event: IslandEvent): Promise<void> {
     const context = this.#context;
-    const { state, effects } = reactIsland(context.state, event);
+    const { state, effects } = transitionIsland(context.state, event);
     // A market provider (`cli/market/provide.ts`) waits for the text "training from step" in an island's log.
     if (state.training && !context.state.training)
       context.platform.say(this.isAsked ? 'answering' : `training from step ${state.place}`);

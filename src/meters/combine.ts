@@ -6,7 +6,7 @@ import type { Doubt } from './watch.ts';
 /** Combines the values of several meters into one value per quantity. */
 
 /** The latest state of one quantity of one meter. */
-export interface Held {
+export interface QuantityState {
   readonly meter: string;
   /** Position of the meter in the set: two meters may have the same name. */
   readonly index?: number;
@@ -38,7 +38,7 @@ const ADDED: ReadonlySet<Quantity> = new Set<Quantity>(['pv-power', 'battery-pow
  * The meters that count for a quantity. An aggregator (evcc, Home Assistant) already includes the devices that it
  * reads, so beside one only meters with `separate: true` are added. Without one, all but `separate: false` are.
  */
-export function countedParts(states: readonly Held[], quantity: Quantity): readonly Held[] {
+export function countedParts(states: readonly QuantityState[], quantity: Quantity): readonly QuantityState[] {
   const parts = states.filter((each) => each.quantity === quantity && each.state !== 'absent');
   if (!ADDED.has(quantity)) return parts;
   const total = parts.find(({ isAggregator, isSeparate }) => isAggregator === true && isSeparate === undefined);
@@ -47,7 +47,7 @@ export function countedParts(states: readonly Held[], quantity: Quantity): reado
 }
 
 /** The unresponsive meters that leave the quantity unknown: any part of a sum, or all of several redundant meters. */
-export function silentParts(states: readonly Held[], quantity: Quantity): readonly Held[] {
+export function silentParts(states: readonly QuantityState[], quantity: Quantity): readonly QuantityState[] {
   const parts = countedParts(states, quantity);
   const silent = parts.filter(({ state }) => state !== 'fresh');
   return ADDED.has(quantity) || silent.length === parts.length ? silent : [];
@@ -59,7 +59,7 @@ export function silentParts(states: readonly Held[], quantity: Quantity): readon
  *
  * @returns undefined if the value is unknown
  */
-export function combined(states: readonly Held[], quantity: Quantity): Reading | undefined {
+export function combined(states: readonly QuantityState[], quantity: Quantity): Reading | undefined {
   if (silentParts(states, quantity).length > 0) return undefined;
   const parts = countedParts(states, quantity).flatMap(({ state, reading }) => (state === 'fresh' ? [reading!] : []));
   if (quantity === 'battery-charge') return parts.toSorted((a, b) => a.value - b.value)[0];
@@ -80,7 +80,7 @@ export function combined(states: readonly Held[], quantity: Quantity): Reading |
 const SAME_PLANT = { minW: 200, tolerance: 0.05 } as const;
 
 /** Names the meters that are left out of a sum, or may be counted twice, unless the owner has set `separate`. */
-export function overlapNotes(states: readonly Held[]): readonly string[] {
+export function overlapNotes(states: readonly QuantityState[]): readonly string[] {
   return (['pv-power', 'battery-power'] as const).flatMap((quantity) => {
     const counted = countedParts(states, quantity);
     const undecided = states.filter(

@@ -1,10 +1,10 @@
 import { backoffMs } from '../util/backoff.ts';
 import type { HelioError } from '../util/errors.ts';
-import { combined, type Held, overlapNotes } from './combine.ts';
+import { combined, overlapNotes, type QuantityState } from './combine.ts';
 import type { Meter, Outcome, Quantity, Reading } from './core/reading.ts';
-import { type Doubt, stuck, type Trace, weigh } from './watch.ts';
+import { type Doubt, detectFrozenMeter, screenReading, type Trace } from './watch.ts';
 
-export type { Held };
+export type { QuantityState as Held };
 
 export interface MeterSetOptions {
   /** Polling interval for a responsive meter. */
@@ -107,7 +107,7 @@ export class MeterSet {
   }
 
   /** The state of every quantity, in meter order. */
-  held(): readonly Held[] {
+  held(): readonly QuantityState[] {
     const nowMs = this.#monotonicMs();
     return this.#polled.flatMap(({ meter, entries }, index) =>
       meter.quantities.map((quantity) => ({ ...stateOf(meter, quantity, entries.get(quantity), nowMs), index })),
@@ -122,7 +122,7 @@ export class MeterSet {
       const entry = entries.get(outcome.quantity) ?? { trace: {}, failures: 0 };
       entries.set(outcome.quantity, entry);
       if (outcome.ok) {
-        const { trace, doubt } = weigh(entry.trace, outcome.reading);
+        const { trace, doubt } = screenReading(entry.trace, outcome.reading);
         entry.trace = trace;
         entry.doubt = doubt;
         entry.problem = undefined;
@@ -167,7 +167,7 @@ export class MeterSet {
     );
     if (powers.length === 0) return;
     const wallMs = Math.max(...powers.map(({ atMs }) => atMs));
-    const doubt = stuck(
+    const doubt = detectFrozenMeter(
       powers.map(({ quantity }) => entries.get(quantity)!.trace),
       wallMs,
     );
@@ -185,7 +185,7 @@ function stateOf(
   quantity: Quantity,
   entry: Entry | undefined,
   nowMs: number,
-): Held {
+): QuantityState {
   const { trace, believedAtMs: acceptedAtMs, doubt, failures = 0, problem } = entry ?? { trace: {} };
   const reading = trace.believed;
   const ageMs = acceptedAtMs === undefined ? undefined : nowMs - acceptedAtMs;

@@ -1,11 +1,11 @@
 import type { Origin } from '../energy/figure.ts';
 import { HelioError } from '../util/errors.ts';
-import { unusable } from './core/fault.ts';
+import { unusableResponse } from './core/fault.ts';
 import { converted, type Meter, type Outcome, QUANTITY_UNITS, type Quantity, type Reading } from './core/reading.ts';
 import { type AnyTerm, type Evaluated, evaluate, termsOf } from './template/evaluate.ts';
 import type { MeterTemplate, TemplateOf, TermOf, ValueOf } from './template/schema.ts';
-import { type Filled, filledIn, type Settings } from './template/settings.ts';
-import type { ReadWanted, Transport } from './transport/transport.ts';
+import { type FilledTemplate, fillTemplate, type Settings } from './template/settings.ts';
+import type { TermReader, Transport } from './transport/transport.ts';
 
 /** A meter defined by a template. It connects on the first read. */
 export interface TemplateMeter extends Meter {
@@ -25,7 +25,7 @@ export async function openMeter(
   settings: Settings,
   clock: () => number = Date.now,
 ): Promise<TemplateMeter> {
-  const filled = filledIn(template, settings);
+  const filled = fillTemplate(template, settings);
   const common = { filled, clock };
   // Transports are loaded lazily.
   switch (filled.template.source) {
@@ -43,7 +43,7 @@ export async function openMeter(
 }
 
 interface Common {
-  readonly filled: Filled;
+  readonly filled: FilledTemplate;
   readonly clock: () => number;
 }
 
@@ -93,7 +93,7 @@ function meterOf<T extends AnyTerm>(
   { filled: { template, signOf, isSeparate, warnings = [] }, clock }: Common,
   values: () => readonly ValueOf<T>[] | undefined,
   notes: () => readonly string[],
-  poll: () => Promise<ReadWanted<T>>,
+  poll: () => Promise<TermReader<T>>,
   close: () => Promise<void>,
 ): TemplateMeter {
   const { name } = template;
@@ -109,7 +109,7 @@ function meterOf<T extends AnyTerm>(
       return values()?.map(({ quantity }) => quantity) ?? EXPECTED;
     },
     async read() {
-      let read: ReadWanted<T>;
+      let read: TermReader<T>;
       try {
         read = await poll();
       } catch (error) {
@@ -150,7 +150,11 @@ function meterOf<T extends AnyTerm>(
 }
 
 const notInstalled = (name: string, quantity: Quantity): HelioError =>
-  unusable(name, `the device reports no ${quantity}`, 'If the home has this part, check its connection to the device.');
+  unusableResponse(
+    name,
+    `the device reports no ${quantity}`,
+    'If the home has this part, check its connection to the device.',
+  );
 
 /** Connection errors, after which further reads in this poll would only time out. */
 const CONNECTION_ERRORS: ReadonlySet<string> = new Set(['HELIO-6101', 'HELIO-6104', 'HELIO-6105']);
@@ -165,7 +169,7 @@ function rest(values: readonly { readonly quantity: Quantity }[], outcomes: read
 const explained = (name: string, error: unknown): HelioError =>
   error instanceof HelioError
     ? error
-    : unusable(name, `reading it failed: ${String(error).slice(0, 300)}`, 'Report this with the template.');
+    : unusableResponse(name, `reading it failed: ${String(error).slice(0, 300)}`, 'Report this with the template.');
 
 /** Negative power up to this is the standby consumption of an inverter or plug, and counts as 0. */
 const STANDBY_W = 50;
@@ -181,7 +185,7 @@ function readingOf<T>(
 ): Reading {
   const { quantity, unit, scale = 1, sign, none, absolute, quality } = value;
   if (raw === null && none === undefined)
-    throw unusable(name, `the device reports no ${quantity}`, 'It may be asleep, or lack this component.');
+    throw unusableResponse(name, `the device reports no ${quantity}`, 'It may be asleep, or lack this component.');
   // Adding 0 turns -0 into 0.
   const signed = raw === null ? none! : raw * scale * sign * ownerSign + 0;
   const scaled = absolute === true && quantity === 'pv-power' ? Math.abs(signed) : signed;
@@ -196,14 +200,14 @@ function readingOf<T>(
 /** @throws HelioError HELIO-6102 for an implausible value */
 export function bounded(quantity: Quantity, value: number, name: string): number {
   const impossible = (why: string): HelioError =>
-    unusable(name, `${quantity} is ${value}, ${why}`, 'Check path, unit, scale and sign in its template.');
+    unusableResponse(name, `${quantity} is ${value}, ${why}`, 'Check path, unit, scale and sign in its template.');
   if (!Number.isFinite(value)) throw impossible('which is not a number');
   switch (QUANTITY_UNITS[quantity]) {
     case 'W':
       if (Math.abs(value) > MAX_W) throw impossible(`which exceeds the plausible maximum of ${MAX_W} W`);
       if (quantity === 'grid-power' || quantity === 'battery-power' || value >= 0) return value;
       if (value < -STANDBY_W)
-        throw unusable(
+        throw unusableResponse(
           name,
           `${quantity} is ${value}, but it is never negative`,
           `If the meter is installed in reverse, set sign.${quantity}=-1. If that is already set, remove it.`,

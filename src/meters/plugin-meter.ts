@@ -1,6 +1,6 @@
 /** Adapts a meter from a plug-in (`util/plugins.ts`), applying the same range checks as for templates. */
 import { HelioError } from '../util/errors.ts';
-import { unusable, within } from './core/fault.ts';
+import { unusableResponse, within } from './core/fault.ts';
 import { type Outcome, QUANTITIES, QUANTITY_UNITS, type Quantity } from './core/reading.ts';
 import { bounded, type TemplateMeter } from './meter.ts';
 import type { Settings } from './template/settings.ts';
@@ -48,12 +48,12 @@ export async function openPluginMeter(name: string, create: MeterFactory, settin
     problem:
       error instanceof HelioError
         ? error
-        : unusable(name, `read failed: ${error}`, 'Check the device and its plug-in.'),
+        : unusableResponse(name, `read failed: ${error}`, 'Check the device and its plug-in.'),
   });
   const outcomeOf = (quantity: Quantity, value: unknown): Outcome => {
     try {
       if (typeof value !== 'number')
-        throw unusable(name, `${quantity} is ${JSON.stringify(value)}`, 'Return a number.');
+        throw unusableResponse(name, `${quantity} is ${JSON.stringify(value)}`, 'Return a number.');
       const origin = { quality: 'measured', method: name } as const;
       const unit = QUANTITY_UNITS[quantity];
       return {

@@ -31,12 +31,12 @@ const JUMP_PERCENT = 40;
 export const STUCK_MS = 15 * 60_000;
 export const STUCK_ALONE_MS = 60 * 60_000;
 
-export interface Weighed {
+export interface ScreenedReading {
   readonly trace: Trace;
   readonly doubt: Doubt | undefined;
 }
 
-export function weigh({ believed, doubted, sameSinceMs }: Trace, reading: Reading): Weighed {
+export function screenReading({ believed, doubted, sameSinceMs }: Trace, reading: Reading): ScreenedReading {
   const last = doubted ?? believed;
   const since = last?.value === reading.value && sameSinceMs !== undefined ? sameSinceMs : reading.atMs;
   const doubt = believed === undefined ? undefined : doubtOf(believed, reading);
@@ -67,7 +67,7 @@ function doubtOf(before: Reading, { quantity, value, atMs }: Reading): Doubt | u
  *
  * @param traces one per measured power
  */
-export function stuck(traces: readonly Trace[], nowMs: number): Doubt | undefined {
+export function detectFrozenMeter(traces: readonly Trace[], nowMs: number): Doubt | undefined {
   const live = traces.filter(({ believed }) => believed !== undefined && believed.value !== 0);
   if (live.length === 0) return undefined;
   const sinceMs = Math.max(...live.map(({ sameSinceMs }) => sameSinceMs ?? nowMs));

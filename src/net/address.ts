@@ -4,7 +4,7 @@ import { isIPv6 } from 'node:net';
  * The key by which an address is rate-limited: an IPv4 address itself, also when mapped into IPv6 (RFC 4291, 2.5.5.2), and the /64 of an IPv6 address, as one home or
  * server owns a whole /64 (RFC 6177).
  */
-export function countedAs(address: string): string {
+export function rateLimitKey(address: string): string {
   const plain = address.replace(/%.*$/, '').toLowerCase();
   const mapped = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/.exec(plain)?.[1];
   if (mapped !== undefined) return mapped;
@@ -14,7 +14,7 @@ export function countedAs(address: string): string {
 
 /** An address's networks, from narrowest to widest. An attacker's addresses tend to share few networks. */
 export function networksOf(address: string): readonly string[] {
-  const own = countedAs(address);
+  const own = rateLimitKey(address);
   const parts = own.includes(':') ? own.split('::')[0]!.split(':') : own.split('.');
   const separator = own.includes(':') ? ':' : '.';
   return [own, ...[3, 2].map((count) => parts.slice(0, count).join(separator))];

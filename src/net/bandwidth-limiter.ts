@@ -1,11 +1,11 @@
-import type { Turns } from '../protocol/channel.ts';
+import type { SendScheduler } from '../protocol/channel.ts';
 import { LinkShare } from '../protocol/link-share.ts';
 
 /** A monotonic clock that all threads share. */
 const nowUs = (): bigint => process.hrtime.bigint() / 1_000n;
 
 /** Paces sends under a bandwidth cap, first come, first served, so that busy connections share the link evenly. */
-export class LinkTurns implements Turns {
+export class BandwidthLimiter implements SendScheduler {
   readonly share: LinkShare;
 
   /** @param memory the shared state of another thread's limiter */

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
-import { LEAST_BYTES, StreamRate, smoothedRate } from '../protocol/stream-rate.ts';
+import { MIN_SAMPLE_BYTES, StreamRate, smoothedRate } from '../protocol/stream-rate.ts';
 
 /** The ping interval, and the number of samples whose minimum is the round-trip time; the others include queuing. */
 const PING_MS = 30_000;
@@ -10,7 +10,7 @@ const ROUND_TRIPS = 5;
  * Measures a connection's bandwidth and latency from its regular traffic. Every WebSocket implementation answers pings
  * (RFC 6455, section 5.5.2), so a ping sent after a transfer shows when the transfer has arrived.
  */
-export class LinkMeter {
+export class BandwidthMeter {
   readonly #socket: WebSocket;
   readonly #nowMs: () => number;
   readonly #in = new StreamRate();
@@ -74,7 +74,7 @@ export class LinkMeter {
     if (this.#hasLeft) return;
     const transfer = this.#transfer;
     this.#transfer = undefined;
-    if (transfer !== undefined && transfer.bytes >= LEAST_BYTES) this.#ping(transfer);
+    if (transfer !== undefined && transfer.bytes >= MIN_SAMPLE_BYTES) this.#ping(transfer);
   }
 
   #ping(transfer: Transfer | undefined): void {

@@ -1,9 +1,9 @@
 import { createServer, type IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { readStreamPlace, STREAMS } from '../protocol/streams.ts';
+import { readStreamHeader, STREAMS } from '../protocol/streams.ts';
 import type { ConnectionGuard } from './connection-guard.ts';
-import { addressOfRequest, isHandedOn, noteHandedOn } from './request-address.ts';
+import { addressOfRequest, isProxied, markProxied } from './request-address.ts';
 import { StreamBundle } from './stream-bundle.ts';
 
 /**
@@ -24,7 +24,7 @@ export class Bundling {
     this.#http.on('upgrade', (request, socket, head) => {
       const opened = this.#silent.get(socket)!;
       this.#silent.delete(socket);
-      if (isHandedOn(opened)) noteHandedOn(request, addressOfRequest(opened));
+      if (isProxied(opened)) markProxied(request, addressOfRequest(opened));
       upgrade(request, socket, head);
     });
     this.#http
@@ -35,7 +35,7 @@ export class Bundling {
   /** Adds a stream to its bundle. @returns false if it fits no bundle */
   take(request: IncomingMessage): boolean {
     const { headers, socket } = request;
-    const place = readStreamPlace(String(headers[STREAMS]));
+    const place = readStreamHeader(String(headers[STREAMS]));
     if (place === undefined || socket.destroyed || socket instanceof StreamBundle) return false;
     const { bundle, index, count } = place;
     const streams = this.#waiting.get(bundle) ?? Array.from({ length: count }, () => undefined);

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import { countedAs } from './address.ts';
+import { rateLimitKey } from './address.ts';
 import { type ConnectionLimits, RateByAddress, TokenBucket } from './limits.ts';
 import { streamsOf } from './stream-bundle.ts';
 
@@ -18,7 +18,7 @@ const TURNED_AWAY = [
   'refused-before',
   'pressed',
 ] as const;
-export type TurnedAway = (typeof TURNED_AWAY)[number];
+export type RejectionReason = (typeof TURNED_AWAY)[number];
 
 /** Maximum remembered addresses of authenticated clients. */
 const MAX_MEMBERS = 20_000;
@@ -40,7 +40,7 @@ interface PendingConnection {
 export class ConnectionGuard {
   readonly #limits: ConnectionLimits;
   readonly #nowMs: () => number;
-  readonly #turnedAway: (why: TurnedAway) => void;
+  readonly #turnedAway: (why: RejectionReason) => void;
   readonly #pending = new Set<PendingConnection>();
   /** By remote address and port: with TLS one connection has two sockets, the raw one and the encrypted one. */
   readonly #byEnd = new Map<string, PendingConnection>();
@@ -63,7 +63,7 @@ export class ConnectionGuard {
   constructor(
     limits: ConnectionLimits,
     nowMs: () => number,
-    turnedAway: (why: TurnedAway) => void,
+    turnedAway: (why: RejectionReason) => void,
     members: readonly string[] = [],
   ) {
     for (const address of members.slice(-MAX_MEMBERS)) this.#members.add(address);
@@ -103,7 +103,7 @@ export class ConnectionGuard {
     const { remoteAddress } = socket;
     // It was reset before it was accepted: it has no remote address.
     if (remoteAddress === undefined) return this.#close(socket, 'gone');
-    const address = countedAs(remoteAddress);
+    const address = rateLimitKey(remoteAddress);
     // Authenticated connections are never evicted for a new one.
     if (this.#sockets >= this.#limits.sockets && !this.#closeOldest(this.#busiest()))
       return this.#close(socket, 'full');
@@ -127,13 +127,13 @@ export class ConnectionGuard {
    * cameFrom}).
    */
   trust(addresses: readonly string[]): void {
-    this.#hosts = new Set(addresses.map(countedAs));
+    this.#hosts = new Set(addresses.map(rateLimitKey));
   }
 
   /** Attributes a proxied connection to its original address. */
   cameFrom(socket: Socket, remoteAddress: string): void {
     const pending = this.#byEnd.get(endOf(socket));
-    const address = countedAs(remoteAddress);
+    const address = rateLimitKey(remoteAddress);
     if (pending === undefined || pending.address === address) return;
     this.#leaveAddress(pending);
     pending.address = address;
@@ -191,19 +191,19 @@ export class ConnectionGuard {
 
   /** Counts a refusal against an address. */
   refused(address: string): void {
-    this.#refusals.take(countedAs(address), this.#nowMs());
+    this.#refusals.take(rateLimitKey(address), this.#nowMs());
   }
 
   /** False while an address is blocked after too many refusals. */
   mayAsk(address: string): boolean {
-    if (this.#refusals.has(countedAs(address), this.#nowMs())) return true;
+    if (this.#refusals.has(rateLimitKey(address), this.#nowMs())) return true;
     this.#turnedAway('refused-before');
     return false;
   }
 
   /** Counts an HTTP request. @returns whether it is within the address's rate limit */
   mayRequest(address: string): boolean {
-    return this.#requests.take(countedAs(address), this.#nowMs());
+    return this.#requests.take(rateLimitKey(address), this.#nowMs());
   }
 
   #add(socket: Socket, address: string): PendingConnection {
@@ -249,7 +249,7 @@ export class ConnectionGuard {
     return true;
   }
 
-  #close(socket: Socket, why: TurnedAway): void {
+  #close(socket: Socket, why: RejectionReason): void {
     this.#turnedAway(why);
     socket.destroy();
   }

@@ -14,7 +14,7 @@ export interface Address {
   readonly certificate: string | undefined;
 }
 
-export interface Question {
+export interface JsonRequest {
   readonly method: 'GET' | 'POST';
   /** Path and query. */
   readonly at: string;
@@ -77,9 +77,9 @@ const unreachable = (host: string, port: number, error: Error, remedy: string): 
   });
 
 /** @throws HelioError HELIO-4002 if the host does not answer, or the error that the host returns */
-export async function ask<T>(
+export async function requestJson<T>(
   { host, port, secure, certificate }: Address,
-  { method, at, body, authorization, withinMs = ANSWER_MS, alone = false, remedy }: Question,
+  { method, at, body, authorization, withinMs = ANSWER_MS, alone = false, remedy }: JsonRequest,
 ): Promise<T> {
   // The certificate is pinned, so its host name is not checked.
   const trust = certificate === undefined ? {} : { ca: certificate, checkServerIdentity: () => undefined };

@@ -78,7 +78,7 @@ const MESSAGES: Rate = { burst: 2_000, perS: 200 };
 const UNAUTHENTICATED_MESSAGES: Rate = { burst: 8, perS: 1 };
 
 export const messageLimit = (nowMs: number): TokenBucket => new TokenBucket(MESSAGES.burst, MESSAGES.perS, nowMs);
-export const strangersLimit = (nowMs: number): TokenBucket =>
+export const unauthenticatedLimit = (nowMs: number): TokenBucket =>
   new TokenBucket(UNAUTHENTICATED_MESSAGES.burst, UNAUTHENTICATED_MESSAGES.perS, nowMs);
 
 /** Limits on unauthenticated connections ("strangers"). */

@@ -8,12 +8,12 @@ import { refusal } from '../protocol/refusal.ts';
 import { STREAMS } from '../protocol/streams.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { Bundling } from './bundling.ts';
-import { ConnectionGuard, type TurnedAway } from './connection-guard.ts';
+import { ConnectionGuard, type RejectionReason } from './connection-guard.ts';
 import { EventLoopLoad } from './event-loop-load.ts';
 import { type ConnectionLimits, connectionLimits } from './limits.ts';
-import { type KnownNames, refusalOf } from './origin-check.ts';
-import { coordinatorPlace, islandPlace, pathOf } from './paths.ts';
-import { addressOfRequest, isHandedOn, noteHandedOn } from './request-address.ts';
+import { checkOrigin, type KnownNames } from './origin-check.ts';
+import { coordinatorRoute, islandRoute, pathOf } from './paths.ts';
+import { addressOfRequest, isProxied, markProxied } from './request-address.ts';
 import { StreamBundle } from './stream-bundle.ts';
 
 export interface ListenerOptions {
@@ -30,30 +30,30 @@ export interface ListenerOptions {
   /** Called for an unexpected error that affects one connection. */
   readonly onFault?: ((error: unknown, place: string) => void) | undefined;
   /** Handles requests that are not for a coordinator. */
-  readonly front?: Answer | undefined;
+  readonly front?: RequestHandler | undefined;
   /** Paths that `front` always handles, even if there is only one run. */
   readonly ofAll?: readonly string[] | undefined;
   /** The original address of a request that another host of the cluster has proxied; otherwise undefined. */
   readonly handedOn?: ((request: IncomingMessage) => string | undefined) | undefined;
   /** Finds the proxy to the host that owns a run; undefined if no host does. */
-  readonly elsewhere?: ((run: string) => Promise<HandOn | undefined>) | undefined;
+  readonly elsewhere?: ((run: string) => Promise<UpgradeProxy | undefined>) | undefined;
   /** The error for an island whose run is not on this host. */
   readonly absent?: ((run: string | undefined) => HelioError | undefined) | undefined;
 }
 
 /** Proxies a connection. Rejects if the other host is unreachable and nothing has been sent yet. */
-export type HandOn = (request: IncomingMessage, socket: Duplex, head: Buffer) => Promise<void>;
+export type UpgradeProxy = (request: IncomingMessage, socket: Duplex, head: Buffer) => Promise<void>;
 
-export type Answer = (request: IncomingMessage, response: ServerResponse) => Promise<void>;
+export type RequestHandler = (request: IncomingMessage, response: ServerResponse) => Promise<void>;
 
 /** The handlers of one run on a shared port. */
-export interface RunAtPort {
+export interface RunEndpoint {
   /** Whether a request comes from an authenticated island, which exempts it from the request rate limit. */
   readonly knows: (request: IncomingMessage) => boolean;
-  readonly request: Answer;
+  readonly request: RequestHandler;
   /** Accepts a new, unauthenticated WebSocket. */
   readonly socket: (socket: WebSocket, wire: Socket, address: string) => void;
-  readonly turnedAway: (why: TurnedAway) => void;
+  readonly turnedAway: (why: RejectionReason) => void;
 }
 
 /** Event loop utilization above which unauthenticated connections are shed. */
@@ -87,7 +87,7 @@ export class Listener {
   readonly #proxied = new Set<Duplex>();
   #persisted: { readonly newest: string | undefined; readonly nextMs: number } = { newest: undefined, nextMs: 0 };
   /** By name and alias. */
-  readonly #runs = new Map<string, RunAtPort>();
+  readonly #runs = new Map<string, RunEndpoint>();
   readonly #ticker: NodeJS.Timeout;
 
   private constructor(options: ListenerOptions, http: HttpServer) {
@@ -115,7 +115,7 @@ export class Listener {
   }
 
   /** Routes paths with these names to a run. @returns a function that detaches the run */
-  attach(names: readonly string[], run: RunAtPort): () => void {
+  attach(names: readonly string[], run: RunEndpoint): () => void {
     for (const name of names) this.#runs.set(name, run);
     return () => {
       for (const name of names) if (this.#runs.get(name) === run) this.#runs.delete(name);
@@ -209,7 +209,7 @@ export class Listener {
   #noteHandedOn(request: IncomingMessage): void {
     const address = this.#options.handedOn?.(request);
     if (address === undefined) return;
-    noteHandedOn(request, address);
+    markProxied(request, address);
     this.guard.cameFrom(request.socket, address);
   }
 
@@ -233,9 +233,9 @@ export class Listener {
   }
 
   /** Routes a request to a coordinator or to the host's `front`. Without a `front`, a single run handles everything. */
-  #answerOf(request: IncomingMessage): { readonly run: RunAtPort | undefined; readonly answer: Answer } {
+  #answerOf(request: IncomingMessage): { readonly run: RunEndpoint | undefined; readonly answer: RequestHandler } {
     const path = pathOf(request.url) ?? '';
-    const place = this.#options.ofAll?.includes(path) === true ? undefined : coordinatorPlace(path);
+    const place = this.#options.ofAll?.includes(path) === true ? undefined : coordinatorRoute(path);
     const run = place === undefined ? undefined : this.#run(place.run);
     if (place !== undefined && run !== undefined) {
       const { search } = new URL(request.url!, 'http://localhost');
@@ -246,7 +246,7 @@ export class Listener {
   }
 
   /** @param name undefined selects the only run, if there is exactly one */
-  #run(name: string | undefined): RunAtPort | undefined {
+  #run(name: string | undefined): RunEndpoint | undefined {
     if (name !== undefined) return this.#runs.get(name);
     const all = new Set(this.#runs.values());
     return all.size === 1 ? [...all][0] : undefined;
@@ -258,7 +258,7 @@ export class Listener {
     this.#noteHandedOn(request);
     const path = pathOf(request.url);
     if (path === undefined) return this.#turnAway(socket, '400 Bad Request', 'malformed');
-    const place = islandPlace(path);
+    const place = islandRoute(path);
     if (place === undefined) return this.#turnAway(socket, '404 Not Found', 'path');
     const why = this.#refusal(request);
     if (why !== undefined)
@@ -268,7 +268,7 @@ export class Listener {
     if (run === undefined && !this.guard.mayAsk(address)) return void socket.destroy();
     const { elsewhere } = this.#options;
     // The streams of a bundle are proxied individually, so that the other host counts each.
-    const stays = isHandedOn(request) || socket instanceof StreamBundle;
+    const stays = isProxied(request) || socket instanceof StreamBundle;
     if (run !== undefined || place.run === undefined || elsewhere === undefined || stays)
       return this.#accept(request, socket, head, run, place.run);
     const refuse = (): void => this.#accept(request, socket, head, undefined, place.run);
@@ -292,7 +292,7 @@ export class Listener {
     request: IncomingMessage,
     socket: Duplex,
     head: Buffer,
-    run: RunAtPort | undefined,
+    run: RunEndpoint | undefined,
     name: string | undefined,
   ): void {
     if (request.headers.upgrade === STREAMS) {
@@ -309,10 +309,10 @@ export class Listener {
   }
 
   #refusal(request: IncomingMessage): 'host' | 'origin' | undefined {
-    return isHandedOn(request) ? undefined : refusalOf(request.headers, this.#options.known);
+    return isProxied(request) ? undefined : checkOrigin(request.headers, this.#options.known);
   }
 
-  #turnAway(socket: Duplex, status: string, why: TurnedAway): void {
+  #turnAway(socket: Duplex, status: string, why: RejectionReason): void {
     this.#count(why);
     socket.on('error', () => socket.destroy());
     if (!socket.writable) return void socket.destroy();
@@ -329,7 +329,7 @@ export class Listener {
   }
 
   /** Counts a rejection in the metrics of every run, since its target run is unknown. */
-  #count(why: TurnedAway): void {
+  #count(why: RejectionReason): void {
     for (const run of new Set(this.#runs.values())) run.turnedAway(why);
   }
 
@@ -338,7 +338,7 @@ export class Listener {
   }
 }
 
-const notFound: Answer = async (_, response) => void response.writeHead(404, { connection: 'close' }).end();
+const notFound: RequestHandler = async (_, response) => void response.writeHead(404, { connection: 'close' }).end();
 
 const notHere = (run: string | undefined): HelioError =>
   run === undefined

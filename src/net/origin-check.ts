@@ -13,10 +13,10 @@ export interface KnownNames {
   readonly origins: readonly string[];
 }
 
-export type Refusal = 'host' | 'origin';
+export type OriginRefusal = 'host' | 'origin';
 
 /** @returns the header that fails the check, or undefined */
-export function refusalOf({ host, origin }: IncomingHttpHeaders, known: KnownNames): Refusal | undefined {
+export function checkOrigin({ host, origin }: IncomingHttpHeaders, known: KnownNames): OriginRefusal | undefined {
   const name = nameIn(host);
   if (name === undefined || !isKnown(name, known.hosts)) return 'host';
   if (origin === undefined || known.origins.includes(origin)) return undefined;

@@ -1,7 +1,7 @@
 import { RUN_PATH } from '../protocol/messages.ts';
 
 /** The run that a URL path addresses. */
-export interface Place {
+export interface RunRoute {
   /** Undefined means the port's only run. */
   readonly run: string | undefined;
   /** The path relative to the run. */
@@ -15,14 +15,14 @@ const OWN = /^\/(healthz|readyz|metrics|v1\/(status|join-requests|knocks|invitat
 const OUTSIDE_V1 = /^\/(healthz|readyz|metrics)$/;
 
 /** Resolves the path of an island's WebSocket; undefined if it is not one. */
-export function islandPlace(path: string): Place | undefined {
+export function islandRoute(path: string): RunRoute | undefined {
   if (path === RUN_PATH) return { run: undefined, path };
   const run = ISLANDS.exec(path)?.[1];
   return run === undefined ? undefined : { run, path };
 }
 
 /** Resolves the path of a coordinator's HTTP route; undefined if it is not one. */
-export function coordinatorPlace(path: string): Place | undefined {
+export function coordinatorRoute(path: string): RunRoute | undefined {
   if (OWN.test(path)) return { run: undefined, path };
   const [, run, rest] = COORDINATORS.exec(path) ?? [];
   if (run === undefined || rest === undefined) return undefined;

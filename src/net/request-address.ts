@@ -6,9 +6,9 @@ import type { IncomingMessage } from 'node:http';
  */
 const handedOn = new WeakMap<IncomingMessage, string>();
 
-export const noteHandedOn = (request: IncomingMessage, address: string): void => void handedOn.set(request, address);
+export const markProxied = (request: IncomingMessage, address: string): void => void handedOn.set(request, address);
 
-export const isHandedOn = (request: IncomingMessage | undefined): boolean =>
+export const isProxied = (request: IncomingMessage | undefined): boolean =>
   request !== undefined && handedOn.has(request);
 
 /** The client address that rate limits apply to. */

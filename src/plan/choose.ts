@@ -1,7 +1,7 @@
 import { ALONE, type Exchange } from './exchange.ts';
 import { clusterLoss, gapOf, tokensFor } from './loss.ts';
 import { obstaclesOf } from './obstacles.ts';
-import { partsOf } from './parts.ts';
+import { islandSubsets } from './parts.ts';
 import { type FoundPlan, fullTokensPerS, type IslandGroup, islandsIn, planWith, type Question } from './plan.ts';
 
 const EXCHANGES: readonly Exchange[] = (['star', 'butterfly'] as const).flatMap((topology) =>
@@ -18,7 +18,7 @@ const INNER_STEP_FACTORS = [1, 2, 4, 8, 16, 32] as const;
 const BUTTERFLY_PENALTY = 1.05;
 
 /** Default deadline of one year. Without it, the cheapest plan is often a single island that takes years. */
-export const PATIENCE_S = 365 * 86_400;
+export const DEFAULT_DEADLINE_S = 365 * 86_400;
 
 /**
  * Searches all settings and subsets of the islands. Plans are ranked by feasibility, then by meeting the deadline, then
@@ -29,10 +29,10 @@ export const PATIENCE_S = 365 * 86_400;
  *
  * @returns undefined if the target loss is unreachable at this model size
  */
-export const findPlan = (question: Question): FoundPlan | undefined => bestOf(question, partsOf(question));
+export const findPlan = (question: Question): FoundPlan | undefined => bestOf(question, islandSubsets(question));
 
 /** The fastest plan, regardless of its loss. */
-export const findSoonest = (question: Question): FoundPlan | undefined => findPlan({ ...question, deadlineS: 0 });
+export const findFastestPlan = (question: Question): FoundPlan | undefined => findPlan({ ...question, deadlineS: 0 });
 
 /** The best plan among the given subsets of islands. */
 export function bestOf(question: Question, parts: readonly (readonly IslandGroup[])[]): FoundPlan | undefined {
@@ -55,7 +55,7 @@ export function bestOf(question: Question, parts: readonly (readonly IslandGroup
 type Scores = readonly [impossible: number, late: number, amount: number, timeS: number];
 
 export function scoresOf(question: Question, plan: FoundPlan): Scores {
-  const { goal, deadlineS = PATIENCE_S } = question;
+  const { goal, deadlineS = DEFAULT_DEADLINE_S } = question;
   const impossible = Number(obstaclesOf(question, plan).length > 0);
   if (plan.calendarS > deadlineS) return [impossible, 1, plan.calendarS, plan.gap.likely];
   const amount = { time: plan.calendarS, cost: plan.cost, carbon: plan.gCO2e }[goal];

@@ -34,7 +34,7 @@ export interface Host {
  * Share of a link's nominal bandwidth that updates achieve. Data-parallel training at 20 Mbit/s, 80 ms and 1 % packet
  * loss averaged 7.0 Mbit/s, so a step took 5.2 s instead of the nominal 3.65 s (`npm run bench link`).
  */
-export const RATE_SHARE = 0.73;
+export const BANDWIDTH_EFFICIENCY = 0.73;
 
 export const updateBytes = (parameters: number, { codec }: Exchange): number => encodedBytes(codec, parameters);
 
@@ -84,7 +84,7 @@ export const exchangeTime = (
 function starTime(parameters: number, islands: number, exchange: Exchange, link: Link, host: Host): ExchangeTime {
   const bits = (8 * updateBytes(parameters, exchange)) / exchange.fragments;
   const share = host.bitsPerS / islands;
-  const effectiveBitsPerS = (bitsPerS: number): number => RATE_SHARE * Math.min(bitsPerS, share);
+  const effectiveBitsPerS = (bitsPerS: number): number => BANDWIDTH_EFFICIENCY * Math.min(bitsPerS, share);
   const upS = bits / effectiveBitsPerS(link.upBitsPerS);
   const downS = bits / effectiveBitsPerS(link.downBitsPerS);
   const mergeS = (islands * parameters) / exchange.fragments / host.numbersPerS;
@@ -100,8 +100,10 @@ function starTime(parameters: number, islands: number, exchange: Exchange, link:
 function butterflyTime(parameters: number, islands: number, exchange: Exchange, link: Link, host: Host): ExchangeTime {
   const bits = (8 * updateBytes(parameters, exchange)) / exchange.fragments;
   const sumBits = (8 * encodedBytes(sumCodecOf(exchange.codec), parameters)) / exchange.fragments;
-  const betweenS = (bits * (islands - 1)) / islands / (RATE_SHARE * Math.min(link.upBitsPerS, link.downBitsPerS));
-  const effectiveBitsPerS = (bitsPerS: number): number => RATE_SHARE * Math.min(islands * bitsPerS, host.bitsPerS);
+  const betweenS =
+    (bits * (islands - 1)) / islands / (BANDWIDTH_EFFICIENCY * Math.min(link.upBitsPerS, link.downBitsPerS));
+  const effectiveBitsPerS = (bitsPerS: number): number =>
+    BANDWIDTH_EFFICIENCY * Math.min(islands * bitsPerS, host.bitsPerS);
   const upS = betweenS + sumBits / effectiveBitsPerS(link.upBitsPerS);
   const downS = betweenS + bits / effectiveBitsPerS(link.downBitsPerS);
   // The islands' reduction and the host's merge each process one fragment's worth of values.

@@ -10,7 +10,7 @@ const MAX_THRESHOLDS = 4;
  * Candidate subsets of the islands, including the full set. For each count, takes the fastest islands, or the cheapest
  * or cleanest. Repeats this without the lowest-bandwidth groups, which would be stragglers.
  */
-export function partsOf(question: Question): readonly (readonly IslandGroup[])[] {
+export function islandSubsets(question: Question): readonly (readonly IslandGroup[])[] {
   const { model, groups, goal } = question;
   const fitting = groups.filter((group) => fitsOn(model, group));
   const able = fitting.length === 0 ? groups : fitting;

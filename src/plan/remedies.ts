@@ -1,4 +1,4 @@
-import { findPlan, PATIENCE_S } from './choose.ts';
+import { DEFAULT_DEADLINE_S, findPlan } from './choose.ts';
 import { obstaclesOf } from './obstacles.ts';
 import { devicesOf, type FoundPlan, islandsIn, type Question } from './plan.ts';
 
@@ -22,7 +22,11 @@ const MIN_EXPONENT = 6;
  */
 export function isPractical(question: Question, plan: FoundPlan): boolean {
   const isTogether = plan.exchange.kind !== 'alone' || islandsIn(question.groups) === 1 || question.goal !== 'time';
-  return isTogether && plan.calendarS <= (question.deadlineS ?? PATIENCE_S) && obstaclesOf(question, plan).length === 0;
+  return (
+    isTogether &&
+    plan.calendarS <= (question.deadlineS ?? DEFAULT_DEADLINE_S) &&
+    obstaclesOf(question, plan).length === 0
+  );
 }
 
 export const remediesFor = (question: Question): Remedies => ({
@@ -37,10 +41,10 @@ function practical(question: Question): FoundPlan | undefined {
 
 /** The smallest sufficient link speedup, then the smallest sufficient host speedup for it. */
 function faster(question: Question): Remedies['faster'] {
-  const links = minSpeedup((times) => practical(speeded(question, times, Number.POSITIVE_INFINITY)) !== undefined);
+  const links = minSpeedup((times) => practical(withSpeedup(question, times, Number.POSITIVE_INFINITY)) !== undefined);
   if (links === undefined) return undefined;
-  const host = minSpeedup((times) => practical(speeded(question, links, times)) !== undefined);
-  return host === undefined ? undefined : { links, host, plan: practical(speeded(question, links, host))! };
+  const host = minSpeedup((times) => practical(withSpeedup(question, links, times)) !== undefined);
+  return host === undefined ? undefined : { links, host, plan: practical(withSpeedup(question, links, host))! };
 }
 
 /** Binary search, which is valid because more speed never makes a plan worse. */
@@ -56,7 +60,7 @@ function minSpeedup(isEnough: (times: number) => boolean): number | undefined {
 }
 
 /** Scales the link bandwidth and the host's speed by the given factors. */
-export const speeded = (question: Question, links: number, host: number): Question => ({
+export const withSpeedup = (question: Question, links: number, host: number): Question => ({
   ...question,
   groups: question.groups.map((group) => {
     const { upBitsPerS, downBitsPerS, roundTripS } = group.link;

@@ -1,9 +1,9 @@
-import { bestOf, findPlan, findSoonest, PATIENCE_S } from './choose.ts';
+import { bestOf, DEFAULT_DEADLINE_S, findFastestPlan, findPlan } from './choose.ts';
 import { exchangeTime, usefulShare } from './exchange.ts';
 import { type Obstacle, obstaclesOf } from './obstacles.ts';
-import { partsOf } from './parts.ts';
+import { islandSubsets } from './parts.ts';
 import { type FoundPlan, islandsIn, type Question } from './plan.ts';
-import { isPractical, type Remedies, remediesFor, speeded } from './remedies.ts';
+import { isPractical, type Remedies, remediesFor, withSpeedup } from './remedies.ts';
 
 /** Whether a plan is practical, and the alternatives to it. */
 export interface Verdict {
@@ -33,13 +33,13 @@ export interface Verdict {
 const MAX_SPEEDUP = 1_024;
 
 export function judge(question: Question, plan: FoundPlan): Verdict {
-  const isLate = plan.calendarS > (question.deadlineS ?? PATIENCE_S);
+  const isLate = plan.calendarS > (question.deadlineS ?? DEFAULT_DEADLINE_S);
   const works = isPractical(question, plan) || isSoonDone(question, plan);
   const withoutDeadline = question.deadlineS === undefined ? plan : findPlan({ ...question, deadlineS: undefined });
   return {
     works,
     obstacles: [...(isLate ? [{ kind: 'late' } as const] : []), ...obstaclesOf(question, plan)],
-    sooner: isLate ? undefined : ifSooner(plan, findSoonest(question)),
+    sooner: isLate ? undefined : ifSooner(plan, findFastestPlan(question)),
     lowerLoss:
       withoutDeadline !== undefined && withoutDeadline.gap.likely < plan.gap.likely - MIN_GAP
         ? withoutDeadline
@@ -55,7 +55,8 @@ export function judge(question: Question, plan: FoundPlan): Verdict {
 
 /** A job that finishes within a day does not need several islands. */
 const isSoonDone = (question: Question, plan: FoundPlan): boolean =>
-  plan.calendarS <= Math.min(DAY_S, question.deadlineS ?? PATIENCE_S) && obstaclesOf(question, plan).length === 0;
+  plan.calendarS <= Math.min(DAY_S, question.deadlineS ?? DEFAULT_DEADLINE_S) &&
+  obstaclesOf(question, plan).length === 0;
 const DAY_S = 86_400;
 
 /** Smallest loss difference worth reporting: 0.5 %. */
@@ -66,7 +67,7 @@ const ifSooner = (plan: FoundPlan, other: FoundPlan | undefined): FoundPlan | un
 
 /** The smallest host speedup that comes within 10 % of an infinitely fast host. */
 function fasterHost(question: Question, plan: FoundPlan): Verdict['fasterHost'] {
-  const planAt = (times: number): FoundPlan | undefined => findPlan(speeded(question, 1, times));
+  const planAt = (times: number): FoundPlan | undefined => findPlan(withSpeedup(question, 1, times));
   const best = ifSooner(plan, planAt(Number.POSITIVE_INFINITY));
   if (best === undefined) return undefined;
   for (let times = 2; times <= MAX_SPEEDUP; times *= 2) {
@@ -85,7 +86,7 @@ function allIslands(question: Question, plan: FoundPlan): Verdict['allIslands'] 
 /** More islands raise the final loss, so the rest may not pay off if a few do most of the work. */
 function fewerIslands(question: Question, plan: FoundPlan): FoundPlan | undefined {
   const maxIslands = islandsIn(plan.islands) / 2;
-  const parts = partsOf({ ...question, goal: 'time' }).filter((groups) => islandsIn(groups) <= maxIslands);
+  const parts = islandSubsets({ ...question, goal: 'time' }).filter((groups) => islandsIn(groups) <= maxIslands);
   const fewer = bestOf({ ...question, goal: 'time', deadlineS: undefined }, parts);
   return fewer !== undefined && fewer.calendarS <= 1.5 * plan.calendarS ? fewer : undefined;
 }

@@ -23,13 +23,13 @@ const key = z.string().regex(KEY_PATTERN);
 const port = z.int().min(1024).max(65_535);
 
 /** The address and access key of a peer island. */
-export const holderSchema = z.object({
+export const peerAddressSchema = z.object({
   /** IP address; null means the coordinator's address. */
   host: z.union([z.ipv4(), z.ipv6()]).nullable(),
   port,
   key,
 });
-export type Holder = z.output<typeof holderSchema>;
+export type PeerAddress = z.output<typeof peerAddressSchema>;
 
 /** Island → coordinator: the island serves peers on this port. */
 export const listensSchema = z.object({ kind: z.literal('listens'), port, key });
@@ -81,7 +81,7 @@ export const reduceSchema = z.object({
   elements: z.int().min(1),
   codec: z.enum(NUMBER_CODECS),
   parts: z
-    .array(z.object({ hash, squares: z.number().min(0), scale: z.number(), from: holderSchema }))
+    .array(z.object({ hash, squares: z.number().min(0), scale: z.number(), from: peerAddressSchema }))
     .min(1)
     .max(MAX_CHUNKS),
 });
@@ -104,7 +104,7 @@ export const gatherSchema = z.object({
   /** Set if peers already hold the payload as this fragment version in float32; pieces are then ranges of it. */
   held: z.object({ fragment, version: counter }).optional(),
   pieces: z
-    .array(z.object({ hash, /** Null: the coordinator sends this piece. */ from: holderSchema.nullable() }))
+    .array(z.object({ hash, /** Null: the coordinator sends this piece. */ from: peerAddressSchema.nullable() }))
     .max(MAX_CHUNKS),
 });
 export type Gather = z.output<typeof gatherSchema>;
@@ -144,7 +144,7 @@ export const PROBE = { name: '0'.repeat(64), bytes: 32 } as const;
 const text = (words: string): Uint8Array => new TextEncoder().encode(words);
 
 /** The token that a peer must send to fetch pieces: `Authorization: Bearer TOKEN`. */
-export const askingToken = async (key: string): Promise<string> => hex(await digest(text(`heliotrope asks\n${key}`)));
+export const peerToken = async (key: string): Promise<string> => hex(await digest(text(`heliotrope asks\n${key}`)));
 
 /**
  * Encrypts or decrypts part of a piece with AES-256-CTR. The counter is 8 bytes derived from the piece's name, followed
@@ -152,7 +152,7 @@ export const askingToken = async (key: string): Promise<string> => hex(await dig
  *
  * @param offset the part's byte offset, a multiple of 16
  */
-export async function crypted(
+export async function cryptPiece(
   key: string,
   name: string,
   part: Uint8Array,

@@ -1,10 +1,10 @@
 import type { z } from 'zod';
 import {
-  type Beginning,
   encodeFrames,
   type Frame,
   FrameAssembler,
   type Packed,
+  type PartialTransfer,
   type Reception,
   type Transfer,
 } from './frame.ts';
@@ -39,7 +39,7 @@ interface FragmentingSocket {
 }
 
 /** A bandwidth limiter that schedules when pieces are sent. */
-export interface Turns {
+export interface SendScheduler {
   /** The current maximum piece size. */
   readonly pieceBytes: number;
   /** @param send called when the limit allows it, possibly synchronously */
@@ -70,7 +70,7 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
   readonly #incoming: Incoming;
   readonly #assembler: FrameAssembler;
   readonly #queue: QueueEntry[] = [];
-  readonly #limiter: Turns | undefined;
+  readonly #limiter: SendScheduler | undefined;
   /** Whether the peer supports the `short-pieces` capability. */
   #supportsShortPieces = false;
   #inFlight = 0;
@@ -88,7 +88,7 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
    * @param reception limits on incoming transfers; a number is the maximum size in bytes
    * @param turns the bandwidth limiter, if the link is capped
    */
-  constructor(socket: Socket, incoming: Incoming, reception: number | Reception, turns?: Turns) {
+  constructor(socket: Socket, incoming: Incoming, reception: number | Reception, turns?: SendScheduler) {
     this.#limiter = turns;
     this.#socket = socket;
     this.#incoming = incoming;
@@ -96,7 +96,7 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
   }
 
   /** @param before partial transfers from earlier connections, which the peer may resume */
-  resumeFrom(before: readonly Beginning[]): void {
+  resumeFrom(before: readonly PartialTransfer[]): void {
     this.#assembler.resumeFrom(before);
   }
 
@@ -106,7 +106,7 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
   }
 
   /** Partial transfers that the next connection can resume. */
-  get beginnings(): readonly Beginning[] {
+  get beginnings(): readonly PartialTransfer[] {
     return this.#assembler.beginnings;
   }
 

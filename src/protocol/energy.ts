@@ -44,9 +44,9 @@ export const energyTotalsSchema = z.object({
 });
 export type EnergyTotals = z.output<typeof energyTotalsSchema>;
 
-export const handInSchema = z.object({
+export const energyReportSchema = z.object({
   /** A random id. An island that loses its state files starts a new account. */
   account: z.string().regex(/^[a-z0-9]{8,32}$/),
   totals: energyTotalsSchema,
 });
-export type EnergyHandIn = z.output<typeof handInSchema>;
+export type EnergyReportMessage = z.output<typeof energyReportSchema>;

@@ -6,7 +6,7 @@ import { z } from 'zod';
  */
 
 /** Maximum horizon of a forecast or plan. */
-export const MOST_HOURS = 72;
+export const MAX_FORECAST_HOURS = 72;
 
 /** Maximum absolute price per kWh in any currency. A kWh costs about 200 KRW, 1,500 IDR or 2,500 VND. */
 export const MAX_PRICE_PER_KWH = 1e6;
@@ -16,7 +16,7 @@ const MAX_BASIC_PRICE = 1_000;
 
 const HOUR_S = 3_600;
 const watts = z.number().min(0).max(1e7);
-const perHour = <T extends z.ZodType>(value: T) => z.array(value).min(1).max(MOST_HOURS);
+const perHour = <T extends z.ZodType>(value: T) => z.array(value).min(1).max(MAX_FORECAST_HOURS);
 /** Unix time of a full hour, UTC. */
 const fullHour = z
   .int()

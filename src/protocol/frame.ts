@@ -28,7 +28,7 @@ export const MAX_FRAME_BYTES = PREFIX_BYTES + MAX_HEADER_BYTES + PIECE_BYTES;
 export const SHORT_PIECE_BYTES = 16 * 1024;
 
 /** Maximum number of partial transfers kept for resumption; also the most that a message can list. */
-export const MAX_BEGINNINGS = 8;
+export const MAX_PARTIAL_TRANSFERS = 8;
 
 const counter = z.int().min(0);
 
@@ -236,7 +236,7 @@ export function joined({ head, piece }: Frame): Uint8Array {
 }
 
 /** A partly or fully received payload that can be resumed after a disconnect. */
-export interface Beginning {
+export interface PartialTransfer {
   readonly hash: string;
   /** Allocated at the payload's full length. */
   readonly payload: Sink;
@@ -246,7 +246,7 @@ export interface Beginning {
 /** Maximum pieces waiting to be hashed before backpressure applies. The network can outpace hashing. */
 const MAX_UNHASHED_PIECES = 64;
 
-interface OpenTransfer extends Beginning {
+interface OpenTransfer extends PartialTransfer {
   /** Taken from the first frame, on which the transfer was admitted. Later frames cannot change it. */
   readonly content: Content;
   received: number;
@@ -259,7 +259,7 @@ type KeptTransfer = OpenTransfer & { readonly hasher: PieceHasher };
 export class FrameAssembler {
   readonly #reception: Reception;
   /** Partial transfers of this and earlier connections, kept until they are resumed or obsolete. */
-  #beginnings: readonly Beginning[] = [];
+  #beginnings: readonly PartialTransfer[] = [];
   #open: OpenTransfer | undefined;
 
   constructor(reception: Reception) {
@@ -267,7 +267,7 @@ export class FrameAssembler {
   }
 
   /** @param before partial transfers from earlier connections, which the peer may resume */
-  resumeFrom(before: readonly Beginning[]): void {
+  resumeFrom(before: readonly PartialTransfer[]): void {
     this.#beginnings = before;
   }
 
@@ -278,12 +278,12 @@ export class FrameAssembler {
   }
 
   /** Partial transfers that the next connection can resume, newest last. */
-  get beginnings(): readonly Beginning[] {
+  get beginnings(): readonly PartialTransfer[] {
     const open = this.#open;
     const received = wholePieces(open?.received ?? 0);
     const all =
       open?.hasher === undefined || received === 0 ? this.#beginnings : [...this.#beginnings, { ...open, received }];
-    return all.slice(-MAX_BEGINNINGS);
+    return all.slice(-MAX_PARTIAL_TRANSFERS);
   }
 
   /** The transfer in progress and the fraction received; undefined if it is being discarded. */

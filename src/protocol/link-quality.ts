@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { thinLinkSchema } from './thin-link.ts';
+import { slowLinkSettingsSchema } from './thin-link.ts';
 
 const rate = z.number().min(0).nullable();
 
@@ -13,7 +13,7 @@ export const linkQualitySchema = z.object({
   /** Fraction of packets that the island retransmitted. Only the island can measure it. */
   packetLoss: z.number().min(0).optional(),
   /** Present if the island uses slow-link settings. */
-  thin: thinLinkSchema.optional(),
+  thin: slowLinkSettingsSchema.optional(),
 });
 export type LinkQuality = z.output<typeof linkQualitySchema>;
 

@@ -36,7 +36,7 @@ export type Manifest = z.output<typeof manifestSchema>;
 export const elementsOfShape = (shape: readonly number[]): number => shape.reduce((product, d) => product * d, 1);
 
 /** Checks a parsed manifest for gaps, duplicate names and empty fragments. Returns the problem, or undefined. */
-export function faultOf({ tensors }: Manifest, fragments: number): string | undefined {
+export function manifestProblem({ tensors }: Manifest, fragments: number): string | undefined {
   const names = new Set<string>();
   const ends: number[] = Array.from({ length: fragments }, () => 0);
   const withStatistics = new Set<number>();

@@ -2,19 +2,19 @@ import { z } from 'zod';
 import { HelioError } from '../util/errors.ts';
 import { exchangedSchema, gatherSchema, listensSchema, MAX_CHUNKS, offerSchema, reduceSchema } from './butterfly.ts';
 import { dataOfferSchema } from './delivery.ts';
-import { handInSchema } from './energy.ts';
+import { energyReportSchema } from './energy.ts';
 import { gridPlanSchema, islandForecastSchema } from './forecast.ts';
-import { contentSchema, MAX_BEGINNINGS } from './frame.ts';
+import { contentSchema, MAX_PARTIAL_TRANSFERS } from './frame.ts';
 import { HASH_PATTERN } from './hash.ts';
 import { KEY_PATTERN, SIGNATURE_PATTERN } from './identity.ts';
 import { MAX_INVITATION_CHARS } from './invitation.ts';
 import { manifestSchema } from './manifest.ts';
-import { placeSchema } from './place.ts';
+import { islandLocationSchema } from './place.ts';
 import { receiptSchema } from './receipts.ts';
 import {
-  handedInSchema,
-  MOST_REGION_MERGES,
+  MAX_REGION_MERGES,
   relayedLinkSchema,
+  relayedUpdateSchema,
   sumRequestSchema,
   sumSessionSchema,
   tokenSchema,
@@ -32,8 +32,8 @@ import {
   sumSchema,
   witnessSchema,
 } from './secure-sum.ts';
-import { standingSchema } from './standing.ts';
-import { thinLinkSchema } from './thin-link.ts';
+import { explainedStatusSchema } from './standing.ts';
+import { slowLinkSettingsSchema } from './thin-link.ts';
 
 /**
  * Control messages. For forward compatibility, unknown fields and unknown kinds are ignored. A message that must not be
@@ -67,7 +67,7 @@ const sentence = z.string().max(2_000);
 const run = z.string().regex(/^[A-Za-z0-9._-]{1,80}$/);
 
 const hash = z.string().regex(HASH_PATTERN);
-const beginnings = z.array(z.object({ hash, bytes: z.int().positive() })).max(MAX_BEGINNINGS);
+const beginnings = z.array(z.object({ hash, bytes: z.int().positive() })).max(MAX_PARTIAL_TRANSFERS);
 const capabilities = z.array(z.string().max(64)).max(64);
 /** Encrypted secret shares for one committee member, plus nonce and authentication tag. */
 const sealed = bytesSchema(SEED_BYTES * MAX_SEEDS + 28);
@@ -93,7 +93,7 @@ const progressSchema = z.object({
 export type Progress = z.output<typeof progressSchema>;
 
 /** The reported training loss; null if the island has not trained yet, or reports 0 for "unknown". */
-export const toldLoss = ({ tokens, loss }: Pick<Progress, 'tokens' | 'loss'>): number | null =>
+export const reportedLoss = ({ tokens, loss }: Pick<Progress, 'tokens' | 'loss'>): number | null =>
   tokens === 0 || loss === 0 ? null : loss;
 
 export const NO_PROGRESS: Progress = {
@@ -131,7 +131,7 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     /** Whether the island can run validation. */
     evaluates: z.boolean(),
     /** The island's location, if its owner shares it. Used only for the map. */
-    place: placeSchema.optional().catch(undefined),
+    place: islandLocationSchema.optional().catch(undefined),
     /** The compute device, and the operators that fall back to the CPU. */
     engine: z.object({ device: z.string().max(32), onProcessor: z.array(z.string().max(64)).max(256) }),
     /** Present if the run uses secure aggregation (`challenge.secure`). */
@@ -201,14 +201,14 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
    */
   z.object({
     kind: z.literal('standing'),
-    ...standingSchema.shape,
+    ...explainedStatusSchema.shape,
     due: z
       .array(z.object({ fragment, version: counter }))
       .max(1_000)
       .optional(),
   }),
   /** Cumulative energy totals for this run. */
-  z.object({ kind: z.literal('energy'), ...handInSchema.shape }),
+  z.object({ kind: z.literal('energy'), ...energyReportSchema.shape }),
   /** The island's forecast of available power (capability `plan`). */
   z.object({ kind: z.literal('forecast'), forecast: islandForecastSchema }),
   z.object({ kind: z.literal('alive') }),
@@ -229,7 +229,7 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
   /** The first message on each connection that a relay opens on behalf of an island. */
   z.object({ kind: z.literal('through'), token: tokenSchema }),
   /** On a relayed connection: the relay holds this island's update until the coordinator requests the average. */
-  z.object({ kind: z.literal('handed-in'), ...handedInSchema.shape }),
+  z.object({ kind: z.literal('handed-in'), ...relayedUpdateSchema.shape }),
   /** On a relayed connection: the relay's measurements of the island's link. */
   z.object({ kind: z.literal('relayed-link'), ...relayedLinkSchema.shape }),
   /** The relay lacks some of the updates of a requested average. */
@@ -256,7 +256,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     relays: z.literal(true).optional(),
   }),
   /** The island's status as the coordinator sees it. Sent before admission, and when an update is excluded. */
-  z.object({ kind: z.literal('standing'), ...standingSchema.shape }),
+  z.object({ kind: z.literal('standing'), ...explainedStatusSchema.shape }),
   /** The island is admitted, with the negotiated protocol version and capabilities. */
   z.object({
     kind: z.literal('admitted'),
@@ -307,7 +307,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
   /** To a relay: the token for the connections that it opens on behalf of its islands. */
   z.object({ kind: z.literal('relaying'), token: tokenSchema }),
   /** Relay → island (capability `regional`): regional averages per round, including the final global merge. */
-  z.object({ kind: z.literal('region'), merges: z.int().min(1).max(MOST_REGION_MERGES) }),
+  z.object({ kind: z.literal('region'), merges: z.int().min(1).max(MAX_REGION_MERGES) }),
   /**
    * Replaces a transfer to an island behind a relay. The relay sends the payload from its cache, or fetches it first.
    */
@@ -336,7 +336,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     version: counter,
     sum: sumSchema.optional(),
     direct: z.int().min(2).max(MAX_CHUNKS).optional(),
-    thin: thinLinkSchema.optional(),
+    thin: slowLinkSettingsSchema.optional(),
   }),
   reduceSchema,
   gatherSchema,

@@ -20,7 +20,7 @@ export const tokenSchema = z.string().regex(/^[A-Za-z0-9_-]{43}$/);
 export const sumSessionSchema = z.string().regex(/^[0-9]{1,16}-[0-9]{1,16}$/);
 
 /** An update held by a relay: the fields that its island signed, and its norm (`length`) as measured by the relay. */
-export const handedInSchema = z.object({
+export const relayedUpdateSchema = z.object({
   fragment,
   version: counter,
   round: counter,
@@ -35,10 +35,10 @@ export const handedInSchema = z.object({
   hash,
   length: z.number().min(0),
 });
-export type HandedInThrough = z.output<typeof handedInSchema>;
+export type RelayHeldUpdate = z.output<typeof relayedUpdateSchema>;
 
 /** Interval of a relay's link reports, which start once a transfer has lasted this long. */
-export const TELLING_MS = 500;
+export const LINK_REPORT_INTERVAL_MS = 500;
 
 /** The link between an island and its relay, which the coordinator cannot observe. Rates are null until measured. */
 export const relayedLinkSchema = z.object({
@@ -61,7 +61,7 @@ export const RELAY_IS_BACK = 4_001;
 export const REGIONAL_CODEC = 'int8';
 
 /** Maximum regional averages per round. */
-export const MOST_REGION_MERGES = 100;
+export const MAX_REGION_MERGES = 100;
 
 /** Maximum islands per relay; equal to the number of islands that a run tracks. */
 const MAX_MEMBERS = 32_000;

@@ -70,7 +70,7 @@ export const LEFT_AFTER_REVIEW = 'it has read what the run wants';
 
 const sentence = z.string().max(2_000);
 
-export const standingSchema = z.object({
+export const explainedStatusSchema = z.object({
   state: z.enum(STATES).or(z.string().max(32)),
   reason: z
     .string()
@@ -81,11 +81,11 @@ export const standingSchema = z.object({
   /** A command that resolves the situation. */
   fix: z.string().max(500).nullable(),
 });
-export type Standing = z.output<typeof standingSchema>;
+export type ExplainedStatus = z.output<typeof explainedStatusSchema>;
 
-export const standing = (
+export const explainedStatus = (
   state: (typeof STATES)[number],
   reason: Reason,
   what: string | null,
   fix: string | null = null,
-): Standing => ({ state, reason, next: what === null ? null : { what, atS: null }, fix });
+): ExplainedStatus => ({ state, reason, next: what === null ? null : { what, atS: null }, fix });

@@ -2,8 +2,8 @@
 const GAP_MS = 1_000;
 /** Control messages and very short transfers are too small to measure bandwidth. */
 const MIN_CHUNK_BYTES = 1_024;
-export const LEAST_BYTES = 64 * 1024;
-export const LEAST_MS = 50;
+export const MIN_SAMPLE_BYTES = 64 * 1024;
+export const MIN_SAMPLE_MS = 50;
 /** Number of recent samples in the estimate. */
 const MAX_SAMPLES = 5;
 /**
@@ -66,7 +66,7 @@ export class StreamRate {
 }
 
 const isMeasurable = ({ beginsMs, endsMs, bytes }: Sample): boolean =>
-  bytes >= LEAST_BYTES && endsMs - beginsMs >= LEAST_MS;
+  bytes >= MIN_SAMPLE_BYTES && endsMs - beginsMs >= MIN_SAMPLE_MS;
 
 const minBitsPerS = ({ beginsMs, endsMs, bytes }: Sample): number =>
-  bytes >= BURST_BYTES && endsMs - beginsMs < LEAST_MS ? (8_000 * bytes) / LEAST_MS : 0;
+  bytes >= BURST_BYTES && endsMs - beginsMs < MIN_SAMPLE_MS ? (8_000 * bytes) / MIN_SAMPLE_MS : 0;

@@ -3,20 +3,20 @@
 /** The name of the HTTP upgrade, and of the header that identifies a stream. */
 export const STREAMS = 'heliotrope-streams';
 /** Equal to the number of unauthenticated connections that one address may always have open. */
-export const MOST_STREAMS = 8;
+export const MAX_STREAMS = 8;
 
-export interface StreamPlace {
+export interface StreamHeader {
   /** 32 random hexadecimal digits. Knowing them authorizes a connection to join the bundle. */
   readonly bundle: string;
   readonly index: number;
   readonly count: number;
 }
 
-export const writeStreamPlace = ({ bundle, index, count }: StreamPlace): string => `${bundle} ${index}/${count}`;
+export const writeStreamHeader = ({ bundle, index, count }: StreamHeader): string => `${bundle} ${index}/${count}`;
 
 /** Parses the header; undefined if it is malformed. */
-export function readStreamPlace(header: string): StreamPlace | undefined {
+export function readStreamHeader(header: string): StreamHeader | undefined {
   const [, bundle, ...numbers] = /^([0-9a-f]{32}) (\d)\/(\d)$/.exec(header) ?? [];
   const [index = 0, count = 0] = numbers.map(Number);
-  return bundle !== undefined && index < count && count <= MOST_STREAMS ? { bundle, index, count } : undefined;
+  return bundle !== undefined && index < count && count <= MAX_STREAMS ? { bundle, index, count } : undefined;
 }

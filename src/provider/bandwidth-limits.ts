@@ -1,10 +1,10 @@
 import { type LinkCaps, lowerCaps, NO_CAPS } from '../energy/policy/index.ts';
 import type { ExchangeBytes } from '../island/core/platform.ts';
 import type { IslandLink } from '../island/node/run-island.ts';
-import { LinkTurns } from '../net/bandwidth-limiter.ts';
+import { BandwidthLimiter } from '../net/bandwidth-limiter.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import { ON_WIRE } from '../protocol/link-share.ts';
-import { linkWords } from '../report/link-text.ts';
+import { describeLinkQuality } from '../report/link-text.ts';
 import { duration } from '../util/format.ts';
 
 /** Shorter exchanges are not worth a notice. */
@@ -29,7 +29,7 @@ export function openIslandLink(
   siteLimits: () => LinkCaps = () => NO_CAPS,
   say: (sentence: string) => void,
 ): IslandLink & { close(): void } {
-  const [up, down] = [new LinkTurns(), new LinkTurns()];
+  const [up, down] = [new BandwidthLimiter(), new BandwidthLimiter()];
   const given: LinkCaps = { upBitsPerS: maxUp ?? null, downBitsPerS: maxDown ?? null };
   let caps = NO_CAPS;
   let exchange: ExchangeBytes | undefined;
@@ -66,7 +66,7 @@ export function openIslandLink(
       if (isNew) reportExchangeTime();
     },
     carried(quality) {
-      const carried = linkWords(quality);
+      const carried = describeLinkQuality(quality);
       if (carried !== '') say(`measured link: ${carried}`);
     },
     close: () => clearInterval(timer),

@@ -6,7 +6,7 @@
 
 import { constants, setPriority } from 'node:os';
 import path from 'node:path';
-import type { MachineMade } from '../energy/accounting/index.ts';
+import type { MachineFootprint } from '../energy/accounting/index.ts';
 import { type LinkCaps, linkCapsAt, type SiteForecast } from '../energy/policy/index.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import { metersOf } from '../energy/site/site-schema.ts';
@@ -14,26 +14,26 @@ import { modelledPvW, plantOf, pvForecast } from '../energy/site/solar.ts';
 import { Evcc } from '../energy/sources/evcc.ts';
 import { GridOperator } from '../energy/sources/grid-operator.ts';
 import type { SourceDeps } from '../energy/sources/index.ts';
-import type { EnergyBooks } from '../island/core/platform.ts';
+import type { RunEnergyLog } from '../island/core/platform.ts';
 import { Governor } from '../island/features/energy/governor.ts';
 import { MeterSet, openNamedMeter, type Settings } from '../meters/index.ts';
-import type { Standing } from '../protocol/standing.ts';
+import type { ExplainedStatus } from '../protocol/standing.ts';
 import { makeFolder } from '../util/files.ts';
-import { SiteBooks } from './energy-log/accounting.ts';
-import { BooksFile } from './energy-log/log-file.ts';
+import { SiteEnergyAccounting } from './energy-log/accounting.ts';
+import { EnergyLogFile } from './energy-log/log-file.ts';
 import { GpuPower } from './gpu/power-cap.ts';
 import { DataMeter } from './inputs/data-usage.ts';
 import { type GridNow, watchGrid } from './inputs/grid-data.ts';
 import { IdleWatch } from './inputs/idle.ts';
 import { readOverride } from './inputs/manual-override.ts';
 import { MeasuredSite } from './inputs/measured-site.ts';
-import { openSwitch } from './inputs/signal-server.ts';
-import { type HomeStanding, readMemory, StandingFile } from './status-file.ts';
+import { openSignalServer } from './inputs/signal-server.ts';
+import { readMemory, type SiteStatus, SiteStatusFile } from './status-file.ts';
 
 /** A running site: its governor, which a timer ticks, with its meters and state files. */
 export interface OpenSite {
   readonly governor: Governor;
-  readonly books: EnergyBooks;
+  readonly books: RunEnergyLog;
   /** Counts the island's traffic toward the monthly data budget. */
   readonly onBytes: (bytes: number) => void;
   /** The bandwidth caps that currently apply. */
@@ -90,7 +90,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const signals =
     site.signals === undefined
       ? undefined
-      : await openSwitch({
+      : await openSignalServer({
           ...site.signals,
           token: site.signals.token,
           standing: () => ({
@@ -104,8 +104,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
           await meters.stop();
           throw error;
         });
-  const file = new BooksFile(folder, embodiedOf(site));
-  const books = new SiteBooks(
+  const file = new EnergyLogFile(folder, embodiedOf(site));
+  const books = new SiteEnergyAccounting(
     site,
     {
       measured: (quantity) => {
@@ -150,8 +150,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     },
   });
   if (signals !== undefined) options.say(`listening for power limit signals at http://127.0.0.1:${signals.port}`);
-  const statusFile = new StandingFile(folder, { site: site.name, siteFile: options.siteFile ?? null });
-  let part: HomeStanding['part'] = null;
+  const statusFile = new SiteStatusFile(folder, { site: site.name, siteFile: options.siteFile ?? null });
+  let part: SiteStatus['part'] = null;
   let loggedStatus = '';
   const reload = (): void => {
     const now = options.changed?.();
@@ -184,7 +184,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   changed = tick;
   const timer = setInterval(tick, TICK_MS);
   const saveTimer = setInterval(() => saveEnergy(() => file.remember(books.open)), SAVE_MS);
-  const settle = (rest: Standing | null): void =>
+  const settle = (rest: ExplainedStatus | null): void =>
     saveEnergy(() => {
       governor.tick();
       books.flush();
@@ -275,6 +275,6 @@ function sunOf(site: Site, grid: GridNow) {
   };
 }
 
-function embodiedOf({ machine: { embodiedKg, lifetimeYears } }: Site): MachineMade | undefined {
+function embodiedOf({ machine: { embodiedKg, lifetimeYears } }: Site): MachineFootprint | undefined {
   return embodiedKg === undefined ? undefined : { totalG: 1000 * embodiedKg, lifeHours: lifetimeYears * 365.25 * 24 };
 }

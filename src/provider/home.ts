@@ -1,12 +1,12 @@
 import path from 'node:path';
 import { siteFolder } from '../island/node/storage/state-folder.ts';
-import { type Place, regionOf } from '../protocol/place.ts';
+import { type IslandLocation, regionOf } from '../protocol/place.ts';
 import { type OpenSite, openSite } from './control-loop.ts';
 import { followSiteFile, readSiteFile } from './site-file.ts';
 import { lockSite } from './site-lock.ts';
 
 /** This machine's running site, with its shared location. */
-export type OpenHome = OpenSite & { readonly place: Place | undefined };
+export type OpenHome = OpenSite & { readonly place: IslandLocation | undefined };
 
 /**
  * Locks and opens the site described by a site file, for one island.

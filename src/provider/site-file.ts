@@ -10,7 +10,7 @@ import type { Source } from '../formats/problems.ts';
 import { decodeYaml, editYamlBytes } from '../formats/yaml-text.ts';
 import { withAbsolutePaths } from '../meters/setting-files.ts';
 import { HelioError } from '../util/errors.ts';
-import { writeWhole } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
 
 /** @throws HelioError HELIO-1011 if the file is unreadable or invalid, with the line and column */
 export function readSiteFile(file: string): Site {
@@ -91,6 +91,6 @@ export function changeMode(file: string, mode: Mode): boolean {
       `Write mode: ${mode} under policy in an editor.`,
     );
   // The file may hold tokens, so its permissions are kept. A symbolic link stays a link.
-  writeWhole(realpathSync(file), changed, statSync(file).mode & 0o777);
+  writeFileAtomic(realpathSync(file), changed, statSync(file).mode & 0o777);
   return true;
 }

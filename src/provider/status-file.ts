@@ -2,10 +2,10 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { type PolicyMemory, policyMemorySchema } from '../energy/policy/index.ts';
-import type { OperatorStanding } from '../energy/sources/grid-operator.ts';
+import type { GridOperatorStatus } from '../energy/sources/grid-operator.ts';
 import type { Governor } from '../island/features/energy/governor.ts';
-import { standingSchema } from '../protocol/standing.ts';
-import { writeWhole } from '../util/files.ts';
+import { explainedStatusSchema } from '../protocol/standing.ts';
+import { writeFileAtomic } from '../util/files.ts';
 
 /** Write interval while the status is unchanged, to limit disk writes. */
 const WRITE_MS = 60_000;
@@ -17,7 +17,7 @@ const statusSchema = z.object({
   /** The id of the island's current run, and the island's name in it. */
   part: z.object({ run: z.string(), island: z.string() }).nullable().default(null),
   atMs: z.number().min(0).max(8.64e15),
-  standing: standingSchema,
+  standing: explainedStatusSchema,
   powerW: z.number().min(0).max(1e9),
   /** Number of metered quantities. */
   meters: z.int().min(0).default(0),
@@ -25,17 +25,17 @@ const statusSchema = z.object({
   hasEnded: z.boolean().optional(),
   gridOperator: z.object({ isHeard: z.boolean(), problem: z.string().max(2_000).nullable() }).optional(),
 });
-export type HomeStanding = z.output<typeof statusSchema>;
+export type SiteStatus = z.output<typeof statusSchema>;
 
 /** The file is written at least once a minute, so an older one means that the island has exited. */
 const RUNNING_MS = 150_000;
-export const isRunning = ({ atMs }: Pick<HomeStanding, 'atMs'>, nowMs: number): boolean =>
+export const isRunning = ({ atMs }: Pick<SiteStatus, 'atMs'>, nowMs: number): boolean =>
   Math.abs(nowMs - atMs) < RUNNING_MS;
 
 const statusPath = (folder: string): string => path.join(folder, 'standing.json');
 
 /** The last status written by this machine's island. @returns undefined if the file is missing or corrupt */
-export function readStanding(folder: string): HomeStanding | undefined {
+export function readSiteStatus(folder: string): SiteStatus | undefined {
   try {
     return statusSchema.parse(JSON.parse(readFileSync(statusPath(folder), 'utf8')));
   } catch {
@@ -44,13 +44,13 @@ export function readStanding(folder: string): HomeStanding | undefined {
 }
 
 /** Persists a site's status, for `heliotrope status` and the run's page, and the policy state, for restarts. */
-export class StandingFile {
+export class SiteStatusFile {
   readonly #folder: string;
-  readonly #site: Pick<HomeStanding, 'site' | 'siteFile'>;
+  readonly #site: Pick<SiteStatus, 'site' | 'siteFile'>;
   #wroteMs = Number.NEGATIVE_INFINITY;
   #summary = '';
 
-  constructor(folder: string, site: Pick<HomeStanding, 'site' | 'siteFile'>) {
+  constructor(folder: string, site: Pick<SiteStatus, 'site' | 'siteFile'>) {
     this.#folder = folder;
     this.#site = site;
   }
@@ -58,24 +58,24 @@ export class StandingFile {
   /** @throws HelioError HELIO-3002 to 3004; the next call retries the write */
   write(
     { decision: { standing, powerW }, memory }: Governor,
-    now: Pick<HomeStanding, 'meters' | 'part'> & { readonly gridOperator: OperatorStanding | undefined },
+    now: Pick<SiteStatus, 'meters' | 'part'> & { readonly gridOperator: GridOperatorStatus | undefined },
     nowMs: number,
   ): void {
     const { gridOperator, part } = now;
     const summary = `${standing.state} ${standing.reason} ${standing.next?.atS} ${memory.startsMs.join()} ${gridOperator?.problem} ${part?.run} ${part?.island}`;
     if (summary === this.#summary && Math.abs(nowMs - this.#wroteMs) < WRITE_MS) return;
-    const status: HomeStanding = { ...this.#site, ...now, atMs: nowMs, standing, powerW };
-    writeWhole(statusPath(this.#folder), `${JSON.stringify(status)}\n`);
-    writeWhole(memoryPath(this.#folder), `${JSON.stringify(memory)}\n`);
+    const status: SiteStatus = { ...this.#site, ...now, atMs: nowMs, standing, powerW };
+    writeFileAtomic(statusPath(this.#folder), `${JSON.stringify(status)}\n`);
+    writeFileAtomic(memoryPath(this.#folder), `${JSON.stringify(memory)}\n`);
     this.#summary = summary;
     this.#wroteMs = nowMs;
   }
 
   /** Records that the island has exited, so that `status` does not report it as training. @throws HelioError as `write` */
   end(nowMs: number): void {
-    const last = readStanding(this.#folder);
+    const last = readSiteStatus(this.#folder);
     if (last !== undefined)
-      writeWhole(statusPath(this.#folder), `${JSON.stringify({ ...last, atMs: nowMs, hasEnded: true })}\n`);
+      writeFileAtomic(statusPath(this.#folder), `${JSON.stringify({ ...last, atMs: nowMs, hasEnded: true })}\n`);
   }
 }
 

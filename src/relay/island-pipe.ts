@@ -3,7 +3,7 @@ import type { WebSocket } from 'ws';
 import { openWebSocket } from '../island/node/transport/web-socket-wire.ts';
 import type { Wire } from '../island/transport/coordinator-socket.ts';
 import type { Route } from '../island/transport/route-search.ts';
-import { LinkMeter } from '../net/bandwidth-meter.ts';
+import { BandwidthMeter } from '../net/bandwidth-meter.ts';
 import { Channel, overWebSocket } from '../protocol/channel.ts';
 import { type Content, encodeFrames, type Packed, sharedAs, type Transfer } from '../protocol/frame.ts';
 import { InOrder } from '../protocol/in-order.ts';
@@ -15,12 +15,12 @@ import {
 } from '../protocol/messages.ts';
 import { transferMetered } from '../protocol/metered.ts';
 import { refusal } from '../protocol/refusal.ts';
-import { TELLING_MS } from '../protocol/relay.ts';
+import { LINK_REPORT_INTERVAL_MS } from '../protocol/relay.ts';
 import { HelioError } from '../util/errors.ts';
 import { LinkReports } from './link-reports.ts';
-import type { Shelf } from './payload-cache.ts';
+import type { PayloadCache } from './payload-cache.ts';
 import type { Region } from './region.ts';
-import type { Averages, Neighbour } from './regional-averaging.ts';
+import type { RegionAverager, RegionMember } from './regional-averaging.ts';
 
 /** Limit on data queued for a slow island: this multiple of the model size, plus a fixed number of bytes. */
 const MODELS_BEHIND = 4;
@@ -36,10 +36,10 @@ export interface PipeOptions {
   readonly route: Route;
   readonly token: string;
   readonly region: Region;
-  readonly shelf: Shelf;
+  readonly shelf: PayloadCache;
   /** Regional merges per round. With 1, only the coordinator merges. */
   readonly merges: number;
-  readonly averages: Averages;
+  readonly averages: RegionAverager;
   /** Called when the coordinator admits the island. */
   readonly admitted: () => void;
   /** Called with the island's data access token. */
@@ -52,7 +52,7 @@ type Message = { readonly kind?: unknown } & Readonly<Record<string, unknown>>;
  * Proxies one island's connection to the coordinator. Messages are forwarded; tensors are cached or aggregated at the
  * relay.
  */
-export class IslandPipe implements Neighbour {
+export class IslandPipe implements RegionMember {
   readonly #options: PipeOptions;
   readonly #channel: Channel<typeof islandMessageSchema, CoordinatorMessage>;
   readonly #coordinator: Wire;
@@ -63,7 +63,7 @@ export class IslandPipe implements Neighbour {
   /** Fragments with an outstanding pull. */
   readonly #pulled = new Set<number>();
   readonly #reports: LinkReports;
-  readonly #meter: LinkMeter;
+  readonly #meter: BandwidthMeter;
   readonly #maxQueuedBytes: number;
   #name = '';
   #heardBytes = 0;
@@ -105,11 +105,11 @@ export class IslandPipe implements Neighbour {
       }
     });
     socket.on('error', () => socket.terminate());
-    this.#meter = new LinkMeter(socket, wire, () => performance.now());
+    this.#meter = new BandwidthMeter(socket, wire, () => performance.now());
     this.#reports = new LinkReports(this.#meter);
     const timers = [
       setInterval(() => this.#sendHeartbeat(wire.bytesRead), HEARTBEAT_MS).unref(),
-      setInterval(() => this.#reportLink(), TELLING_MS).unref(),
+      setInterval(() => this.#reportLink(), LINK_REPORT_INTERVAL_MS).unref(),
     ];
     socket.once('close', () => {
       for (const timer of timers) clearInterval(timer);

@@ -1,24 +1,24 @@
-import type { LinkMeter } from '../net/bandwidth-meter.ts';
+import type { BandwidthMeter } from '../net/bandwidth-meter.ts';
 import type { FrameAssembler } from '../protocol/frame.ts';
-import { type RelayedLink, TELLING_MS } from '../protocol/relay.ts';
+import { LINK_REPORT_INTERVAL_MS, type RelayedLink } from '../protocol/relay.ts';
 
 /**
  * Reports an island's bandwidth to the coordinator. A fast link is reported only once, to show that the relay supports
  * reports, because they use the uplink that the relay is meant to relieve.
  */
 export class LinkReports {
-  readonly #meter: LinkMeter;
+  readonly #meter: BandwidthMeter;
   #wasSending = false;
   #wasSlow = false;
   /** The last report sent, as JSON. */
   #lastReport: string | undefined;
 
-  constructor(meter: LinkMeter) {
+  constructor(meter: BandwidthMeter) {
     this.#meter = meter;
   }
 
   /**
-   * Call every {@link TELLING_MS}. @param underway the island's upload in progress @returns undefined if no report is
+   * Call every {@link LINK_REPORT_INTERVAL_MS}. @param underway the island's upload in progress @returns undefined if no report is
    * needed
    */
   next(underway: FrameAssembler['underway']): RelayedLink | undefined {
@@ -28,7 +28,7 @@ export class LinkReports {
     const report = {
       upBitsPerS: inBitsPerS && Math.ceil(inBitsPerS),
       downBitsPerS: outBitsPerS && Math.ceil(outBitsPerS),
-      receivingMs: receivingMs < TELLING_MS ? 0 : Math.round(receivingMs),
+      receivingMs: receivingMs < LINK_REPORT_INTERVAL_MS ? 0 : Math.round(receivingMs),
       arriving: isSending && this.#wasSending ? { fragment: content.fragment, share } : null,
     };
     this.#wasSending = isSending;

@@ -14,7 +14,7 @@ interface Wait {
 }
 
 /** Caches payloads from the coordinator, so that each is downloaded once for all islands of the region. */
-export class Shelf {
+export class PayloadCache {
   readonly #region: Region;
   readonly #fetch: (hash: string) => void;
   readonly #cache = new Map<string, Packed>();

@@ -8,7 +8,7 @@ import { REGIONAL_CODEC } from '../protocol/relay.ts';
 type Regional = Content & { readonly kind: 'regional' };
 
 /** An island that takes part in regional averaging. */
-export interface Neighbour {
+export interface RegionMember {
   /** An average waits only for islands that are training. */
   readonly isTraining: boolean;
   send(average: Packed): void;
@@ -27,7 +27,7 @@ interface AveragingStep {
   readonly sum: Float32Array;
   tokens: number;
   /** Islands that have contributed and not yet received the average. */
-  readonly waiting: Set<Neighbour>;
+  readonly waiting: Set<RegionMember>;
   readonly timer: NodeJS.Timeout;
   average: Promise<Packed> | undefined;
 }
@@ -36,9 +36,9 @@ interface AveragingStep {
  * Averages the parameters of a region's islands within a round (see `island/features/relay`). Updates are summed on
  * arrival, so memory does not grow with the number of islands.
  */
-export class Averages {
+export class RegionAverager {
   readonly #fragments: readonly Fragment[];
-  readonly #neighbours = new Set<Neighbour>();
+  readonly #neighbours = new Set<RegionMember>();
   readonly #nowMs: () => number;
   /** Per fragment, the latest averaging step and the time since the one before. */
   readonly #steps: (AveragingStep | undefined)[] = [];
@@ -50,7 +50,7 @@ export class Averages {
   }
 
   /** @returns a function that removes the island */
-  join(neighbour: Neighbour): () => void {
+  join(neighbour: RegionMember): () => void {
     this.#neighbours.add(neighbour);
     return () => {
       this.#neighbours.delete(neighbour);
@@ -62,7 +62,7 @@ export class Averages {
   }
 
   /** Adds an island's update. @throws HelioError HELIO-4004 if it is malformed, HELIO-4008 if it is not finite */
-  take(neighbour: Neighbour, content: Regional, payload: Uint8Array<ArrayBuffer>): void {
+  take(neighbour: RegionMember, content: Regional, payload: Uint8Array<ArrayBuffer>): void {
     const { fragment, version, part, tokens } = content;
     const layout = this.#fragments[fragment]!;
     const codec = codecFor(REGIONAL_CODEC, layout);

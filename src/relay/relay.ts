@@ -23,9 +23,9 @@ import type { Served } from '../run/network/addresses.ts';
 import { HostPort, type PortOptions } from '../run/network/port.ts';
 import { HelioError } from '../util/errors.ts';
 import { IslandPipe } from './island-pipe.ts';
-import { Shelf } from './payload-cache.ts';
+import { PayloadCache } from './payload-cache.ts';
 import { Region } from './region.ts';
-import { Averages } from './regional-averaging.ts';
+import { RegionAverager } from './regional-averaging.ts';
 import { RelayData } from './relay-data.ts';
 
 export interface RelayOptions
@@ -54,8 +54,8 @@ const FINAL_REPORTS_MS = 30_000;
 interface Link {
   readonly token: string;
   readonly region: Region;
-  readonly shelf: Shelf;
-  readonly averages: Averages;
+  readonly shelf: PayloadCache;
+  readonly averages: RegionAverager;
 }
 
 /**
@@ -71,8 +71,8 @@ export class Relay {
   readonly #bases = new BaseFiles();
   readonly #detach: () => void;
   #region: Region | undefined;
-  #cache: Shelf | undefined;
-  #averages: Averages | undefined;
+  #cache: PayloadCache | undefined;
+  #averages: RegionAverager | undefined;
   #link: Link | undefined;
   #isClosing = false;
   #isOver = false;
@@ -185,8 +185,8 @@ export class Relay {
         requireRegional(this.#options.merges, outer);
         const fragments = fragmentsIn(message.manifest);
         this.#region = new Region(fragments, outer);
-        this.#averages = new Averages(fragments, () => performance.now());
-        this.#cache = new Shelf(this.#region, (hash) => this.#connection.send({ kind: 'fetch', hash }));
+        this.#averages = new RegionAverager(fragments, () => performance.now());
+        this.#cache = new PayloadCache(this.#region, (hash) => this.#connection.send({ kind: 'fetch', hash }));
         this.#onAdmitted?.();
         this.#onAdmitted = undefined;
         return;

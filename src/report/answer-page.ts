@@ -1,13 +1,13 @@
 import type { Answer, CategoriesAnswer, Estimate, NumbersAnswer } from '../privacy/federated-analytics/answer.ts';
 import { escapeHtml } from '../util/html.ts';
-import { answerTable, promiseOf } from './question-text.ts';
+import { accuracyNote, answerTable } from './question-text.ts';
 
 /** `report.html` of a federated query: a printable page without scripts or external resources. */
 export function answerPage(name: string, answer: Answer): string {
   return `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>${escapeHtml(name)}</title><style>${STYLE}</style></head><body>
 <h1>${escapeHtml(name)}</h1>
-<p>${escapeHtml(promiseOf(answer))}</p>
+<p>${escapeHtml(accuracyNote(answer))}</p>
 ${answer.columns.map(sectionOf).join('\n')}
 </body></html>
 `;

@@ -1,10 +1,10 @@
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import { LEFT_AFTER_REVIEW } from '../protocol/standing.ts';
-import { thinWords } from '../protocol/thin-link.ts';
-import { count, integer, severalOf } from '../util/format.ts';
+import { describeSlowLink } from '../protocol/thin-link.ts';
+import { abbreviatedList, count, integer } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
-import { limitedWords } from './model-quality.ts';
+import { describeLimitedLoss } from './model-quality.ts';
 import type { LiveRecord } from './records.ts';
 
 /** One sanitized sentence for the run's log, or undefined for chart-only records. Parts come from islands. */
@@ -24,11 +24,13 @@ function sentenceOf(record: LiveRecord): string | undefined {
       return `${record.island} is ${record.status}${record.reason === 'new' ? '' : `: ${record.reason}`}`;
     case 'merge': {
       const spent = record.epsilon === undefined ? '' : `; ε is ${record.epsilon.toFixed(2)} now`;
-      const subject = severalOf(record.contributions.map(({ island, steps }) => `${island} (${count(steps, 'step')})`));
+      const subject = abbreviatedList(
+        record.contributions.map(({ island, steps }) => `${island} (${count(steps, 'step')})`),
+      );
       return `merged at step ${record.runStep} (fragment ${record.fragment}, version ${record.version}): ${subject}${without(record.missing)}${spent}`;
     }
     case 'evaluation':
-      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.limited === undefined ? '' : `; ${limitedWords(record.limited)}`}`;
+      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.limited === undefined ? '' : `; ${describeLimitedLoss(record.limited)}`}`;
     case 'checkpoint':
       return `checkpoint ${record.checkpoint} is complete at step ${record.runStep}${without(record.missing)}`;
     case 'took-records':
@@ -48,7 +50,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
       const subject = record.kind === 'link' ? record.island : `the relay ${record.relay}`;
       return record.thin === null
         ? `the upload bandwidth of ${subject} has recovered: updates are sent as usual`
-        : `the upload bandwidth of ${subject} is ${bitRate(record.thin.upBitsPerS)}: ${thinWords(record.thin)}`;
+        : `the upload bandwidth of ${subject} is ${bitRate(record.thin.upBitsPerS)}: ${describeSlowLink(record.thin)}`;
     }
     case 'downlink':
       return record.isSlow
@@ -69,7 +71,8 @@ function sentenceOf(record: LiveRecord): string | undefined {
   }
 }
 
-const without = (missing: readonly string[]): string => (missing.length === 0 ? '' : `; without ${severalOf(missing)}`);
+const without = (missing: readonly string[]): string =>
+  missing.length === 0 ? '' : `; without ${abbreviatedList(missing)}`;
 
 /** Describes an attempt to join with a LAN code, for the host's log. */
 export function describeCode({ outcome, address, invitation, wrong, turnedAway }: CodeTried): string {

@@ -1,4 +1,4 @@
-import type { Factors, RunEnergy } from '../coordinator/features/energy/run-energy.ts';
+import type { EnergyFactors, RunEnergy } from '../coordinator/features/energy/run-energy.ts';
 import { estimateEnergy, SUSTAINABLE_WEB_DESIGN } from '../energy/accounting/index.ts';
 import { QUALITIES, type Quality, qualityOfTotal } from '../energy/figure.ts';
 import { gramsCO2e, percent, watthours } from '../util/format.ts';
@@ -15,7 +15,7 @@ export interface EnergySummary {
 }
 
 /** @param cpuS CPU seconds of all the run's processes, used if no island has an energy log */
-export function energySummary(energy: RunEnergy, cpuS: number, factors: Factors): EnergySummary {
+export function energySummary(energy: RunEnergy, cpuS: number, factors: EnergyFactors): EnergySummary {
   const { totalWh, attributionalG, withBooks, parts } = energy;
   const estimate = estimateEnergy(cpuS, factors.wattsPerCore, factors.intensityGPerKWh);
   const network = parts.networkWh === 0 ? '' : `; ${networkText(parts.networkWh)}`;
@@ -32,7 +32,7 @@ export function energySummary(energy: RunEnergy, cpuS: number, factors: Factors)
 const loggedText = ({ islands, withBooks }: RunEnergy): string =>
   `self-reported energy logs of ${withBooks} of ${islands} island${islands === 1 ? '' : 's'}`;
 
-const estimatedText = ({ estimatedWh, parts }: RunEnergy, { wattsPerCore }: Factors): string =>
+const estimatedText = ({ estimatedWh, parts }: RunEnergy, { wattsPerCore }: EnergyFactors): string =>
   `the remaining ${watthours(estimatedWh - parts.networkWh)}, including the coordinator's ${watthours(parts.coordinatorWh)}, from CPU seconds × ${wattsPerCore} W per busy core (assumed)`;
 
 const networkText = (wh: number): string =>
@@ -61,7 +61,7 @@ const costText = ({ cost }: Pick<RunEnergy, 'cost'>): string =>
   cost.map(({ amount, currency }) => `${Number(amount.toPrecision(3))} ${currency}`).join(' + ');
 
 /** One line per accounting method. The methods are alternatives and must not be added. Empty without energy logs. */
-export function bookLines(energy: RunEnergy): readonly string[] {
+export function energyAccountingLines(energy: RunEnergy): readonly string[] {
   if (energy.withBooks === 0) return [];
   const { counterfactualG, storedDebtWh, marginal, market, cost, embodiedG, withEmbodied, islands } = energy;
   const debt =

@@ -1,14 +1,14 @@
 import { bitRate, type LinkQuality } from '../protocol/link-quality.ts';
-import { thinWords } from '../protocol/thin-link.ts';
+import { describeSlowLink } from '../protocol/thin-link.ts';
 
 /** Describes an island's measured link. Empty if nothing has been measured. */
-export function linkWords({ upBitsPerS, downBitsPerS, roundTripMs, packetLoss, thin }: LinkQuality): string {
+export function describeLinkQuality({ upBitsPerS, downBitsPerS, roundTripMs, packetLoss, thin }: LinkQuality): string {
   const known = [
     upBitsPerS === null ? [] : `upload ${bitRate(upBitsPerS)}`,
     downBitsPerS === null ? [] : `download ${bitRate(downBitsPerS)}`,
     roundTripMs === null ? [] : `${Math.max(1, Math.round(roundTripMs))} ms round trip`,
     packetLoss === undefined ? [] : `${Number((100 * packetLoss).toPrecision(2))} % of packets retransmitted`,
-    thin === undefined ? [] : thinWords(thin),
+    thin === undefined ? [] : describeSlowLink(thin),
   ].flat();
   return known.join(', ');
 }

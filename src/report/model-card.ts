@@ -10,15 +10,15 @@ import { bytes, count, duration, gramsCO2e, integer, watthours } from '../util/f
 import { markdownCode, markdownText } from '../util/markdown.ts';
 import { PACKAGE_FOLDER } from '../util/package.ts';
 import { json } from '../util/terminal-text.ts';
-import { bookLines } from './energy-text.ts';
-import { headlineOf, qualityOf, risenSince } from './model-quality.ts';
+import { energyAccountingLines } from './energy-text.ts';
+import { headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
 import type { Summary } from './summary.ts';
 
 /** `README.md` of a model folder, with Hugging Face front matter. */
 export function modelCard(job: Job, model: ModelConfig | null, s: Summary): string {
   const { unit, second } = qualityOf(s);
   const headline = headlineOf(s);
-  const risen = risenSince(s);
+  const risen = overfittingNotice(s);
   const loss = (value: number | null): string => value?.toFixed(4) ?? 'not measured';
   const base = hubNameOf(job.model.base ?? '')?.split('@')[0];
   return `---
@@ -44,7 +44,7 @@ ${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, 
 ${
   s.energy === undefined
     ? ''
-    : bookLines(s.energy)
+    : energyAccountingLines(s.energy)
         .map((line) => `  - ${markdownText(line)}\n`)
         .join('')
 }${carbonRate(s, unit)}- Data: ${dataOf(job)}.

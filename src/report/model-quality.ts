@@ -38,7 +38,7 @@ export function qualityOf(s: Pick<Summary, 'perplexity' | 'accuracy' | 'external
 /** Only an external model's training loop knows what its loss means. */
 const AS_MEASURED = 'as measured by the islands';
 
-export const limitedWords = ({ parts, unlimitedLoss }: LimitedLoss): string =>
+export const describeLimitedLoss = ({ parts, unlimitedLoss }: LimitedLoss): string =>
   `${count(parts, 'unconfirmed outlier')} limited to half or twice the median (without the limit: ${unlimitedLoss.toFixed(4)})`;
 
 /** The loss that a report shows first. */
@@ -64,7 +64,7 @@ export function headlineOf(
       name: 'validation loss',
       before,
       after,
-      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? (s.privateData === true ? 'its sites' : 'the run') : 'each island, by its own model'}${limited === undefined ? '' : `; ${limitedWords(limited)}`}`,
+      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? (s.privateData === true ? 'its sites' : 'the run') : 'each island, by its own model'}${limited === undefined ? '' : `; ${describeLimitedLoss(limited)}`}`,
     };
   return {
     name: 'training loss',
@@ -78,7 +78,7 @@ export function headlineOf(
 const OVERFIT_RATIO = 1.01;
 
 /** A warning if the validation loss has risen from its minimum, which suggests overfitting. Otherwise null. */
-export function risenSince({
+export function overfittingNotice({
   lowestLoss,
   validationLoss,
 }: Pick<Summary, 'lowestLoss' | 'validationLoss'>): string | null {

@@ -9,10 +9,10 @@ import {
   type Verdict,
 } from '../plan/index.ts';
 import { dollars } from '../util/dollars.ts';
-import { bytes, count, gramsCO2e, integer, percent, severalOf, watthours } from '../util/format.ts';
+import { abbreviatedList, bytes, count, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 
 /** The output of `heliotrope plan`: the verdict first, then the trade-off between time and loss. */
-export function answerLines(question: Question, plan: FoundPlan, verdict: Verdict): readonly string[] {
+export function planLines(question: Question, plan: FoundPlan, verdict: Verdict): readonly string[] {
   const { gap } = plan;
   const islands = islandsIn(plan.islands);
   const range = lossRangeOf(question.model, plan.tokens);
@@ -191,7 +191,7 @@ function reasons(question: Question, plan: FoundPlan, verdict: Verdict): readonl
     ...(fewerIslands === undefined
       ? []
       : [
-          `${count(islandsIn(fewerIslands.islands), 'island')} alone${question.groups.length === 1 ? '' : ` (${severalOf(fewerIslands.islands.map(({ name }) => name))})`} would take ${days(fewerIslands.calendarS)} and end ${signed(fewerIslands.gap.likely)} over one cluster.`,
+          `${count(islandsIn(fewerIslands.islands), 'island')} alone${question.groups.length === 1 ? '' : ` (${abbreviatedList(fewerIslands.islands.map(({ name }) => name))})`} would take ${days(fewerIslands.calendarS)} and end ${signed(fewerIslands.gap.likely)} over one cluster.`,
         ]),
     ...when(islands > 16, 'No losses have been published for more than 16 islands, so the trend is extrapolated.'),
     ...when(

@@ -7,12 +7,12 @@ import {
   noiseOf,
   numbersIn,
 } from '../privacy/federated-analytics/measures.ts';
-import type { Asking } from '../protocol/run-file/job.ts';
-import { isNumbers, type Question, type QuestionColumn } from '../protocol/run-file/question.ts';
+import type { AnalyticsJob } from '../protocol/run-file/job.ts';
+import { isNumericColumn, type Question, type QuestionColumn } from '../protocol/run-file/question.ts';
 import { count, integer } from '../util/format.ts';
 
 /** The terms of a federated query, for a site's review. */
-export function questionTerms({ question, islands }: Asking): readonly (readonly [string, string])[] {
+export function questionTerms({ question, islands }: AnalyticsJob): readonly (readonly [string, string])[] {
   const measures = measuresOf(question);
   const added = noiseOf(question, measures);
   return [
@@ -38,7 +38,7 @@ export function questionTerms({ question, islands }: Asking): readonly (readonly
 }
 
 function wanted(column: QuestionColumn): string {
-  if (!isNumbers(column)) return `how many rows have ${column.categories.join(', ')}, another value, or none`;
+  if (!isNumericColumn(column)) return `how many rows have ${column.categories.join(', ')}, another value, or none`;
   const { range, bins, mean } = column;
   const statistics = [
     'how many rows have a number',
@@ -69,7 +69,7 @@ const KINDS = {
 function named({ columns }: Question, { column, kind }: Measure, own: readonly number[]): string {
   const definition = columns[column]!;
   const labelled = (names: readonly string[]): string => own.map((n, i) => `${names[i]} ${integer(n)}`).join(', ');
-  if (!isNumbers(definition)) return labelled([...definition.categories, 'others', 'missing']);
+  if (!isNumericColumn(definition)) return labelled([...definition.categories, 'others', 'missing']);
   if (kind === 'count') return labelled([...COUNTED]);
   if (kind === 'bins') return own.map(integer).join(' ');
   return `${own[0]}, of the ${kind === 'sum' ? 'differences' : 'squared differences'} from ${centreOf(definition.range)}`;

@@ -1,12 +1,12 @@
 import type { Answer, CategoriesAnswer, Estimate, NumbersAnswer } from '../privacy/federated-analytics/answer.ts';
 import { measuresOf, noiseOf, siteDeviation } from '../privacy/federated-analytics/measures.ts';
-import type { Asking } from '../protocol/run-file/job.ts';
+import type { AnalyticsJob } from '../protocol/run-file/job.ts';
 import { csvRow } from '../util/csv.ts';
 import { count, integer } from '../util/format.ts';
 import type { RunLine } from './api/runs.ts';
 
 /** Notices at the start of a federated query about its privacy guarantee and its accuracy. */
-export function questionNotices({ question, islands }: Asking): readonly string[] {
+export function questionNotices({ question, islands }: AnalyticsJob): readonly string[] {
   const measures = measuresOf(question);
   const added = noiseOf(question, measures);
   const opened = `sums are revealed only over at least ${question.minSites} sites, and no single site's numbers are visible`;
@@ -25,7 +25,7 @@ export function questionNotices({ question, islands }: Asking): readonly string[
 }
 
 /** How many sites answered, and how accurate the answer is. */
-export const promiseOf = ({ sites, minCount, privacy }: Answer): string =>
+export const accuracyNote = ({ sites, minCount, privacy }: Answer): string =>
   privacy === undefined
     ? `${count(sites, 'site')}, without noise; counts below ${minCount} are not shown, nor counts that would reveal them`
     : `${count(sites, 'site')}, ε ${privacy.epsilon.toFixed(2)} at δ ${privacy.delta}; ± is the 95 % interval of the noise`;
@@ -36,7 +36,7 @@ const BAR = 30;
 export function answerLines(answer: Answer): readonly string[] {
   const { columns } = answer;
   return [
-    promiseOf(answer),
+    accuracyNote(answer),
     ...columns.flatMap((column) => {
       const lines = answerTable(column);
       const max = Math.max(1, ...lines.map(({ bar = 0 }) => bar));

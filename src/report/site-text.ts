@@ -1,4 +1,4 @@
-import type { Measured, SiteQuality } from '../coordinator/core/site-quality.ts';
+import type { SiteQuality, SiteResult } from '../coordinator/core/site-quality.ts';
 import { byName, count, integer, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 
@@ -20,7 +20,8 @@ export function siteLines(sites: readonly Site[]): readonly string[] {
   const name = Math.max(0, ...shown.map(({ island }) => island.length));
   const examples = Math.max(0, ...shown.map(({ last }) => integer(last.examples).length));
   const lines = shown.map(({ island, before, last }) => {
-    const value = (of: (measured: Measured) => string): string => `${before === null ? '–' : of(before)} → ${of(last)}`;
+    const value = (of: (measured: SiteResult) => string): string =>
+      `${before === null ? '–' : of(before)} → ${of(last)}`;
     const accuracyText = last.accuracy === null ? '' : `${value(({ accuracy }) => percent(accuracy ?? 0))} accuracy, `;
     const worse = before !== null && last.loss > before.loss ? ': WORSE THAN BEFORE THE RUN' : '';
     return sanitized(

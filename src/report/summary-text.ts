@@ -5,8 +5,8 @@ import type { HomeTotals } from '../simulate/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { simulationIn, simulationNotice } from './api/simulation-label.ts';
-import { bookLines } from './energy-text.ts';
-import { headlineOf, qualityOf, risenSince } from './model-quality.ts';
+import { energyAccountingLines } from './energy-text.ts';
+import { headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
 import { answerLines } from './question-text.ts';
 import { siteLines } from './site-text.ts';
 import type { Summary } from './summary.ts';
@@ -23,7 +23,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
   const hasModel = s.simulated === undefined;
   const { unit, second } = hasModel ? qualityOf(s) : { unit: 'tokens', second: null };
   const headline = headlineOf(s);
-  const risen = risenSince(s);
+  const risen = overfittingNotice(s);
   const simulation = simulationIn(s);
   // A run of simulated homes that was resumed without them reports this machine's energy.
   const isEnergySimulated = s.homes !== undefined || simulation?.kind === 'world';
@@ -96,7 +96,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       `${bold(watthours(s.energyWh))}, ${gramsCO2e(s.gCO2e)}${energyQuality === undefined ? '' : `, ${energyQuality}`}`,
     ),
     fact('', dim(sanitized(s.energyMethod))),
-    ...(s.energy === undefined ? [] : bookLines(s.energy).map((line) => fact('', line))),
+    ...(s.energy === undefined ? [] : energyAccountingLines(s.energy).map((line) => fact('', line))),
     ...(s.homes ?? []).map((home, i) => fact(i === 0 ? 'simulated homes' : '', homeLine(home))),
     ...(s.samples === null
       ? []

@@ -9,7 +9,7 @@ import {
 import type { SiteForecast, SiteNow } from '../energy/policy/index.ts';
 import { localTime } from '../energy/policy/local-time.ts';
 import { homeOf, reservePercentOf } from '../energy/site/home.ts';
-import { leastTrainW } from '../energy/site/site-file.ts';
+import { minTrainPowerW } from '../energy/site/site-file.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import { modelledPvW, plantOf, pvForecast, type WeatherAt } from '../energy/site/solar.ts';
 import type { SolarPlant } from '../energy/sun/index.ts';
@@ -137,7 +137,7 @@ export class SimulatedHome {
       ...(battery === undefined ? {} : { batteryPercent: this.batteryPercent }),
       reservePercent: reservePercentOf(this.#home),
       isGridConnected: true,
-      machine: { idleW: machine.idleW, leastW: leastTrainW(machine), mostW: machine.trainW },
+      machine: { idleW: machine.idleW, leastW: minTrainPowerW(machine), mostW: machine.trainW },
       intensityGPerKWh: this.#around.intensityGPerKWh(nowMs),
       pricePerKWh: this.#around.pricePerKWh?.(nowMs),
       dataThisMonthBytes: 0,

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { parseYaml } from '../formats/yaml-document.ts';
-import { placeSchema } from '../protocol/place.ts';
+import { islandLocationSchema } from '../protocol/place.ts';
 import { HelioError } from '../util/errors.ts';
 import { checkHome, homeSchema, type SimulatedSite } from './homes-file.ts';
 import type { Dealing } from './learning/partition.ts';
@@ -58,7 +58,7 @@ const groupSchema = z.strictObject({
     .describe('How long machine and line last on average, in hours; left out, for ever.'),
   backAfterMin: z.number().min(0).max(1e6).default(5).describe('How long it is gone then, in minutes.'),
   location: z
-    .strictObject(placeSchema.omit({ withinKm: true }).shape)
+    .strictObject(islandLocationSchema.omit({ withinKm: true }).shape)
     .optional()
     .describe('Without a home: where it is on the map of --out.'),
   powerW: z.number().min(0).max(1e9).optional().describe('Without a home: what training draws.'),

@@ -42,5 +42,5 @@ export const COMMANDS = [
 const COMMAND_PATTERN = new RegExp(`\\bheliotrope (?=(?:${COMMANDS.join('|')})\\b|--)`, 'g');
 
 /** Rewrites the commands in a message to the form that the user has to type. */
-export const asTyped = (text: string): string =>
+export const withCommandPrefix = (text: string): string =>
   COMMAND === 'heliotrope' ? text : text.replace(COMMAND_PATTERN, `${COMMAND} `);

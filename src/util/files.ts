@@ -62,16 +62,16 @@ function requireReplaceable(file: string): void {
  * @param mode file permissions; 0o600 restricts access to the owner
  * @throws HelioError HELIO-3002 (no space), HELIO-3003 (no permission), HELIO-3004
  */
-export function writeWhole(file: string, content: string | Uint8Array, mode?: number): void {
-  writePieces(file, [typeof content === 'string' ? new TextEncoder().encode(content) : content], mode);
+export function writeFileAtomic(file: string, content: string | Uint8Array, mode?: number): void {
+  writePiecesAtomic(file, [typeof content === 'string' ? new TextEncoder().encode(content) : content], mode);
 }
 
 /**
  * Writes a large file atomically, one piece at a time.
  *
- * @throws HelioError like {@link writeWhole}, also if the iterator throws; no file is left behind
+ * @throws HelioError like {@link writeFileAtomic}, also if the iterator throws; no file is left behind
  */
-export function writePieces(file: string, pieces: Iterable<Uint8Array>, mode = 0o666): void {
+export function writePiecesAtomic(file: string, pieces: Iterable<Uint8Array>, mode = 0o666): void {
   const temporary = `${file}.${process.pid}.tmp`;
   try {
     requireReplaceable(file);

@@ -66,7 +66,7 @@ export const percent = (share: number): string =>
 
 const MAX_LISTED = 8;
 /** Joins names with commas, and abbreviates a long list with "and N others". */
-export const severalOf = (names: readonly string[]): string =>
+export const abbreviatedList = (names: readonly string[]): string =>
   names.length <= MAX_LISTED + 1
     ? names.join(', ')
     : `${names.slice(0, MAX_LISTED).join(', ')} and ${names.length - MAX_LISTED} others`;

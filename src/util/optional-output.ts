@@ -1,11 +1,11 @@
 /** Optional outputs of a run: report, model card, samples, trace. A failure to write one is only a warning. */
 
 /** @param what names the output, such as "report.html" */
-export const byProductWarning = (what: string, error: unknown): string =>
+export const optionalOutputWarning = (what: string, error: unknown): string =>
   `warning: ${what} could not be written; the result of the run is not affected. ${error instanceof Error ? error.message : String(error)}`;
 
 /** Runs `make`, and turns its failure into a warning. @returns its result, or undefined after a failure */
-export async function byProduct<T>(
+export async function tryOptionalOutput<T>(
   what: string,
   warn: (sentence: string) => void,
   make: () => T | Promise<T>,
@@ -13,7 +13,7 @@ export async function byProduct<T>(
   try {
     return await make();
   } catch (error) {
-    warn(byProductWarning(what, error));
+    warn(optionalOutputWarning(what, error));
     return undefined;
   }
 }

@@ -7,7 +7,7 @@ import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { type InitOptions, init } from '../../src/cli/commands/init.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { trustedFiles } from '../../src/island/node/data/data-files.ts';
-import { corpusOf } from '../../src/island/node/data/job-data.ts';
+import { openJobCorpus } from '../../src/island/node/data/job-data.ts';
 
 const DATA = path.resolve(import.meta.dirname, '../../data');
 const NOVEL = readFileSync(path.join(DATA, 'austen/persuasion.txt'), 'utf8');
@@ -90,7 +90,10 @@ describe('init on text', () => {
     const records = Array.from({ length: 20 }, (_, index) => ({ Instruction: `${index}?`, Output: passage(index) }));
     const saved = Buffer.from(`\ufeff${JSON.stringify(records, null, 2)}`, 'utf16le');
     const { job, files } = await initIn(folderWith({ 'alpaca.json': saved }));
-    expect([...(await corpusOf(job, files)).training.documents()][0]).toMatchObject({ prompt: '0?', text: passage(0) });
+    expect([...(await openJobCorpus(job, files)).training.documents()][0]).toMatchObject({
+      prompt: '0?',
+      text: passage(0),
+    });
   });
 
   it('fine-tunes a chat model on conversations', async () => {
@@ -102,7 +105,7 @@ describe('init on text', () => {
     }));
     const { job, files, printed } = await initIn(folderWith({ 'chats.jsonl': chats }));
     expect(job.model).toMatchObject({ base: expect.stringContaining('Instruct'), lora: { rank: 8 } });
-    expect([...(await corpusOf(job, files)).training.documents()][0]!.conversation).toBeDefined();
+    expect([...(await openJobCorpus(job, files)).training.documents()][0]!.conversation).toBeDefined();
     expect(printed).toContain('downloads');
   });
 });

@@ -2,7 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { expect, it } from 'vitest';
-import { offerWords } from '../../src/cli/market/provide.ts';
+import { offerArguments } from '../../src/cli/market/provide.ts';
 import { buildProgram } from '../../src/cli/program.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import {
@@ -12,7 +12,7 @@ import {
   requireRentable,
   wantsFor,
   wantsOf,
-  withWishes,
+  withRunFileRequirements,
 } from '../../src/market/agents/tenant/requirements.ts';
 import { serviceFor } from '../../src/provider/service.ts';
 import { earnings } from '../../src/run/market/machine-offer.ts';
@@ -66,7 +66,7 @@ it.each([
 
 it("options override the run file's market section", () => {
   const market = { maxPrice: 0.02, maxCarbon: 50, prefer: 'carbon' } as const;
-  const wishes = withWishes({ market }, { maxCarbon: 100 });
+  const wishes = withRunFileRequirements({ market }, { maxCarbon: 100 });
   expect(wishes.prefer).toBe('carbon');
   expect(wantsOf(2, 1e6, wishes)).toEqual({
     islands: 2,
@@ -101,7 +101,7 @@ it('the service restarts the market offer with the same options', () => {
     siteFile: '/state/site/site.yaml',
     folder: '/state/site',
     link: 'https://market:7440/#fingerprint=ab',
-    offers: offerWords({
+    offers: offerArguments({
       market: 'https://market:7440/#fingerprint=ab',
       price: '0.1',
       notice: 30,

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { checkOuter } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { findPlan, groupOf, judge, MEASURED_NUMBERS_PER_S, type Question } from '../../src/plan/index.ts';
-import { answerLines } from '../../src/report/plan-text.ts';
+import { planLines } from '../../src/report/plan-text.ts';
 
 const question: Question = {
   model: { parameters: 1e9 },
@@ -17,7 +17,7 @@ const verdict = judge(question, plan);
 it.each(['rounds', 'delayed', 'decoupled'] as const)('names settings that a run file takes: %s', (kind) => {
   const fragments = kind === 'decoupled' ? 8 : 1;
   const planned = { ...plan, innerSteps: 60, overlapSteps: 3, exchange: { kind, fragments, codec: 'int4' } as const };
-  const line = answerLines(question, planned, verdict).find((text) => text.includes('outer: '))!;
+  const line = planLines(question, planned, verdict).find((text) => text.includes('outer: '))!;
   const job = resolveJob(parseRunFile(`data: a\n${line.slice(line.indexOf('outer: '))}`, 'f'), 'f');
   checkOuter(job);
   expect(job.outer).toMatchObject({ innerSteps: 60, fragments, upCodec: 'int4', oneStepDelay: kind === 'delayed' });
@@ -27,13 +27,13 @@ it('names the topology, and why it is better', () => {
   const groups = [groupOf({ count: 16 }, {}, 0)];
   const narrow = { ...question, groups, host: { ...question.host, bitsPerS: 1e9 } };
   const found = findPlan(narrow)!;
-  const lines = answerLines(narrow, found, judge(narrow, found)).join('\n');
+  const lines = planLines(narrow, found, judge(narrow, found)).join('\n');
   expect(lines).toMatch(/outer: .*topology: butterfly \}/);
   expect(lines).toMatch(/an exchange takes [\d.]+ seconds, against [\d.]+ seconds through the coordinator/);
 });
 
 it('begins with the verdict', () => {
-  expect(answerLines(question, plan, verdict)[0]).toMatch(
+  expect(planLines(question, plan, verdict)[0]).toMatch(
     /^Yes: 1 B parameters and 20 B tokens take 4 islands \(8 H100 each\) [\d.]+ hours, and end \d\.\d % above the loss of one cluster\.$/,
   );
 });
@@ -42,7 +42,7 @@ const large = (islands: object): readonly string[] => {
   const groups = [groupOf({ count: 20, ...islands }, {}, 0)];
   const asked = { ...question, model: { parameters: 107e9 }, until: { tokens: 2.14e12 }, groups };
   const found = findPlan(asked)!;
-  return answerLines(asked, found, judge(asked, found));
+  return planLines(asked, found, judge(asked, found));
 };
 
 it('says at once that there is a faster way, by which deadline, and what it costs', () => {
@@ -67,7 +67,7 @@ it('says of a faster coordinator that it brings a lower loss, where it could be 
   const home = { count: 20, device: 'rtx-4090', uplinkMbitPerS: 40, downlinkMbitPerS: 250, hoursPerDay: 7 } as const;
   const asked = { ...question, model: { parameters: 7e9 }, until: { tokens: 1.4e11 }, groups: [groupOf(home, {}, 0)] };
   const found = findPlan(asked)!;
-  const lines = answerLines(asked, found, judge(asked, found)).join('\n');
+  const lines = planLines(asked, found, judge(asked, found)).join('\n');
   expect(lines).toMatch(/sooner +20 islands 22 days .* 6\.9 % above/);
   expect(lines).toMatch(/19 islands would take 24 days, and end 4\.2 % above .*, instead of 6\.9 % without\./);
 });

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { placeOf, tlsChoice } from '../../src/api/host-options.ts';
+import { listenAddress, tlsChoice } from '../../src/api/host-options.ts';
 
 it('what others can reach is encrypted, unless the host says otherwise or brings a certificate', () => {
   expect(tlsChoice({ host: '0.0.0.0' })).toBe('self-signed');
@@ -13,10 +13,10 @@ it('what others can reach is encrypted, unless the host says otherwise or brings
 
 it('a run that goes on listens where it did, as its islands look for it there', () => {
   const served = (secure: boolean) => ({ listens: { host: '0.0.0.0', port: 9_001 }, secure });
-  expect(placeOf({}, undefined)).toMatchObject({ host: '127.0.0.1', port: 7_420 });
-  expect(placeOf({}, served(true))).toMatchObject({ host: '0.0.0.0', port: 9_001, tls: 'self-signed' });
-  expect(placeOf({ port: 7 }, served(true))).toMatchObject({ host: '0.0.0.0', port: 7, tls: 'self-signed' });
-  expect(placeOf({ tlsCert: 'a.pem' }, served(true))).toMatchObject({ tls: undefined, tlsCert: 'a.pem' });
-  expect(placeOf({}, served(false))).toMatchObject({ host: '0.0.0.0', port: 9_001, tls: 'none' });
-  expect(placeOf({ host: '::' }, served(false))).toMatchObject({ host: '::', port: 9_001, tls: undefined });
+  expect(listenAddress({}, undefined)).toMatchObject({ host: '127.0.0.1', port: 7_420 });
+  expect(listenAddress({}, served(true))).toMatchObject({ host: '0.0.0.0', port: 9_001, tls: 'self-signed' });
+  expect(listenAddress({ port: 7 }, served(true))).toMatchObject({ host: '0.0.0.0', port: 7, tls: 'self-signed' });
+  expect(listenAddress({ tlsCert: 'a.pem' }, served(true))).toMatchObject({ tls: undefined, tlsCert: 'a.pem' });
+  expect(listenAddress({}, served(false))).toMatchObject({ host: '0.0.0.0', port: 9_001, tls: 'none' });
+  expect(listenAddress({ host: '::' }, served(false))).toMatchObject({ host: '::', port: 9_001, tls: undefined });
 });

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { coordinatorPlace } from '../../src/net/paths.ts';
+import { coordinatorRoute } from '../../src/net/paths.ts';
 import { ADMIN, type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
 import { fixturesOf, RELEASES } from './releases.ts';
 
@@ -40,7 +40,7 @@ describe('/v1/knocks', () => {
   });
 
   it('is routed to the coordinator when a host is in front of it', () => {
-    expect(coordinatorPlace('/v1/knocks/attic')).toEqual({ run: undefined, path: '/v1/knocks/attic' });
+    expect(coordinatorRoute('/v1/knocks/attic')).toEqual({ run: undefined, path: '/v1/knocks/attic' });
   });
 
   it('is marked as deprecated in the OpenAPI document', async () => {

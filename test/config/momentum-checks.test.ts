@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { checkContinued, checkOuter } from '../../src/config/checks/outer-checks.ts';
+import { checkOuter, checkResumedSettings } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 
 const job = (file: object) => resolveJob(parseRunFile(JSON.stringify({ data: 'a', ...file }), 'f'), 'f');
@@ -20,7 +20,7 @@ it.each([
 
 it('a resumed run may change how often it shares momentum, but not whether it does', () => {
   const every = (shareMomentumEvery?: number) => job({ outer: { shareMomentumEvery } }).outer;
-  expect(() => checkContinued(every(3), every(6))).not.toThrow();
-  expect(() => checkContinued(every(3), every())).toThrow(/is not set, but this run was started with 3/);
-  expect(() => checkContinued(every(), every(3))).toThrow(/is 3, but this run was started with none/);
+  expect(() => checkResumedSettings(every(3), every(6))).not.toThrow();
+  expect(() => checkResumedSettings(every(3), every())).toThrow(/is not set, but this run was started with 3/);
+  expect(() => checkResumedSettings(every(), every(3))).toThrow(/is 3, but this run was started with none/);
 });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { checkContinued, checkOuter, outerNotices } from '../../src/config/checks/outer-checks.ts';
+import { checkOuter, checkResumedSettings, outerNotices } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
 
@@ -159,7 +159,7 @@ describe('outer settings on resume', () => {
     ['optimizer: delayed-nesterov', 'optimizer: adam', /outer\.optimizer is adam, .* delayed-nesterov/],
     ['optimizer: yogi', 'optimizer: delayed-nesterov', /outer\.optimizer is delayed-nesterov/],
   ])('cannot change from %s to %s', (before, now, message) => {
-    expect(() => checkContinued(outer(before), outer(now))).toThrow(
+    expect(() => checkResumedSettings(outer(before), outer(now))).toThrow(
       expect.objectContaining({ code: 'HELIO-1001', message: expect.stringMatching(message) }),
     );
   });
@@ -167,10 +167,14 @@ describe('outer settings on resume', () => {
   it('must keep the noise that ε was computed with', () => {
     const noisy = (noise: number, more = '') =>
       outer(`secureAggregation: {}, differentialPrivacy: { epsilon: 8, noise: ${noise} }${more}`);
-    expect(() => checkContinued(noisy(5), noisy(4))).toThrow(/differentialPrivacy\.noise is 4, .* started with 5/);
-    expect(() => checkContinued(noisy(5), noisy(5, ', sampling: { sites: 3 }'))).toThrow(/sampling is new/);
-    expect(() => checkContinued(noisy(5), outer('secureAggregation: {}'))).toThrow(/differentialPrivacy is not set/);
-    checkContinued(noisy(5), noisy(5));
+    expect(() => checkResumedSettings(noisy(5), noisy(4))).toThrow(
+      /differentialPrivacy\.noise is 4, .* started with 5/,
+    );
+    expect(() => checkResumedSettings(noisy(5), noisy(5, ', sampling: { sites: 3 }'))).toThrow(/sampling is new/);
+    expect(() => checkResumedSettings(noisy(5), outer('secureAggregation: {}'))).toThrow(
+      /differentialPrivacy is not set/,
+    );
+    checkResumedSettings(noisy(5), noisy(5));
   });
 
   it.each([
@@ -180,8 +184,8 @@ describe('outer settings on resume', () => {
     ['optimizer: adam', 'optimizer: yogi'],
     ['optimizer: delayed-nesterov', 'optimizer: momentum'],
   ])('may change from %s to %s', (before, now) => {
-    checkContinued(outer(before), outer(now));
-    checkContinued({}, outer(now));
+    checkResumedSettings(outer(before), outer(now));
+    checkResumedSettings({}, outer(now));
   });
 });
 

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { Effect, Event } from '../../src/coordinator/core/events.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
-import { react } from '../../src/coordinator/state-machine.ts';
+import { transition } from '../../src/coordinator/state-machine.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { Watched } from './watched.ts';
 import { settingsFor } from './world.ts';
@@ -30,7 +30,7 @@ class Crowd {
   }
 
   happens(event: Event): readonly Effect[] {
-    const { state, effects } = react(this.settings, this.#watched.of(this.state), event, this.nowMs);
+    const { state, effects } = transition(this.settings, this.#watched.of(this.state), event, this.nowMs);
     this.state = state;
     return effects;
   }

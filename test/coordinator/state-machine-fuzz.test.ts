@@ -3,7 +3,7 @@ import { expect, it } from 'vitest';
 import type { Event } from '../../src/coordinator/core/events.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
-import { react } from '../../src/coordinator/state-machine.ts';
+import { transition } from '../../src/coordinator/state-machine.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { cases } from '../soak.ts';
@@ -220,8 +220,8 @@ function run(given: RunSettings, events: readonly (readonly [Event, number])[]):
     const at = fitting(state, raw);
     const asJson = JSON.parse(JSON.stringify(state)) as RunState;
     expect(asJson).toEqual(JSON.parse(JSON.stringify(asJson)));
-    const next = react(given, state, at, nowMs);
-    const other = react(given, asJson, JSON.parse(JSON.stringify(at)) as Event, nowMs);
+    const next = transition(given, state, at, nowMs);
+    const other = transition(given, asJson, JSON.parse(JSON.stringify(at)) as Event, nowMs);
     // JSON drops undefined fields, which changes the key order when they reappear.
     const [said, known] = [JSON.stringify(other), JSON.stringify(next)];
     if (said !== known) expect(JSON.parse(said)).toEqual(JSON.parse(known));

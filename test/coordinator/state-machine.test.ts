@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { standingOf } from '../../src/coordinator/api/island-status.ts';
+import { islandStatusOf } from '../../src/coordinator/api/island-status.ts';
 import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import { entriesOf } from '../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import { allIslands, emptyRoster, islandOf } from '../../src/coordinator/core/roster.ts';
-import { isAdmitted, isAwaited } from '../../src/coordinator/core/schedule.ts';
-import { react } from '../../src/coordinator/state-machine.ts';
+import { isAwaited, isFreshEnough } from '../../src/coordinator/core/schedule.ts';
+import { transition } from '../../src/coordinator/state-machine.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World, type WorldOptions } from './world.ts';
 
@@ -94,8 +94,8 @@ describe('asynchronous islands', () => {
     const state = initialState(settings);
     const [fragment] = state.fragments;
     const at = (version: number) => ({ ...fragment!, version });
-    expect([isAdmitted(settings, at(5), 5), isAdmitted(settings, at(5), 4)]).toEqual([true, true]);
-    expect([isAdmitted(settings, at(5), 3), isAdmitted(settings, at(5), 6)]).toEqual([false, false]);
+    expect([isFreshEnough(settings, at(5), 5), isFreshEnough(settings, at(5), 4)]).toEqual([true, true]);
+    expect([isFreshEnough(settings, at(5), 3), isFreshEnough(settings, at(5), 6)]).toEqual([false, false]);
   });
 });
 
@@ -249,7 +249,7 @@ describe('stopping', () => {
     w.run();
     expect(w.end?.status).toBe('interrupted');
     expect(ofKind(w, 'checkpoint')).toHaveLength(1);
-    const { state: resumed } = react(settingsFor(), w.state, { kind: 'recovered', trainedMs: 1_000 }, 0);
+    const { state: resumed } = transition(settingsFor(), w.state, { kind: 'recovered', trainedMs: 1_000 }, 0);
     expect(resumed).toMatchObject({ phase: 'gathering', merges: 1, restore: '000001', stopRequested: false });
     expect(allIslands(resumed.islands).every((i) => i.status === 'gone')).toBe(true);
   });
@@ -257,7 +257,7 @@ describe('stopping', () => {
   it('shows all islands as finished, with no suggested command', () => {
     const { state } = world().run();
     for (const { name } of allIslands(state.islands))
-      expect(standingOf(settingsFor(), state, islandOf(state.islands, name)!)).toMatchObject({
+      expect(islandStatusOf(settingsFor(), state, islandOf(state.islands, name)!)).toMatchObject({
         ...{ state: 'finished', reason: 'run-is-over', fix: null },
       });
   });
@@ -266,9 +266,9 @@ describe('stopping', () => {
     const w = world();
     w.run(2_000);
     const event = { kind: 'left', island: 'island-1', reason: 'r', because: 'left' } as const;
-    const { state } = react(settingsFor(), w.state, event, w.nowMs);
+    const { state } = transition(settingsFor(), w.state, event, w.nowMs);
     const fixOn = (host: 'process' | 'tab' | 'cluster') =>
-      standingOf(settingsFor(), state, islandOf(state.islands, 'island-1')!, host).fix;
+      islandStatusOf(settingsFor(), state, islandOf(state.islands, 'island-1')!, host).fix;
     expect([fixOn('process'), fixOn('tab'), fixOn('cluster')]).toEqual([
       'heliotrope join LINK --name island-1',
       null,
@@ -278,7 +278,7 @@ describe('stopping', () => {
 
   it('stops at once before training began', () => {
     const settings = settingsFor();
-    const { state, effects } = react(settings, initialState(settings), { kind: 'stop-requested' }, 0);
+    const { state, effects } = transition(settings, initialState(settings), { kind: 'stop-requested' }, 0);
     expect(state.phase).toBe('interrupted');
     expect(effects.at(-1)).toMatchObject({ kind: 'end', status: 'interrupted' });
   });
@@ -302,8 +302,8 @@ describe('hostile or late events', () => {
     expect(entriesOf(w.state.banned)).toEqual([[liar, 'test']]);
     expect(w.end?.status).toBe('finished');
     // The reason survives a restart.
-    const told = ({ state }: Pick<World, 'state'>) => standingOf(settings, state, islandOf(state.islands, liar)!);
-    const { state } = react(settings, w.state, { kind: 'recovered', trainedMs: 1_000 }, 0);
+    const told = ({ state }: Pick<World, 'state'>) => islandStatusOf(settings, state, islandOf(state.islands, liar)!);
+    const { state } = transition(settings, w.state, { kind: 'recovered', trainedMs: 1_000 }, 0);
     expect(told(w)).toMatchObject({ state: 'banned', reason: 'offences' });
     expect(told({ state })).toEqual(told(w));
   });
@@ -334,7 +334,7 @@ describe('hostile or late events', () => {
       { kind: 'evaluated', island: 'island-1', evaluation: 1, part: 999, lossSum: 0, tokens: 1 },
       { kind: 'saved', island: 'island-1', checkpoint: 'none' },
     ] as const) {
-      const { state } = react(settings, joined, event, w.nowMs);
+      const { state } = transition(settings, joined, event, w.nowMs);
       expect({ ...state, islands: emptyRoster(1) }).toEqual({ ...joined, islands: emptyRoster(1) });
     }
   });

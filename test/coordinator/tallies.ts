@@ -1,12 +1,12 @@
 import { entriesOf, entryOf, has, keysOf } from '../../src/coordinator/core/persistent-map.ts';
-import { allIslands, canHandIn, islandOf } from '../../src/coordinator/core/roster.ts';
+import { allIslands, canUpload, islandOf } from '../../src/coordinator/core/roster.ts';
 import type { Island, RunState } from '../../src/coordinator/core/state.ts';
 
 /** Compares the state's counters with a scan over all islands. @throws Error if they differ */
 export function checkTallies({ islands, fragments, checkpoint }: RunState): void {
   const all = allIslands(islands);
   const training = all.filter((island) => island.status === 'training');
-  const trains = (name: string): boolean => canHandIn(islandOf(islands, name));
+  const trains = (name: string): boolean => canUpload(islandOf(islands, name));
   equal('islands', islands.all.size, all.length);
   equal('training', keysOf(islands.training).join(), namesOf(training));
   equal('away', keysOf(islands.away).join(), namesOf(all.filter(({ status }) => status === 'away')));
@@ -14,7 +14,7 @@ export function checkTallies({ islands, fragments, checkpoint }: RunState): void
   equal('overdue', islands.overdue, training.length - awaited.length);
   for (const [index, { stage }] of fragments.entries()) {
     const due = all.filter(
-      (island) => canHandIn(island) && island.due[index] !== null && island.downlink?.is !== 'receiving',
+      (island) => canUpload(island) && island.due[index] !== null && island.downlink?.is !== 'receiving',
     );
     const lacking = awaited.filter(({ expected, due }) => expected[index] === true && due[index] === null);
     equal(`due for ${index}`, keysOf(islands.tallies[index]!.due).join(), namesOf(due));

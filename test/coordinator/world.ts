@@ -1,19 +1,19 @@
-import { isConsistent, mostLength } from '../../src/coordinator/core/claims.ts';
+import { isConsistent, maxUpdateNorm } from '../../src/coordinator/core/claims.ts';
 import type { Effect, Event, RunRecord } from '../../src/coordinator/core/events.ts';
-import { Leases, silence } from '../../src/coordinator/core/leases.ts';
+import { Leases, timeoutReason } from '../../src/coordinator/core/leases.ts';
 import { deadlineMs } from '../../src/coordinator/core/merging.ts';
 import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
-import { isAwaited, placeOf } from '../../src/coordinator/core/schedule.ts';
+import { fragmentCursorOf, isAwaited } from '../../src/coordinator/core/schedule.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { isOver, runStepOf } from '../../src/coordinator/core/state.ts';
-import { thriftyCodecs } from '../../src/coordinator/features/slow-links/adaptive-compression.ts';
+import { fallbackCodecs } from '../../src/coordinator/features/slow-links/adaptive-compression.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
-import { react } from '../../src/coordinator/state-machine.ts';
+import { transition } from '../../src/coordinator/state-machine.ts';
 import type { CommittedMerge, History, LoggedEvent } from '../../src/coordinator/store/run-store.ts';
 import { recordOf } from '../../src/coordinator/store/run-store.ts';
-import { isNews } from '../../src/island/core/rounds.ts';
+import { isNewerVersion } from '../../src/island/core/rounds.ts';
 import {
   type IslandEffect,
   type IslandEvent,
@@ -23,13 +23,13 @@ import {
 } from '../../src/island/core/state.ts';
 import { activity, isWanted } from '../../src/island/core/state-machine.ts';
 import { maySleep } from '../../src/island/features/energy/pause.ts';
-import { reactIsland } from '../../src/island/features/table.ts';
+import { transitionIsland } from '../../src/island/features/table.ts';
 import { STRATEGIES } from '../../src/outer/settings.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import { type IslandMessage, NO_PROGRESS } from '../../src/protocol/messages.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { standing } from '../../src/protocol/standing.ts';
+import { explainedStatus } from '../../src/protocol/standing.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import type { Random } from '../../src/util/random.ts';
 import type { Claim, Known, Lie } from './liars.ts';
@@ -259,7 +259,7 @@ export class World {
 
   dispatch(event: Event): void {
     if (isOver(this.state.phase) && event.kind !== 'recovered') return;
-    const { state, effects } = react(this.options.settings, this.state, event, this.#clockMs);
+    const { state, effects } = transition(this.options.settings, this.state, event, this.#clockMs);
     checkTallies(state);
     const decided = effects.length > 0 || state !== this.state;
     this.state = state;
@@ -298,7 +298,7 @@ export class World {
     for (const { island, silentMs } of this.#leases.expire(this.#clockMs)) {
       const connection = this.#accepted.get(island);
       this.#accepted.delete(island);
-      this.dispatch({ kind: 'left', island, reason: silence(silentMs), because: 'lease-expired' });
+      this.dispatch({ kind: 'left', island, reason: timeoutReason(silentMs), because: 'lease-expired' });
       if (this.islands.some((i) => i.name === island && i.connection === connection)) this.#cut(island);
     }
     this.dispatch({ kind: 'tick' });
@@ -459,7 +459,7 @@ export class World {
   #sendMerged(island: string, fragment: number, encoded: EncodedFragment | undefined, decision: Decision): void {
     const { state } = decision;
     const { version, runStep } = state.fragments[fragment]!;
-    const place = placeOf(this.options.settings, state, fragment, island);
+    const place = fragmentCursorOf(this.options.settings, state, fragment, island);
     this.#down(island, decision, { kind: 'told', message: { kind: 'place', ...place } });
     const { form, codec } = encoded ?? { form: 'parameters', codec: 'f32' };
     const content = { kind: 'merged', fragment, version, runStep, form, codec } as const;
@@ -489,7 +489,7 @@ export class World {
       kind: 'welcome',
       run: RUN,
       job,
-      manifest: { tensors: [], ...thriftyCodecs(settings) },
+      manifest: { tensors: [], ...fallbackCodecs(settings) },
       hostKey: '',
       data: { kind: 'private' },
       shard: { index: 0, count: 1 },
@@ -508,7 +508,7 @@ export class World {
   ): void {
     for (const fragment of fragments) {
       const { version, runStep } = state.fragments[fragment]!;
-      const place = placeOf(this.options.settings, state, fragment, island);
+      const place = fragmentCursorOf(this.options.settings, state, fragment, island);
       this.#down(island, decision, { kind: 'told', message: { kind: 'place', ...place } });
       // The latest version, since all earlier effects are done.
       const whole = this.#numbers?.aggregation.array('parameters', fragment).slice();
@@ -625,7 +625,7 @@ export class World {
 
   #tell(island: SimIsland, event: IslandEvent): void {
     const before = island.state;
-    const { state, effects } = reactIsland(before, event);
+    const { state, effects } = transitionIsland(before, event);
     island.state = state;
     this.heard(island.name, event, effects);
     // Carried-over work may make an island due again at once, for another merge.
@@ -665,7 +665,7 @@ export class World {
         const open = (): void => {
           if (!island.alive || island.connection < connection) return;
           if (island.stepping) return void island.later.push(open);
-          if (opened !== undefined && isNews(island.state, content)) numbers!.opened(fragment, opened);
+          if (opened !== undefined && isNewerVersion(island.state, content)) numbers!.opened(fragment, opened);
           this.#tell(island, { kind: 'opened', content });
         };
         return this.#post(`${name} opens`, open);
@@ -788,7 +788,7 @@ export class World {
       if (!isConsistent(settings, claimed))
         return { ...event, kind: 'left-out', reason: 'more tokens than steps have' };
       const pace = islandOf(this.state.islands, name)!.paces[claim.fragment]!;
-      const most = mostLength(settings, this.state.fragments[claim.fragment]!, pace, claimed, this.#clockMs);
+      const most = maxUpdateNorm(settings, this.state.fragments[claim.fragment]!, pace, claimed, this.#clockMs);
       if (length > most) return { ...event, kind: 'left-out', reason: 'too long' };
       const { stage } = this.state.fragments[claim.fragment]!;
       const isOffered = stage.kind === 'pulling' && stage.direct?.includes(name) === true;
@@ -863,7 +863,7 @@ export class World {
       // Between two steps.
       island.isRuled = true;
       island.restsSinceMs = this.nowMs;
-      this.#tell(island, { kind: 'ruled', rest: standing('away', 'policy', 'The sun has set.') });
+      this.#tell(island, { kind: 'ruled', rest: explainedStatus('away', 'policy', 'The sun has set.') });
     } else if (this.nowMs >= island.restsUntilMs) {
       island.restsUntilMs = 0;
       const { asleep } = island;

@@ -5,7 +5,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { batchesOf, documentBatchesOf, evaluationBatches } from '../../src/data/batches.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
-import { chapters, permutation } from '../../src/data/permutation.ts';
+import { blockShuffle, permutation } from '../../src/data/permutation.ts';
 import { openCorpus } from '../../src/data/text/corpus.ts';
 import { tokenize, tokenizePassages } from '../../src/data/text/tokenized-text.ts';
 import { TokenFile } from '../../src/data/token-file.ts';
@@ -56,7 +56,7 @@ describe('chapters', () => {
         fc.integer({ min: 1, max: 60 }),
         fc.nat(),
         (count, stretch, seed) => {
-          const at = chapters(count, stretch, seed);
+          const at = blockShuffle(count, stretch, seed);
           expect(new Set(Array.from({ length: count }, (_, i) => at(i))).size).toBe(count);
           expect(Math.max(...Array.from({ length: count }, (_, i) => at(i)))).toBe(count - 1);
         },
@@ -65,7 +65,7 @@ describe('chapters', () => {
   });
 
   it('need sixteen stretches at a time, drawn from everywhere; a short sequence is shuffled as a whole', () => {
-    const at = chapters(100_000, 100, 7);
+    const at = blockShuffle(100_000, 100, 7);
     for (const chapter of [0, 1, 40]) {
       const places = Array.from({ length: 1_600 }, (_, i) => at(1_600 * chapter + i));
       const stretches = new Set(places.map((place) => Math.floor(place / 100)));
@@ -73,7 +73,7 @@ describe('chapters', () => {
       expect(Math.max(...stretches) - Math.min(...stretches)).toBeGreaterThan(300);
     }
     const order = (of: (index: number) => number) => Array.from({ length: 1_600 }, (_, i) => of(i));
-    expect(order(chapters(1_600, 100, 7))).toEqual(order(permutation(1_600, 7)));
+    expect(order(blockShuffle(1_600, 100, 7))).toEqual(order(permutation(1_600, 7)));
   });
 });
 

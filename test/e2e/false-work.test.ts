@@ -1,8 +1,8 @@
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
-import type { Rented } from '../../src/market/agents/tenant/tenant.ts';
-import type { Mine } from '../../src/market/server/schema.ts';
+import type { RentalSummary } from '../../src/market/agents/tenant/tenant.ts';
+import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { run, SOURCE_CLI, scratch, start, tinyRun } from './command.ts';
 
@@ -17,8 +17,8 @@ it('an island that trains one step of four is found out and not paid, and the bo
   onTestFinished(() => void market.child.kill('SIGKILL'));
   await market.said(/--market '/);
   const url = /--market '([^']+)'/.exec(market.stderr())![1]!;
-  const mineOf = async (who: string): Promise<Mine> =>
-    JSON.parse((await run(['market', 'status', '--market', url, '--json'], folder, at(who))).stdout) as Mine;
+  const mineOf = async (who: string): Promise<ParticipantView> =>
+    JSON.parse((await run(['market', 'status', '--market', url, '--json'], folder, at(who))).stdout) as ParticipantView;
 
   const site = ['--yes', '--roof', 'none', '--lat', '48', '--lon', '8', '--mode', 'always', '--threads', '1'];
   const provide = (name: string, more: NodeJS.ProcessEnv = {}) => {
@@ -35,7 +35,10 @@ it('an island that trains one step of four is found out and not paid, and the bo
   const words = ['train', file, '--on', 'market', '--budget', '2', '--port', '0', '--json', '--market', url];
   const trained = await run(words, folder, at('tenant'));
   expect(trained, trained.stderr).toMatchObject({ status: 0 });
-  const { rented, checks } = JSON.parse(trained.stdout) as { readonly rented: Rented; readonly checks: Findings };
+  const { rented, checks } = JSON.parse(trained.stdout) as {
+    readonly rented: RentalSummary;
+    readonly checks: Findings;
+  };
 
   // What was merged of it before is handed in, and not paid.
   await expect.poll(async () => (await mineOf('lazy')).payments.length, { timeout: 20_000 }).toBeGreaterThan(0);

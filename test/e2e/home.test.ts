@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { IslandShare } from '../../src/coordinator/features/energy/run-energy.ts';
 import { drawnWh, type EnergyInterval, readInterval, reportOf } from '../../src/energy/accounting/index.ts';
-import type { EnergyHandIn } from '../../src/protocol/energy.ts';
+import type { EnergyReportMessage } from '../../src/protocol/energy.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
@@ -170,7 +170,7 @@ policy: { mode: always }
     expect(accounts).toEqual([expect.stringMatching(/^counted-[0-9a-f]{8}-attic\.json$/)]);
     const { totals } = JSON.parse(
       readFileSync(path.join(folder, 'home/site/energy/runs', accounts[0]!), 'utf8'),
-    ) as EnergyHandIn;
+    ) as EnergyReportMessage;
     expect(share).toMatchObject({
       coveredS: totals.coveredS,
       cost: totals.cost,

@@ -8,7 +8,7 @@ import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import type { Preparation } from '../../src/island/node/data/preparation.ts';
 import { writeLink } from '../../src/protocol/invitation.ts';
-import { standing } from '../../src/protocol/standing.ts';
+import { explainedStatus } from '../../src/protocol/standing.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';
 import { run, scratch } from './command.ts';
 
@@ -79,7 +79,7 @@ describe('a host whose words move the cursor', { timeout: 60_000 }, () => {
     await once(sockets, 'listening');
     sockets.on('connection', (socket) => {
       const say = (message: object): void => socket.send(JSON.stringify(message));
-      say({ kind: 'standing', ...standing('waiting', 'host-is-asked', nasty) });
+      say({ kind: 'standing', ...explainedStatus('waiting', 'host-is-asked', nasty) });
       say({ kind: 'refused', code: 'HELIO-4003', what: nasty, remedy: nasty });
     });
     const link = `http://127.0.0.1:${(sockets.address() as AddressInfo).port}/join`;

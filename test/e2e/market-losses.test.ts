@@ -2,7 +2,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { MergedTokens } from '../../src/market/agents/tenant/merged-tokens.ts';
-import type { Mine } from '../../src/market/server/schema.ts';
+import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { Receipt } from '../../src/protocol/receipts.ts';
 import { answersOf, httpDevice } from '../services/http-device.ts';
 import { run, tinyRun } from './command.ts';
@@ -85,5 +85,5 @@ function tokensIn(receipts: readonly Receipt[]): number {
 }
 
 /** Of work that its tenant may still object to. */
-const pendingMicro = ({ coveredMicro, standing }: Mine['payments'][number]): number =>
+const pendingMicro = ({ coveredMicro, standing }: ParticipantView['payments'][number]): number =>
   standing.state === 'pending' ? coveredMicro : 0;

@@ -1,10 +1,10 @@
 import { mkdirSync } from 'node:fs';
 import path from 'node:path';
 import { expect, onTestFinished } from 'vitest';
-import { keptIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
-import type { Rented } from '../../src/market/agents/tenant/tenant.ts';
-import type { Mine } from '../../src/market/server/schema.ts';
+import type { RentalSummary } from '../../src/market/agents/tenant/tenant.ts';
+import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { type Outcome, type Running, run, scratch, start } from './command.ts';
 
@@ -25,9 +25,9 @@ export async function openedMarket(words: readonly string[] = []) {
     return JSON.parse(stdout) as T;
   };
   /** What `heliotrope market status` has: asked without a process of its own, as tests look again and again. */
-  const mine = async (who: string): Promise<Mine> => {
+  const mine = async (who: string): Promise<ParticipantView> => {
     mkdirSync(homeOf(who), { recursive: true });
-    return (await MarketClient.open(url, await keptIdentity(path.join(homeOf(who), 'market.key')))).mine();
+    return (await MarketClient.open(url, await loadOrCreateIdentity(path.join(homeOf(who), 'market.key')))).mine();
   };
   /** Resolves once the machine of a home is offered. It waits for work for ever; its islands leave when it is gone. */
   const provide = async (who: string, ...asked: readonly string[]): Promise<Running> => {
@@ -52,7 +52,7 @@ export const ALWAYS = ['--yes', '--roof', 'none', '--lat', '48', '--lon', '8', '
 /** What `train --on market --json` prints. */
 export interface Trained {
   readonly tokens: number;
-  readonly rented: Rented;
+  readonly rented: RentalSummary;
   readonly islandDetails: Summary['islandDetails'];
 }
 

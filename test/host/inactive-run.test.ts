@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { atRest } from '../../src/host/inactive-run.ts';
+import { inactiveRunSource } from '../../src/host/inactive-run.ts';
 import type { RunNow, RunSource } from '../../src/run/views/run-source.ts';
 
 const resting = (state: string): RunSource =>
@@ -7,14 +7,14 @@ const resting = (state: string): RunSource =>
 
 it('a paused run can be stopped directly', async () => {
   const done: string[] = [];
-  const run = atRest(resting('suspended'), { kind: 'paused' }, async (what) => void done.push(what));
+  const run = inactiveRunSource(resting('suspended'), { kind: 'paused' }, async (what) => void done.push(what));
   expect(run.possible()).toEqual(['resume', 'stop', 'remove']);
   await run.act({ kind: 'stop' });
   expect(done).toEqual(['stop']);
 });
 
 it('an ended run cannot be stopped, and the error suggests resuming it', async () => {
-  const run = atRest(resting('interrupted'), undefined, async () => {});
+  const run = inactiveRunSource(resting('interrupted'), undefined, async () => {});
   expect(run.possible()).toEqual(['resume', 'remove']);
   await expect(run.act({ kind: 'stop' })).rejects.toMatchObject({ remedy: expect.stringContaining('run resume sun') });
 });

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { describe as describeWorld, shownIn } from '../../src/api/simulate.ts';
+import { createReplayFolder, describe as describeWorld } from '../../src/api/simulate.ts';
 import { totalOf } from '../../src/energy/accounting/index.ts';
 import { openEndedRun } from '../../src/run/views/ended-run.ts';
 import { placesOf, replayOf } from '../../src/run/views/islands.ts';
@@ -43,7 +43,7 @@ const folder = (): string => {
 it('a simulated world is shown like a run, on its own clock: who trained where it was day', async () => {
   const world = parseWorld(WORLD, 'two.yaml') as WorldFile;
   const out = folder();
-  const shown = shownIn(out, world, 'two.yaml');
+  const shown = createReplayFolder(out, world, 'two.yaml');
   const outcome = simulateWorld(describeWorld(world, 'two.yaml'), { witness: shown });
   shown.conclude(outcome);
   const run = withHomes(await openEndedRun(out));
@@ -58,7 +58,7 @@ it('a simulated world is shown like a run, on its own clock: who trained where i
   const trains = (hour: number) => at(hour).island.filter((_, i) => at(hour).status[i] === 'training');
   expect(trains(3)).toEqual(['australia']);
   expect(trains(12)).toEqual(['spain']);
-  expect(() => shownIn(out, world, 'two.yaml')).toThrow(/is not empty/);
+  expect(() => createReplayFolder(out, world, 'two.yaml')).toThrow(/is not empty/);
 });
 
 it('islands without a home are shown where the world says, with the power that it says', async () => {
@@ -69,7 +69,7 @@ it('islands without a home are shown where the world says, with the power that i
   };
   const world = parseWorld(JSON.stringify(described), 'lab.yaml') as WorldFile;
   const out = folder();
-  const shown = shownIn(out, world, 'lab.yaml');
+  const shown = createReplayFolder(out, world, 'lab.yaml');
   shown.conclude(simulateWorld(describeWorld(world, 'lab.yaml'), { witness: shown }));
   const run = withHomes(await openEndedRun(out));
   onTestFinished(() => run.close());

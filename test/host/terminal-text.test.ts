@@ -9,7 +9,7 @@ import pc from 'picocolors';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { status } from '../../src/cli/commands/status.ts';
 import { print, printJson, tell } from '../../src/cli/common/context.ts';
-import { NOTHING_YET, ProgressDisplay } from '../../src/cli/live/progress-display.ts';
+import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../../src/cli/live/progress-display.ts';
 import { describeRecord } from '../../src/report/describe-record.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { reportLines } from '../../src/report/summary-text.ts';
@@ -98,7 +98,7 @@ const painterOf = (): ProgressDisplay =>
         done();
       },
     }) as NodeJS.WriteStream,
-    NOTHING_YET,
+    UNKNOWN_RUN_LENGTH,
     {},
   );
 

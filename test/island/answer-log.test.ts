@@ -6,7 +6,7 @@ import {
   type Answered,
   addAnswered,
   answeredIn,
-  answeredWords,
+  describeAnswered,
   readAnswered,
   requireEpsilon,
 } from '../../src/island/node/federation/answer-log.ts';
@@ -19,7 +19,7 @@ it('a site logs its answers and stays within its privacy budget', () => {
   for (const epsilon of [0.5, null, 1]) addAnswered(file, answer(epsilon));
   const answered = readAnswered(file);
   expect(answered).toEqual([answer(0.5), answer(null), answer(1)]);
-  expect(answeredWords(answered)).toMatch(
+  expect(describeAnswered(answered)).toMatch(
     /answered by this site: 3, the last on 2027-01-15; total ε 1.50, and 1 without noise/,
   );
   expect(() => requireEpsilon(answered, 1, 2.5)).not.toThrow();

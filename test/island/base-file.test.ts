@@ -4,7 +4,7 @@ import path from 'node:path';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { BaseFile, BaseFiles } from '../../src/island/node/storage/base-file.ts';
-import { MOST_BASE_BYTES, MOST_PREPARATION_BYTES, mostBytesOf } from '../../src/island/transport/download-limits.ts';
+import { MAX_BASE_BYTES, MAX_PREPARATION_BYTES, maxDownloadBytes } from '../../src/island/transport/download-limits.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { encodeSafetensors, layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
@@ -106,13 +106,13 @@ describe('base model transfer', () => {
 
 describe('download size limits', () => {
   const manifest = { tensors: [{ name: 'w', shape: [1000, 10], role: 'other' as const, fragment: 0, offset: 0 }] };
-  const of = (content: object) => mostBytesOf(content as Content, manifest);
+  const of = (content: object) => maxDownloadBytes(content as Content, manifest);
 
   it('follow from the manifest, and are zero for unknown content', () => {
     expect(of({ kind: 'global', fragment: 0 })).toBeGreaterThanOrEqual(4 * 10_000);
     expect(of({ kind: 'merged', fragment: 0 })).toBeLessThan(8 * 10_000 + 2 ** 21);
     expect(of({ kind: 'merged', fragment: 1 })).toBe(0);
-    expect(mostBytesOf({ kind: 'global', fragment: 0 } as Content, undefined)).toBe(0);
+    expect(maxDownloadBytes({ kind: 'global', fragment: 0 } as Content, undefined)).toBe(0);
     expect(of({ kind: 'contribution', fragment: 0 })).toBe(0);
   });
 
@@ -125,8 +125,8 @@ describe('download size limits', () => {
   );
 
   it('are fixed for the preprocessing and the base model', () => {
-    expect([of({ kind: 'base' }), of({ kind: 'preparation' })]).toEqual([MOST_BASE_BYTES, MOST_PREPARATION_BYTES]);
-    const into = new FrameAssembler({ most: (content) => mostBytesOf(content, undefined) });
+    expect([of({ kind: 'base' }), of({ kind: 'preparation' })]).toEqual([MAX_BASE_BYTES, MAX_PREPARATION_BYTES]);
+    const into = new FrameAssembler({ most: (content) => maxDownloadBytes(content, undefined) });
     const [frame] = encodeFrames({
       content: { kind: 'global', fragment: 0, version: 0, runStep: 0 },
       payload: new Uint8Array(8),

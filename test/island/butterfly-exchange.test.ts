@@ -2,12 +2,12 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, test } from 'vitest';
 import { ButterflyExchange } from '../../src/island/features/butterfly/butterfly-exchange.ts';
-import { askForPiece } from '../../src/island/features/butterfly/piece-client.ts';
+import { downloadPiece } from '../../src/island/features/butterfly/piece-client.ts';
 import { PieceServer } from '../../src/island/features/butterfly/piece-server.ts';
-import { longestMs } from '../../src/island/features/butterfly/timeouts.ts';
+import { pieceTimeoutMs } from '../../src/island/features/butterfly/timeouts.ts';
 import { chunkBounds } from '../../src/outer/chunks.ts';
 import { encodeNumbers, readNumbers } from '../../src/outer/codecs/numbers.ts';
-import { askingToken, crypted, type Holder, type Offer, type Reduce } from '../../src/protocol/butterfly.ts';
+import { cryptPiece, type Offer, type PeerAddress, peerToken, type Reduce } from '../../src/protocol/butterfly.ts';
 import type { NumberCodecName } from '../../src/protocol/codec-names.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
@@ -20,7 +20,7 @@ afterEach(() => {
 const ELEMENTS = 3_000;
 const numbers = (seed: number): Float32Array => Float32Array.from({ length: ELEMENTS }, (_, i) => Math.sin(seed + i));
 
-async function island(): Promise<{ readonly exchange: ButterflyExchange; readonly holder: Holder }> {
+async function island(): Promise<{ readonly exchange: ButterflyExchange; readonly holder: PeerAddress }> {
   const exchange = new ButterflyExchange({
     identity: await newIdentity(),
     port: 0,
@@ -49,7 +49,7 @@ const question = (
   chunk: number,
   codec: NumberCodecName,
   offers: readonly Offer[],
-  holders: readonly Holder[],
+  holders: readonly PeerAddress[],
 ): Reduce => {
   const { begin, end } = chunkBounds(ELEMENTS, offers.length, chunk);
   const parts = offers.map(({ chunks }, i) => ({ ...chunks[chunk]!, scale: 1 / offers.length, from: holders[i]! }));
@@ -103,7 +103,7 @@ test('a piece download resumes after a disconnect, and is rejected if its hash d
   const server = createServer(async ({ headers: { range } }, response) => {
     ranges.push(range);
     const from = Number(/\d+/.exec(range ?? '0')![0]);
-    const body = await crypted(key, hash, isFalse ? piece.map((x) => x ^ 1) : piece);
+    const body = await cryptPiece(key, hash, isFalse ? piece.map((x) => x ^ 1) : piece);
     response.writeHead(200, { 'content-length': piece.length - from });
     // Each connection delivers some bytes and then breaks.
     if (from < 80_000 && !isFalse) response.write(body.subarray(from, from + 20_001), () => response.destroy());
@@ -112,7 +112,7 @@ test('a piece download resumes after a disconnect, and is rejected if its hash d
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const from = { host: null, port: (server.address() as AddressInfo).port, key };
   const asked = { hash, bytes: piece.length, from, atOnce: piece.length };
-  const ask = () => askForPiece(asked, '127.0.0.1', new AbortController().signal);
+  const ask = () => downloadPiece(asked, '127.0.0.1', new AbortController().signal);
 
   expect(await ask()).toEqual(piece);
   expect(ranges.length).toBeGreaterThan(3);
@@ -129,12 +129,12 @@ test('retries a piece while the peer may still be waiting for it', async () => {
   let waits = 5;
   const server = createServer(async (_, response) => {
     if (waits-- > 0) response.writeHead(503).end();
-    else response.end(await crypted(key, hash, piece));
+    else response.end(await cryptPiece(key, hash, piece));
   });
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const from = { host: null, port: (server.address() as AddressInfo).port, key };
   const ask = (mayBeLate: () => boolean) =>
-    askForPiece({ hash, bytes: 100, from, atOnce: 100, mayBeLate }, '127.0.0.1', new AbortController().signal);
+    downloadPiece({ hash, bytes: 100, from, atOnce: 100, mayBeLate }, '127.0.0.1', new AbortController().signal);
 
   expect(await ask(() => true)).toEqual(piece);
   waits = 5;
@@ -154,7 +154,7 @@ test('waiting for a piece times out or is cancelled', async () => {
 test('the piece timeout allows for all-to-all transfers over a home uplink', () => {
   const [islands, updateBytes, uplinkBytesPerS] = [50, 100e6, 5e6 / 8];
   const others = (updateBytes * (islands - 1)) / islands;
-  expect(longestMs(others)).toBeGreaterThan((1000 * others) / uplinkBytesPerS);
+  expect(pieceTimeoutMs(others)).toBeGreaterThan((1000 * others) / uplinkBytesPerS);
 });
 
 test('rejects unauthenticated requests', async () => {
@@ -162,7 +162,5 @@ test('rejects unauthenticated requests', async () => {
   const { chunks } = await offerOf(exchange, 'int4', numbers(1), 2);
   const url = `http://127.0.0.1:${holder.port}/v1/pieces/${chunks[0]!.hash}`;
   expect((await fetch(url)).status).toBe(401);
-  expect((await fetch(url, { headers: { authorization: `Bearer ${await askingToken(holder.key)}` } })).status).toBe(
-    200,
-  );
+  expect((await fetch(url, { headers: { authorization: `Bearer ${await peerToken(holder.key)}` } })).status).toBe(200);
 });

@@ -3,7 +3,7 @@ import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
-import { LinkTurns } from '../../src/net/bandwidth-limiter.ts';
+import { BandwidthLimiter } from '../../src/net/bandwidth-limiter.ts';
 import { ON_WIRE } from '../../src/protocol/link-share.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
@@ -17,8 +17,8 @@ const LEASE_MS = 1_000;
 const AT_ONCE_S = 0.25 + 0.1;
 const LEAST_MS = 1000 * ((8 * ON_WIRE * 4 * ELEMENTS) / BITS_PER_S - AT_ONCE_S);
 
-const capped = (): LinkTurns => {
-  const turns = new LinkTurns();
+const capped = (): BandwidthLimiter => {
+  const turns = new BandwidthLimiter();
   turns.share.bitsPerS = BITS_PER_S;
   return turns;
 };
@@ -31,7 +31,11 @@ afterEach(async () => {
 });
 
 /** Trains until the first merge. @returns event times, and the islands that were dropped */
-async function untilMerged(caps: { readonly up?: LinkTurns; readonly down?: LinkTurns; readonly host?: LinkTurns }) {
+async function untilMerged(caps: {
+  readonly up?: BandwidthLimiter;
+  readonly down?: BandwidthLimiter;
+  readonly host?: BandwidthLimiter;
+}) {
   const records: RunRecord[] = [];
   const atMs = { admitted: 0, sent: 0, merged: 0 };
   run = await hosted(

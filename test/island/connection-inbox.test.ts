@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { CuttableProxy } from '../../bench/chaos/cuttable-proxy.ts';
 import type { CoordinatorConnection, Incoming } from '../../src/island/core/platform.ts';
-import { ConnectionInbox, LeftAtWork } from '../../src/island/core/session/inbox.ts';
+import { ConnectionInbox, TaskAbandoned } from '../../src/island/core/session/inbox.ts';
 import type { Assignment } from '../../src/island/core/trainer-interface.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
@@ -69,7 +69,7 @@ it.each([
   const inbox = new ConnectionInbox(scripted([...items]));
   const work = inbox.during(new Promise<never>(() => {}), async () => {});
   setTimeout(() => inbox.leave(), 600);
-  await expect(work).rejects.toThrow(LeftAtWork);
+  await expect(work).rejects.toThrow(TaskAbandoned);
 });
 
 it('terminates a trainer that is still waiting for data, without calling release', async () => {

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { ExampleReader } from '../../src/data/batches.ts';
 import { rowsByNumber, rowsOfSet } from '../../src/data/examples.ts';
-import type { CheckpointPlace } from '../../src/island/trainer/checkpoint.ts';
+import type { IslandCheckpointStore } from '../../src/island/trainer/checkpoint.ts';
 import { PrivateExamples } from '../../src/island/trainer/dp-sgd.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
@@ -54,7 +54,7 @@ function seeded(seed: number): RandomBytes {
   };
 }
 
-function memory(): CheckpointPlace {
+function memory(): IslandCheckpointStore {
   const files = new Map<string, Uint8Array>();
   return {
     names: async () => [...files.keys()],

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { fragmentsOf, modelOf } from '../../src/island/core/layout.ts';
-import { NodeTrainerMachine } from '../../src/island/node/trainer/platform.ts';
+import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
@@ -31,7 +31,7 @@ async function losses(island: string, dropout: number): Promise<readonly number[
   const model = modelOf(job, { kind: 'examples', shape: preparation.shape, outputs: preparation.outputs });
   const fragments = fragmentsOf(model, job.outer);
   const parameters = initializeParameters(parametersOf(model), 1);
-  const trainer = new LocalTrainer(new NodeTrainerMachine());
+  const trainer = new LocalTrainer(new NodeTrainerPlatform());
   const assignment = {
     run: 'rows',
     island,

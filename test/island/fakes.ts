@@ -1,12 +1,12 @@
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
-import type { IslandHost } from '../../src/island/core/platform.ts';
+import type { IslandPlatform } from '../../src/island/core/platform.ts';
 import type { IslandExchange, IslandTrainer } from '../../src/island/core/trainer-interface.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 
 const IDENTITY = await newIdentity();
 
 /** A platform that does nothing. */
-export const fakeHost = (change: Partial<IslandHost> = {}): IslandHost => ({
+export const fakeHost = (change: Partial<IslandPlatform> = {}): IslandPlatform => ({
   name: 'island-1',
   identity: IDENTITY,
   invitation: null,

@@ -1,14 +1,14 @@
 import { expect, it } from 'vitest';
 import { type IslandEvent, newIsland } from '../../src/island/core/state.ts';
 import { onEvent } from '../../src/island/core/state-machine.ts';
-import { Turn } from '../../src/island/core/transition.ts';
+import { IslandTransition } from '../../src/island/core/transition.ts';
 import { ISLAND_FEATURES } from '../../src/island/features/table.ts';
 import { coordinatorMessageSchema } from '../../src/protocol/messages.ts';
 
 /** Whether the state machine without features looks for a feature to handle this kind of message. */
 function needsFeature(kind: string): boolean {
   try {
-    onEvent(new Turn(newIsland), { kind: 'told', message: { kind } } as IslandEvent);
+    onEvent(new IslandTransition(newIsland), { kind: 'told', message: { kind } } as IslandEvent);
     return false;
   } catch (error) {
     return (error as Error).message === `no island feature handles ${kind}`;

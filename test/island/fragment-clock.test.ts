@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import {
   type FragmentClock,
-  handedIn,
   holding,
   holdsUntilMs,
   isDue,
+  markUploaded,
   received,
   stepped,
   unmerged,
@@ -39,7 +39,7 @@ describe('a fragment clock', () => {
   });
 
   it('waits for the merge after an early upload, unless further steps are carried over', () => {
-    const early = [handedIn(trained(2, received(0, 1, 10)))];
+    const early = [markUploaded(trained(2, received(0, 1, 10)))];
     // It waits indefinitely, because the merge would overwrite any further steps.
     expect(holdsUntilMs(early, strict, 0)).toBe(Number.POSITIVE_INFINITY);
     // It trains on if it is disconnected, or if other fragments still need work.
@@ -50,7 +50,7 @@ describe('a fragment clock', () => {
     for (const kept of [{ carryOver: true }, { exactOverlap: true }])
       expect(holdsUntilMs(early, { ...strict, ...kept }, 0)).toBeNull();
     // No steps were uploaded, because the fragment has just arrived.
-    expect(holdsUntilMs([handedIn(received(0, 1, 10))], strict, 0)).toBeNull();
+    expect(holdsUntilMs([markUploaded(received(0, 1, 10))], strict, 0)).toBeNull();
   });
 
   it('waits indefinitely only when the run needs no more updates of any fragment', () => {
@@ -59,7 +59,7 @@ describe('a fragment clock', () => {
   });
 
   it('tracks unmerged work since the upload, or since receipt after a late upload, and counts no step twice', () => {
-    const ahead = trained(3, handedIn(trained(10, received(0, 4, 10))));
+    const ahead = trained(3, markUploaded(trained(10, received(0, 4, 10))));
     const merged = unmerged(ahead, 4);
     expect(merged).toEqual({ since: 'handing-in', steps: 3, tokens: 300, dueBefore: 0 });
     // The three count towards the next merge.

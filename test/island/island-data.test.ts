@@ -8,7 +8,7 @@ import { afterAll, describe, expect, it, vi } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { Batch } from '../../src/data/batches.ts';
 import { type DataAccess, withOwnData } from '../../src/island/core/data-access.ts';
-import type { DataSurroundings } from '../../src/island/data/data-port.ts';
+import type { DataPlatform } from '../../src/island/data/data-port.ts';
 import { trustedFiles } from '../../src/island/node/data/data-files.ts';
 import {
   type DataRequest,
@@ -17,12 +17,12 @@ import {
   openRunData,
 } from '../../src/island/node/data/island-data.ts';
 import { tokenizerOf } from '../../src/island/node/data/preparation.ts';
-import { placeOf } from '../../src/island/node/data/web-files.ts';
+import { downloadPathOf } from '../../src/island/node/data/web-files.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 import { sharedJob } from '../../src/run/prepare/shared-job.ts';
-import { writeWhole } from '../../src/util/files.ts';
+import { writeFileAtomic } from '../../src/util/files.ts';
 
 /** An island's training and validation batches, from a job and the owner's options. */
 
@@ -41,7 +41,7 @@ const jobOf = (data: object, more: object = {}): Job =>
     'data',
   );
 /** No delivery: all data are on the island's disk. */
-const NOWHERE: DataSurroundings = {
+const NOWHERE: DataPlatform = {
   get: () => Promise.reject(new Error('nothing is to be asked for')),
   store: { get: async () => undefined, put: async () => {} },
   say: () => {},
@@ -131,7 +131,7 @@ describe('data at public URLs', () => {
     const downloads = { folder: path.join(home, 'fetched'), mostBytes: 1e6 };
     const web = { url: 'https://example.org/web.txt', sha256: createHash('sha256').update(text).digest('hex') };
     // Cached by an earlier process.
-    writeWhole(placeOf(web, downloads.folder), text);
+    writeFileAtomic(downloadPathOf(web, downloads.folder), text);
     const asked: DataRequest = {
       access: { kind: 'delivered' },
       offer: { kind: 'delivered', path: '/v1/data', token: 'x'.repeat(16), files: [web] },

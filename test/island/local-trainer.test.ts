@@ -5,7 +5,7 @@ import { afterAll, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { received } from '../../src/island/core/fragment-clock.ts';
 import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../src/island/core/layout.ts';
-import { NodeTrainerMachine } from '../../src/island/node/trainer/platform.ts';
+import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
@@ -40,7 +40,7 @@ async function site(name: string, more: object, rows = ROWS) {
     ...momentumFragmentsOf(model, job.outer, job.inner),
   ];
   const start = async (...global: readonly Float32Array[]): Promise<LocalTrainer> => {
-    const trainer = new LocalTrainer(new NodeTrainerMachine());
+    const trainer = new LocalTrainer(new NodeTrainerPlatform());
     const access = { kind: 'own', paths: [rows] } as const;
     const shard = { index: 0, count: 1 };
     const data = { access, offer: { kind: 'private' }, shard, evaluates: true } as const;

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { packMoments, unpackMoments } from '../../src/island/features/verification/optimizer-state.ts';
+import { packOptimizerState, unpackOptimizerState } from '../../src/island/features/verification/optimizer-state.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 
 const INNER = { clipNorm: 1, muonMomentum: 0.8, sgdMomentum: 0.9 } as Job['inner'];
@@ -9,14 +9,15 @@ const MOMENTS = new Map([
   ['b:square', Float32Array.of(0.5)],
 ]);
 const STATE = { step: 40, age: 38, lossScale: 1, goodSteps: 38, moments: MOMENTS };
-const open = (state: Partial<typeof STATE>) => unpackMoments(packMoments({ ...STATE, ...state }), MOMENTS, INNER);
+const open = (state: Partial<typeof STATE>) =>
+  unpackOptimizerState(packOptimizerState({ ...STATE, ...state }), MOMENTS, INNER);
 const withMoment = (name: string, ...values: number[]) => ({
   moments: new Map(MOMENTS).set(name, Float32Array.from(values)),
 });
 
 it('optimizer state round-trips, regardless of parameter order', () => {
   const other = new Map([...MOMENTS].reverse());
-  expect(packMoments({ ...STATE, moments: other })).toEqual(packMoments(STATE));
+  expect(packOptimizerState({ ...STATE, moments: other })).toEqual(packOptimizerState(STATE));
   const { moments, ...head } = open({});
   expect(head).toEqual({ step: 40, age: 38, lossScale: 1, goodSteps: 38 });
   expect(new Map([...moments].sort())).toEqual(new Map([...MOMENTS].sort()));
@@ -34,5 +35,5 @@ it.each([
 });
 
 it('rejects the optimizer state of another model', () => {
-  expect(() => unpackMoments(new Uint8Array(5), MOMENTS, INNER)).toThrow(/5 bytes instead of 48/);
+  expect(() => unpackOptimizerState(new Uint8Array(5), MOMENTS, INNER)).toThrow(/5 bytes instead of 48/);
 });

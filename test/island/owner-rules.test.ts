@@ -3,12 +3,12 @@ import { expect, it } from 'vitest';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
 import type { OwnerRules } from '../../src/island/core/platform.ts';
-import { RuleKeeper } from '../../src/island/features/energy/owner-rules.ts';
+import { OwnerRulesEnforcer } from '../../src/island/features/energy/owner-rules.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
-import { type Standing, standing } from '../../src/protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../src/protocol/standing.ts';
 import { hosted } from '../coordinator/hosted.ts';
 import { settingsFor } from '../coordinator/world.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
@@ -16,7 +16,7 @@ import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';
 /** Real sessions, sockets and coordinator. One island follows this owner's rules. */
 
 class Owner implements OwnerRules {
-  rest: Standing | null = null;
+  rest: ExplainedStatus | null = null;
   dutyShare = 1;
   #changed = (): void => {};
 
@@ -25,7 +25,10 @@ class Owner implements OwnerRules {
   }
 
   stops(): void {
-    this.rest = { ...standing('away', 'policy', 'the sun'), next: { what: 'the sun', atS: Date.now() / 1000 + 3600 } };
+    this.rest = {
+      ...explainedStatus('away', 'policy', 'the sun'),
+      next: { what: 'the sun', atS: Date.now() / 1000 + 3600 },
+    };
     this.#changed();
   }
 
@@ -130,7 +133,7 @@ it('respects the owner’s duty cycle', async () => {
 it('delays the next step by the duty cycle, except after a step during which it was paused', () => {
   const owner = new Owner();
   const connection = new ReconnectingConnection({ openWire: openWebSocket, routes: [], patienceS: 10, log: () => {} });
-  const keeper = new RuleKeeper(owner, connection, () => 5_000);
+  const keeper = new OwnerRulesEnforcer(owner, connection, () => 5_000);
   owner.allows(0.25);
   keeper.stepped(10, 1_000);
   expect(keeper.pauseMs).toBe(3_000);

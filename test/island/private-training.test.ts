@@ -5,7 +5,7 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { fragmentsOf, modelOf } from '../../src/island/core/layout.ts';
 import { tokenizerOf } from '../../src/island/node/data/preparation.ts';
-import { NodeTrainerMachine } from '../../src/island/node/trainer/platform.ts';
+import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
@@ -39,7 +39,7 @@ async function trainerOf(name: string, run: object, privacy: object) {
   const fragments = fragmentsOf(model, job.outer);
   const parameters = initializeParameters(parametersOf(model), 1);
   const said: string[] = [];
-  const trainer = new LocalTrainer(new NodeTrainerMachine(undefined, (sentence) => said.push(sentence)));
+  const trainer = new LocalTrainer(new NodeTrainerPlatform(undefined, (sentence) => said.push(sentence)));
   const stateFolder = path.join(home, name);
   await trainer.prepare(
     {

@@ -4,14 +4,14 @@ import path from 'node:path';
 import { expect, it } from 'vitest';
 import { receipts } from '../../src/cli/commands/receipts.ts';
 import type { CommandContext } from '../../src/cli/common/context.ts';
-import { keptIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { ReceiptFile } from '../../src/island/node/storage/receipt-file.ts';
 import { type Receipt, receiptText } from '../../src/protocol/receipts.ts';
 
 it('a receipt truncated by a crash does not corrupt the others', async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-receipts-'));
   const file = path.join(folder, 'receipts.jsonl');
-  const identity = await keptIdentity(path.join(folder, 'run.key'));
+  const identity = await loadOrCreateIdentity(path.join(folder, 'run.key'));
   const receipt = (version: number): Receipt => ({
     run: 'r',
     island: 'a',

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type Ended, type Route, RouteSearch } from '../../src/island/transport/route-search.ts';
+import { type ConnectionEnd, type Route, RouteSearch } from '../../src/island/transport/route-search.ts';
 
 const routes = (count: number): readonly Route[] =>
   Array.from({ length: count }, (_, i) => ({
@@ -8,7 +8,7 @@ const routes = (count: number): readonly Route[] =>
     fingerprint: undefined,
     localAddress: undefined,
   }));
-const failed: Ended = { why: 'ECONNREFUSED', heardMs: null, joinedMs: null, silent: false, retryAfterS: null };
+const failed: ConnectionEnd = { why: 'ECONNREFUSED', heardMs: null, joinedMs: null, silent: false, retryAfterS: null };
 const hostOf = ({ url }: Route): string => new URL(url).hostname;
 
 describe('RouteSearch', () => {
@@ -94,17 +94,17 @@ describe('RouteSearch', () => {
 
   it('stays on a working route, leaves a silent one, and backs off after short connections', () => {
     const search = new RouteSearch(routes(2), 60, 0, () => 1);
-    const joined: Ended = { ...failed, why: 'closed: 1012', joinedMs: 0, heardMs: 20_000 };
+    const joined: ConnectionEnd = { ...failed, why: 'closed: 1012', joinedMs: 0, heardMs: 20_000 };
     expect([search.after(joined, 20_000), hostOf(search.route)]).toEqual([200, '10.0.0.1']);
     expect([search.after({ ...joined, silent: true }, 20_000), hostOf(search.route)]).toEqual([0, '10.0.0.2']);
-    const brief = (nowMs: number): Ended => ({ ...joined, joinedMs: nowMs - 10, heardMs: nowMs });
+    const brief = (nowMs: number): ConnectionEnd => ({ ...joined, joinedMs: nowMs - 10, heardMs: nowMs });
     const waits = Array.from({ length: 8 }, (_, i) => search.after(brief(20_000 + i), 20_000 + i));
     expect(waits).toEqual([0, 200, 0, 400, 0, 800, 0, 1_600]);
   });
 
   it('follows the coordinator’s retry delay on the same route, without timing out', () => {
     const search = new RouteSearch(routes(2), 10, 0, () => 0);
-    const full: Ended = { ...failed, why: 'refused: The run is full.', retryAfterS: 30 };
+    const full: ConnectionEnd = { ...failed, why: 'refused: The run is full.', retryAfterS: 30 };
     for (let nowMs = 0; nowMs < 1e6; nowMs += 30_000)
       expect([search.after(full, nowMs), hostOf(search.route)]).toEqual([30_000, '10.0.0.1']);
     expect(search.after({ ...full, retryAfterS: 1e9 }, 1e6)).toBe(3_600_000);
@@ -113,7 +113,7 @@ describe('RouteSearch', () => {
 
   it('follows a proxy’s Retry-After for up to a minute if all routes send one, and still times out', () => {
     const search = new RouteSearch(routes(2), 1_000, 0, () => 0);
-    const busy: Ended = { ...failed, why: 'HTTP 429', routeAfterS: 7 };
+    const busy: ConnectionEnd = { ...failed, why: 'HTTP 429', routeAfterS: 7 };
     expect([search.after({ ...busy, routeAfterS: 9 }, 0), search.after(busy, 0)]).toEqual([0, 7_000]);
     expect([search.after(failed, 0), search.after(busy, 0)]).toEqual([0, 200]);
     expect([search.after({ ...busy, routeAfterS: 1e9 }, 0), search.after({ ...busy, routeAfterS: 1e9 }, 0)]).toEqual([

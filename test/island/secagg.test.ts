@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { modelText, SecureSite } from '../../src/island/features/secagg/client.ts';
+import { maskContext, SecAggClient } from '../../src/island/features/secagg/client.ts';
 import { contextOf } from '../../src/privacy/secure-sum/committee.ts';
 import { type Identity, newIdentity, updateText } from '../../src/protocol/identity.ts';
 import { type Contributor, maskingKeyText, type Sum, unmaskText, type Witness } from '../../src/protocol/secure-sum.ts';
@@ -16,7 +16,7 @@ const WORK = { fragment: 0, round: 1, steps: 5, tokens: 50, model: 'the model' }
 
 interface Ward {
   readonly identity: Identity;
-  readonly site: SecureSite;
+  readonly site: SecAggClient;
 }
 
 let host: Identity;
@@ -29,7 +29,7 @@ beforeAll(async () => {
 /** Islands that have just started. */
 async function begin(count = 4): Promise<void> {
   const identities = await Promise.all(Array.from({ length: count }, newIdentity));
-  wards = identities.map((identity, i) => ({ identity, site: new SecureSite(`ward-${i}`, identity) }));
+  wards = identities.map((identity, i) => ({ identity, site: new SecAggClient(`ward-${i}`, identity) }));
   sum = {
     session: '0-1',
     sites: await Promise.all(
@@ -63,14 +63,14 @@ describe('an island that is asked for a masked update', () => {
   it('leaves if a masking key is forged', async () => {
     const made = {
       ...sum.sites[1]!,
-      masking: (await new SecureSite('x', host).maskingKey(RUN)).masking,
+      masking: (await new SecAggClient('x', host).maskingKey(RUN)).masking,
       signature: 'A'.repeat(86),
     };
     await expect(mask({ sites: [sum.sites[0]!, made, sum.sites[2]!] })).rejects.toThrow(/ward-1 has not signed/);
   });
   it('leaves if a previously verified key is replaced', async () => {
     await mask();
-    const { masking } = await new SecureSite('x', host).maskingKey(RUN);
+    const { masking } = await new SecAggClient('x', host).maskingKey(RUN);
     const [own, ...others] = sum.sites;
     await expect(mask({ sites: [own!, { ...others[0]!, masking }, others[1]!] })).rejects.toThrow(
       /ward-1 has not signed/,
@@ -261,6 +261,6 @@ it('the mask context differs with the run file, step, preprocessing and model', 
     { preparation: 'q' },
     { fragment: new Uint8Array(8) },
   ];
-  const texts = await Promise.all(others.map((other) => modelText({ ...given, ...other })));
-  expect(new Set([...texts, await modelText(given)]).size).toBe(5);
+  const texts = await Promise.all(others.map((other) => maskContext({ ...given, ...other })));
+  expect(new Set([...texts, await maskContext(given)]).size).toBe(5);
 });

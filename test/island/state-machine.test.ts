@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest';
 import {
+  type InboundMessage,
   type IslandEffect,
   type IslandEvent,
   type IslandState,
   newIsland,
-  type Told,
   type Welcome,
 } from '../../src/island/core/state.ts';
 import { activity } from '../../src/island/core/state-machine.ts';
-import { reactIsland } from '../../src/island/features/table.ts';
+import { transitionIsland } from '../../src/island/features/table.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { coordinatorMessageSchema } from '../../src/protocol/messages.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
@@ -46,12 +46,12 @@ class Island {
   }
 
   happens(event: IslandEvent): readonly IslandEffect[] {
-    const { state, effects } = reactIsland(this.state, event);
+    const { state, effects } = transitionIsland(this.state, event);
     this.state = state;
     return effects;
   }
 
-  told(message: Told): readonly IslandEffect[] {
+  told(message: InboundMessage): readonly IslandEffect[] {
     return this.happens({ kind: 'told', message });
   }
 
@@ -89,8 +89,8 @@ it('uses the requested fallback codec, logs it once, and refuses a codec outside
 });
 
 it('reports a coordinator that is too old, including one without a version range', () => {
-  const challenge = (words: object): Told =>
-    coordinatorMessageSchema.parse({ kind: 'challenge', nonce: 'x'.repeat(32), ...words }) as Told;
+  const challenge = (words: object): InboundMessage =>
+    coordinatorMessageSchema.parse({ kind: 'challenge', nonce: 'x'.repeat(32), ...words }) as InboundMessage;
   for (const versions of [{ protocol: 5 }, { protocol: 5, oldest: 4 }])
     expect(() => new Island({}).told(challenge(versions))).toThrow(
       expect.objectContaining({ code: 'HELIO-4006', what: expect.stringContaining('The coordinator speaks protocol') }),
@@ -117,7 +117,7 @@ it('refuses to sign a challenge for another run', () => {
     oldest: 6,
     nonce: 'x'.repeat(32),
     run: 'another',
-  }) as Told;
+  }) as InboundMessage;
   expect(() => new Island({}).told(challenge)).toThrow(/now hosts run another/);
 });
 

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { type DeviceNow, VisitorRules, type VisitorWishes } from '../../src/island/browser/visitor-rules.ts';
+import { type DeviceNow, VisitorRules, type VisitorSettings } from '../../src/island/browser/visitor-rules.ts';
 
-const any: VisitorWishes = { isPaused: false, onBattery: false, inBackground: true, sunAt: null, dutyShare: 1 };
+const any: VisitorSettings = { isPaused: false, onBattery: false, inBackground: true, sunAt: null, dutyShare: 1 };
 const mains: DeviceNow = { power: 'mains', isHidden: false };
 const FREIBURG = { latitudeDeg: 48, longitudeDeg: 7.85 };
 const NOON = Date.UTC(2026, 5, 21, 11, 30);
@@ -11,7 +11,7 @@ const open: VisitorRules[] = [];
 afterEach(() => {
   for (const rules of open.splice(0)) rules.close();
 });
-const rules = (wishes: Partial<VisitorWishes>, device = mains, nowMs = NOON): VisitorRules => {
+const rules = (wishes: Partial<VisitorSettings>, device = mains, nowMs = NOON): VisitorRules => {
   const made = new VisitorRules({ ...any, ...wishes }, device, 'Europe/Berlin', () => nowMs);
   open.push(made);
   return made;
@@ -23,7 +23,7 @@ describe("a visitor's rules", () => {
     expect(rules({}, { power: 'unknown', isHidden: true }).rest).toBeNull();
   });
 
-  it.each<[string, Partial<VisitorWishes>, DeviceNow]>([
+  it.each<[string, Partial<VisitorSettings>, DeviceNow]>([
     ['paused-by-owner', { isPaused: true }, mains],
     ['on-battery', {}, { ...mains, power: 'battery' }],
     ['in-background', { inBackground: false }, { ...mains, isHidden: true }],

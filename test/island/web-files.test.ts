@@ -7,7 +7,7 @@ import path from 'node:path';
 import { generate } from 'selfsigned';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { isPublic } from '../../src/island/node/data/public-address.ts';
-import { fetchWebFiles, placeOf, webFileOf } from '../../src/island/node/data/web-files.ts';
+import { downloadPathOf, fetchWebFiles, webFileOf } from '../../src/island/node/data/web-files.ts';
 
 /** Data that a run file references by URL. The URL is untrusted. */
 
@@ -129,7 +129,9 @@ describe('a web download', () => {
     });
     for (const named of ['https://x.org/a.txt', `http://x.org/a.txt#sha256=${sha256}`, 'https://x.org/a.txt#sha256=12'])
       expect(() => webFileOf(named)).toThrow(/not an https:\/\/ or s3:\/\/ URL with a hash/);
-    expect(placeOf({ url: 'https://x.org/../..%2Fetc/', sha256 }, '/keep')).toMatch(/^\/keep\/[0-9a-f]{64}\/[\w.-]+$/);
+    expect(downloadPathOf({ url: 'https://x.org/../..%2Fetc/', sha256 }, '/keep')).toMatch(
+      /^\/keep\/[0-9a-f]{64}\/[\w.-]+$/,
+    );
   });
 });
 

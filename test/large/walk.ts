@@ -3,7 +3,7 @@ import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { placesOf } from '../../src/coordinator/aggregation/state-pieces.ts';
+import { tensorOffsets } from '../../src/coordinator/aggregation/state-pieces.ts';
 import { hashOf } from '../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../src/coordinator/store/file-blobs.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
@@ -11,7 +11,7 @@ import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { checkpointFolder } from '../../src/island/node/storage/checkpoint-folder.ts';
 import { openIslandCheckpoint, saveIslandCheckpoint } from '../../src/island/trainer/checkpoint.ts';
-import { mostBytesOf } from '../../src/island/transport/download-limits.ts';
+import { maxDownloadBytes } from '../../src/island/transport/download-limits.ts';
 import { encodeGguf } from '../../src/ml/models/gguf.ts';
 import { openWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
@@ -25,7 +25,7 @@ import { cutIntoFragments, type Fragment } from '../../src/outer/fragments.ts';
 import { encodeFrames, FrameAssembler, joined, type Packed, type Transfer } from '../../src/protocol/frame.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { type Checkpointed, openCheckpoint, saveCheckpoint } from '../../src/run/checkpoints/run-checkpoint.ts';
-import { writePieces } from '../../src/util/files.ts';
+import { writePiecesAtomic } from '../../src/util/files.ts';
 import { largeModel, makeSparse, requireMark, requireMarks } from './sparse-model.ts';
 
 /**
@@ -69,7 +69,7 @@ async function travel(base: LazyArrays): Promise<void> {
   const packed: Packed = { content: { kind: 'base' }, payload, hash: await contentHash(payload) };
   const bases = new BaseFiles();
   const assembler = new FrameAssembler({
-    most: (content) => mostBytesOf(content, undefined),
+    most: (content) => maxDownloadBytes(content, undefined),
     sink: (_, bytes) => bases.make(bytes),
   });
   try {
@@ -113,7 +113,7 @@ const fragments: readonly Fragment[] = cutIntoFragments(
 
 /** A run's checkpoint, of an aggregation whose numbers are those of the base. */
 async function checkpoint(base: LazyArrays): Promise<void> {
-  const places = [...placesOf(fragments)];
+  const places = [...tensorOffsets(fragments)];
   const aggregation: Checkpointed = {
     fragments,
     elements: async (part, fragment) => (part === 'parameters' ? fragments[fragment]!.elements : 0),
@@ -187,7 +187,7 @@ function onnx(base: LazyArrays): void {
 function gguf(base: LazyArrays): void {
   const tokenizerJson = JSON.stringify(trainBpe(['to be or not to be'], 258));
   const tokenizer = { tokenizer: loadTokenizer(tokenizerJson, 'large'), tokenizerJson, beside: {} };
-  writeIn('gguf', (file) => writePieces(file, encodeGguf(MODEL, base, tokenizer, 'large', 'f32')));
+  writeIn('gguf', (file) => writePiecesAtomic(file, encodeGguf(MODEL, base, tokenizer, 'large', 'f32')));
 }
 function writeIn(name: string, write: (file: string) => void): void {
   write(path.join(place(name), 'large'));

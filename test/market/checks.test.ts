@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
 import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
-import { chanceAfter, chanceOfCheck, NEWCOMER } from '../../src/market/core/verification-rate.ts';
+import { chanceAfter, chanceOfCheck, NEWCOMER_RELIABILITY } from '../../src/market/core/verification-rate.ts';
 import { keyOf, World } from './world.ts';
 
 const REJECT = { kind: 'reject', check: 'computed-again', evidence: 'its steps lead elsewhere' } as const;
@@ -41,7 +41,7 @@ describe('work that fails verification', () => {
     after.world.do('T', { ...REJECT, lease: after.lease });
     const [known, found] = [before, after].map(({ world }) => reliabilityOf(world.market, keyOf('P')));
     expect(found).toBeCloseTo(known!);
-    expect(found).toBeLessThan(NEWCOMER);
+    expect(found).toBeLessThan(NEWCOMER_RELIABILITY);
   });
 
   it('is paid, with the rest of its lease, if the operator overrules the objection', () => {
@@ -62,7 +62,7 @@ describe('work that fails verification', () => {
 });
 
 it('verifies new providers often, reliable ones rarely, and every provider sometimes', () => {
-  const chances = [0.3, NEWCOMER, 0.9, 0.95, 1].map(chanceOfCheck);
+  const chances = [0.3, NEWCOMER_RELIABILITY, 0.9, 0.95, 1].map(chanceOfCheck);
   expect(chances).toEqual(chances.toSorted((a, b) => b - a));
   expect(chances[1]).toBeCloseTo(0.133, 3);
   expect(chances.at(-1)).toBe(0.02);

@@ -8,14 +8,14 @@ import type { Command } from '../../src/market/core/model/commands.ts';
 import { HEALTH_STATES } from '../../src/market/core/model/health.ts';
 import { owedBy } from '../../src/market/core/model/state.ts';
 import {
-  bidStanding,
-  deploymentStanding,
-  groupStanding,
-  leaseStanding,
-  orderStanding,
-  paymentStanding,
+  bidStatus,
+  deploymentStatus,
+  groupStatus,
+  leaseStatus,
+  orderStatus,
+  paymentStatus,
 } from '../../src/market/core/status.ts';
-import { standingSchema } from '../../src/protocol/standing.ts';
+import { explainedStatusSchema } from '../../src/protocol/standing.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { bidTerms, HOST, islandKey, keyOf, OFFER, receiptOf, WANTS, type World } from './world.ts';
 
@@ -245,14 +245,14 @@ export function play(world: World, { what, by, at, size }: Move): boolean {
 export function checkMarket({ market, nowS }: World): void {
   expect(imbalanceOf(market)).toBeUndefined();
   for (const [, deployment] of market.deployments.entries()) {
-    standingSchema.parse(deploymentStanding(market, deployment, nowS));
+    explainedStatusSchema.parse(deploymentStatus(market, deployment, nowS));
     const { escrow, life, id } = deployment;
     expect(escrow.state === 'closed').toBe(life.state === 'closed');
     // Closed and overdrawn escrow accounts have no available credits.
     if (escrow.state !== 'open') expect(availableMicro(market, escrowOf(id))).toBe(0);
   }
   for (const [, group] of market.groups.entries()) {
-    standingSchema.parse(groupStanding(group));
+    explainedStatusSchema.parse(groupStatus(group));
     const live = market.orders.of(group.id).filter(({ life }) => life.state !== 'closed').length;
     expect([group.life.state, live]).toEqual([
       group.life.state,
@@ -261,15 +261,15 @@ export function checkMarket({ market, nowS }: World): void {
     if (market.deployments.get(group.deployment)!.life.state === 'closed') expect(group.life.state).toBe('closed');
   }
   for (const [id, order] of market.orders.entries()) {
-    standingSchema.parse(orderStanding(market, order, nowS));
+    explainedStatusSchema.parse(orderStatus(market, order, nowS));
     const leases = market.leases.of(id).filter(({ life }) => life.state !== 'closed');
     expect(coverage(leases, order.wants.hours).most).toBeLessThanOrEqual(order.wants.islands);
     if (order.life.state !== 'closed')
       expect(['open', 'insufficient-funds']).toContain(market.groups.get(order.group)!.life.state);
   }
-  for (const [, bid] of market.bids.entries()) standingSchema.parse(bidStanding(bid));
+  for (const [, bid] of market.bids.entries()) explainedStatusSchema.parse(bidStatus(bid));
   for (const [id, lease] of market.leases.entries()) {
-    standingSchema.parse(leaseStanding(lease, nowS));
+    explainedStatusSchema.parse(leaseStatus(lease, nowS));
     if (lease.life.state !== 'closed') expect(market.orders.get(lease.order)!.life.state).not.toBe('closed');
     // The billed amount equals the proven tokens at the agreed price.
     expect(lease.billedMicro).toBe(Math.floor((lease.tokens * lease.price.perMTokensMicro) / 1e6));
@@ -277,7 +277,7 @@ export function checkMarket({ market, nowS }: World): void {
     if (payments.length === lease.payments)
       expect(payments.reduce((sum, each) => sum + each.coveredMicro, 0)).toBeLessThanOrEqual(lease.billedMicro);
   }
-  for (const [, payment] of market.payments.entries()) standingSchema.parse(paymentStanding(payment));
+  for (const [, payment] of market.payments.entries()) explainedStatusSchema.parse(paymentStatus(payment));
   for (const key of PEOPLE.map(keyOf)) {
     // A participant with debts has no available funds.
     if (market.payments.of(owedBy(key)).length > 0) expect(availableMicro(market, fundsOf(key))).toBe(0);

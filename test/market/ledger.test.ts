@@ -1,17 +1,17 @@
 import { createHash } from 'node:crypto';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { appendTo, JournalCheck, type KeptJournalRecord, NO_RECORDS } from '../../src/market/core/ledger/journal.ts';
+import { appendTo, JournalCheck, NO_RECORDS, type StoredJournalRecord } from '../../src/market/core/ledger/journal.ts';
 import {
   accountOf,
   availableMicro,
-  type Entered,
   type Entry,
   enter,
-  forgetTransfers,
   imbalanceOf,
+  type JournaledEntry,
   newLedger,
-  REMEMBERED_S,
+  pruneTransfers,
+  TRANSFER_RETENTION_S,
 } from '../../src/market/core/ledger/ledger.ts';
 import { costMicro, formatCredits, parseCredits, plus } from '../../src/market/core/ledger/money.ts';
 import { statementCsv, statementOf } from '../../src/market/core/ledger/statement.ts';
@@ -72,7 +72,7 @@ describe('a ledger', () => {
     enter(ledger, pay('x', 'a', 'b', 10), 0);
     enter(ledger, pay('p', 'a', 'b', 60, 'pend'), 0);
     ledger.transfers.keep();
-    forgetTransfers(ledger, REMEMBERED_S + 1);
+    pruneTransfers(ledger, TRANSFER_RETENTION_S + 1);
     expect([...ledger.transfers.entries()].map(([id]) => id)).toEqual(['in', 'p']);
   });
 
@@ -99,7 +99,7 @@ describe('a ledger', () => {
     fc.assert(
       fc.property(fc.array(entry, { maxLength: 60 }), (asked) => {
         const ledger = newLedger();
-        const kept: Entered[] = [];
+        const kept: JournaledEntry[] = [];
         for (const each of asked) {
           try {
             const entered = enter(ledger, each, 0);
@@ -125,12 +125,16 @@ describe('a ledger', () => {
 
 describe('a journal', () => {
   /** Builds a following record with valid hashes. */
-  const withText = ({ number, hash }: KeptJournalRecord, text: string): KeptJournalRecord => {
+  const withText = ({ number, hash }: StoredJournalRecord, text: string): StoredJournalRecord => {
     const sha256 = (of: string) => createHash('sha256').update(of).digest('hex');
     return { number: number + 1, text, contentHash: sha256(text), hash: sha256(`${hash}\n${sha256(text)}`) };
   };
-  const journal = (): KeptJournalRecord[] => {
-    const entries = [pay('in', 'outside', 'a', 100), pay('x', 'a', 'b', 30), pay('y', 'b', 'a', 10)] as Entered[];
+  const journal = (): StoredJournalRecord[] => {
+    const entries = [
+      pay('in', 'outside', 'a', 100),
+      pay('x', 'a', 'b', 30),
+      pay('y', 'b', 'a', 10),
+    ] as JournaledEntry[];
     let head = NO_RECORDS;
     return entries.map((each, i) => {
       const record = appendTo(head, { atS: i, by: null, events: [], entries: [each] });
@@ -138,7 +142,7 @@ describe('a journal', () => {
       return record;
     });
   };
-  const checked = (records: readonly KeptJournalRecord[]): JournalCheck => {
+  const checked = (records: readonly StoredJournalRecord[]): JournalCheck => {
     const check = new JournalCheck();
     for (const each of records) check.take(each);
     check.end();
@@ -159,13 +163,13 @@ describe('a journal', () => {
   it.each([
     [
       'changed',
-      (all: KeptJournalRecord[]) => all.with(1, { ...all[1]!, text: all[1]!.text!.replace('30', '31') }),
+      (all: StoredJournalRecord[]) => all.with(1, { ...all[1]!, text: all[1]!.text!.replace('30', '31') }),
       'record 2',
     ],
-    ['left out', (all: KeptJournalRecord[]) => all.toSpliced(1, 1), 'record 3'],
+    ['left out', (all: StoredJournalRecord[]) => all.toSpliced(1, 1), 'record 3'],
     [
       'made up, with a hash of its own',
-      (all: KeptJournalRecord[]) => {
+      (all: StoredJournalRecord[]) => {
         const forged = appendTo({ number: 1, hash: 'x' }, { atS: 1, by: null, events: [], entries: [] });
         return all.with(1, forged);
       },
@@ -173,11 +177,14 @@ describe('a journal', () => {
     ],
     [
       'not covered',
-      (all: KeptJournalRecord[]) => {
+      (all: StoredJournalRecord[]) => {
         const { number, hash } = all[2]!;
         return [
           ...all,
-          appendTo({ number, hash }, { atS: 3, by: null, events: [], entries: [pay('z', 'b', 'a', 1_000) as Entered] }),
+          appendTo(
+            { number, hash },
+            { atS: 3, by: null, events: [], entries: [pay('z', 'b', 'a', 1_000) as JournaledEntry] },
+          ),
         ];
       },
       'record 4',

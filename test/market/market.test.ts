@@ -2,9 +2,9 @@ import { describe, expect, it } from 'vitest';
 import { escrowOf } from '../../src/market/core/ledger/accounts.ts';
 import { availableMicro, imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
 import { freeIslandsOf } from '../../src/market/core/matching/capacity.ts';
-import { whoFits } from '../../src/market/core/matching/screen.ts';
+import { matchingProviders } from '../../src/market/core/matching/screen.ts';
 import type { Command } from '../../src/market/core/model/commands.ts';
-import { deploymentStanding, leaseStanding, orderStanding } from '../../src/market/core/status.ts';
+import { deploymentStatus, leaseStatus, orderStatus } from '../../src/market/core/status.ts';
 import { BEGIN_S, bidTerms, keyOf, OFFER, receiptOf, WANTS, World } from './world.ts';
 
 const begun = (more = {}, wants = {}, stands = false) => {
@@ -42,7 +42,7 @@ describe('an order', () => {
 
   it('with `stands` invites providers that appear later', () => {
     const { world, order } = begun({}, { regions: ['no'] }, true);
-    expect(orderStanding(world.market, world.market.orders.get(order)!, world.nowS).reason).toBe('nobody-fits');
+    expect(orderStatus(world.market, world.market.orders.get(order)!, world.nowS).reason).toBe('nobody-fits');
     world.pass(86_400);
     world.do('R', { kind: 'offer', offer: { ...OFFER, region: 'no' } });
     expect(world.market.orders.get(order)!.asked).toEqual([keyOf('R')]);
@@ -112,7 +112,7 @@ describe('a lease', () => {
   it('pauses when escrow runs out, resumes after a deposit, and pays its debt', () => {
     const { world, order, deployment } = begun({ depositMicro: 5_000 });
     const lease = world.lease('T', 'P', order);
-    const standing = () => deploymentStanding(world.market, world.market.deployments.get(deployment)!, world.nowS);
+    const standing = () => deploymentStatus(world.market, world.market.deployments.get(deployment)!, world.nowS);
     expect(standing()).toMatchObject({ reason: 'credits-low', next: { atS: BEGIN_S + 500 } });
     world.pass(600);
     world.work('P', lease, 600_000);
@@ -153,7 +153,7 @@ describe('a lease', () => {
     world.pass(60);
     world.do('P', { kind: 'reclaim', lease });
     world.pass(299);
-    expect(leaseStanding(world.market.leases.get(lease)!, world.nowS)).toMatchObject({
+    expect(leaseStatus(world.market.leases.get(lease)!, world.nowS)).toMatchObject({
       state: 'active',
       reason: 'reclaimed',
     });
@@ -228,15 +228,15 @@ describe('a lease', () => {
     const wants = { ...WANTS, signedBy: [keyOf('T')] };
     const audit = { kind: 'audit', lease } as const;
     expect(() => world.do('T', audit)).toThrow('has run for 0 s; an audit needs at least 300 s');
-    expect(whoFits(market, wants, world.nowS)).toEqual([]);
+    expect(matchingProviders(market, wants, world.nowS)).toEqual([]);
     world.pass(1_000);
     world.work('P', lease, 900_000);
     expect(() => world.do('Q', audit)).toThrow('You have no lease');
     world.do('T', audit);
-    expect(whoFits(market, wants, world.nowS)).toEqual([keyOf('P')]);
+    expect(matchingProviders(market, wants, world.nowS)).toEqual([keyOf('P')]);
     // The provider now claims twice the audited speed.
     world.do('P', { kind: 'offer', offer: { ...OFFER, flopPerS: 2 * OFFER.flopPerS } });
-    expect(whoFits(market, wants, world.nowS)).toEqual([]);
+    expect(matchingProviders(market, wants, world.nowS)).toEqual([]);
   });
 
   it('can be resold: the provider keeps its price, and the seller gets the premium', () => {

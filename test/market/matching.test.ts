@@ -1,13 +1,13 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { bidsOn } from '../../src/market/core/matching/bidding.ts';
-import { missingOf, takenOf } from '../../src/market/core/matching/capacity.ts';
+import { missingIslands, reservedIslands } from '../../src/market/core/matching/capacity.ts';
 import { type Choosable, choose } from '../../src/market/core/matching/choose.ts';
 import { quoteFor } from '../../src/market/core/matching/quote.ts';
 import { reliabilityOf } from '../../src/market/core/matching/reputation.ts';
-import { whoFits } from '../../src/market/core/matching/screen.ts';
+import { matchingProviders } from '../../src/market/core/matching/screen.ts';
 import { hoursAhead } from '../../src/market/core/matching/windows.ts';
-import type { Wants } from '../../src/market/core/model/terms.ts';
+import type { OrderRequirements } from '../../src/market/core/model/terms.ts';
 import { PREFERENCES, type Preference } from '../../src/protocol/run-file/market.ts';
 import { BEGIN_S, keyOf, OFFER, WANTS, World } from './world.ts';
 
@@ -134,8 +134,8 @@ describe('an order does not exclude', () => {
   world.do('P', { kind: 'offer', offer: OFFER });
 
   it('a new provider when it requires a reliability of 0.67', () => {
-    expect(whoFits(world.market, { ...WANTS, minReliability: 0.67 }, BEGIN_S)).toEqual([keyOf('P')]);
-    expect(whoFits(world.market, { ...WANTS, minReliability: 0.68 }, BEGIN_S)).toEqual([]);
+    expect(matchingProviders(world.market, { ...WANTS, minReliability: 0.67 }, BEGIN_S)).toEqual([keyOf('P')]);
+    expect(matchingProviders(world.market, { ...WANTS, minReliability: 0.68 }, BEGIN_S)).toEqual([]);
   });
 
   it('a reliable provider when hundreds of new ones are cheaper', () => {
@@ -145,15 +145,15 @@ describe('an order does not exclude', () => {
     crowd.do('P', { kind: 'offer', offer: OFFER });
     const kept = { kept: 1, broken: 0, tokens: 0, promisedTokens: 0, wronged: 0, atS: BEGIN_S };
     crowd.market.reputations.set(keyOf('P'), kept);
-    expect(whoFits(crowd.market, WANTS, BEGIN_S)).toHaveLength(200);
-    expect(whoFits(crowd.market, WANTS, BEGIN_S)).toContain(keyOf('P'));
+    expect(matchingProviders(crowd.market, WANTS, BEGIN_S)).toHaveLength(200);
+    expect(matchingProviders(crowd.market, WANTS, BEGIN_S)).toContain(keyOf('P'));
   });
 
   it('a provider on price because its islands had to wait in other runs', () => {
     const waited = { kept: 2, broken: 0, tokens: 500, promisedTokens: 1_000, wronged: 0, atS: BEGIN_S };
     const market = { ...world.market, reputations: new Map([[keyOf('P'), waited]]) as never };
-    expect(whoFits(market, { ...WANTS, maxPerMTokensMicro: 10_000 }, BEGIN_S)).toEqual([keyOf('P')]);
-    expect(whoFits(market, { ...WANTS, tokensPerS: 501 }, BEGIN_S)).toEqual([]);
+    expect(matchingProviders(market, { ...WANTS, maxPerMTokensMicro: 10_000 }, BEGIN_S)).toEqual([keyOf('P')]);
+    expect(matchingProviders(market, { ...WANTS, tokensPerS: 501 }, BEGIN_S)).toEqual([]);
   });
 
   it('an offer that is clean on only one of its two days', () => {
@@ -166,7 +166,7 @@ describe('an order does not exclude', () => {
     const sun = new World();
     sun.do('P', { kind: 'offer', offer: sunny });
     const wants = { ...WANTS, maxGPerKWh: 50, hours: { fromS: BEGIN_S, untilS: BEGIN_S + 172_800 } };
-    expect(whoFits(sun.market, wants, BEGIN_S)).toEqual([keyOf('P')]);
+    expect(matchingProviders(sun.market, wants, BEGIN_S)).toEqual([keyOf('P')]);
     expect(bidsOn({ ...order, wants }, sunny, [], RULES, BEGIN_S).map(({ hours }) => hours!.fromS)).toEqual([
       BEGIN_S + 86_400,
     ]);
@@ -185,14 +185,20 @@ it('a provider that is leased for one hour bids for the other hours', () => {
 
 describe('a quote matches the outcome of the order', () => {
   /** Runs bidding rounds: all invited providers bid with their free islands, and the tenant chooses. */
-  function ordered(world: World, wants: Wants, prefer: Preference) {
+  function ordered(world: World, wants: OrderRequirements, prefer: Preference) {
     const { market } = world;
     const { order } = world.deploy('T', {}, wants, true);
     for (let round = 0; round < 10; round++) {
       for (const provider of market.orders.get(order)!.asked) {
         const { terms } = market.offers.get(provider)!;
-        const room = missingOf(world, market.orders.get(order)!);
-        for (const each of bidsOn({ id: order, wants, room }, terms, takenOf(market, provider), RULES, world.nowS))
+        const room = missingIslands(world, market.orders.get(order)!);
+        for (const each of bidsOn(
+          { id: order, wants, room },
+          terms,
+          reservedIslands(market, provider),
+          RULES,
+          world.nowS,
+        ))
           world.do(provider[0]!, { kind: 'bid', bid: each });
       }
       const bids = market.bids

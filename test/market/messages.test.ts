@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { csvOf } from '../../src/market/core/ledger/csv.ts';
 import { screenAll, screeningSentences } from '../../src/market/core/matching/screen.ts';
-import { deploymentStanding } from '../../src/market/core/status.ts';
+import { deploymentStatus } from '../../src/market/core/status.ts';
 import { OFFER, WANTS, World } from './world.ts';
 
 it('a deployment that has spent nothing says that its credits are left, and when they will run out', () => {
@@ -10,7 +10,7 @@ it('a deployment that has spent nothing says that its credits are left, and when
   const { deployment, order } = world.deploy('T', { depositMicro: 20e6 });
   // 1,000 tokens a second at 0.01 credits for a million.
   world.lease('T', 'P', order);
-  expect(deploymentStanding(world.market, world.market.deployments.get(deployment)!, world.nowS).next).toEqual({
+  expect(deploymentStatus(world.market, world.market.deployments.get(deployment)!, world.nowS).next).toEqual({
     what: '20 credits are left. At the current cost of its leases they will run out.',
     atS: world.nowS + 2e6,
   });

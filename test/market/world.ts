@@ -1,17 +1,22 @@
 import { fundsOf } from '../../src/market/core/ledger/accounts.ts';
-import type { KeptJournalRecord } from '../../src/market/core/ledger/journal.ts';
+import type { StoredJournalRecord } from '../../src/market/core/ledger/journal.ts';
 import { availableMicro } from '../../src/market/core/ledger/ledger.ts';
-import { carryOut, type Done, tick } from '../../src/market/core/market.ts';
+import { type CommandResult, executeCommand, tick } from '../../src/market/core/market.ts';
 import type { Command, CommandOf } from '../../src/market/core/model/commands.ts';
-import { type GenuineReceipt, type MarketRules, newMarket, USUAL_RULES } from '../../src/market/core/model/state.ts';
-import type { BidTerms, OfferTerms, Wants } from '../../src/market/core/model/terms.ts';
+import {
+  DEFAULT_MARKET_RULES,
+  type GenuineReceipt,
+  type MarketRules,
+  newMarket,
+} from '../../src/market/core/model/state.ts';
+import type { BidTerms, OfferTerms, OrderRequirements } from '../../src/market/core/model/terms.ts';
 
 /** A market with a manual clock, and participants named by one letter. */
 export const keyOf = (name: string): string => name.padEnd(43, name);
 export const BEGIN_S = 1_800_000_000;
 export const HOST = keyOf('H');
 
-export const WANTS: Wants = { islands: 1, flopPerToken: 1e6 };
+export const WANTS: OrderRequirements = { islands: 1, flopPerToken: 1e6 };
 /** 1,000 tokens a second for {@link WANTS}. */
 export const OFFER: OfferTerms = {
   name: 'home',
@@ -41,14 +46,14 @@ export const bidTerms = (order: string, more: Partial<BidTerms> = {}): BidTerms 
 
 export class World {
   readonly market;
-  readonly journal: KeptJournalRecord[] = [];
+  readonly journal: StoredJournalRecord[] = [];
   nowS = BEGIN_S;
   readonly silent = new Set<string>();
-  onDone: ((done: Done) => void) | undefined;
+  onDone: ((done: CommandResult) => void) | undefined;
   #commands = 0;
 
   constructor(rules: Partial<MarketRules> = {}) {
-    this.market = newMarket({ ...USUAL_RULES, objectionS: 600, ...rules });
+    this.market = newMarket({ ...DEFAULT_MARKET_RULES, objectionS: 600, ...rules });
   }
 
   /** @param by a participant's letter; null for the operator */
@@ -59,7 +64,7 @@ export class World {
     id = `c${++this.#commands}`,
   ): string {
     const asked = { command, id, by: by === null ? null : keyOf(by), nowS: this.nowS, heardS: this.heardS, receipts };
-    const done = carryOut(this.market, asked);
+    const done = executeCommand(this.market, asked);
     this.#took(done);
     return done.id;
   }
@@ -71,7 +76,7 @@ export class World {
     this.#took(tick(this.market, this.nowS, this.heardS, isTidy));
   }
 
-  #took(done: Done): void {
+  #took(done: CommandResult): void {
     if (done.record !== undefined) this.journal.push(done.record);
     this.onDone?.(done);
   }
@@ -90,7 +95,12 @@ export class World {
   }
 
   /** A tenant's deployment of one group. @returns its id, and that of its order */
-  deploy(tenant: string, more: Partial<CommandOf<'deploy'>> = {}, wants: Partial<Wants> = {}, stands = false) {
+  deploy(
+    tenant: string,
+    more: Partial<CommandOf<'deploy'>> = {},
+    wants: Partial<OrderRequirements> = {},
+    stands = false,
+  ) {
     const deployment = this.do(tenant, {
       kind: 'deploy',
       run: { id: `run-of-${tenant}`, host: HOST },

@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest';
 import { at, parsePath } from '../../src/meters/template/json-path.ts';
 import { parseTemplate } from '../../src/meters/template/load.ts';
 import { decodeRegisters, REGISTER_TYPE_NAMES, REGISTER_TYPES } from '../../src/meters/template/registers.ts';
-import { filledIn, type Settings } from '../../src/meters/template/settings.ts';
+import { fillTemplate, type Settings } from '../../src/meters/template/settings.ts';
 
 const HTTP = `name: box
 about: a box
@@ -75,7 +75,7 @@ describe('errors in a template file have a line and column', () => {
 });
 
 describe('settings', () => {
-  const fill = (settings: Settings) => filledIn(parseTemplate(HTTP, 'box.yaml'), settings);
+  const fill = (settings: Settings) => fillTemplate(parseTemplate(HTTP, 'box.yaml'), settings);
 
   it('removes the parts that use an omitted setting, and keeps the rest', () => {
     const { template } = fill({ host: '10.0.0.7' });
@@ -116,7 +116,7 @@ describe('settings', () => {
 
   it('an undeclared setting name is a template error', () => {
     expect(() =>
-      filledIn(parseTemplate(changed('"http://{host}"', '"http://{hots}"'), 'box.yaml'), { host: 'h' }),
+      fillTemplate(parseTemplate(changed('"http://{host}"', '"http://{hots}"'), 'box.yaml'), { host: 'h' }),
     ).toThrow(/box refers to \{hots\}, which is not one of its settings/);
   });
 });

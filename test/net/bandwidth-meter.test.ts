@@ -1,5 +1,5 @@
 import { afterEach, expect, it } from 'vitest';
-import { LinkTurns } from '../../src/net/bandwidth-limiter.ts';
+import { BandwidthLimiter } from '../../src/net/bandwidth-limiter.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { type Hosted, hosted, Puppet } from '../coordinator/hosted.ts';
 
@@ -11,7 +11,7 @@ afterEach(async () => {
 });
 
 it('bandwidth is measured from regular traffic', async () => {
-  const up = new LinkTurns();
+  const up = new BandwidthLimiter();
   up.share.bitsPerS = 10e6;
   run = await hosted({ up }, { elements: 2 ** 17 });
   island = new Puppet(run.server.port, 'attic', newIdentity());

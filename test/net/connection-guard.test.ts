@@ -5,10 +5,10 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { WebSocket } from 'ws';
 import { JoinRequests } from '../../src/coordinator/server/join-requests.ts';
 import type { Hello, Peer } from '../../src/coordinator/server/peer.ts';
-import { countedAs, networksOf } from '../../src/net/address.ts';
+import { networksOf, rateLimitKey } from '../../src/net/address.ts';
 import { ConnectionGuard } from '../../src/net/connection-guard.ts';
 import { type ConnectionLimits, connectionLimits } from '../../src/net/limits.ts';
-import { refusalOf } from '../../src/net/origin-check.ts';
+import { checkOrigin } from '../../src/net/origin-check.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { ADMIN, type Hosted, helloOf, hosted, Puppet, patientLimits, resetInQueue } from '../coordinator/hosted.ts';
 import { cases } from '../soak.ts';
@@ -371,14 +371,14 @@ describe('a web page', () => {
   it('of the same or an allowed origin is accepted', () => {
     const known = { hosts: ['a.example'], origins: ['https://dashboard.example'] };
     const refused = (host: string, origin?: string) =>
-      refusalOf({ host, ...(origin === undefined ? {} : { origin }) }, known);
+      checkOrigin({ host, ...(origin === undefined ? {} : { origin }) }, known);
     expect(refused('a.example:7420', 'http://a.example:7420')).toBeUndefined();
     expect(refused('127.0.0.1', 'https://dashboard.example')).toBeUndefined();
     expect(refused('localhost:1')).toBeUndefined();
     expect(refused('a.example:7420', 'http://a.example:7421')).toBe('origin');
     for (const host of ['', 'b.example', 'a.example@evil', '127.0.0.1.evil.example', 'a.example:99999999', '[zz]'])
       expect([host, refused(host)]).toEqual([host, 'host']);
-    expect(refusalOf({}, known)).toBe('host');
+    expect(checkOrigin({}, known)).toBe('host');
   });
 });
 
@@ -511,13 +511,13 @@ describe('the connection guard', () => {
 
 describe('an address', () => {
   it('is rate-limited by itself for IPv4, and by its /64 for IPv6', () => {
-    expect(countedAs('::ffff:192.0.2.1')).toBe('192.0.2.1');
-    expect(countedAs('192.0.2.1')).toBe('192.0.2.1');
-    expect(countedAs('2001:db8:0:1::1')).toBe('2001:db8:0:1::/64');
-    expect(countedAs('2001:0db8:0000:0001:aaaa:bbbb:cccc:dddd')).toBe('2001:db8:0:1::/64');
-    expect(countedAs('2001:db8::')).toBe('2001:db8:0:0::/64');
-    expect(countedAs('::1')).toBe('0:0:0:0::/64');
-    expect(countedAs('fe80::1%eth0')).toBe('fe80:0:0:0::/64');
+    expect(rateLimitKey('::ffff:192.0.2.1')).toBe('192.0.2.1');
+    expect(rateLimitKey('192.0.2.1')).toBe('192.0.2.1');
+    expect(rateLimitKey('2001:db8:0:1::1')).toBe('2001:db8:0:1::/64');
+    expect(rateLimitKey('2001:0db8:0000:0001:aaaa:bbbb:cccc:dddd')).toBe('2001:db8:0:1::/64');
+    expect(rateLimitKey('2001:db8::')).toBe('2001:db8:0:0::/64');
+    expect(rateLimitKey('::1')).toBe('0:0:0:0::/64');
+    expect(rateLimitKey('fe80::1%eth0')).toBe('fe80:0:0:0::/64');
     expect(networksOf('192.0.2.1')).toEqual(['192.0.2.1', '192.0.2', '192.0']);
     expect(networksOf('2001:db8:7:1::1')).toEqual(['2001:db8:7:1::/64', '2001:db8:7', '2001:db8']);
   });

@@ -4,8 +4,8 @@ import { connect, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import type { WebSocket } from 'ws';
-import { HANDED_ON } from '../../src/host/failover/proxied-request.ts';
-import { handOnSocket } from '../../src/host/failover/proxy.ts';
+import { PROXY_HEADER } from '../../src/host/failover/proxied-request.ts';
+import { proxySocket } from '../../src/host/failover/proxy.ts';
 import type { Peer } from '../../src/host/failover/tables.ts';
 import { openStreams } from '../../src/island/node/transport/open-streams.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
@@ -129,7 +129,7 @@ it.each([
 
 /** A port that proxies to another. @param meanwhile runs on each connection before it is proxied */
 async function handingOn(meanwhile: (socket: Socket) => Promise<unknown> = async () => {}) {
-  const there = await echoing({ letsIn: false }, { handedOn: ({ headers }) => headers[HANDED_ON]?.toString() });
+  const there = await echoing({ letsIn: false }, { handedOn: ({ headers }) => headers[PROXY_HEADER]?.toString() });
   const peer = { name: 'there', addresses: [`127.0.0.1:${there.listener.port}`], fingerprint: null } as unknown as Peer;
   const handed = Promise.withResolvers<void>();
   const { listener, detach } = await echoing(
@@ -137,7 +137,7 @@ async function handingOn(meanwhile: (socket: Socket) => Promise<unknown> = async
     {
       elsewhere: async () => async (request, socket, head) => {
         await meanwhile(request.socket);
-        handed.resolve(await handOnSocket(request, socket, head, peer, '127.0.0.9'));
+        handed.resolve(await proxySocket(request, socket, head, peer, '127.0.0.9'));
       },
     },
   );

@@ -6,7 +6,7 @@ import { cutIntoFragments, fragmentsIn, manifestOf, type TensorLayout } from '..
 import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
 import { withStatistics } from '../../src/outer/statistics.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
-import { faultOf } from '../../src/protocol/manifest.ts';
+import { manifestProblem } from '../../src/protocol/manifest.ts';
 import { Region } from '../../src/relay/region.ts';
 
 const tensor = (name: string, elements: number): TensorLayout => ({ name, elements, shape: [elements], role: 'other' });
@@ -115,8 +115,10 @@ describe('running statistics', () => {
     const fragments = withStatistics(cut, STATISTICS);
     expect(fragments.map(({ elements }) => elements)).toEqual([5, 2]);
     const manifest = manifestOf(fragments);
-    expect([faultOf(manifest, 2), fragmentsIn(manifest)]).toEqual([undefined, fragments]);
+    expect([manifestProblem(manifest, 2), fragmentsIn(manifest)]).toEqual([undefined, fragments]);
     const late = { name: 'late', shape: [1], role: 'other' as const, fragment: 0, offset: 5 };
-    expect(faultOf({ tensors: [...manifest.tensors, late] }, 2)).toBe('late follows the statistics of fragment 0');
+    expect(manifestProblem({ tensors: [...manifest.tensors, late] }, 2)).toBe(
+      'late follows the statistics of fragment 0',
+    );
   });
 });

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { findSoonest } from '../../src/plan/choose.ts';
+import { findFastestPlan } from '../../src/plan/choose.ts';
 import { findPlan, groupOf, judge, MEASURED_NUMBERS_PER_S, parseIslands, type Question } from '../../src/plan/index.ts';
 import { clusterLoss } from '../../src/plan/loss.ts';
-import { speeded } from '../../src/plan/remedies.ts';
+import { withSpeedup } from '../../src/plan/remedies.ts';
 
 const DAY_S = 86_400;
 const HOST = { bitsPerS: 10e9, numbersPerS: MEASURED_NUMBERS_PER_S };
@@ -78,17 +78,17 @@ describe('a plan', () => {
     const { works, remedies } = judge(question, findPlan(question)!);
     expect(works).toBe(false);
     const { links, host, plan } = remedies!.faster!;
-    const faster = speeded(question, links, host);
+    const faster = withSpeedup(question, links, host);
     expect(findPlan(faster)).toEqual(plan);
     expect(judge(faster, plan).works).toBe(true);
-    const half = speeded(question, links / 2, host);
+    const half = withSpeedup(question, links / 2, host);
     expect(judge(half, findPlan(half)!).works).toBe(false);
     expect(remedies!.smallerModel!.parameters).toBe(10e9);
   });
 
   it('never returns a plan that a single island would beat on loss', () => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 1_000 });
-    for (const { loss, calendarS, islands } of [findPlan(question)!, findSoonest(question)!])
+    for (const { loss, calendarS, islands } of [findPlan(question)!, findFastestPlan(question)!])
       expect(loss).toBeLessThan(clusterLoss(107e9, islands[0]!.tokensPerS * calendarS));
   });
 

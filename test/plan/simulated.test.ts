@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
 import { DEVICES } from '../../src/plan/devices.ts';
-import { exchangeTime, RATE_SHARE } from '../../src/plan/exchange.ts';
+import { BANDWIDTH_EFFICIENCY, exchangeTime } from '../../src/plan/exchange.ts';
 import { type FoundPlan, planWith, type Question } from '../../src/plan/plan.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 
@@ -44,8 +44,8 @@ function simulated(plan: FoundPlan, { model: { parameters }, groups }: Question,
     islands: Array.from({ length: ISLANDS }, (_, i) => ({
       name: `island-${i + 1}`,
       stepMs: (1_000 * plan.batchTokens) / island!.tokensPerS,
-      upBitsPerS: RATE_SHARE * link.upBitsPerS,
-      downBitsPerS: RATE_SHARE * link.downBitsPerS,
+      upBitsPerS: BANDWIDTH_EFFICIENCY * link.upBitsPerS,
+      downBitsPerS: BANDWIDTH_EFFICIENCY * link.downBitsPerS,
       roundTripMs: 1_000 * link.roundTripS,
     })),
   });
@@ -71,7 +71,10 @@ describe('a plan compared with its simulation', () => {
     const exchange = { kind: 'rounds', fragments: 1, codec: 'int4', topology } as const;
     const { allS } = exchangeTime(parameters, ISLANDS, exchange, asked.groups[0]!.link, host);
     const outer = { ...STRATEGIES.fedavg({ islands: ISLANDS, steps: 10, inner: 'muon' }), topology, innerSteps: 1 };
-    const rates = { upBitsPerS: RATE_SHARE * host.bitsPerS, downBitsPerS: RATE_SHARE * host.bitsPerS };
+    const rates = {
+      upBitsPerS: BANDWIDTH_EFFICIENCY * host.bitsPerS,
+      downBitsPerS: BANDWIDTH_EFFICIENCY * host.bitsPerS,
+    };
     const endedMs = (steps: number): number =>
       simulateWorld({
         run: {

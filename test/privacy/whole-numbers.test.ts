@@ -5,7 +5,7 @@ import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { Mask } from '../../src/privacy/secure-sum/masks.ts';
 import type { SumRule } from '../../src/privacy/secure-sum/sum-rule.ts';
 import { fromPairs, openWhole, packWhole, toPairs } from '../../src/privacy/secure-sum/whole-numbers.ts';
-import type { Asking } from '../../src/protocol/run-file/job.ts';
+import type { AnalyticsJob } from '../../src/protocol/run-file/job.ts';
 import { prepareQuestion } from '../../src/run/prepare/prepare-question.ts';
 import { random } from './federation.ts';
 
@@ -50,7 +50,7 @@ describe('whole numbers in a secure sum', () => {
 
   it('come out of the merge as they went in', () => {
     const file = 'question: { columns: { x: { categories: [a, b, c] } } }';
-    const prepared = prepareQuestion(resolveJob(parseRunFile(file, 'f'), 'f') as Asking, '/');
+    const prepared = prepareQuestion(resolveJob(parseRunFile(file, 'f'), 'f') as AnalyticsJob, '/');
     const { outer } = prepared.job;
     const aggregation = new Aggregation(prepared.fragments, outer, {});
     const tables = [

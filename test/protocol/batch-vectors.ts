@@ -7,7 +7,7 @@ import {
   windowStarts,
 } from '../../src/data/batches.ts';
 import { exampleBatchesOf, rowsOfSet } from '../../src/data/examples.ts';
-import { chapters, permutation } from '../../src/data/permutation.ts';
+import { blockShuffle, permutation } from '../../src/data/permutation.ts';
 import { idOf, isMasked, MASKED, streamOf } from '../../src/data/token-stream.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
@@ -33,7 +33,7 @@ export async function batchVectors() {
   const [rows, context, seed] = [3, 8, 5];
   const text = streamOf(TOKENS);
   const start = windowStarts(LONG, 128, seed);
-  const chapter = chapters(1_000, 10, seed, 2);
+  const chapter = blockShuffle(1_000, 10, seed, 2);
   const places = [0, 1, 2, 131_071, 131_072, 200_000, 312_498, 312_499, 1_000_000];
   const random = seededRandom(seed, 3, 2 ** 31);
   const examples = { count: 7, shape: [1], outputs: 1 } as const;

@@ -1,6 +1,6 @@
 import { addPayload, chunkBounds, cutIntoChunks } from '../../src/outer/chunks.ts';
 import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';
-import { askingToken, crypted, offerHash, piecePath, sumCodecOf } from '../../src/protocol/butterfly.ts';
+import { cryptPiece, offerHash, peerToken, piecePath, sumCodecOf } from '../../src/protocol/butterfly.ts';
 import { contentHash } from '../../src/protocol/hash.ts';
 import { identityFromPem, updateText } from '../../src/protocol/identity.ts';
 
@@ -45,9 +45,9 @@ export async function butterfly(testKey: string) {
     piece: {
       key: KEY,
       path: piecePath(name),
-      authorization: `Bearer ${await askingToken(KEY)}`,
-      body: hex(await crypted(KEY, name, piece!.payload)),
-      fromByte16: hex(await crypted(KEY, name, piece!.payload.subarray(16), 16)),
+      authorization: `Bearer ${await peerToken(KEY)}`,
+      body: hex(await cryptPiece(KEY, name, piece!.payload)),
+      fromByte16: hex(await cryptPiece(KEY, name, piece!.payload.subarray(16), 16)),
     },
   };
 }

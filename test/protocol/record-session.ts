@@ -1,7 +1,7 @@
 import { WebSocket } from 'ws';
 import { Channel, overWebSocket } from '../../src/protocol/channel.ts';
 import type { EnergyTotals } from '../../src/protocol/energy.ts';
-import { type Beginning, encodeFrames, type Frame, joined, type Packed } from '../../src/protocol/frame.ts';
+import { encodeFrames, type Frame, joined, type Packed, type PartialTransfer } from '../../src/protocol/frame.ts';
 import { contentHash, PIECE_BYTES } from '../../src/protocol/hash.ts';
 import { type Identity, identityFromPem, newIdentity, updateText } from '../../src/protocol/identity.ts';
 import { signInvitation } from '../../src/protocol/invitation.ts';
@@ -56,7 +56,7 @@ class RecordedIsland {
   readonly lines: SessionLine[] = [];
   readonly identity: Identity;
   readonly #run: Hosted;
-  #beginnings: readonly Beginning[] = [];
+  #beginnings: readonly PartialTransfer[] = [];
   #socket!: WebSocket;
   #channel!: Channel<typeof coordinatorMessageSchema, IslandMessage>;
 

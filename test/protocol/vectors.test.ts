@@ -3,7 +3,7 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { FrameAssembler, type Transfer } from '../../src/protocol/frame.ts';
 import { helloText, isSignedBy, updateText } from '../../src/protocol/identity.ts';
-import { faultOf } from '../../src/protocol/manifest.ts';
+import { manifestProblem } from '../../src/protocol/manifest.ts';
 import {
   type CoordinatorMessage,
   coordinatorMessageSchema,
@@ -117,7 +117,7 @@ describe('the recorded session', async () => {
     expect(await isGenuine(receipt, signed, hostKey)).toBe(true);
     expect(receipt).toMatchObject({ hash, handedIn: content.signature, island, key });
     expect(readJob(job).unknown).toEqual([]);
-    expect(faultOf(manifest, 1)).toBeUndefined();
+    expect(manifestProblem(manifest, 1)).toBeUndefined();
   });
 });
 

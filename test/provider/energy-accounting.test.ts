@@ -3,7 +3,7 @@ import { type EnergyInterval, intervalSchema, reportOf, totalOf } from '../../sr
 import type { Origin } from '../../src/energy/figure.ts';
 import type { Decision, SiteNow } from '../../src/energy/policy/index.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
-import { SiteBooks } from '../../src/provider/energy-log/accounting.ts';
+import { SiteEnergyAccounting } from '../../src/provider/energy-log/accounting.ts';
 
 const SITE = siteSchema.parse({
   name: 'attic',
@@ -22,7 +22,7 @@ function keep(
   { metered = true, trains = (_: number): boolean => true, sleepAt = -1, unmetered = '' } = {},
 ): readonly EnergyInterval[] {
   const records: EnergyInterval[] = [];
-  const books = new SiteBooks(
+  const books = new SiteEnergyAccounting(
     SITE,
     {
       measured: (quantity) => (metered && quantity !== unmetered ? METER : undefined),

@@ -8,7 +8,7 @@ import { initialState } from '../../src/coordinator/core/phases.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
 import type { RunState } from '../../src/coordinator/core/state.ts';
 import { upgradeState } from '../../src/coordinator/core/state-upgrade.ts';
-import { react } from '../../src/coordinator/state-machine.ts';
+import { transition } from '../../src/coordinator/state-machine.ts';
 import {
   type EnergyInterval,
   NO_TOTALS,
@@ -18,12 +18,12 @@ import {
 } from '../../src/energy/accounting/index.ts';
 import type { Decision, SiteNow } from '../../src/energy/policy/index.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
-import { BooksReporter } from '../../src/island/features/energy/energy-reporter.ts';
+import { EnergyReporter } from '../../src/island/features/energy/energy-reporter.ts';
 import type { EnergyTotals } from '../../src/protocol/energy.ts';
 import { type IslandMessage, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
-import { standing } from '../../src/protocol/standing.ts';
-import { SiteBooks } from '../../src/provider/energy-log/accounting.ts';
-import { BooksFile } from '../../src/provider/energy-log/log-file.ts';
+import { explainedStatus } from '../../src/protocol/standing.ts';
+import { SiteEnergyAccounting } from '../../src/provider/energy-log/accounting.ts';
+import { EnergyLogFile } from '../../src/provider/energy-log/log-file.ts';
 import { settingsFor } from '../coordinator/world.ts';
 
 const SITE = siteSchema.parse({
@@ -41,9 +41,9 @@ class HomeAndHost {
   readonly folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-books-'));
   nowMs = START_MS;
   #state: RunState = initialState(SETTINGS);
-  #file!: BooksFile;
-  #books!: SiteBooks;
-  #reporter!: BooksReporter;
+  #file!: EnergyLogFile;
+  #books!: SiteEnergyAccounting;
+  #reporter!: EnergyReporter;
   #sent: IslandMessage[] = [];
   isConnected = false;
 
@@ -54,8 +54,8 @@ class HomeAndHost {
 
   /** Starts an island process. */
   #start(): void {
-    this.#file = new BooksFile(this.folder, MADE);
-    this.#books = new SiteBooks(
+    this.#file = new EnergyLogFile(this.folder, MADE);
+    this.#books = new SiteEnergyAccounting(
       SITE,
       {
         measured: () => undefined,
@@ -75,7 +75,7 @@ class HomeAndHost {
       },
       (record) => this.#file.keep(record),
     );
-    this.#reporter = new BooksReporter(
+    this.#reporter = new EnergyReporter(
       {
         begin: (run, island) => {
           this.#books.flush();
@@ -109,8 +109,8 @@ class HomeAndHost {
     this.#take({ ...read, island: 'attic', host: 'process', atS: this.nowMs / 1000 });
   }
 
-  #take(event: Parameters<typeof react>[2]): void {
-    this.#state = react(SETTINGS, this.#state, event, 0).state;
+  #take(event: Parameters<typeof transition>[2]): void {
+    this.#state = transition(SETTINGS, this.#state, event, 0).state;
   }
 
   live(minutes: number, powers: { readonly pvW: number; readonly loadW: number; readonly computeW: number }): void {
@@ -157,7 +157,7 @@ class HomeAndHost {
 
   rest(hours = 12): void {
     this.#reporter.rests({
-      ...standing('away', 'no-sun', null),
+      ...explainedStatus('away', 'no-sun', null),
       next: { what: 'later', atS: this.nowMs / 1000 + 3600 * hours },
     });
   }

@@ -5,11 +5,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
-import { standInNotice, watchGrid } from '../../src/provider/inputs/grid-data.ts';
+import { fallbackNotice, watchGrid } from '../../src/provider/inputs/grid-data.ts';
 
 it('logs once when a fallback source takes over, and once when it ends', () => {
   const said: string[] = [];
-  const notice = standInNotice('carbon intensity', (sentence) => said.push(sentence));
+  const notice = fallbackNotice('carbon intensity', (sentence) => said.push(sentence));
   const service = { quality: 'modelled', method: 'GB Carbon Intensity API, average' } as const;
   const constant = { quality: 'assumed', method: '200 g/kWh for all hours' } as const;
   notice(service);

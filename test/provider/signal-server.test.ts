@@ -1,16 +1,21 @@
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, it } from 'vitest';
-import { openSwitch, type SignalSwitch } from '../../src/provider/inputs/signal-server.ts';
+import { openSignalServer, type SignalServer } from '../../src/provider/inputs/signal-server.ts';
 
-const open: SignalSwitch[] = [];
+const open: SignalServer[] = [];
 afterEach(async () => {
   for (const each of open.splice(0)) await each.close();
 });
 
 async function switchOf(token?: string) {
   let changes = 0;
-  const made = await openSwitch({ port: 0, token, standing: () => ({ state: 'training' }), changed: () => changes++ });
+  const made = await openSignalServer({
+    port: 0,
+    token,
+    standing: () => ({ state: 'training' }),
+    changed: () => changes++,
+  });
   open.push(made);
   const ask = (method: string, path: string, body?: string, headers: Record<string, string> = {}) =>
     fetch(`http://127.0.0.1:${made.port}${path}`, { method, ...(body === undefined ? {} : { body }), headers });
@@ -56,7 +61,7 @@ it('reports a port that is in use', async () => {
   const other = createServer().listen(0, '127.0.0.1');
   await new Promise((resolve) => other.once('listening', resolve));
   const { port } = other.address() as AddressInfo;
-  await expect(openSwitch({ port, token: undefined, standing: () => 0, changed: () => {} })).rejects.toThrow(
+  await expect(openSignalServer({ port, token: undefined, standing: () => 0, changed: () => {} })).rejects.toThrow(
     /port \d+ \(EADDRINUSE\).*signals\.port/s,
   );
   other.close();

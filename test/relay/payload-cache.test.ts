@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Content, Packed } from '../../src/protocol/frame.ts';
-import { Shelf } from '../../src/relay/payload-cache.ts';
+import { PayloadCache } from '../../src/relay/payload-cache.ts';
 import type { Region } from '../../src/relay/region.ts';
 
 const merged = (version: number): Packed => {
@@ -11,7 +11,7 @@ const merged = (version: number): Packed => {
 it('a request for an evicted merge fails immediately, so that the island reconnects', async () => {
   let newest = 0;
   const region = { version: () => newest } as unknown as Region;
-  const shelf = new Shelf(region, () => {});
+  const shelf = new PayloadCache(region, () => {});
   for (newest = 1; newest <= 5; newest++) shelf.put(merged(newest));
   newest = 5;
   const [first, second, next] = [1, 2, 6].map(merged) as [Packed, Packed, Packed];

@@ -1,13 +1,13 @@
 import { expect, it } from 'vitest';
-import { risenSince } from '../../src/report/model-quality.ts';
+import { overfittingNotice } from '../../src/report/model-quality.ts';
 
 it('warns about overfitting only if the validation loss has risen', () => {
   const at = (after: number | null, lowest: number) =>
-    risenSince({ validationLoss: { before: 6, after }, lowestLoss: { loss: lowest, step: 120 } });
+    overfittingNotice({ validationLoss: { before: 6, after }, lowestLoss: { loss: lowest, step: 120 } });
   expect(at(3.5, 3.1)).toMatch(/lowest at step 120, 3\.1000, and has risen since/);
   for (const after of [3.1, 3.11, null]) expect(at(after, 3.1)).toBeNull();
   // Summaries of earlier versions, and runs without validation.
   const validationLoss = { before: 6, after: 3 };
-  expect(risenSince({ validationLoss })).toBeNull();
-  expect(risenSince({ validationLoss, lowestLoss: null })).toBeNull();
+  expect(overfittingNotice({ validationLoss })).toBeNull();
+  expect(overfittingNotice({ validationLoss, lowestLoss: null })).toBeNull();
 });

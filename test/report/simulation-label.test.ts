@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { describe as describeWorld, shownIn } from '../../src/api/simulate.ts';
+import { createReplayFolder, describe as describeWorld } from '../../src/api/simulate.ts';
 import { runs } from '../../src/cli/commands/runs.ts';
 import { runLineSchema } from '../../src/report/api/runs.ts';
 import { worldLines } from '../../src/report/simulation-text.ts';
@@ -24,7 +24,7 @@ function simulated() {
   const parent = mkdtempSync(path.join(tmpdir(), 'heliotrope-label-'));
   onTestFinished(() => rmSync(parent, { recursive: true, force: true }));
   const folder = path.join(parent, 'lab');
-  const shown = shownIn(folder, world, 'lab.yaml');
+  const shown = createReplayFolder(folder, world, 'lab.yaml');
   const outcome = simulateWorld(describeWorld(world, 'lab.yaml'), { witness: shown });
   shown.conclude(outcome);
   const { simulation, ...old } = JSON.parse(readFileSync(path.join(folder, 'summary.json'), 'utf8')) as Summary;

@@ -16,11 +16,11 @@ import { Header } from 'tar';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { exportRun, importRun } from '../../src/cli/commands/archive.ts';
 import type { CommandContext } from '../../src/cli/common/context.ts';
-import { keptIdentity } from '../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import { allIslands, islandOf } from '../../src/coordinator/core/roster.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
-import { react } from '../../src/coordinator/state-machine.ts';
+import { transition } from '../../src/coordinator/state-machine.ts';
 import { unpackRun } from '../../src/run/archive/archive-file.ts';
 import { withoutKeys } from '../../src/run/archive/archive-history.ts';
 import { findSecrets, secretFile } from '../../src/run/folder/run-secrets.ts';
@@ -74,7 +74,7 @@ const historyWith = (change: object = {}) => ({
   checkpoint: {
     id: '000001',
     seq: 1,
-    state: react(settings, initialState(settings), joined, 1).state,
+    state: transition(settings, initialState(settings), joined, 1).state,
     blobs: { parameters: hash },
     islandsSaved: true,
     missing: [],
@@ -177,7 +177,7 @@ describe('an archive of a run', () => {
   it('is private when exported with keys, and its islands keep their keys', async () => {
     const { context, runs } = place();
     const own = newFolder();
-    await keptIdentity(path.join(own, 'run.key'));
+    await loadOrCreateIdentity(path.join(own, 'run.key'));
     const keys = { 'run.key': readFileSync(path.join(own, 'run.key')) };
     await importRun(archiveOf(entriesOf(keys)), { withKeys: true }, context);
     const out = path.join(newFolder(), 'out.tar.gz');

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
-import { RATE_SHARE } from '../../src/plan/exchange.ts';
+import { BANDWIDTH_EFFICIENCY } from '../../src/plan/exchange.ts';
 import type { WorldDescription } from '../../src/simulate/world/description.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 
@@ -11,8 +11,8 @@ const thinLinks = (outer: OuterSettings, steps = 240): WorldDescription => ({
   islands: ['north', 'south'].map((name) => ({
     name,
     stepMs: 107,
-    upBitsPerS: RATE_SHARE * 20e6,
-    downBitsPerS: RATE_SHARE * 20e6,
+    upBitsPerS: BANDWIDTH_EFFICIENCY * 20e6,
+    downBitsPerS: BANDWIDTH_EFFICIENCY * 20e6,
     roundTripMs: 80,
   })),
 });
@@ -46,7 +46,7 @@ describe('a simulated world', () => {
   });
 
   it('has INTELLECT-1 on three continents merge 83 % of its time, where links have 0.5 Gbit/s', () => {
-    const [steps, stepMs, bitsPerS] = [300, 23_908, RATE_SHARE * 0.5e9];
+    const [steps, stepMs, bitsPerS] = [300, 23_908, BANDWIDTH_EFFICIENCY * 0.5e9];
     const int8 = { innerSteps: 100, upCodec: 'int8', downCodec: 'int8' } as const;
     const outer = { ...STRATEGIES.diloco({ islands: 14, steps, inner: 'adamw' }), ...int8 };
     const { islands, endedMs } = simulateWorld({

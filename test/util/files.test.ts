@@ -3,7 +3,7 @@ import { existsSync, lstatSync, mkdtempSync, readFileSync, symlinkSync, writeFil
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { makeFolder, writeWhole } from '../../src/util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../src/util/files.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-files-'));
 const FILES = path.resolve(import.meta.dirname, '../../src/util/files.ts');
@@ -13,7 +13,7 @@ describe.skipIf(process.platform === 'win32')('writing a file', () => {
     const [pipe, link] = [path.join(folder, 'pipe'), path.join(folder, 'stdout')];
     execFileSync('mkfifo', [pipe]);
     symlinkSync('/proc/self/fd/1', link);
-    for (const file of [pipe, link]) expect(() => writeWhole(file, 'text')).toThrow(/is a device or a pipe/);
+    for (const file of [pipe, link]) expect(() => writeFileAtomic(file, 'text')).toThrow(/is a device or a pipe/);
     expect([lstatSync(pipe).isFIFO(), lstatSync(link).isSymbolicLink()]).toEqual([true, true]);
   });
 
@@ -21,7 +21,7 @@ describe.skipIf(process.platform === 'win32')('writing a file', () => {
     const [target, link] = [path.join(folder, 'target'), path.join(folder, 'link')];
     writeFileSync(target, 'kept');
     symlinkSync(target, link);
-    writeWhole(link, 'new');
+    writeFileAtomic(link, 'new');
     expect([readFileSync(target, 'utf8'), readFileSync(link, 'utf8')]).toEqual(['kept', 'new']);
   });
 });

@@ -4,7 +4,7 @@ import { parse } from 'csv-parse/sync';
 import { expect, it, onTestFinished } from 'vitest';
 import { findChromium } from '../../scripts/chromium.mjs';
 import { openDashboard } from '../../scripts/open-dashboard.mjs';
-import { describe as describeWorld, shownIn } from '../../src/api/simulate.ts';
+import { createReplayFolder, describe as describeWorld } from '../../src/api/simulate.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 import { scratch } from '../e2e/command.ts';
@@ -19,7 +19,7 @@ it.skipIf(findChromium() === undefined)(
     const runs = scratch();
     const world = parseWorld(WORLD, 'lab.yaml') as WorldFile;
     for (const name of ['one', 'two']) {
-      const shown = shownIn(path.join(runs, name), world, 'lab.yaml');
+      const shown = createReplayFolder(path.join(runs, name), world, 'lab.yaml');
       shown.conclude(simulateWorld(describeWorld(world, 'lab.yaml'), { witness: shown }));
     }
     const dashboard = await openDashboard(runs);

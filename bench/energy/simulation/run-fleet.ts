@@ -8,7 +8,12 @@ import {
 } from '../../../src/energy/home/index.ts';
 import { participationBalance } from '../../../src/energy/schedule/index.ts';
 import { type Fleet, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
-import { book, emptyBooks, type FleetBooks, storedAtFirst } from '../../../src/energy/simulate/home-books.ts';
+import {
+  addHomeHour,
+  emptyFleetTotals,
+  type FleetTotals,
+  initialStoredCarbon,
+} from '../../../src/energy/simulate/home-books.ts';
 
 /** The fleet at the start of an hour, as a strategy sees it. */
 export interface FleetNow {
@@ -36,7 +41,7 @@ export interface FleetJob {
 }
 
 export interface FleetOutcome {
-  readonly books: FleetBooks;
+  readonly books: FleetTotals;
   readonly computeWh: number;
   readonly days: number;
   /** Tokens of each home. */
@@ -58,10 +63,10 @@ const SETTLED_WH = 1;
  */
 export function runFleet(fleet: Fleet, { tokens, tokensPerWh }: FleetJob, strategy: Strategy): FleetOutcome {
   const { homes } = fleet;
-  const books = emptyBooks();
+  const books = emptyFleetTotals();
   const actual = homes.map(({ home }) => emptyFlows(home.battery.capacityWh / 2));
   const shadow = homes.map(({ home }) => emptyFlows(home.battery.capacityWh / 2));
-  const stored: StoredCarbon[] = homes.map((home) => storedAtFirst(home, home.home.battery.capacityWh / 2));
+  const stored: StoredCarbon[] = homes.map((home) => initialStoredCarbon(home, home.home.battery.capacityWh / 2));
   const heldWh = new Float64Array(homes.length);
   const askW = new Float64Array(homes.length);
   const usedWh = new Float64Array(homes.length);
@@ -98,7 +103,7 @@ export function runFleet(fleet: Fleet, { tokens, tokensPerWh }: FleetJob, strate
       const wh = computeWh(actual[h]!);
       usedWh[h]! += wh;
       left = Math.max(0, left - wh * tokensPerWh);
-      stored[h] = book(books, home, ofYear, stored[h]!, actual[h]!, shadow[h]!);
+      stored[h] = addHomeHour(books, home, ofYear, stored[h]!, actual[h]!, shadow[h]!);
       debtWh = Math.max(debtWh, Math.abs(shadow[h]!.energyWh - actual[h]!.energyWh));
     }
     if (doneAt < 0 && left <= 1e-9 * tokens) doneAt = hour + 1;

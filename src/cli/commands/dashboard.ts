@@ -12,7 +12,7 @@ import { explainSystemError } from '../../util/errors.ts';
 import { PACKAGE_FOLDER, VERSION } from '../../util/package.ts';
 import { whole } from '../common/arguments.ts';
 import { type CommandContext, print, type Registrar, stopSignal, tell, untilAborted } from '../common/context.ts';
-import { pageOf, showsRuns } from '../common/host-client.ts';
+import { baseUrlOf, servesRunsFolder } from '../common/host-client.ts';
 
 export interface DashboardOptions {
   readonly port?: number;
@@ -55,7 +55,7 @@ export async function dashboard(options: DashboardOptions, context: CommandConte
     ? undefined
     : await whereShown(options.port === undefined ? hostsOf(context.runs) : [], own, context);
   if (shown !== undefined) {
-    print(link(pageOf(shown)));
+    print(link(baseUrlOf(shown)));
     tell('A running server already shows these runs. This link signs in one browser and is valid for ten minutes.');
     return 0;
   }
@@ -99,7 +99,7 @@ async function whereShown(
   own: HostAddress,
   { runs }: CommandContext,
 ): Promise<HostAddress | undefined> {
-  for (const address of [...hosts, own]) if (await showsRuns(address, runs)) return address;
+  for (const address of [...hosts, own]) if (await servesRunsFolder(address, runs)) return address;
   return undefined;
 }
 

@@ -2,12 +2,12 @@ import { writeFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { JSON_OPTION, like, number, whole } from '../common/arguments.ts';
-import { type Around, type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
+import { type CommandCallbacks, type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 import { akashSdl } from '../deploy/akash.ts';
 import { hostScript, slurmScript, stateFolder } from '../deploy/host.ts';
 import type { DeployedIsland } from '../deploy/island.ts';
-import { asYaml, type ClusterPlace, job, jobSet, secretOf, trainJob } from '../deploy/kubernetes.ts';
-import { word } from '../deploy/shell.ts';
+import { asYaml, type ClusterTarget, job, jobSet, secretOf, trainJob } from '../deploy/kubernetes.ts';
+import { posixQuote } from '../deploy/shell.ts';
 
 export type DeployKind = 'torchrun' | 'slurm' | 'kubernetes' | 'jobset' | 'trainjob' | 'akash';
 
@@ -115,7 +115,7 @@ function render(kind: DeployKind, island: DeployedIsland, options: DeployOptions
   }
 }
 
-function clusterTargetOf({ image, namespace, claim }: DeployOptions): ClusterPlace {
+function clusterTargetOf({ image, namespace, claim }: DeployOptions): ClusterTarget {
   if (image !== undefined) return { image, namespace, claim };
   throw new HelioError(
     'HELIO-1006',
@@ -124,7 +124,7 @@ function clusterTargetOf({ image, namespace, claim }: DeployOptions): ClusterPla
   );
 }
 
-const outputName = ({ out }: DeployOptions): string => (out === undefined ? 'FILE' : word(out));
+const outputName = ({ out }: DeployOptions): string => (out === undefined ? 'FILE' : posixQuote(out));
 
 function hostInstructions(kind: 'torchrun' | 'slurm', options: DeployOptions): string {
   const folder = stateFolder(options.name);
@@ -149,7 +149,7 @@ Then: kubectl apply -f ${outputName(options)}. For another cluster, add --contex
 }
 
 /** Adds one subcommand of `heliotrope deploy` for each kind of target. */
-export function addDeployCommands(places: Command, { finish, context, isJson }: Around): void {
+export function addDeployCommands(places: Command, { finish, context, isJson }: CommandCallbacks): void {
   const deployed = (kind: DeployKind, description: string): Command =>
     places
       .command(`${kind} [arguments...]`)

@@ -6,13 +6,13 @@ import { readModel } from '../../island/node/federation/read-terms.ts';
 import { writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
-import { type AtRun, introduced, reaching } from '../common/introduced.ts';
+import { type PreviewOptions, previewConnection, previewIdentity } from '../common/introduced.ts';
 
-export interface DryRunOptions extends AtRun {
+export interface DryRunOptions extends PreviewOptions {
   readonly data: readonly string[];
   readonly out: string;
   readonly threads?: number;
@@ -20,8 +20,8 @@ export interface DryRunOptions extends AtRun {
 
 /** `site dry-run`: trains the site's first round and saves the update for review instead of uploading it. */
 export async function dryRun(options: DryRunOptions, context: CommandContext): Promise<number> {
-  const identity = await introduced(options, context);
-  const offer = await readModel(identity, reaching(options, identity.say), stopSignal());
+  const identity = await previewIdentity(options, context);
+  const offer = await readModel(identity, previewConnection(options, identity.say), stopSignal());
   if (offer === undefined) return 130;
   if (isQuestion(offer.job))
     throw new HelioError(
@@ -46,9 +46,9 @@ function writeRound({ sent, update }: FirstRound, folder: string): readonly stri
   makeFolder(folder);
   const at = (name: string): string => path.join(folder, name);
   const updates = sent.map((_, i) => (sent.length === 1 ? 'update.bin' : `update-${i}.bin`));
-  for (const [i, { payload }] of sent.entries()) writeWhole(at(updates[i]!), payload);
+  for (const [i, { payload }] of sent.entries()) writeFileAtomic(at(updates[i]!), payload);
   const messages = sent.flatMap(({ content, shares }) => [content, ...(shares === undefined ? [] : [shares])]);
-  writeWhole(at('messages.json'), `${json(messages, 2)}\n`);
+  writeFileAtomic(at('messages.json'), `${json(messages, 2)}\n`);
   writeSafetensors(at('moved.safetensors'), update);
   return [...updates, 'messages.json', 'moved.safetensors'].map(at);
 }

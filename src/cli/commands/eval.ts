@@ -1,7 +1,7 @@
 import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../run/model/evaluate-model.ts';
 import { count, integer } from '../../util/format.ts';
 import { collect, whole } from '../common/arguments.ts';
-import { type CommandContext, ENDING, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { type CommandContext, print, printJson, type Registrar, STOP_SIGNALS, tell } from '../common/context.ts';
 
 export function registerEval({ command, finish, context }: Registrar): void {
   command(
@@ -17,7 +17,7 @@ export function registerEval({ command, finish, context }: Registrar): void {
 export async function evaluate(run: string, options: EvalOptions, context: CommandContext): Promise<number> {
   const result = await evaluateModel(context.runs, run, options, tell, () => {
     // Install the handlers only now: tokenizing blocks the event loop, so they could not have run earlier.
-    for (const signal of ENDING) process.once(signal, () => process.exit(130));
+    for (const signal of STOP_SIGNALS) process.once(signal, () => process.exit(130));
   });
   if (context.json) printJson(result);
   else {

@@ -34,14 +34,14 @@ export async function exportModel(run: string, options: ExportOptions, context: 
   const out = inPyTorch ? copyExternal(folder, options.out) : writeModel(folder, options, context.runs, tell);
   if (context.json) printJson({ run, format: options.format, out });
   else {
-    const shown = shownPlace(out, options.out);
+    const shown = displayPath(out, options.out);
     print(`${shown}   ${inPyTorch ? useInPyTorch(out, shown) : USE[options.format](shown)}`);
   }
   return 0;
 }
 
 /** The output path as the user gave it, or else relative to the working directory. */
-export const shownPlace = (out: string, named: string | undefined): string => named ?? (path.relative('', out) || '.');
+export const displayPath = (out: string, named: string | undefined): string => named ?? (path.relative('', out) || '.');
 
 /** A one-line usage example for each format. */
 const USE: Readonly<Record<ExportFormat, (out: string) => string>> = {

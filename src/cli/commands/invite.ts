@@ -2,11 +2,11 @@ import path from 'node:path';
 import { Option } from 'commander';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
 import type { Summary } from '../../report/summary.ts';
-import { type Issued, issuedIn, noteIssued } from '../../run/folder/invitations-file.ts';
+import { type IssuedInvitation, issuedIn, recordInvitation } from '../../run/folder/invitations-file.ts';
 import { openingCommand } from '../../run/folder/resume-command.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { runKeyOf } from '../../run/folder/run-key.ts';
-import { inviteTo, isOnlyHere, newInvitationId, readServed } from '../../run/network/addresses.ts';
+import { inviteTo, isLoopbackOnly, newInvitationId, readServed } from '../../run/network/addresses.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
@@ -78,11 +78,11 @@ export async function invite(run: string, options: InviteOptions, context: Comma
     uses,
     expiresAt,
   });
-  noteIssued(folder, { id, uses, expiresAt, by: 'invite' });
+  recordInvitation(folder, { id, uses, expiresAt, by: 'invite' });
   if (context.json) printJson({ run, role, id, uses, expiresAt: new Date(1000 * expiresAt).toISOString(), link });
   else {
     print(`heliotrope join '${link}'`);
-    if (isOnlyHere(served))
+    if (isLoopbackOnly(served))
       tell(`only this machine can use the link; for other machines, restart the host with: ${openingCommand(folder)}`);
     tell(`to revoke it: heliotrope invite ${run} --revoke ${id}`);
   }
@@ -123,13 +123,13 @@ const WHAT: Readonly<Record<Listed['by'], string>> = {
 };
 
 interface Listed extends Invited {
-  readonly by: Issued['by'] | 'other';
+  readonly by: IssuedInvitation['by'] | 'other';
   /** The use limit and expiry; null if this host did not create the invitation, as with a join code. */
   readonly uses: number | null;
   readonly expiresAt: string | null;
 }
 
-const described = (invited: Invited, issued: Issued | undefined): Listed => ({
+const described = (invited: Invited, issued: IssuedInvitation | undefined): Listed => ({
   ...invited,
   by: issued?.by ?? 'other',
   uses: issued?.uses ?? null,
@@ -137,7 +137,11 @@ const described = (invited: Invited, issued: Issued | undefined): Listed => ({
 });
 
 /** Lists used and revoked invitations, followed by unused ones that have not expired. */
-function withIssued(used: readonly Invited[], issued: ReadonlyMap<string, Issued>, nowS: number): readonly Listed[] {
+function withIssued(
+  used: readonly Invited[],
+  issued: ReadonlyMap<string, IssuedInvitation>,
+  nowS: number,
+): readonly Listed[] {
   const known = new Set(used.map(({ invitation }) => invitation));
   const unused = [...issued.values()]
     .filter(({ id, expiresAt }) => !known.has(id) && expiresAt > nowS)

@@ -1,5 +1,5 @@
 import { Option } from 'commander';
-import { islandNameOf, JOIN_DEFAULTS, type JoinOptions, joinRun, SEARCH_S } from '../../api/join.ts';
+import { islandNameOf, JOIN_DEFAULTS, type JoinOptions, joinRun, LAN_SEARCH_S } from '../../api/join.ts';
 import { requireProvider } from '../../ml/engine/node-runtime.ts';
 import { type FoundRun, findRuns } from '../../net/lan/discovery.ts';
 import { writeLink } from '../../protocol/invitation.ts';
@@ -102,7 +102,7 @@ export async function join(
 /** Lists the runs that announce themselves on the local network. */
 async function listRuns(context: CommandContext): Promise<number> {
   const found: FoundRun[] = [];
-  await findRuns(SEARCH_S, (run) => found.push(run));
+  await findRuns(LAN_SEARCH_S, (run) => found.push(run));
   const runs = found.toSorted((a, b) => (a.run < b.run ? -1 : 1));
   if (context.json) printJson(runs);
   else if (runs.length === 0)

@@ -1,19 +1,21 @@
 import type { Command } from 'commander';
 import { duration, like, number, STAND, whole, withAddress, withConditions, withJson } from '../common/arguments.ts';
 import { MARKET_PORT } from '../common/choices.ts';
-import type { Around, Registrar } from '../common/context.ts';
-import { late } from '../common/late.ts';
+import type { CommandCallbacks, Registrar } from '../common/context.ts';
+import { lazyModule } from '../common/late.ts';
 import type { MarketOptions } from '../market/open.ts';
 import type { MarketServeOptions } from '../market/serve.ts';
 
-const { decide, deposit, desk, endPayout, payout, statement, topUp, verify } = late(
+const { decide, deposit, listOperatorQueue, endPayout, payout, statement, topUp, verify } = lazyModule(
   () => import('../market/ledger.ts'),
 );
-const { accept, list, order, plan, quote } = late(() => import('../market/order.ts'));
-const { receipts } = late(() => import('../market/receipts.ts'));
-const { serveMarket } = late(() => import('../market/serve.ts'));
-const { audit, changeGroup, closeLease, dispute, lease, marketStatus } = late(() => import('../market/status.ts'));
-const { resell, takeOver, windows } = late(() => import('../market/windows.ts'));
+const { accept, list, order, plan, quote } = lazyModule(() => import('../market/order.ts'));
+const { receipts } = lazyModule(() => import('../market/receipts.ts'));
+const { serveMarket } = lazyModule(() => import('../market/serve.ts'));
+const { audit, changeGroup, closeLease, dispute, lease, marketStatus } = lazyModule(
+  () => import('../market/status.ts'),
+);
+const { resell, takeOver, windows } = lazyModule(() => import('../market/windows.ts'));
 
 const ISLANDS = ['--islands <n>', 'number of islands; default: `islands` in the run file', whole(1, 100)] as const;
 const ACCOUNT = /^(funds:)?[A-Za-z0-9_-]{43}$/;
@@ -39,7 +41,7 @@ export function registerMarket(registrar: Registrar): void {
 }
 
 /** Adds the subcommands of `heliotrope market`. */
-export function addMarketCommands(market: Command, around: Around): void {
+export function addMarketCommands(market: Command, around: CommandCallbacks): void {
   const { finish, context } = around;
   const add = adder(market, around);
   withAddress(market.command('serve').description('host a market for offering and renting islands'), MARKET_PORT)
@@ -112,7 +114,7 @@ export function addMarketCommands(market: Command, around: Around): void {
 }
 
 /** Adds the subcommands of `heliotrope ledger`. Operator commands need the market's runs folder. */
-export function addLedgerCommands(ledger: Command, around: Around): void {
+export function addLedgerCommands(ledger: Command, around: CommandCallbacks): void {
   const { finish, context } = around;
   const add = adder(ledger, around);
   add('statement', 'show incoming and outgoing credits')
@@ -150,7 +152,7 @@ export function addLedgerCommands(ledger: Command, around: Around): void {
       ),
     );
   for (const kind of ['payouts', 'disputes'] as const)
-    operate(kind, `list pending ${kind}`).action(async () => finish(await desk(kind, context())));
+    operate(kind, `list pending ${kind}`).action(async () => finish(await listOperatorQueue(kind, context())));
   operate('paid <payout>', 'mark a payout as sent').action(async (id: string) =>
     finish(await endPayout(id, true, context())),
   );
@@ -165,7 +167,7 @@ export function addLedgerCommands(ledger: Command, around: Around): void {
 }
 
 const adder =
-  (group: Command, { isJson, isOperators = false }: Around & { readonly isOperators?: boolean }) =>
+  (group: Command, { isJson, isOperators = false }: CommandCallbacks & { readonly isOperators?: boolean }) =>
   (name: string, description: string): Command => {
     const command = withJson(
       group.command(name).description(isOperators ? `${description} (operators)` : description),

@@ -1,7 +1,7 @@
 import { Option } from 'commander';
 import { PLAN_DEFAULTS, type PlanOptions, planResultOf, planTraining } from '../../api/plan.ts';
 import { DEVICE_NAMES } from '../../plan/index.ts';
-import { answerLines } from '../../report/plan-text.ts';
+import { planLines } from '../../report/plan-text.ts';
 import { amount, duration, number, rate, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 
@@ -54,6 +54,6 @@ export function registerPlan({ command, finish, context }: Registrar): void {
 export async function plan(model: string, options: PlanOptions, context: CommandContext): Promise<number> {
   const planned = planTraining(model, options, tell);
   if (context.json) printJson(planResultOf(planned));
-  else for (const line of answerLines(planned.question, planned.plan, planned.verdict)) print(line);
+  else for (const line of planLines(planned.question, planned.plan, planned.verdict)) print(line);
   return 0;
 }

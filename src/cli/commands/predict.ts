@@ -1,7 +1,7 @@
 import { existsSync, lstatSync, readFileSync, type Stats, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { namedData } from '../../island/core/data-access.ts';
 import type { ExamplePreparation } from '../../island/node/data/run-data.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
@@ -13,7 +13,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writePieces } from '../../util/files.ts';
+import { writePiecesAtomic } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';
 import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
@@ -46,7 +46,7 @@ export async function predict(run: string, { data, out }: PredictOptions, contex
   const isJson = extension === '.json' || (context.json && extension !== '.csv' && extension !== '.tsv');
   const lines = isJson ? jsonLines(summary, predictions) : csvLines(predictions, extension === '.tsv' ? '\t' : ',');
   if (out === undefined) await printLines(lines);
-  else writePieces(out, chunks(lines));
+  else writePiecesAtomic(out, chunks(lines));
   for (const notice of predictions.notices) tell(notice);
   if (out === undefined) return 0;
   if (context.json) printJson({ ...summary, out: path.resolve(out) });
@@ -60,7 +60,7 @@ export async function predict(run: string, { data, out }: PredictOptions, contex
  * @throws HelioError HELIO-1006 when the folder has no model of tables or images; HELIO-1003 for unusable data
  */
 export async function predictFiles(folder: string, data: readonly string[], out?: string): Promise<Predictions> {
-  const job = existsSync(path.join(folder, 'run.yaml')) ? keptJobOf(folder) : undefined;
+  const job = existsSync(path.join(folder, 'run.yaml')) ? storedJobOf(folder) : undefined;
   const predictor = await openPredictor(folder, job);
   try {
     const preparation = readPreparation(folder);

@@ -8,13 +8,13 @@ import { readLink } from '../../protocol/invitation.ts';
 import { forgetIsland, type Remaining } from '../../provider/setup/forget-island.ts';
 import { installService, removeService, serviceOf } from '../../provider/setup/install-service.ts';
 import { changeMode, readSiteFile } from '../../provider/site-file.ts';
-import { readStanding } from '../../provider/status-file.ts';
+import { readSiteStatus } from '../../provider/status-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { collect, duration, pairs, rate, whole } from '../common/arguments.ts';
 import { type CommandContext, colorful, print, printJson, type Registrar, tell } from '../common/context.ts';
-import { offerWords, type ProvideOnMarket, provideOnMarket } from '../market/provide.ts';
+import { offerArguments, type ProvideOnMarket, provideOnMarket } from '../market/provide.ts';
 import { checkMeters, homeAssistantLocation, probeMeters } from '../provide/check-meters.ts';
 import { evccAt, type MeterOptions, metersFrom } from '../provide/meter-options.ts';
 import { longitudeWarning } from '../provide/place.ts';
@@ -137,14 +137,14 @@ export async function provide(
   if (!context.json) for (const line of preview.lines) print(line);
   if (market !== undefined && options.install !== true)
     return provideOnMarket(site, file, { ...options, market }, context);
-  if (market !== undefined) install(market, site, file, folder, context, offerWords({ ...options, market }));
+  if (market !== undefined) install(market, site, file, folder, context, offerArguments({ ...options, market }));
   else if (options.install === true)
     install(link ?? context.environment.HELIOTROPE_INVITATION, site, file, folder, context);
   else if (!context.json)
     print(
       `\nStart it: heliotrope join ${link === undefined ? 'LINK' : `'${link}'`} --site ${file}\nOr as a service: heliotrope provide LINK --install`,
     );
-  if (context.json) printJson({ site: file, standing: readStanding(folder) ?? null, ...preview.json });
+  if (context.json) printJson({ site: file, standing: readSiteStatus(folder) ?? null, ...preview.json });
   return 0;
 }
 
@@ -173,7 +173,7 @@ async function setUp(file: string, options: ProvideOptions, { json }: CommandCon
   makeFolder(path.dirname(file));
   if (existsSync(file)) copyFileSync(file, `${file}.1`);
   // It holds the home's location, and may hold a meter's password.
-  writeWhole(file, text, 0o600);
+  writeFileAtomic(file, text, 0o600);
   const { placeLabel, latitudeDeg, longitudeDeg, timeZone, mode } = answers;
   tell(
     `Location: ${latitudeDeg}, ${longitudeDeg}${placeLabel === undefined ? '' : ` (${placeLabel})`}. Time zone: ${timeZone}. Mode: ${mode}.`,

@@ -10,9 +10,9 @@ import { measureMachine } from '../../run/estimate/benchmark.ts';
 import { secondsPerStep, stepsThatFit } from '../../run/estimate/quickstart-length.ts';
 import { writeReport } from '../../run/views/write-report.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { count, roughly } from '../../util/format.ts';
-import { byProduct } from '../../util/optional-output.ts';
+import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { whole } from '../common/arguments.ts';
@@ -94,7 +94,8 @@ export async function quickstart(options: QuickstartOptions, context: CommandCon
     runs.push({ title, summary: other.summary, folder: other.folder });
   }
   const baselines = runs.slice(1).map((run) => run.folder);
-  if (baselines.length > 0) await byProduct('the comparison report', tell, () => writeReport(folder, baselines));
+  if (baselines.length > 0)
+    await tryOptionalOutput('the comparison report', tell, () => writeReport(folder, baselines));
   if (context.json)
     printJson(runs.length === 1 ? { ...summary, folder } : runs.map((r) => ({ title: r.title, ...r.summary })));
   else if (runs.length > 1) printComparison(runs, show(folder));
@@ -115,7 +116,7 @@ export function exampleWithSteps(file: string, steps: number): string {
   const run = readExample(file);
   if (run.stop.steps === steps) return example(file);
   const copy = path.join(scratchFolder(tmpdir(), `heliotrope-${path.parse(file).name}`), file);
-  writeWhole(copy, stringify({ ...run, data: example(run.data), stop: { steps } }));
+  writeFileAtomic(copy, stringify({ ...run, data: example(run.data), stop: { steps } }));
   return copy;
 }
 

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../report/receipts-file.ts';
@@ -62,7 +62,7 @@ export async function receipts(place: string, options: ReceiptsOptions, context:
 /** The unit that a run counts in; unknown if its run file is missing. */
 function unitOfRun(folder: string): string {
   const file = path.join(folder, 'run.yaml');
-  return existsSync(file) ? unitOf(keptJobOf(folder)) : 'tokens or examples';
+  return existsSync(file) ? unitOf(storedJobOf(folder)) : 'tokens or examples';
 }
 
 function verdict(all: number, wrong: number, hosts: readonly string[]): string {

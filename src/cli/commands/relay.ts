@@ -1,7 +1,7 @@
 import { hostname } from 'node:os';
 import path from 'node:path';
-import { placeOf, tlsChoice } from '../../api/host-options.ts';
-import { keptIdentity } from '../../config/identity-file.ts';
+import { listenAddress, tlsChoice } from '../../api/host-options.ts';
+import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
 import { isLoopback } from '../../net/address.ts';
@@ -85,13 +85,13 @@ export async function relay(
   const unlock = lockRelay(folder, name);
   // Reuse the previous address, where its islands reconnect.
   const before = lastServed(folder);
-  const { host, port, ...encryption } = placeOf(
+  const { host, port, ...encryption } = listenAddress(
     { ...options, port: options.port ?? before?.listens.port ?? 7_421 },
     before,
   );
   const own = await Relay.open({
     name,
-    identity: await keptIdentity(path.join(folder, 'relay.key')),
+    identity: await loadOrCreateIdentity(path.join(folder, 'relay.key')),
     software: `heliotrope ${VERSION}`,
     invitation,
     run,

@@ -4,32 +4,32 @@ import type { Contract } from '../../island/core/contract.ts';
 import { withOwnData } from '../../island/core/data-access.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
 import { openOwnExamples } from '../../island/node/data/run-data.ts';
-import { answeredIn, answeredWords, readAnswered } from '../../island/node/federation/answer-log.ts';
+import { answeredIn, describeAnswered, readAnswered } from '../../island/node/federation/answer-log.ts';
 import { ownNumbers } from '../../island/node/federation/question-data.ts';
-import { type Offer, readTerms } from '../../island/node/federation/read-terms.ts';
+import { type RunOffer, readTerms } from '../../island/node/federation/read-terms.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
-import { type Asking, isQuestion } from '../../protocol/run-file/job.ts';
+import { type AnalyticsJob, isQuestion } from '../../protocol/run-file/job.ts';
 import { columnLines } from '../../report/column-text.ts';
 import { contractLines } from '../../report/contract-text.ts';
 import { numberLines } from '../../report/question-terms.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
-import { type AtRun, introduced, reaching } from '../common/introduced.ts';
+import { type PreviewOptions, previewConnection, previewIdentity } from '../common/introduced.ts';
 
-export interface ReviewOptions extends AtRun {
+export interface ReviewOptions extends PreviewOptions {
   readonly data?: readonly string[];
   readonly out: string;
 }
 
 /** `site review`: prints a run's terms and saves them as a contract to approve. It trains and uploads nothing. */
 export async function review(options: ReviewOptions, context: CommandContext): Promise<number> {
-  const identity = await introduced(options, context);
-  const offer = await readTerms(identity, reaching(options, identity.say), stopSignal());
+  const identity = await previewIdentity(options, context);
+  const offer = await readTerms(identity, previewConnection(options, identity.say), stopSignal());
   if (offer === undefined) return 130;
   const contract: Contract = { terms: offer.terms, approval: null };
-  writeWhole(options.out, `${JSON.stringify(contract, null, 2)}\n`);
+  writeFileAtomic(options.out, `${JSON.stringify(contract, null, 2)}\n`);
   if (!context.json) for (const line of contractLines(offer.terms)) print(line);
   const more = options.data === undefined ? {} : await checkOwnData(offer, options, context);
   if (context.json) printJson({ ...contract, ...more });
@@ -38,7 +38,7 @@ export async function review(options: ReviewOptions, context: CommandContext): P
 }
 
 /** Checks the site's data against the run, and prints the findings. */
-async function checkOwnData(offer: Offer, { data, state }: ReviewOptions, context: CommandContext): Promise<object> {
+async function checkOwnData(offer: RunOffer, { data, state }: ReviewOptions, context: CommandContext): Promise<object> {
   const files = data!.map((file) => path.resolve(file));
   const { job } = offer;
   if (isQuestion(job)) return previewAnswer(job, files, answeredIn(state ?? stateFolder(context.environment)), context);
@@ -59,7 +59,7 @@ async function checkOwnData(offer: Offer, { data, state }: ReviewOptions, contex
 }
 
 async function previewAnswer(
-  { question }: Asking,
+  { question }: AnalyticsJob,
   files: readonly string[],
   answered: string,
   { json: asJson }: CommandContext,
@@ -68,6 +68,6 @@ async function previewAnswer(
   if (asJson) return { numbers: [...own.numbers] };
   print(`\nSums over ${count(own.rows, 'row')} of your data, before noise and masking. Only these would be uploaded:`);
   for (const line of [...numberLines(question, own.numbers), ...own.notes]) print(sanitized(line));
-  print(`\nEarlier queries: ${answeredWords(readAnswered(answered))}.`);
+  print(`\nEarlier queries: ${describeAnswered(readAnswered(answered))}.`);
   return {};
 }

@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
 import { z } from 'zod';
 import { gridPlanSchema } from '../../protocol/forecast.ts';
-import { standingSchema } from '../../protocol/standing.ts';
+import { explainedStatusSchema } from '../../protocol/standing.ts';
 import { type OpenHome, openHomeOf } from '../../provider/home.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';
@@ -17,7 +17,7 @@ const messageSchema = z.union([
   z.strictObject({ begin: z.object({ run: z.string().max(80), island: z.string().max(63) }) }),
   z.strictObject({ trained: z.object({ tokens: z.int().min(0), computeMs: z.number().min(0) }) }),
   z.strictObject({ plan: gridPlanSchema.nullable() }),
-  z.strictObject({ settle: standingSchema.nullable() }),
+  z.strictObject({ settle: explainedStatusSchema.nullable() }),
 ]);
 type IslandMessage = z.output<typeof messageSchema>;
 

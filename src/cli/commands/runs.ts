@@ -7,13 +7,13 @@ import { readJson } from '../../util/files.ts';
 import { bytes, duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
-import { late } from '../common/late.ts';
+import { lazyModule } from '../common/late.ts';
 import type { ImportOptions } from './archive.ts';
 import type { ShareOptions } from './share.ts';
 
-const { exportRun, importRun } = late(() => import('./archive.ts'));
-const { runSecrets } = late(() => import('./run-secrets.ts'));
-const { shareRun } = late(() => import('./share.ts'));
+const { exportRun, importRun } = lazyModule(() => import('./archive.ts'));
+const { runSecrets } = lazyModule(() => import('./run-secrets.ts'));
+const { shareRun } = lazyModule(() => import('./share.ts'));
 
 export function registerRuns({ command, finish, context }: Registrar): void {
   const list = async (): Promise<void> => finish(await runs(context()));

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { parametersOf } from '../../ml/models/model.ts';
@@ -83,5 +83,5 @@ function loadIfItFits(runs: string, run: string): TrainedLanguageModel {
 /** The run's sample prompt, or a generic one for a model folder without a run file. */
 const promptOf = (folder: string): string => {
   const file = path.join(folder, 'run.yaml');
-  return (existsSync(file) ? keptJobOf(folder).sample.prompt : undefined) ?? 'The';
+  return (existsSync(file) ? storedJobOf(folder).sample.prompt : undefined) ?? 'The';
 };

@@ -1,7 +1,7 @@
 import { statSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
-import { hostOptions, placeOf, type ServeOptions, tlsChoice } from '../../api/host-options.ts';
+import { hostOptions, listenAddress, type ServeOptions, tlsChoice } from '../../api/host-options.ts';
 import { listenAddressOf, runOriginOf, SERVE_DEFAULTS, serveRun } from '../../api/serve.ts';
 import { RunHost } from '../../host/host.ts';
 import { isLoopback } from '../../net/address.ts';
@@ -29,8 +29,8 @@ import {
   untilAborted,
 } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
-import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
-import { openForBusiness } from '../market/serve.ts';
+import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
+import { announceMarket } from '../market/serve.ts';
 import { joinCluster } from '../serve/cluster.ts';
 import { standBy } from '../serve/standby.ts';
 
@@ -179,7 +179,7 @@ const SLOW_SHUTDOWN =
 /** Hosts submitted runs until `signal` aborts. The runs resume when the host is restarted. */
 async function serveMany(options: ServeOptions, context: CommandContext, signal: AbortSignal): Promise<number> {
   const dataRoots = (options.dataRoot ?? []).map(requireDataRoot);
-  const at = placeOf(options, readHostAddress(hostFolder(context.runs)));
+  const at = listenAddress(options, readHostAddress(hostFolder(context.runs)));
   const log = options.log === 'json' ? jsonLog() : undefined;
   const cluster = await joinCluster(options, context);
   const host = await RunHost.open({
@@ -210,7 +210,7 @@ async function serveMany(options: ServeOptions, context: CommandContext, signal:
       ? 'submissions are disabled: restart with --data-root FOLDER, from which runs may read their data'
       : 'submit one: heliotrope run submit RUN.yaml',
   );
-  if (options.withMarket === true) openForBusiness(host, context);
+  if (options.withMarket === true) announceMarket(host, context);
   await resumed;
   await untilAborted(signal);
   tell('shutting down; the runs resume when `heliotrope serve` is started again');
@@ -264,7 +264,7 @@ function show(
   options: Omit<ServeOptions, 'tls' | 'host'> & { readonly tls: string | undefined; readonly host: string },
   context: CommandContext,
 ): (line: ServeLine) => void {
-  let display = new ProgressDisplay(process.stderr, NOTHING_YET, context.environment);
+  let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment);
   let run = '';
   return (line) => {
     if (line.kind === 'record') display.take(line.record);

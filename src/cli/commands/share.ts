@@ -1,7 +1,7 @@
 import { constants, copyFileSync, existsSync, readdirSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { keptIdentity } from '../../config/identity-file.ts';
-import { keptJobOf } from '../../config/run-file.ts';
+import { loadOrCreateIdentity } from '../../config/identity-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
 import { fetchResult } from '../../island/node/federation/fetch-result.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
@@ -12,7 +12,7 @@ import { nameIn } from '../../run/folder/run-identity.ts';
 import { refuseIfHosted } from '../../run/folder/run-lock.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder, readJson, writeWhole } from '../../util/files.ts';
+import { makeFolder, readJson, writeFileAtomic } from '../../util/files.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
 
 /** Two ways to distribute a run's result: the host copies it into a folder, or a site downloads it. */
@@ -32,7 +32,7 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   const files = resultFiles(folder);
   // A resumed run still holds the model of its previous session.
   refuseIfHosted(folder);
-  const out = newFolder(options.out ?? `${keptJobOf(folder).name}-result`);
+  const out = newFolder(options.out ?? `${storedJobOf(folder).name}-result`);
   // A link to an empty folder, such as one on another drive, is filled and not replaced.
   const target = existsSync(out) ? realpathSync(out) : path.resolve(out);
   const part = `${target}.${process.pid}.tmp`;
@@ -40,7 +40,7 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
     makeFolder(part);
     for (const each of files)
       if ('file' in each) copyFileSync(each.file, path.join(part, each.name), constants.COPYFILE_FICLONE);
-      else writeWhole(path.join(part, each.name), each.text);
+      else writeFileAtomic(path.join(part, each.name), each.text);
     rmSync(target, { recursive: true, force: true });
     renameSync(part, target);
   } catch (error) {
@@ -79,7 +79,7 @@ export async function fetchRun(link: string, options: FetchOptions, context: Com
   const name = read.run ?? nameIn(run);
   const out = newFolder(options.out ?? `${path.basename(name)}-result`);
   const signal = stopSignal();
-  const [routes, identity] = [routesOf(read, []), await keptIdentity(key)];
+  const [routes, identity] = [routesOf(read, []), await loadOrCreateIdentity(key)];
   try {
     report(out, await fetchResult({ routes, run, name, identity, out, patienceS: options.patience, signal }), context);
     return 0;
@@ -100,6 +100,6 @@ function newFolder(out: string): string {
 function report(out: string, files: readonly string[], context: CommandContext): void {
   if (context.json) return printJson({ out: path.resolve(out), files });
   print(`${out}: ${files.join(', ')}`);
-  const usage = files.includes('run.yaml') ? usageOf(keptJobOf(out), out) : undefined;
+  const usage = files.includes('run.yaml') ? usageOf(storedJobOf(out), out) : undefined;
   if (usage !== undefined) print(`To evaluate it: ${usage}`);
 }

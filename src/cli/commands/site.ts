@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { keptIdentity } from '../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { type Contract, contractText } from '../../island/core/contract.ts';
 import { type AuditEntry, readAudit } from '../../island/node/federation/audit-log.ts';
 import { readContract } from '../../island/node/federation/contract-file.ts';
@@ -7,7 +7,7 @@ import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { auditHtml } from '../../report/audit-html.ts';
 import { contractLines } from '../../report/contract-text.ts';
 import { csvRow } from '../../util/csv.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
 import { collect, number, retryOption, whole } from '../common/arguments.ts';
@@ -85,11 +85,11 @@ export async function approve(
   { environment, json: asJson }: CommandContext,
 ): Promise<number> {
   const { terms } = readContract(file);
-  const identity = await keptIdentity(path.join(state ?? stateFolder(environment), 'island.key'));
+  const identity = await loadOrCreateIdentity(path.join(state ?? stateFolder(environment), 'island.key'));
   const atS = Math.floor(Date.now() / 1000);
   const signature = await identity.sign(contractText(terms, atS));
   const contract: Contract = { terms, approval: { key: identity.publicKey, atS, signature } };
-  writeWhole(file, `${JSON.stringify(contract, null, 2)}\n`);
+  writeFileAtomic(file, `${JSON.stringify(contract, null, 2)}\n`);
   if (asJson) printJson(contract);
   else {
     for (const line of contractLines(terms)) print(line);
@@ -101,7 +101,7 @@ export async function approve(
 /** Revokes an approval. An island that uses the contract leaves the run within about two seconds. */
 export function revoke(file: string, { json: asJson }: CommandContext): number {
   const contract: Contract = { terms: readContract(file).terms, approval: null };
-  writeWhole(file, `${JSON.stringify(contract, null, 2)}\n`);
+  writeFileAtomic(file, `${JSON.stringify(contract, null, 2)}\n`);
   if (asJson) printJson(contract);
   else
     print('Approval revoked. Updates that the site has already uploaded are part of the model and cannot be removed.');
@@ -115,7 +115,7 @@ export async function audit(
   { json: asJson }: CommandContext,
 ): Promise<number> {
   if (html !== undefined) {
-    writeWhole(html, await auditHtml(file));
+    writeFileAtomic(html, await auditHtml(file));
     print(`Written: ${html}. Open it in a browser to print it or save it as a PDF.`);
     return 0;
   }

@@ -1,15 +1,15 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import type { RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { siteFolder } from '../../island/node/storage/state-folder.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
-import { readStanding } from '../../provider/status-file.ts';
+import { readSiteStatus } from '../../provider/status-file.ts';
 import type { Run } from '../../report/api/runs.ts';
 import { describeJoinRequest, type JoinRequest } from '../../report/describe-record.ts';
 import { qualityShares, sourceShares } from '../../report/energy-text.ts';
-import { linkWords } from '../../report/link-text.ts';
+import { describeLinkQuality } from '../../report/link-text.ts';
 import { siteLines } from '../../report/site-text.ts';
 import type { Summary } from '../../report/summary.ts';
 import { reportLines } from '../../report/summary-text.ts';
@@ -20,10 +20,10 @@ import { resumeCommand } from '../../run/folder/resume-command.ts';
 import { findRun, listRuns } from '../../run/folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
-import { count, duration, gramsCO2e, integer, severalOf, watthours } from '../../util/format.ts';
+import { abbreviatedList, count, duration, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, colorful, print, printJson, type Registrar } from '../common/context.ts';
-import { showHome, showUnstartedHome } from '../common/home-standing.ts';
+import { printProviderStatus, printUnstartedProviderStatus } from '../common/home-standing.ts';
 import { askAboutRun, askCoordinator, askHost, askOtherHost, type Status } from '../common/host-client.ts';
 
 /** Maximum displayed length of an island's own status text. */
@@ -87,12 +87,12 @@ export async function status(named: string | undefined, context: CommandContext)
     );
     if (simulation !== undefined) print(`  ${simulation.label}; the energy below is that of this computer`);
     if (now.checkpoint !== null && now.checkpointMissing.length > 0)
-      print(`  checkpoint ${now.checkpoint} lacks the state of ${severalOf(now.checkpointMissing)}`);
+      print(`  checkpoint ${now.checkpoint} lacks the state of ${abbreviatedList(now.checkpointMissing)}`);
     const plan = await askCoordinator<{ readonly message: string }>(folder, 'GET', '/v1/plan').catch(() => undefined);
     if (plan !== undefined) print(`  plan: ${plan.message}`);
     for (const { relay, islands } of now.relays ?? []) print(`  relay ${relay}: ${count(islands, 'island')}`);
     if (now.energy !== undefined) print(`  ${energyLine(now.energy)}`);
-    const unit = unitOf(keptJobOf(folder));
+    const unit = unitOf(storedJobOf(folder));
     for (const { island, step, tokens, offences, standing, relay, asleepSinceS = null, energy, link } of now.islands) {
       const violations = offences > 0 ? ` · ${count(offences, 'violation')}` : '';
       const { state, reason, next, fix } = standing;
@@ -104,7 +104,7 @@ export async function status(named: string | undefined, context: CommandContext)
       print(
         `  ${island.padEnd(24)} ${sanitized(state).padEnd(9)} step ${String(step ?? '–').padStart(7)}  ${integer(tokens)} ${unit}${relay === undefined ? '' : ` · through ${relay}`}${violations}`,
       );
-      const linkSummary = link === undefined ? '' : linkWords(link);
+      const linkSummary = link === undefined ? '' : describeLinkQuality(link);
       if (linkSummary !== '') print(`  ${' '.repeat(24)} ${linkSummary}`);
       if (energy !== undefined && energy.coveredS > 0)
         print(
@@ -146,10 +146,10 @@ function show(run: Run, context: CommandContext): number {
 /** @throws HelioError HELIO-1006 if no home is set up on this machine */
 function showProvider(context: CommandContext): number {
   const folder = siteFolder(context.environment);
-  const shown = readStanding(folder);
-  if (shown !== undefined) return showHome(shown, folder, context);
+  const shown = readSiteStatus(folder);
+  if (shown !== undefined) return printProviderStatus(shown, folder, context);
   const siteFile = path.join(folder, 'site.yaml');
-  if (existsSync(siteFile)) return showUnstartedHome(siteFile, context);
+  if (existsSync(siteFile)) return printUnstartedProviderStatus(siteFile, context);
   const runs = listRuns(context.runs);
   const named = runs.length === 0 ? '' : ` Runs here: ${runs.join(', ')}.`;
   throw new HelioError(

@@ -18,15 +18,15 @@ import {
   tell,
 } from '../common/context.ts';
 import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
-import { late } from '../common/late.ts';
-import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
+import { lazyModule } from '../common/late.ts';
+import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { withStages } from '../live/stages.ts';
 import type { OnMarket } from '../market/train.ts';
 
 // Most runs need none of these.
-const { trainOnMarket } = late(() => import('../market/train.ts'));
-const { livingHomes } = late(() => import('../live/living-homes.ts'));
-const { planLines, planRun } = late(() => import('../../run/estimate/dry-run.ts'));
+const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
+const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
+const { planLines, planRun } = lazyModule(() => import('../../run/estimate/dry-run.ts'));
 
 export interface TrainOptions extends LocalTraining, Omit<OnMarket, 'islands' | 'resume'> {
   /** Rents the islands instead of starting them on this machine. */
@@ -98,7 +98,7 @@ export async function trainLocally(
   signal: AbortSignal,
 ): Promise<LocalRun> {
   const homes = options.homes === undefined ? undefined : await livingHomes(options, context);
-  let display = new ProgressDisplay(process.stderr, NOTHING_YET, context.environment);
+  let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment);
   const stopping = (): void => display.say('stopping with a checkpoint; press Ctrl-C again to stop without one');
   const emit = (event: TrainEvent): void => {
     if (event.kind === 'record') return display.take(event.record);

@@ -2,7 +2,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import { HOST_AND_PORT, WEB_ORIGIN } from '../../api/address-patterns.ts';
 import { PROVIDERS } from '../../ml/engine/session.ts';
 import { PREFERENCES } from '../../protocol/run-file/market.ts';
-import { MOST_STREAMS } from '../../protocol/streams.ts';
+import { MAX_STREAMS } from '../../protocol/streams.ts';
 import { parseAmount } from '../../util/format.ts';
 
 /** Argument parsers and shared options. Commander prefixes a parser's error with the option and its value. */
@@ -115,7 +115,7 @@ export const ISLANDS_OPTION = [
 export const STREAMS_OPTION = [
   '--streams <n>',
   'parallel TCP connections to the host, for fast links with high latency; default: 1',
-  whole(1, MOST_STREAMS),
+  whole(1, MAX_STREAMS),
 ] as const;
 export const retryOption = (defaultS: number) =>
   ['--patience <seconds>', 'how long to retry while the coordinator is unreachable', number(0, 1e7), defaultS] as const;

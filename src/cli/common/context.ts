@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import type { Command } from 'commander';
-import { asTyped } from '../../util/command-prefix.ts';
+import { withCommandPrefix } from '../../util/command-prefix.ts';
 import { coloured, json, plain } from '../../util/terminal-text.ts';
 
 /** The global options and the environment, passed to every command. */
@@ -12,7 +12,7 @@ export interface CommandContext {
 }
 
 /** Callbacks that connect a command's action to the program. */
-export interface Around {
+export interface CommandCallbacks {
   /** Sets the exit status. */
   readonly finish: (status: number) => void;
   readonly context: () => CommandContext;
@@ -21,7 +21,7 @@ export interface Around {
 }
 
 /** Passed to the `register…` function of each file in `commands/`. */
-export interface Registrar extends Around {
+export interface Registrar extends CommandCallbacks {
   readonly program: Command;
   /** Adds a top-level command that has `--json` and shows `examples` in its help. */
   readonly command: (name: string, description: string, examples: string) => Command;
@@ -34,18 +34,18 @@ export function printJson(value: unknown): void {
 
 /** Prints a line of the result on stdout, without control sequences other than colors (`terminal-text.ts`). */
 export const print = (line: string): void => {
-  process.stdout.write(`${coloured(asTyped(line))}\n`);
+  process.stdout.write(`${coloured(withCommandPrefix(line))}\n`);
 };
 
 /** Prints a message for the user on stderr. */
 export const tell = (sentence: string): void => {
-  process.stderr.write(`${plain(asTyped(sentence))}\n`);
+  process.stderr.write(`${plain(withCommandPrefix(sentence))}\n`);
 };
 
 export const colorful = (environment: NodeJS.ProcessEnv): boolean =>
   !environment.NO_COLOR && (process.stdout.isTTY === true || Boolean(environment.FORCE_COLOR));
 
-export const ENDING = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
+export const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
 /**
  * Signals within this interval count as one: a process group signal may also be forwarded by the parent, as npm does.
@@ -53,7 +53,7 @@ export const ENDING = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 const SAME_REQUEST_MS = 500;
 
 /** An AbortSignal for Ctrl-C and termination signals. A second signal exits immediately. */
-export function stopSignal(signals: readonly (typeof ENDING)[number][] = ENDING): AbortSignal {
+export function stopSignal(signals: readonly (typeof STOP_SIGNALS)[number][] = STOP_SIGNALS): AbortSignal {
   const controller = new AbortController();
   let sinceMs = 0;
   const stop = (): void => {

@@ -1,13 +1,13 @@
 import path from 'node:path';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
-import { type HomeStanding, isRunning } from '../../provider/status-file.ts';
+import { isRunning, type SiteStatus } from '../../provider/status-file.ts';
 import { duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from './context.ts';
 
 /** Prints a provider's status. Returns 1 if its island is not running. */
-export function showHome(shown: HomeStanding, folder: string, { json }: CommandContext): number {
+export function printProviderStatus(shown: SiteStatus, folder: string, { json }: CommandContext): number {
   const nowMs = Date.now();
   const agoS = Math.max(0, (nowMs - shown.atMs) / 1000);
   const isActive = isRunning(shown, nowMs) && shown.hasEnded !== true;
@@ -28,7 +28,7 @@ export function showHome(shown: HomeStanding, folder: string, { json }: CommandC
 }
 
 /** The status of a home that is set up, but whose island has never run. */
-export function showUnstartedHome(siteFile: string, { json }: CommandContext): number {
+export function printUnstartedProviderStatus(siteFile: string, { json }: CommandContext): number {
   const { name, policy } = readSiteFile(siteFile);
   const override = readOverride(path.dirname(siteFile));
   if (json) printJson({ site: name, siteFile, mode: policy.mode, standing: null, isRunning: false, override });

@@ -6,9 +6,9 @@ import type { SiteQuality } from '../../coordinator/core/site-quality.ts';
 import type { IslandShare, RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { Grants } from '../../host/auth/grants.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
-import { type Address, addressOfUrl, ask as askAt, type Question } from '../../net/http-client.ts';
+import { type Address, addressOfUrl, requestJson as askAt, type JsonRequest } from '../../net/http-client.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
-import type { Standing } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import { readAdminToken } from '../../run/folder/admin-token.ts';
 import { findSecrets, missingSecrets } from '../../run/folder/run-secrets.ts';
 import { lastServed, readServed } from '../../run/network/addresses.ts';
@@ -23,7 +23,7 @@ interface Target extends Address {
   readonly remedy: string;
 }
 
-type Method = Question['method'];
+type Method = JsonRequest['method'];
 
 /**
  * Timeout for requests other than GET. A submission is answered only after the run is prepared, which includes training
@@ -70,7 +70,7 @@ function tokenOf(folder: string): string {
 /** The address of a run's host: the process that last served the run, or else the multi-run host. */
 async function hostOf(runs: string, run: string | undefined): Promise<HostAddress | undefined> {
   const own = run === undefined ? undefined : lastServed(path.join(runs, run));
-  return own !== undefined && (await showsRuns(own, runs)) ? own : readHostAddress(hostFolder(runs));
+  return own !== undefined && (await servesRunsFolder(own, runs)) ? own : readHostAddress(hostFolder(runs));
 }
 
 /**
@@ -149,7 +149,7 @@ async function askAsOperator<T>(
 }
 
 /** The base URL of a host, as reached from this machine. */
-export function pageOf(address: HostAddress): string {
+export function baseUrlOf(address: HostAddress): string {
   const { host, port, secure } = localTarget(address);
   return `${secure ? 'https' : 'http'}://${host.includes(':') ? `[${host}]` : host}:${port}`;
 }
@@ -158,7 +158,7 @@ export function pageOf(address: HostAddress): string {
  * Whether the process at `address` serves this runs folder: it must recognize a token that was just written there. Any
  * other process must not be sent a sign-in link.
  */
-export async function showsRuns(address: HostAddress, runs: string): Promise<boolean> {
+export async function servesRunsFolder(address: HostAddress, runs: string): Promise<boolean> {
   const grants = new Grants(runs);
   const terms = { kind: 'token', name: randomUUID(), role: 'viewer', run: null, island: null } as const;
   const { secret: token, grant } = grants.make({ ...terms, forS: 10 });
@@ -223,7 +223,7 @@ export interface Status {
     readonly step: number | null;
     readonly tokens: number;
     readonly offences: number;
-    readonly standing: Standing;
+    readonly standing: ExplainedStatus;
     readonly relay?: string;
     readonly asleepSinceS?: number | null;
     readonly energy?: IslandShare;

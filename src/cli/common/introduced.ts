@@ -1,6 +1,6 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { keptIdentity } from '../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import type { readTerms } from '../../island/node/federation/read-terms.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
@@ -10,7 +10,7 @@ import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, tell } from './context.ts';
 
 /** Options of the commands with which a site inspects a run before joining. */
-export interface AtRun {
+export interface PreviewOptions {
   readonly link: string;
   readonly name: string;
   readonly state?: string;
@@ -18,10 +18,10 @@ export interface AtRun {
 }
 
 /** The identity that the site presents to the host, with the same name and key as for `join`. */
-export async function introduced({ link, name, state }: AtRun, { environment }: CommandContext) {
+export async function previewIdentity({ link, name, state }: PreviewOptions, { environment }: CommandContext) {
   return {
     name,
-    identity: await keptIdentity(path.join(state ?? stateFolder(environment), 'island.key')),
+    identity: await loadOrCreateIdentity(path.join(state ?? stateFolder(environment), 'island.key')),
     invitation: readLink(link).invitation,
     software: `heliotrope ${VERSION}`,
     threads: availableParallelism(),
@@ -33,7 +33,7 @@ export async function introduced({ link, name, state }: AtRun, { environment }: 
   } as const;
 }
 
-export const reaching = (
-  { link, patience }: AtRun,
+export const previewConnection = (
+  { link, patience }: PreviewOptions,
   log: (sentence: string) => void,
 ): Parameters<typeof readTerms>[1] => ({ routes: routesOf(readLink(link), []), patienceS: patience, log });

@@ -6,7 +6,7 @@ type Lazy<Module> = {
 };
 
 /** Defers `load`, a dynamic import, until one of the module's functions is called. This shortens start-up. */
-export const late = <Module extends object>(load: () => Promise<Module>): Lazy<Module> =>
+export const lazyModule = <Module extends object>(load: () => Promise<Module>): Lazy<Module> =>
   new Proxy({} as Lazy<Module>, {
     get:
       (_, name) =>

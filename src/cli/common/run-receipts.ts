@@ -1,4 +1,4 @@
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import type { ReceiptOfFile } from '../../report/receipts-file.ts';
 import { runIdentity } from '../../run/folder/run-identity.ts';
@@ -21,7 +21,7 @@ export async function receiptsOf(folder: string, island?: string): Promise<reado
     }
   }
   // The run is not being served, so its store can be opened.
-  const run = runIdentity(keptJobOf(folder).name, folder);
+  const run = runIdentity(storedJobOf(folder).name, folder);
   const { store } = await openStores({ store: undefined, blobs: undefined }, folder, run);
   try {
     return (await store.receipts(island ?? null)).map((each) => ({ ...each, host }));

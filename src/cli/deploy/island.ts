@@ -1,4 +1,4 @@
-import { word } from './shell.ts';
+import { posixQuote } from './shell.ts';
 
 /** Describes an island to deploy. This folder only generates files; it starts nothing. */
 export interface DeployedIsland {
@@ -49,11 +49,11 @@ export function torchrun(
   const program =
     script === undefined
       ? `-m heliotrope join --device ${gpus === 0 ? 'cpu' : 'cuda'} --name "$HELIOTROPE_NAME" --patience ${RETRY_TIMEOUT_S}`
-      : word(forTorchrun(script));
+      : posixQuote(forTorchrun(script));
   return [
     `torchrun --nnodes=${nodes} --nproc-per-node=${Math.max(1, gpus)} --max-restarts=${MAX_RESTARTS}`,
     nodes === 1 ? '--standalone' : ['--rdzv-backend=c10d', `--rdzv-id=${name}`, ...endpoint].join(' '),
-    [program, ...args.map((each) => word(forTorchrun(each)))].join(' '),
+    [program, ...args.map((each) => posixQuote(forTorchrun(each)))].join(' '),
   ].join(' \\\n  ');
 }
 

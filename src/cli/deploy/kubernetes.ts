@@ -3,7 +3,7 @@ import { type DeployedIsland, identity, torchrun } from './island.ts';
 
 /** Kubernetes manifests that run one island as a Job, a JobSet or a Kubeflow TrainJob. */
 
-export interface ClusterPlace {
+export interface ClusterTarget {
   readonly image: string;
   readonly namespace: string | undefined;
   /** A PersistentVolumeClaim for the key and checkpoints; if undefined, they are deleted with the pod. */
@@ -37,7 +37,7 @@ export const asYaml = (manifests: readonly Manifest[]): string =>
     .join('---\n')}`;
 
 /** An Indexed Job and, for several nodes, a headless Service for the rendezvous. */
-export function job(island: DeployedIsland, target: ClusterPlace): readonly Manifest[] {
+export function job(island: DeployedIsland, target: ClusterTarget): readonly Manifest[] {
   const { name, nodes } = island;
   const metadata = metadataOf(island, target);
   const service = {
@@ -55,7 +55,7 @@ export function job(island: DeployedIsland, target: ClusterPlace): readonly Mani
 }
 
 /** A JobSet, which restarts as a whole and which Kueue can queue. */
-export function jobSet(island: DeployedIsland, target: ClusterPlace): readonly Manifest[] {
+export function jobSet(island: DeployedIsland, target: ClusterTarget): readonly Manifest[] {
   const template = { spec: jobSpec(island, target, firstOf(island)) };
   const spec = {
     failurePolicy: { maxRestarts: MAX_JOBSET_RESTARTS },
@@ -66,7 +66,7 @@ export function jobSet(island: DeployedIsland, target: ClusterPlace): readonly M
 }
 
 /** A TrainJob for Kubeflow Trainer 2.2 or later, whose runtime supplies the pod template. */
-export function trainJob(island: DeployedIsland, target: ClusterPlace): readonly Manifest[] {
+export function trainJob(island: DeployedIsland, target: ClusterTarget): readonly Manifest[] {
   const { resources, securityContext, volumeMounts, ...container } = containerOf(island, target, firstOf(island));
   const pod = { ...podOf(target), containers: [{ name: NODE, securityContext, volumeMounts }] };
   const replicatedJobs = [{ name: NODE, template: { spec: { template: { spec: pod } } } }];
@@ -80,7 +80,7 @@ export function trainJob(island: DeployedIsland, target: ClusterPlace): readonly
   ];
 }
 
-const metadataOf = ({ name }: DeployedIsland, { namespace }: ClusterPlace) => ({
+const metadataOf = ({ name }: DeployedIsland, { namespace }: ClusterTarget) => ({
   name,
   ...(namespace === undefined ? {} : { namespace }),
   labels: { 'app.kubernetes.io/name': 'heliotrope-island', 'app.kubernetes.io/instance': name },
@@ -89,7 +89,7 @@ const metadataOf = ({ name }: DeployedIsland, { namespace }: ClusterPlace) => ({
 /** The first pod of a JobSet. */
 const firstOf = ({ name }: DeployedIsland): string => `${name}-${NODE}-0-0`;
 
-function jobSpec(island: DeployedIsland, target: ClusterPlace, first: string) {
+function jobSpec(island: DeployedIsland, target: ClusterTarget, first: string) {
   const pod = {
     // Restart in place, to keep the key and checkpoints.
     restartPolicy: 'OnFailure',
@@ -109,7 +109,7 @@ function jobSpec(island: DeployedIsland, target: ClusterPlace, first: string) {
   };
 }
 
-const podOf = ({ claim }: ClusterPlace) => ({
+const podOf = ({ claim }: ClusterTarget) => ({
   terminationGracePeriodSeconds: GRACE_PERIOD_S,
   securityContext: { runAsNonRoot: true, fsGroup: GROUP, seccompProfile: { type: 'RuntimeDefault' } },
   volumes: [
@@ -120,7 +120,7 @@ const podOf = ({ claim }: ClusterPlace) => ({
 });
 
 /** @param first the name of the pod that hosts the rendezvous */
-function containerOf(island: DeployedIsland, { image }: ClusterPlace, first: string) {
+function containerOf(island: DeployedIsland, { image }: ClusterTarget, first: string) {
   const { name, gpus, cpus, memoryGiB } = island;
   const memory = memoryGiB === undefined ? {} : { memory: `${memoryGiB}Gi` };
   const endpoint = [

@@ -1,3 +1,3 @@
 /** Quotes a string as one literal POSIX shell argument. */
-export const word = (text: string): string =>
+export const posixQuote = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;

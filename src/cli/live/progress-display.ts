@@ -1,19 +1,19 @@
 import { stripVTControlCharacters } from 'node:util';
 import pc from 'picocolors';
 import { entriesOf } from '../../coordinator/core/persistent-map.ts';
-import { emptyView, fold, leftS, speedOf, stepsDone, type View } from '../../host/live/progress.ts';
+import { emptyView, fold, islandThroughput, remainingS, stepsDone, type View } from '../../host/live/progress.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Unit } from '../../protocol/run-file/job.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
-import { asTyped } from '../../util/command-prefix.ts';
+import { withCommandPrefix } from '../../util/command-prefix.ts';
 import { byName, bytes, duration, integer, percent, roughly } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 
 /** The run's length, from the host's `serving` event. */
 type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit'>;
 /** Placeholder until the `serving` event arrives. */
-export const NOTHING_YET: RunLength = { steps: 1, fromStep: 0, unit: 'tokens' };
+export const UNKNOWN_RUN_LENGTH: RunLength = { steps: 1, fromStep: 0, unit: 'tokens' };
 
 /**
  * Shows a run's progress: a table that is redrawn on a terminal, or plain lines for pipes, CI, `NO_COLOR` and dumb
@@ -22,7 +22,7 @@ export const NOTHING_YET: RunLength = { steps: 1, fromStep: 0, unit: 'tokens' };
 export class ProgressDisplay {
   readonly #out: NodeJS.WriteStream;
   readonly #unit: Unit;
-  readonly #panel: Beside | undefined;
+  readonly #panel: ProgressPanel | undefined;
   readonly #live: boolean;
   readonly #colors: ReturnType<typeof pc.createColors>;
   readonly #startMs = performance.now();
@@ -35,7 +35,7 @@ export class ProgressDisplay {
     out: NodeJS.WriteStream,
     { steps, fromStep, unit }: RunLength,
     environment: NodeJS.ProcessEnv,
-    panel?: Beside,
+    panel?: ProgressPanel,
   ) {
     this.#panel = panel;
     this.#out = out;
@@ -60,7 +60,7 @@ export class ProgressDisplay {
   say(sentence: string): void {
     this.#erase();
     this.#out.write(
-      `${this.#colors.dim(duration(Math.max(this.#view.atS, (performance.now() - this.#startMs) / 1000)).padStart(12))}  ${plain(asTyped(sentence))}\n`,
+      `${this.#colors.dim(duration(Math.max(this.#view.atS, (performance.now() - this.#startMs) / 1000)).padStart(12))}  ${plain(withCommandPrefix(sentence))}\n`,
     );
     if (this.#live) this.#draw();
   }
@@ -87,7 +87,7 @@ export class ProgressDisplay {
   #headline(): string {
     const view = this.#view;
     const loss = view.validation.at(-1);
-    const left = leftS(view);
+    const left = remainingS(view);
     const done = Math.round(stepsDone(view));
     return [
       isEndless(view.totalSteps)
@@ -109,7 +109,7 @@ export class ProgressDisplay {
           name.padEnd(12),
           row.status.padEnd(8),
           `step ${String(row.step).padStart(5)}`,
-          `${speedText(speedOf(this.#view, name)).padStart(7)} ${this.#unit}/s`,
+          `${speedText(islandThroughput(this.#view, name)).padStart(7)} ${this.#unit}/s`,
           `loss ${row.loss === null ? '    –' : row.loss.toFixed(3)}`,
           `sent ${bytes(row.sentBytes).padStart(7)}`,
         ].join('  '),
@@ -150,7 +150,7 @@ export class ProgressDisplay {
 }
 
 /** An extra panel: `lines` for a display that is redrawn, `news` for plain output. */
-export interface Beside {
+export interface ProgressPanel {
   lines(): readonly string[];
   news(): readonly string[];
 }

@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto';
 import { fundsOf } from '../../market/core/ledger/accounts.ts';
-import { JournalCheck, type KeptJournalRecord } from '../../market/core/ledger/journal.ts';
+import { JournalCheck, type StoredJournalRecord } from '../../market/core/ledger/journal.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import { statementCsv } from '../../market/core/ledger/statement.ts';
-import type { Desk } from '../../market/server/schema.ts';
+import type { OperatorQueue } from '../../market/server/schema.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
@@ -52,7 +52,11 @@ export async function deposit(
 ): Promise<number> {
   const market = await openMarket(options, context);
   await market.send({ kind: 'deposit', deployment, amountMicro: positiveCredits(credits) });
-  return done({ deployment, deposited: credits }, `Added ${credits} credits to the escrow of ${deployment}.`, context);
+  return printMarketResult(
+    { deployment, deposited: credits },
+    `Added ${credits} credits to the escrow of ${deployment}.`,
+    context,
+  );
 }
 
 export async function payout(
@@ -63,7 +67,11 @@ export async function payout(
 ): Promise<number> {
   const market = await openMarket(options, context);
   const id = await market.send({ kind: 'payout', amountMicro: positiveCredits(credits), to });
-  return done({ payout: id }, `${credits} credits are held until the operator sends the payout ${id}.`, context);
+  return printMarketResult(
+    { payout: id },
+    `${credits} credits are held until the operator sends the payout ${id}.`,
+    context,
+  );
 }
 
 const operate = (
@@ -89,12 +97,16 @@ export async function topUp(
     reference,
   };
   await operate(context, command);
-  return done({ account, credits, reference }, `${credits} credits for ${account} (${reference}).`, context);
+  return printMarketResult(
+    { account, credits, reference },
+    `${credits} credits for ${account} (${reference}).`,
+    context,
+  );
 }
 
 /** Lists the payouts or disputes that await the operator. */
-export async function desk(kind: 'payouts' | 'disputes', context: CommandContext): Promise<number> {
-  const { payouts, disputes } = await askMarketHost<Desk>(context, 'GET', '/v1/market/operator/desk');
+export async function listOperatorQueue(kind: 'payouts' | 'disputes', context: CommandContext): Promise<number> {
+  const { payouts, disputes } = await askMarketHost<OperatorQueue>(context, 'GET', '/v1/market/operator/desk');
   if (context.json) printJson(kind === 'payouts' ? payouts : disputes);
   else if (kind === 'payouts') {
     for (const { id, amountMicro, to, key } of payouts)
@@ -113,7 +125,7 @@ export async function desk(kind: 'payouts' | 'disputes', context: CommandContext
 
 export async function endPayout(id: string, paid: boolean, context: CommandContext): Promise<number> {
   await operate(context, { kind: 'end-payout', payout: id, paid });
-  return done(
+  return printMarketResult(
     { payout: id, paid },
     paid ? `${id} is paid.` : `${id} is refused, and its credits are available again.`,
     context,
@@ -122,7 +134,7 @@ export async function endPayout(id: string, paid: boolean, context: CommandConte
 
 export async function decide(payment: string, paid: boolean, context: CommandContext): Promise<number> {
   await operate(context, { kind: 'decide', payment, paid });
-  return done({ payment, paid }, `${payment} is ${paid ? '' : 'not '}paid.`, context);
+  return printMarketResult({ payment, paid }, `${payment} is ${paid ? '' : 'not '}paid.`, context);
 }
 
 /**
@@ -139,7 +151,11 @@ export async function verify(
     const after = check.head.number;
     const records =
       (await market?.journal(after)) ??
-      (await askMarketHost<readonly KeptJournalRecord[]>(context, 'GET', `/v1/market/operator/journal?after=${after}`));
+      (await askMarketHost<readonly StoredJournalRecord[]>(
+        context,
+        'GET',
+        `/v1/market/operator/journal?after=${after}`,
+      ));
     for (const record of records) check.take(record);
     if (records.length === 0) break;
   }
@@ -147,7 +163,7 @@ export async function verify(
   const { number, hash } = check.head;
   const what = check.isWhole ? 'every transfer was covered, and the balances sum to 0' : 'the hash chain is intact';
   if (market !== undefined) tell('keep this hash to detect later changes to the journal');
-  return done(
+  return printMarketResult(
     { records: number, hash, isWhole: check.isWhole },
     `${integer(number)} records: ${what}. ${hash}`,
     context,
@@ -156,7 +172,7 @@ export async function verify(
 
 const when = (atS: number): string => new Date(1000 * atS).toISOString().slice(0, 16).replace('T', ' ');
 
-export function done(result: object, sentence: string, { json }: CommandContext): number {
+export function printMarketResult(result: object, sentence: string, { json }: CommandContext): number {
   if (json) printJson(result);
   else print(sentence);
   return 0;

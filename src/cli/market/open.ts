@@ -1,13 +1,13 @@
 import { X509Certificate } from 'node:crypto';
 import path from 'node:path';
-import { keptIdentity } from '../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { MarketClient } from '../../market/agents/market-client.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { readHostAddress } from '../../run/network/host-address.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { CommandContext } from '../common/context.ts';
-import { pageOf } from '../common/host-client.ts';
+import { baseUrlOf } from '../common/host-client.ts';
 
 export interface MarketOptions {
   /** https://HOST:PORT#fingerprint=… */
@@ -27,13 +27,13 @@ export async function openMarket({ market }: MarketOptions, context: CommandCont
       'Pass --market URL, or set HELIOTROPE_MARKET. `heliotrope market serve` prints the address.',
     );
   const key = path.join(stateFolder(context.environment), 'market.key');
-  return MarketClient.open(url, await keptIdentity(key));
+  return MarketClient.open(url, await loadOrCreateIdentity(key));
 }
 
 function ownMarket({ runs }: CommandContext): string | undefined {
   const address = readHostAddress(marketFolder(runs));
   if (address === undefined) return undefined;
   const { certificate } = address;
-  if (certificate === null || certificate === undefined) return pageOf(address);
-  return `${pageOf(address)}/#fingerprint=${new X509Certificate(certificate).fingerprint256.replaceAll(':', '')}`;
+  if (certificate === null || certificate === undefined) return baseUrlOf(address);
+  return `${baseUrlOf(address)}/#fingerprint=${new X509Certificate(certificate).fingerprint256.replaceAll(':', '')}`;
 }

@@ -1,9 +1,9 @@
 import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
-import { priceOf } from '../../market/agents/bid-text.ts';
+import { describeBid } from '../../market/agents/bid-text.ts';
 import { type Conditions, requireRentable, wantsFor } from '../../market/agents/tenant/requirements.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
-import type { Wants } from '../../market/core/model/terms.ts';
+import type { OrderRequirements } from '../../market/core/model/terms.ts';
 import type { QuoteView } from '../../market/server/schema.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Run } from '../../report/api/runs.ts';
@@ -11,7 +11,7 @@ import type { Summary } from '../../report/summary.ts';
 import { readRunFileAndBase } from '../../run/folder/find-model.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { invitationTo } from '../../run/market/invitations.ts';
-import { checkedLines } from '../../run/market/verification-summary.ts';
+import { verificationLines } from '../../run/market/verification-summary.ts';
 import { workloadOf } from '../../run/market/workload.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -19,7 +19,7 @@ import { readJson } from '../../util/files.ts';
 import { count, integer } from '../../util/format.ts';
 import { type CommandContext, print, printJson, stopSignal, tell } from '../common/context.ts';
 import { askAboutRun } from '../common/host-client.ts';
-import { done } from './ledger.ts';
+import { printMarketResult } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { folderOfRun, rentedLines, rentFor } from './rent.ts';
 import { withSdl } from './sdl-option.ts';
@@ -32,7 +32,7 @@ async function plannedWants(
   job: Job,
   folder: string,
   options: Conditions & { readonly islands?: number },
-): Promise<Wants> {
+): Promise<OrderRequirements> {
   const { islands = job.islands } = options;
   const prepared = await prepareRun({ ...job, islands }, folder);
   return { ...wantsFor(job, islands, prepared.parameterCount, options), workload: workloadOf(prepared) };
@@ -53,7 +53,7 @@ export async function plan(
   else {
     for (const { name, islands, tokensPerS, perMTokensMicro, gPerKWh } of found.fit)
       print(
-        `${name.padEnd(24)} ${priceOf({ islands, perMTokensMicro, gPerKWh })}, ${integer(tokensPerS)} tokens/s each`,
+        `${name.padEnd(24)} ${describeBid({ islands, perMTokensMicro, gPerKWh })}, ${integer(tokensPerS)} tokens/s each`,
       );
     for (const sentence of found.sentences) print(sentence);
   }
@@ -93,7 +93,7 @@ function* quoteLines(
     if (!isDepth && level.taken === 0) continue;
     const { name, islands, taken, perMTokensMicro, gPerKWh, chance } = level;
     const hours = `${timeOf(level.fromS)} to ${timeOf(level.untilS)}`;
-    const price = priceOf({ islands: isDepth ? islands : taken, perMTokensMicro, gPerKWh });
+    const price = describeBid({ islands: isDepth ? islands : taken, perMTokensMicro, gPerKWh });
     yield `  ${name.padEnd(24)} ${hours}  ${price}${chance < 0.995 ? `, ${Math.round(100 * chance)} % likely` : ''}`;
   }
   if (depth.length === 0) yield 'No offer matches. To see why: heliotrope market plan RUN.yaml';
@@ -162,7 +162,7 @@ export async function order(
       signal: over.signal,
     });
     if (context.json) printJson(rented);
-    else for (const line of [...rentedLines(rented), ...checkedLines(folder)]) print(line);
+    else for (const line of [...rentedLines(rented), ...verificationLines(folder)]) print(line);
   } finally {
     clearInterval(poll);
   }
@@ -209,7 +209,7 @@ export async function accept(
     islands,
     invitation: await invitationTo(folder, islands, bid.reliability),
   });
-  return done(
+  return printMarketResult(
     { lease: id, islands },
     `Accepted: ${count(islands, 'island')} of ${bid.name} will join ${asked.run.id}. Lease ${id}.`,
     context,

@@ -8,7 +8,7 @@ import { Provider } from '../../market/agents/provider/provider.ts';
 import { formatCredits, MICRO } from '../../market/core/ledger/money.ts';
 import type { Reason } from '../../protocol/standing.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
-import { isRunning, readStanding } from '../../provider/status-file.ts';
+import { isRunning, readSiteStatus } from '../../provider/status-file.ts';
 import { spawnSelf } from '../../run/local/local-run.ts';
 import { earnings, offerOf } from '../../run/market/machine-offer.ts';
 import { measureSpeeds } from '../../run/market/workload.ts';
@@ -115,7 +115,7 @@ const MIN_PAUSE_S = 1_800;
  * pause.
  */
 function restsUntilS(folder: string, nowMs: number): number | undefined {
-  const home = readStanding(folder);
+  const home = readSiteStatus(folder);
   if (home === undefined || !isRunning(home, nowMs)) return undefined;
   const { state, reason, next } = home.standing;
   if (state !== 'away' || !LONG_PAUSE_REASONS.has(reason)) return undefined;
@@ -123,7 +123,7 @@ function restsUntilS(folder: string, nowMs: number): number | undefined {
 }
 
 /** The CLI arguments with which a service restarts this offer. */
-export const offerWords = ({
+export const offerArguments = ({
   market,
   price,
   prices,
@@ -175,7 +175,7 @@ const islandStarter =
       trains,
       // Flush the log first, because the folder may be deleted once this resolves.
       ended: new Promise((settle) => child.once('close', (status) => void log.flush().then(() => settle(status)))),
-      isPaused: () => readStanding(statusFolder)?.standing.state === 'away',
+      isPaused: () => readSiteStatus(statusFolder)?.standing.state === 'away',
       stop: () => void child.stdin!.end(),
     };
   };

@@ -1,4 +1,4 @@
-import { energyWords } from '../../market/agents/lease-energy.ts';
+import { describeLeaseEnergy } from '../../market/agents/lease-energy.ts';
 import { csvOf } from '../../market/core/ledger/csv.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
@@ -24,7 +24,7 @@ export async function receipts(
 
 function lineOf({ id, run, provider, islands, beganS, tokens, billedMicro, energy }: LeaseView, key: string): string {
   const side = provider === key ? 'earned' : 'paid';
-  return `${timeOf(beganS)}  ${id}  ${count(islands, 'island')} for ${run.id}  ${integer(tokens)} tokens  ${side} ${formatCredits(billedMicro)} credits${energyWords(energy)}`;
+  return `${timeOf(beganS)}  ${id}  ${count(islands, 'island')} for ${run.id}  ${integer(tokens)} tokens  ${side} ${formatCredits(billedMicro)} credits${describeLeaseEnergy(energy)}`;
 }
 
 const SOURCES = ['pv', 'battery', 'grid', 'unallocated'] as const;

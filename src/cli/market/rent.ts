@@ -1,11 +1,11 @@
 import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
-import { energyByIsland, energyWords } from '../../market/agents/lease-energy.ts';
+import { describeLeaseEnergy, energyByIsland } from '../../market/agents/lease-energy.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import type { SeenIsland } from '../../market/agents/tenant/lease-monitor.ts';
-import { type Rented, Tenant } from '../../market/agents/tenant/tenant.ts';
+import { type RentalSummary, Tenant } from '../../market/agents/tenant/tenant.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import type { LeaseEnergy, Wants } from '../../market/core/model/terms.ts';
+import type { LeaseEnergy, OrderRequirements } from '../../market/core/model/terms.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
 import type { Preference } from '../../protocol/run-file/market.ts';
 import type { Summary } from '../../report/summary.ts';
@@ -13,7 +13,7 @@ import { writeRental } from '../../run/folder/rental-file.ts';
 import { listRuns } from '../../run/folder/run-folder.ts';
 import { runKeyOf } from '../../run/folder/run-key.ts';
 import { invitationTo, islandsOfLease } from '../../run/market/invitations.ts';
-import { checkNotice, refutedIn } from '../../run/market/verification-summary.ts';
+import { refutedIn, verificationNotice } from '../../run/market/verification-summary.ts';
 import { hostedWorkloadOf } from '../../run/market/workload.ts';
 import { lastServed, readServed } from '../../run/network/addresses.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -26,7 +26,7 @@ import { receiptsOf } from '../common/run-receipts.ts';
 /** Runs a tenant's agent for a run hosted on this machine, using the keys in the run's folder. */
 export async function rentFor(
   folder: string,
-  wants: Wants,
+  wants: OrderRequirements,
   options: {
     readonly client: MarketClient;
     readonly budgetMicro: number;
@@ -36,9 +36,9 @@ export async function rentFor(
     readonly say: (sentence: string) => void;
     readonly signal: AbortSignal;
   },
-): Promise<Rented> {
+): Promise<RentalSummary> {
   const host = await runKeyOf(folder);
-  const notice = checkNotice(folder, wants);
+  const notice = verificationNotice(folder, wants);
   if (notice !== undefined) options.say(notice);
   const tenant = new Tenant({
     ...options,
@@ -100,10 +100,10 @@ export function folderOfRun(id: string, { runs }: CommandContext): string {
   );
 }
 
-export const rentedLines = ({ leases, tokens, billedMicro }: Rented): readonly string[] => [
+export const rentedLines = ({ leases, tokens, billedMicro }: RentalSummary): readonly string[] => [
   `rented on the market: ${integer(tokens)} tokens for ${formatCredits(billedMicro)} credits`,
   ...leases.map(
     ({ id, provider, islands, tokens: own, billedMicro: cost, energy }) =>
-      `  ${id}  ${count(islands, 'island')} of ${provider.slice(0, 8)}…  ${integer(own)} tokens  ${formatCredits(cost)} credits${energyWords(energy)}`,
+      `  ${id}  ${count(islands, 'island')} of ${provider.slice(0, 8)}…  ${integer(own)} tokens  ${formatCredits(cost)} credits${describeLeaseEnergy(energy)}`,
   ),
 ];

@@ -1,4 +1,4 @@
-import { hostOptions, placeOf, type ServeOptions } from '../../api/host-options.ts';
+import { hostOptions, listenAddress, type ServeOptions } from '../../api/host-options.ts';
 import { RunHost } from '../../host/host.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { readHostAddress, writeHostAddress } from '../../run/network/host-address.ts';
@@ -19,7 +19,7 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
   if (options.parent === true) onParentGone(() => controller.abort());
   const folder = marketFolder(context.runs);
   const before = readHostAddress(folder);
-  const at = placeOf(before === undefined ? { ...options, port: options.port ?? MARKET_PORT } : options, before);
+  const at = listenAddress(before === undefined ? { ...options, port: options.port ?? MARKET_PORT } : options, before);
   const host = await RunHost.open({
     // The run options are unused, since this host has no runs.
     ...hostOptions({ ...options, lan: false, wait: 0, lease: 0, storePatience: 0 }, at, context),
@@ -37,7 +37,7 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
     },
   });
   print(host.dashboard.replace('/#', '/market#'));
-  openForBusiness(host, context);
+  announceMarket(host, context);
   tell(
     `listening on ${at.host}:${host.address.listens.port}; to confirm a payment: heliotrope ledger top-up funds:KEY CREDITS`,
   );
@@ -47,7 +47,7 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
 }
 
 /** Saves the market's address for local commands, and prints it. */
-export function openForBusiness(host: RunHost, { runs }: CommandContext): void {
+export function announceMarket(host: RunHost, { runs }: CommandContext): void {
   writeHostAddress(marketFolder(runs), host.address);
   tell(`market address for providers and tenants: --market '${host.marketUrl}'`);
 }

@@ -1,12 +1,12 @@
-import { priceOf } from '../../market/agents/bid-text.ts';
+import { describeBid } from '../../market/agents/bid-text.ts';
 import { fundsOf } from '../../market/core/ledger/accounts.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import type { Mine } from '../../market/server/schema.ts';
-import type { Standing } from '../../protocol/standing.ts';
+import type { ParticipantView } from '../../market/server/schema.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import { count, duration, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';
-import { done } from './ledger.ts';
+import { printMarketResult } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 
 /** Commands that show and change a participant's orders, leases and payments. */
@@ -21,8 +21,8 @@ export async function marketStatus(
   return 0;
 }
 
-function* statusLines(mine: Mine, nowS: number, all: boolean): Generator<string> {
-  const alive = <Row extends { readonly standing: Standing }>(rows: readonly Row[]): readonly Row[] =>
+function* statusLines(mine: ParticipantView, nowS: number, all: boolean): Generator<string> {
+  const alive = <Row extends { readonly standing: ExplainedStatus }>(rows: readonly Row[]): readonly Row[] =>
     rows.filter(({ standing }) => all || !['closed', 'lost'].includes(standing.state));
   yield `${formatCredits(mine.funds.availableMicro)} credits available in the account ${fundsOf(mine.key)}`;
   if (mine.offer !== null)
@@ -33,7 +33,8 @@ function* statusLines(mine: Mine, nowS: number, all: boolean): Generator<string>
     if (!['open', 'closed'].includes(standing.state)) yield* lines('group', id, `of ${deployment}`, standing, nowS);
   for (const { id, wants, room, standing } of alive(mine.orders))
     yield* lines('order', id, `${count(wants.islands, 'island')}, ${room} missing`, standing, nowS);
-  for (const bid of alive(mine.bids)) yield* lines('bid', bid.id, `${bid.name}: ${priceOf(bid)}`, bid.standing, nowS);
+  for (const bid of alive(mine.bids))
+    yield* lines('bid', bid.id, `${bid.name}: ${describeBid(bid)}`, bid.standing, nowS);
   for (const { id, run, islands, tokens, billedMicro, standing } of alive(mine.leases)) {
     const sum = `${integer(tokens)} tokens for ${formatCredits(billedMicro)} credits`;
     yield* lines('lease', id, `${islands} for ${run.id}: ${sum}`, standing, nowS);
@@ -48,7 +49,7 @@ function* lines(
   kind: string,
   id: string,
   what: string,
-  { state, next, fix }: Standing,
+  { state, next, fix }: ExplainedStatus,
   nowS: number,
 ): Generator<string> {
   yield `${kind.padEnd(11)} ${id.padEnd(26)} ${state.padEnd(9)} ${sanitized(what, 200)}`;
@@ -71,14 +72,18 @@ export async function lease(id: string, options: MarketOptions, context: Command
 
 export async function closeLease(id: string, options: MarketOptions, context: CommandContext): Promise<number> {
   await (await openMarket(options, context)).send({ kind: 'close-lease', lease: id });
-  return done({ lease: id, closed: true }, `The lease ${id} is closed. Completed work is still paid.`, context);
+  return printMarketResult(
+    { lease: id, closed: true },
+    `The lease ${id} is closed. Completed work is still paid.`,
+    context,
+  );
 }
 
 export async function audit(id: string, options: MarketOptions, context: CommandContext): Promise<number> {
   const market = await openMarket(options, context);
   await market.send({ kind: 'audit', lease: id });
   const key = market.identity.publicKey;
-  return done(
+  return printMarketResult(
     { lease: id, auditor: key },
     `Audit signed. Tenants who trust you can require it with --signed-by=${key}`,
     context,
@@ -93,7 +98,7 @@ export async function changeGroup(
 ): Promise<number> {
   await (await openMarket(options, context)).send({ kind, group });
   const what = kind === 'pause-group' ? 'is paused: it has no islands, and costs nothing.' : 'takes bids again.';
-  return done({ group, done: kind }, `The group ${group} ${what}`, context);
+  return printMarketResult({ group, done: kind }, `The group ${group} ${what}`, context);
 }
 
 export async function dispute(
@@ -103,5 +108,9 @@ export async function dispute(
   context: CommandContext,
 ): Promise<number> {
   await (await openMarket(options, context)).send({ kind: 'dispute', payment, answer });
-  return done({ payment, disputed: true }, `The dispute of ${payment} awaits the operator's decision.`, context);
+  return printMarketResult(
+    { payment, disputed: true },
+    `The dispute of ${payment} awaits the operator's decision.`,
+    context,
+  );
 }

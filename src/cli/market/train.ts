@@ -1,22 +1,22 @@
 import path from 'node:path';
-import { hostOptions, placeOf, type ServeOptions } from '../../api/host-options.ts';
+import { hostOptions, listenAddress, type ServeOptions } from '../../api/host-options.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { hostRun } from '../../host/serve-one.ts';
 import { type Conditions, requireRentable, wantsFor } from '../../market/agents/tenant/requirements.ts';
-import type { Rented } from '../../market/agents/tenant/tenant.ts';
+import type { RentalSummary } from '../../market/agents/tenant/tenant.ts';
 import { fundsOf } from '../../market/core/ledger/accounts.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import type { ServeLine } from '../../report/records.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
-import { checkedLines } from '../../run/market/verification-summary.ts';
+import { verificationLines } from '../../run/market/verification-summary.ts';
 import { lastServed } from '../../run/network/addresses.ts';
 import { findingsIn } from '../../run/verification/findings-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
-import { NOTHING_YET, ProgressDisplay } from '../live/progress-display.ts';
+import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { rentedLines, rentFor } from './rent.ts';
 import { withSdl } from './sdl-option.ts';
@@ -63,12 +63,12 @@ export async function trainOnMarket(
     );
   const before = folder === undefined ? undefined : lastServed(folder);
   // Listen on all interfaces for remote islands, unless the market is local.
-  const at = placeOf(before !== undefined || client.isHere ? options : { host: '0.0.0.0', ...options }, before);
+  const at = listenAddress(before !== undefined || client.isHere ? options : { host: '0.0.0.0', ...options }, before);
   const stop = new AbortController();
   stopSignal().addEventListener('abort', () => stop.abort());
   const over = new AbortController();
-  let display = new ProgressDisplay(process.stderr, NOTHING_YET, context.environment);
-  let renting: Promise<Rented | undefined> = Promise.resolve(undefined);
+  let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment);
+  let renting: Promise<RentalSummary | undefined> = Promise.resolve(undefined);
   let failure: unknown;
   const begin = (line: ServeLine & { readonly kind: 'serving' }): void => {
     display = new ProgressDisplay(process.stderr, line, context.environment);
@@ -128,7 +128,7 @@ export async function trainOnMarket(
     const where = path.join(path.relative('', context.runs), summary.name);
     for (const line of reportLines(summary, where, colorful(context.environment))) print(line);
     for (const line of rented === undefined ? [] : rentedLines(rented)) print(line);
-    for (const line of checkedLines(path.join(context.runs, summary.name))) print(line);
+    for (const line of verificationLines(path.join(context.runs, summary.name))) print(line);
   }
   if (summary.status === 'interrupted')
     tell(`To resume: heliotrope train --resume ${summary.name} --on market --budget ${options.budget}`);

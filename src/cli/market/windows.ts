@@ -1,11 +1,11 @@
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
-import { NEWCOMER } from '../../market/core/verification-rate.ts';
+import { NEWCOMER_RELIABILITY } from '../../market/core/verification-rate.ts';
 import { invitationTo } from '../../run/market/invitations.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { nextTime } from '../../util/time-of-day.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';
-import { done } from './ledger.ts';
+import { printMarketResult } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { folderOfRun } from './rent.ts';
 
@@ -58,7 +58,7 @@ export async function resell(
       : fromS === undefined
         ? 'is for sale; it keeps training for you until it is sold'
         : `is for sale from ${timeOf(fromS)} on; you keep the hours before that`;
-  return done({ lease, premiumMicro, ...part }, `The lease ${lease} ${what}.`, context);
+  return printMarketResult({ lease, premiumMicro, ...part }, `The lease ${lease} ${what}.`, context);
 }
 
 /** @param order one of this tenant's orders; default: the newest open one */
@@ -82,7 +82,11 @@ export async function takeOver(
   // An order's id is its group's id followed by a number.
   const group = asked.slice(0, asked.lastIndexOf('.'));
   const islands = forSale.find((each) => each.lease === lease)?.islands ?? 1;
-  const invitation = await invitationTo(folderOfRun(run.id, context), islands, NEWCOMER);
+  const invitation = await invitationTo(folderOfRun(run.id, context), islands, NEWCOMER_RELIABILITY);
   const id = await client.send({ kind: 'take-over', lease, group, invitation });
-  return done({ lease: id }, `Taken over: ${count(islands, 'island')} will join ${run.id}. Lease ${id}.`, context);
+  return printMarketResult(
+    { lease: id },
+    `Taken over: ${count(islands, 'island')} will join ${run.id}. Lease ${id}.`,
+    context,
+  );
 }

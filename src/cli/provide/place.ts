@@ -3,7 +3,7 @@ import { HelioError } from '../../util/errors.ts';
 import { parseDegrees } from './quantities.ts';
 
 /** A parsed home location. Only a town has a label and a time zone; a single number is a latitude. */
-export interface Place {
+export interface HomeLocationAnswer {
   readonly latitudeDeg: number;
   readonly longitudeDeg?: number;
   readonly timeZone?: string;
@@ -19,7 +19,7 @@ const signed = (degrees: number, hemisphere = ''): number => (/[SW]/i.test(hemis
  * @param text `Berlin`, `Perth, GB`, `52.5, 13.4`, `40.7 N, 74 W` or `52.5`
  * @throws HelioError HELIO-1006
  */
-export function parsePlace(flag: string, text: string, preferredTimeZone: string): Place {
+export function parsePlace(flag: string, text: string, preferredTimeZone: string): HomeLocationAnswer {
   const [, latitude, northSouth, longitude, eastWest] = COORDINATES.exec(text.trim().replaceAll('−', '-')) ?? [];
   if (latitude !== undefined)
     return {

@@ -1,9 +1,9 @@
 /** The preview that `provide` shows: a simulation of the last 24 hours, today and tomorrow. */
 import { clockTime } from '../../energy/policy/local-time.ts';
 import { watts } from '../../energy/policy/rules.ts';
-import { leastTrainW } from '../../energy/site/site-file.ts';
+import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { assumedCloudFactor, type Rehearsal, rehearse, SLOT_MS } from '../../provider/setup/simulate-site.ts';
+import { assumedCloudFactor, type SiteSimulation, SLOT_MS, simulateSite } from '../../provider/setup/simulate-site.ts';
 import { count, watthours } from '../../util/format.ts';
 import { dayChart } from './chart.ts';
 import type { Readings } from './check-meters.ts';
@@ -19,10 +19,10 @@ export interface Preview {
 /** @param readings what the site's meters report now */
 export function previewOf(site: Site, readings: Readings, nowMs: number, colorful: boolean): Preview {
   const { timeZone } = site.location;
-  const last = rehearse(site, nowMs - DAY_MS, nowMs);
+  const last = simulateSite(site, nowMs - DAY_MS, nowMs);
   const midnight = startOfDay(nowMs, timeZone);
-  const today = rehearse(site, midnight, midnight + DAY_MS);
-  const tomorrow = rehearse(site, midnight + DAY_MS, midnight + 2 * DAY_MS);
+  const today = simulateSite(site, midnight, midnight + DAY_MS);
+  const tomorrow = simulateSite(site, midnight + DAY_MS, midnight + 2 * DAY_MS);
   const json = {
     last24Hours: summaryOf(last, site),
     today: summaryOf(today, site),
@@ -34,7 +34,7 @@ export function previewOf(site: Site, readings: Readings, nowMs: number, colorfu
       ? []
       : [
           '',
-          `The home ${gridW < 0 ? 'exports' : 'imports'} ${watts(Math.abs(gridW))} now. Training needs ${watts(leastTrainW(site.machine))} of solar surplus.`,
+          `The home ${gridW < 0 ? 'exports' : 'imports'} ${watts(Math.abs(gridW))} now. Training needs ${watts(minTrainPowerW(site.machine))} of solar surplus.`,
         ];
   if (isMeteredOnly(site)) return { json, lines: [...now, '', `There is no simulated day: ${METERED_ONLY}.`] };
   const clouds = `${Math.round(100 * assumedCloudFactor(site))} % of a clear sky`;
@@ -58,7 +58,7 @@ const usesSun = ({ policy: { mode } }: Site): boolean => mode === 'sun' || mode 
 const isMeteredOnly = (site: Site): boolean => site.solar === undefined && usesSun(site);
 const METERED_ONLY = 'the meters decide when it trains, and a simulation needs the size of the panels (--roof)';
 
-const summaryOf = (rehearsal: Rehearsal, site: Site) => ({
+const summaryOf = (rehearsal: SiteSimulation, site: Site) => ({
   trainedHours: rehearsal.trainedHours,
   starts: rehearsal.starts,
   computeWh: rehearsal.computeWh,
@@ -70,7 +70,7 @@ const summaryOf = (rehearsal: Rehearsal, site: Site) => ({
   })),
 });
 
-function sentenceOf(rehearsal: Rehearsal, site: Site): string {
+function sentenceOf(rehearsal: SiteSimulation, site: Site): string {
   const { trainedHours, starts, computeWh } = rehearsal;
   if (trainedHours === 0) return `it would not have trained. Reason: ${whyNot(rehearsal, site)}`;
   const sources = [
@@ -83,13 +83,13 @@ function sentenceOf(rehearsal: Rehearsal, site: Site): string {
 }
 
 /** Why the policy did not train even at the moment with the most solar power to spare. */
-function whyNot({ best }: Rehearsal, site: Site): string {
+function whyNot({ best }: SiteSimulation, site: Site): string {
   if (isMeteredOnly(site)) return METERED_ONLY;
   if (best === undefined) return 'no time was simulated';
   const { atMs, pvW, loadW, standing } = best;
   if (standing.reason !== 'no-sun') return (standing.next?.what ?? standing.reason).replace(/\.$/, '');
   if (pvW < 1) return 'the panels produce nothing at this location and time of year';
-  const neededW = leastTrainW(site.machine);
+  const neededW = minTrainPowerW(site.machine);
   const battery = site.battery !== undefined && pvW - loadW >= neededW ? ', the rest charges the battery' : '';
   return `at best (${clockTime(atMs, site.location.timeZone)}) the panels produce ${watts(pvW)}, the household uses ${watts(loadW)}${battery}, and training needs ${watts(neededW)} of surplus`;
 }

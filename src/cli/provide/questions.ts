@@ -1,7 +1,7 @@
 import { MODES, type Mode } from '../../energy/policy/index.ts';
-import { placeOf, systemTimeZone } from '../../provider/setup/time-zones.ts';
+import { systemTimeZone, timeZoneLocation } from '../../provider/setup/time-zones.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type Place, parsePlace } from './place.ts';
+import { type HomeLocationAnswer, parsePlace } from './place.ts';
 import {
   parseDegrees,
   parseEnergy,
@@ -39,7 +39,7 @@ export interface Metered {
   /** A meter for grid or solar power has no value now, such as an inverter at night. */
   readonly isPowerMeterSilent?: boolean;
   /** From Home Assistant's settings. */
-  readonly place?: Place | undefined;
+  readonly place?: HomeLocationAnswer | undefined;
 }
 const NOTHING: Metered = { power: false, battery: false };
 
@@ -97,7 +97,7 @@ const answerWith =
 async function askLocation(
   flags: Flags,
   answer: Answer,
-  known: Place | undefined,
+  known: HomeLocationAnswer | undefined,
 ): Promise<Pick<Answers, 'placeLabel' | 'latitudeDeg' | 'longitudeDeg' | 'timeZone'>> {
   if (flags.town !== undefined && (flags.lat ?? flags.lon) !== undefined)
     throw new HelioError(
@@ -106,8 +106,8 @@ async function askLocation(
       'Use either --town, or --lat and --lon.',
     );
   const timeZone = flags.timeZone ?? known?.timeZone ?? systemTimeZone();
-  const guess = placeOf(timeZone);
-  const place: Place =
+  const guess = timeZoneLocation(timeZone);
+  const place: HomeLocationAnswer =
     flags.lat !== undefined
       ? { latitudeDeg: parseDegrees('--lat', flags.lat, 90) }
       : flags.town === undefined && known !== undefined

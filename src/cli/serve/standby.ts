@@ -12,7 +12,7 @@ import { joinCluster } from './cluster.ts';
 
 const POLL_MS = 500;
 
-export interface StoodBy {
+export interface StandbyOutcome {
   readonly kind: 'free' | 'over' | 'stopped';
   /** Undefined: start or resume from the local runs folder. */
   readonly source?: RunOrigin;
@@ -28,7 +28,7 @@ export async function standBy(
   options: SharedStores & { readonly resume?: string },
   context: CommandContext,
   signal: AbortSignal,
-): Promise<StoodBy> {
+): Promise<StandbyOutcome> {
   const { runs } = context;
   // A standby takes over no other run.
   const cluster = await joinCluster({ ...options, mostRuns: 0 }, context);

@@ -207,7 +207,7 @@ function privacyRules({ outer }: Job): readonly Rule[] {
  * @param before the settings of the last session; earlier versions may lack some
  * @throws HelioError HELIO-1001
  */
-export function checkContinued(before: Partial<OuterSettings>, now: OuterSettings): void {
+export function checkResumedSettings(before: Partial<OuterSettings>, now: OuterSettings): void {
   // An optimizer that is no longer registered may have kept a second buffer.
   const mayKeep = (name: string): boolean => !OUTER_OPTIMIZERS.names.includes(name) || keepsSecond(name);
   const second = (name: string): string | false => mayKeep(name) && name.replace(/^yogi$/, 'adam');

@@ -2,7 +2,7 @@ import { roundsOfOne } from '../../outer/sampling.ts';
 import { chooseSettings, type DifferentialPrivacy, type RunShape, roundsIn, STRATEGIES } from '../../outer/settings.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import { type RunFile, USUAL_MERGES } from '../../protocol/run-file/run-file.ts';
+import { DEFAULT_MERGE_INTERVALS, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { optimizerOf } from './inner-defaults.ts';
 
 /** Defaults for the `outer` settings of a run file. */
@@ -84,12 +84,12 @@ const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFile['oute
 ]);
 
 /** 2-bit runs have shorter rounds, so they validate and checkpoint after twice as many merges, at equal cost. */
-export function asOftenInShortRounds(file: RunFile, innerSteps: number) {
+export function shortRoundIntervals(file: RunFile, innerSteps: number) {
   const isShorter = file.outer.innerSteps === undefined && innerSteps < chooseSettings(shapeOf(file)).innerSteps;
   if (!isShorter) return {};
   return {
-    evaluation: { everyMerges: 2 * USUAL_MERGES.evaluation, ...file.evaluation },
-    checkpoints: { everyMerges: 2 * USUAL_MERGES.checkpoints, ...file.checkpoints },
+    evaluation: { everyMerges: 2 * DEFAULT_MERGE_INTERVALS.evaluation, ...file.evaluation },
+    checkpoints: { everyMerges: 2 * DEFAULT_MERGE_INTERVALS.checkpoints, ...file.checkpoints },
   };
 }
 

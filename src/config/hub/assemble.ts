@@ -7,7 +7,7 @@ import { readModelConfig } from '../../ml/models/model.ts';
 import { weightFiles } from '../../ml/models/shards.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { bytesOf, makeFolder } from '../../util/files.ts';
-import { unusable } from './client.ts';
+import { unusableModel } from './client.ts';
 import type { RepoFile } from './local-cache.ts';
 
 /** Selects the files that a model needs and collects them in a folder, verifying each hash. */
@@ -39,14 +39,18 @@ export interface ModelSource {
 export async function assemble(source: ModelSource, folder: string, isExternal: boolean): Promise<number> {
   const { name, files } = source;
   if (!files.some((file) => file.path === SINGLE || file.path === INDEX))
-    throw unusable(name, 'has no model.safetensors', 'Name a model that has one: most that were made since 2023 do.');
+    throw unusableModel(
+      name,
+      'has no model.safetensors',
+      'Name a model that has one: most that were made since 2023 do.',
+    );
   makeFolder(folder);
   const beside = files.filter((file) => METADATA_FILE.test(file.path));
   const reused = await gather(source, beside, folder);
   // Validate the config before downloading gigabytes of weights.
   if (!isExternal) {
     const config = path.join(folder, 'config.json');
-    if (!existsSync(config)) throw unusable(name, 'has no config.json', 'Name a language model.');
+    if (!existsSync(config)) throw unusableModel(name, 'has no config.json', 'Name a language model.');
     readModelConfig(configReader(readFileSync(config, 'utf8'), `${name}/config.json`));
   }
   return reused + (await gather(source, weightsOf(source, folder), folder));
@@ -60,7 +64,7 @@ function weightsOf({ name, files }: ModelSource, folder: string): readonly RepoF
   if (missing === undefined) return wanted.map((file) => available.get(file)!);
   const single = available.get(SINGLE);
   if (single === undefined)
-    throw unusable(
+    throw unusableModel(
       name,
       `lacks ${JSON.stringify(missing)}, which its ${INDEX} names`,
       'Name another revision or model.',
@@ -84,7 +88,7 @@ async function gather(source: ModelSource, files: readonly RepoFile[], folder: s
   const bytes = missing.reduce((sum, file) => sum + rest(file), 0);
   const { bavail, bsize } = statfsSync(folder);
   if (bytes > 0 && bytes > bavail * bsize - RESERVED_BYTES)
-    throw unusable(
+    throw unusableModel(
       source.name,
       `needs ${(bytes / 1e9).toFixed(1)} GB, more than is free on the disk`,
       `Free some space, or set HELIOTROPE_HOME to another disk (the model is stored in ${path.dirname(folder)}).`,

@@ -42,7 +42,7 @@ const LOG_IN = 'log in with `hf auth login`, or set HF_TOKEN';
 
 export type RepoKind = 'model' | 'data set';
 
-export const unusable = (name: string, why: string, remedy: string): HelioError =>
+export const unusableModel = (name: string, why: string, remedy: string): HelioError =>
   new HelioError('HELIO-3001', `The model ${name} ${why}.`, remedy);
 
 /** The Hub refused a request or did not respond. A cached copy may still be usable. */

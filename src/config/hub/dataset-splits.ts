@@ -43,12 +43,16 @@ export function filesOfSplit(name: DatasetName, cardConfigs: unknown, allPaths: 
   if (name.glob !== undefined) return { paths: matching([name.glob, `${name.glob}/**`], paths) };
   const config = chooseConfig(name, configsOf(name, cardConfigs));
   if (config.filters != null)
-    throw refusal(name, 'filters its rows in its card, which is not supported', 'Export the filtered rows to a file.');
+    throw datasetError(
+      name,
+      'filters its rows in its card, which is not supported',
+      'Export the filtered rows to a file.',
+    );
   const splits = splitsOf(config, paths);
   const { split = 'train' } = name;
   const files = splits.get(split);
   if (files !== undefined) return { config: config.config_name, split, paths: files };
-  throw refusal(
+  throw datasetError(
     name,
     `has no split ${shownName(split)} in configuration ${shownName(config.config_name)}; it has ${listed([...splits.keys()])}`,
     'Name one of them: split=SPLIT.',
@@ -71,7 +75,11 @@ export function convertedConfigs(paths: readonly string[]): unknown {
 function configsOf(name: DatasetName, cardConfigs: unknown): readonly CardConfig[] {
   const { data } = configsSchema.safeParse(cardConfigs ?? []);
   if (data === undefined)
-    throw refusal(name, 'has a card whose "configs" cannot be read', 'Name its files: OWNER/NAME/FOLDER/*.parquet.');
+    throw datasetError(
+      name,
+      'has a card whose "configs" cannot be read',
+      'Name its files: OWNER/NAME/FOLDER/*.parquet.',
+    );
   return data.length === 0 ? [{ config_name: 'default' }] : data;
 }
 
@@ -84,7 +92,7 @@ function chooseConfig(name: DatasetName, configs: readonly CardConfig[]): CardCo
   if (fitting.length === 1) return fitting[0]!;
   const missing = name.config === undefined ? 'default configuration' : `configuration ${shownName(name.config)}`;
   const names = listed(configs.map((config) => config.config_name));
-  throw refusal(name, `has no ${missing}; it has ${names}`, 'Name one of them: OWNER/NAME?config=CONFIG.');
+  throw datasetError(name, `has no ${missing}; it has ${names}`, 'Name one of them: OWNER/NAME?config=CONFIG.');
 }
 
 function splitsOf({ data_dir: folder, data_files: files }: CardConfig, paths: readonly string[]): Splits {
@@ -175,5 +183,5 @@ function listed(names: readonly string[]): string {
   return names.slice(0, MAX_LISTED).map(shownName).join(', ') + more || 'none';
 }
 
-export const refusal = ({ repo }: DatasetName, why: string, remedy: string): HelioError =>
+export const datasetError = ({ repo }: DatasetName, why: string, remedy: string): HelioError =>
   new HelioError('HELIO-1003', `The data set ${repo} ${why}.`, remedy);

@@ -1,7 +1,7 @@
 import { closeSync, existsSync, openSync, readSync, statfsSync } from 'node:fs';
 import path from 'node:path';
 import { countLines } from '../../data/text/text-file.ts';
-import { keepCached, prepareCache } from '../../data/text/unpack.ts';
+import { prepareCache, touchCached } from '../../data/text/unpack.ts';
 import { counted } from '../../formats/problems.ts';
 import { namedData, withData } from '../../island/core/data-access.ts';
 import {
@@ -16,7 +16,7 @@ import type { DownloadOptions } from '../../island/node/data/web-files.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { bytesOf, writePieces, writeWhole } from '../../util/files.ts';
+import { bytesOf, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
 import { HubUnavailable } from './client.ts';
 import { DatasetClient, type DatasetFile } from './dataset-client.ts';
 import {
@@ -27,7 +27,7 @@ import {
   MIN_SHUFFLE_TOKENS,
   parseDatasetName,
 } from './dataset-name.ts';
-import { convertedConfigs, filesOfSplit, refusal } from './dataset-splits.ts';
+import { convertedConfigs, datasetError, filesOfSplit } from './dataset-splits.ts';
 import { isOffline } from './local-cache.ts';
 import { type RemoteRowGroup, sampleRowGroups, shownPath } from './row-groups.ts';
 
@@ -120,7 +120,7 @@ async function fetchDataset(
   const hasStreamOption = (name.cacheGB ?? name.shuffleTokens) !== undefined;
   const obstacle = cannotStream ?? (isOffline(environment) ? 'offline mode is on' : undefined);
   if (hasStreamOption && obstacle !== undefined)
-    throw refusal(name, `cannot be streamed: ${obstacle}`, 'A new run can use a fixed sample: set only maxGB.');
+    throw datasetError(name, `cannot be streamed: ${obstacle}`, 'A new run can use a fixed sample: set only maxGB.');
   const isSized = (name.maxGB ?? name.rowGroups) !== undefined;
   const mayStream = hasStreamOption || (!isSized && cannotStream === undefined);
   const cacheBytes = 1e9 * (name.cacheGB ?? DEFAULT_CACHE_GB);
@@ -129,7 +129,7 @@ async function fetchDataset(
   const need = mayStream ? sample : wholeRun;
   const cached = cachedDatasetFiles(named, field);
   if (cached !== undefined) {
-    for (const file of [...cached, manifestFileOf(named, field)]) keepCached(file);
+    for (const file of [...cached, manifestFileOf(named, field)]) touchCached(file);
     return { pinned: named, notices: [] };
   }
   if (isOffline(environment)) {
@@ -144,12 +144,12 @@ async function fetchDataset(
     ...options,
     say,
   });
-  if (taken.length === 0) throw refusal(name, 'has no rows in this split', 'Choose another split.');
+  if (taken.length === 0) throw datasetError(name, 'has no rows in this split', 'Choose another split.');
   const { repo, glob } = name;
   const isStreamed = mayStream && (end === 'enough' || isSized);
   if (isStreamed && bytes > SAMPLE_SHARE.max * cacheBytes) {
     const remedy = `Set cacheGB to ${((1.1 * bytes) / SAMPLE_SHARE.max / 1e9).toPrecision(2)} or more.`;
-    throw refusal(name, `has row groups that are too large for a cache of ${sizeText(cacheBytes)}`, remedy);
+    throw datasetError(name, `has row groups that are too large for a cache of ${sizeText(cacheBytes)}`, remedy);
   }
   const fitting = Math.max(MIN_SHUFFLE_TOKENS, Math.min(DEFAULT_SHUFFLE_TOKENS, Math.floor(cacheBytes / 32)));
   const stream = isStreamed ? { cacheGB: name.cacheGB, shuffleTokens: name.shuffleTokens ?? fitting } : {};
@@ -161,7 +161,7 @@ async function fetchDataset(
   const manifest: DatasetManifest = taken.map(({ name, bytes, parquetBytes }) =>
     isStreamed ? { name, bytes, share: parquetBytes / splitBytes } : { name, bytes },
   );
-  writeWhole(manifestFileOf(pinned, field), JSON.stringify(manifest));
+  writeFileAtomic(manifestFileOf(pinned, field), JSON.stringify(manifest));
   const amount = `${counted(rows, 'row')} (${sizeText(bytes)} of text)`;
   const used = new Set(taken.map(({ file }) => file)).size;
   const whole = `${counted(files.length, 'file')} (${sizeText(splitBytes)} of Parquet)`;
@@ -193,7 +193,7 @@ export async function findParquet(name: DatasetName, connect: (revision: string)
   const found = await at(name.revision ?? 'main');
   const other = found.paths.find((file) => !isParquet(file));
   if (other === undefined && found.paths.length > 0) return found;
-  const notParquet = refusal(
+  const notParquet = datasetError(
     name,
     other === undefined
       ? 'has no such data files'
@@ -247,7 +247,7 @@ async function cacheRowGroups(
         .slice(0, 100);
       const key = cacheKeyOf(name.repo, name.revision, file.path, group.columns);
       const target = path.join(folder, `${key}-${label}-group-${index}.jsonl`);
-      if (existsSync(target) && isIntact(target, group.rows)) keepCached(target);
+      if (existsSync(target) && isIntact(target, group.rows)) touchCached(target);
       else {
         const lines = await group.lines();
         const size = lines.reduce((sum, line) => sum + Buffer.byteLength(line), 0);
@@ -262,7 +262,7 @@ async function cacheRowGroups(
             'Free some space, or set HELIOTROPE_HOME to a folder on another disk. A new run can request less with maxGB.',
           );
         }
-        writePieces(target, inPieces(lines), 0o600);
+        writePiecesAtomic(target, inPieces(lines), 0o600);
       }
       taken.push({ file, index, name: path.basename(target), bytes: bytesOf(target), parquetBytes });
       bytes += bytesOf(target);
@@ -276,7 +276,7 @@ async function cacheRowGroups(
     throw explainSystemError(error, `cache the data set ${name.repo} in ${folder}`);
   }
   if (name.rowGroups === undefined) return result('all');
-  throw refusal(name, `has ${counted(taken.length, 'row group')}, not ${name.rowGroups}`, 'Leave rowGroups out.');
+  throw datasetError(name, `has ${counted(taken.length, 'row group')}, not ${name.rowGroups}`, 'Leave rowGroups out.');
 }
 
 /** Whether a cached file still has all its rows. */

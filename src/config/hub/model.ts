@@ -6,7 +6,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder } from '../../util/files.ts';
 import { assemble, type ModelSource } from './assemble.ts';
-import { HubClient, HubUnavailable, unusable } from './client.ts';
+import { HubClient, HubUnavailable, unusableModel } from './client.ts';
 import { HubCache, isOffline } from './local-cache.ts';
 import { type HubModel, hubModelOf, hubNameOf, parseHubName } from './names.ts';
 
@@ -18,7 +18,7 @@ export { hubModelOf, hubNameOf };
 export const nameOfModel = (named: string): string => hubNameOf(named) ?? named;
 
 /** Resolves a model name in a run file: a local folder if one exists, otherwise the `hf://` name. */
-export const asNamed = (named: string, folder: string): string =>
+export const resolveModelName = (named: string, folder: string): string =>
   existsSync(path.resolve(folder, named)) ? named : (hubModelOf(named) ?? named);
 
 /** The folder in which a model is, or will be after its download. @param folder base of relative paths */
@@ -110,7 +110,7 @@ async function copyFromCache(place: string, model: HubModel, cache: HubCache, op
     name: model.name,
     files,
     localCopies: (wanted) => files.filter((file) => file.path === wanted.path).map((file) => file.source),
-    download: (file) => Promise.reject(unusable(model.name, `has a damaged ${file.path}`, 'Download it again.')),
+    download: (file) => Promise.reject(unusableModel(model.name, `has a damaged ${file.path}`, 'Download it again.')),
   };
   const staging = `${place}.cached`;
   rmSync(staging, { recursive: true, force: true });

@@ -6,15 +6,21 @@ import { loadPlugins } from '../../util/plugins.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { hashOf } from '../store/blobs.ts';
-import { Aggregation, type AggregationSettings, type ChunkSum, type LeftSum, type Measured } from './aggregation.ts';
+import {
+  Aggregation,
+  type AggregationSettings,
+  type ChunkSum,
+  type MaskedSumInput,
+  type UpdateNorm,
+} from './aggregation.ts';
 import { SpillBuffer } from './spill-buffer.ts';
-import { PlacedPieces, type StatePart, type StatePiece } from './state-pieces.ts';
+import { StateLoader, type StatePart, type StatePiece } from './state-pieces.ts';
 import type { Digest, MergeResult } from './worker-aggregation.ts';
 
 /** The worker thread behind `WorkerAggregation`. Result buffers are transferred, not copied. */
 let aggregation: Aggregation | undefined;
 /** Set while the initial state is loading. */
-let placed: PlacedPieces | undefined;
+let placed: StateLoader | undefined;
 
 /** Cached hashes, by fragment. */
 const digests: Digest[] = [];
@@ -32,7 +38,7 @@ const calls = {
     bufferBytes: number,
   ): void {
     const made = new Aggregation(fragments, settings, { steps }, () => new SpillBuffer(bufferBytes / fragments.length));
-    placed = new PlacedPieces(fragments, (part, fragment) => made.array(part, fragment));
+    placed = new StateLoader(fragments, (part, fragment) => made.array(part, fragment));
     aggregation = made;
   },
   place: (piece: StatePiece): void => placed!.put(piece),
@@ -40,12 +46,12 @@ const calls = {
     placed!.requireAll();
     placed = undefined;
   },
-  contribute: (fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Measured =>
+  contribute: (fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): UpdateNorm =>
     aggregation!.contribute(fragment, island, encoded, maxNorm),
   merge: (...given: Parameters<Aggregation['merge']>): MergeResult => withHash(aggregation!.merge(...given)),
   contributeMasked: (fragment: number, session: string, island: string, payload: Uint8Array<ArrayBuffer>): void =>
     aggregation!.contributeMasked(fragment, session, island, payload),
-  mergeSum: (fragment: number, sum: LeftSum): MergeResult => withHash(aggregation!.mergeSum(fragment, sum)),
+  mergeSum: (fragment: number, sum: MaskedSumInput): MergeResult => withHash(aggregation!.mergeSum(fragment, sum)),
   takeChunk: (fragment: number, sum: ChunkSum): boolean => aggregation!.takeChunk(fragment, sum),
   dropChunks: (fragment: number): void => aggregation!.dropChunks(fragment),
   mergeReduced: (...given: Parameters<Aggregation['mergeReduced']>): MergeResult =>

@@ -55,7 +55,7 @@ const MAX_SAMPLED = 64;
 const memoryBuffer = (): PayloadBuffer => ({ put: (payload) => () => payload, clear: () => {} });
 
 /** The inputs of a secure sum: its contributors, and the masks that do not cancel. */
-export interface OpenedSum {
+export interface UnmaskedSum {
   readonly islands: readonly string[];
   readonly masks: readonly Mask[];
   /** Number of participants for which the fixed-point encoding leaves headroom. */
@@ -65,7 +65,7 @@ export interface OpenedSum {
 }
 
 /** A secure sum whose remaining masks may already be summed into one array. */
-export type LeftSum = Omit<OpenedSum, 'masks'> & { readonly masks: readonly Mask[] | Uint32Array };
+export type MaskedSumInput = Omit<UnmaskedSum, 'masks'> & { readonly masks: readonly Mask[] | Uint32Array };
 
 interface PendingUpdate {
   readonly form: EncodedFragment['form'];
@@ -85,7 +85,7 @@ export interface ChunkSum {
 }
 
 /** The norm ‖Δₘ‖ of an update, and whether the update was stored for the merge. */
-export interface Measured {
+export interface UpdateNorm {
   readonly length: number;
   readonly kept: boolean;
 }
@@ -185,7 +185,12 @@ export class Aggregation {
    * @throws HelioError HELIO-4004 if it cannot be decoded, HELIO-4008 if it is not finite, HELIO-3002 to 3004 if it
    * cannot be stored
    */
-  contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm = Number.POSITIVE_INFINITY): Measured {
+  contribute(
+    fragment: number,
+    island: string,
+    encoded: EncodedFragment,
+    maxNorm = Number.POSITIVE_INFINITY,
+  ): UpdateNorm {
     const { up, global } = this.#states[fragment]!;
     const codec = up.find(({ name }) => name === encoded.codec);
     if (codec === undefined)
@@ -368,7 +373,7 @@ export class Aggregation {
    * Unmasks a secure sum and merges its mean (for federated analytics, the sum itself) as one pseudo-gradient. The
    * individual updates stay hidden.
    */
-  mergeSum(fragment: number, { islands, masks, sites, clipScale = 1 }: LeftSum): Merged {
+  mergeSum(fragment: number, { islands, masks, sites, clipScale = 1 }: MaskedSumInput): Merged {
     const { payloads } = this.#masked[fragment]!;
     const { secureAggregation, differentialPrivacy } = this.#settings;
     const { elements } = this.fragments[fragment]!;

@@ -6,10 +6,10 @@ import { ThreadClient } from '../../util/threads.ts';
 const MIN_WORDS = 2 ** 30;
 
 /** Whether to sum the masks in threads. A large sum with dropouts has tens of thousands of masks. */
-export const areMany = (masks: readonly Mask[], words: number): boolean => masks.length * words >= MIN_WORDS;
+export const needsMaskThreads = (masks: readonly Mask[], words: number): boolean => masks.length * words >= MIN_WORDS;
 
 /** Sums masks on all CPU cores, with one slice of the words per thread. */
-export async function addUpMasks(masks: readonly Mask[], words: number): Promise<Uint32Array> {
+export async function sumMasksInThreads(masks: readonly Mask[], words: number): Promise<Uint32Array> {
   const each = MASK_CHUNK * Math.ceil(words / MASK_CHUNK / availableParallelism());
   const sum = new Uint32Array(words);
   const threads = Array.from(

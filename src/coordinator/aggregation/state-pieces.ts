@@ -53,7 +53,7 @@ export function* piecesOf(
       let offset = 0;
       for (const { name, elements } of tensors) {
         const array = arrays.get(name);
-        if (array?.length !== elements) throw unfitting(name, array?.length, elements);
+        if (array?.length !== elements) throw tensorSizeMismatch(name, array?.length, elements);
         yield* cut(part, fragment, offset, array);
         offset += elements;
       }
@@ -68,7 +68,7 @@ function* cut(part: StatePart, fragment: number, offset: number, array: Float32A
 }
 
 /** The fragment, offset and shape of each tensor, by name. */
-export function placesOf(fragments: readonly Fragment[]) {
+export function tensorOffsets(fragments: readonly Fragment[]) {
   const places = new Map<
     string,
     {
@@ -89,7 +89,7 @@ export function placesOf(fragments: readonly Fragment[]) {
 }
 
 /** Copies pieces into their arrays, and checks that none is missing. */
-export class PlacedPieces {
+export class StateLoader {
   readonly #fragments: readonly Fragment[];
   readonly #array: (part: StatePart, fragment: number) => Float32Array;
   readonly #placed = new Map<string, number>();
@@ -105,7 +105,8 @@ export class PlacedPieces {
     const array = this.#array(part, fragment);
     // The settings have changed since: this part is no longer kept.
     if (array.length === 0) return;
-    if (offset + data.length > array.length) throw unfitting(`${part} ${fragment}`, offset + data.length, array.length);
+    if (offset + data.length > array.length)
+      throw tensorSizeMismatch(`${part} ${fragment}`, offset + data.length, array.length);
     array.set(data, offset);
     const key = `${part} ${fragment}`;
     this.#placed.set(key, (this.#placed.get(key) ?? 0) + data.length);
@@ -117,13 +118,13 @@ export class PlacedPieces {
       for (const part of STATE_PARTS) {
         const [placed, wanted] = [this.#placed.get(`${part} ${fragment}`) ?? 0, this.#array(part, fragment).length];
         if (placed !== wanted && (part === 'parameters' || placed > 0))
-          throw unfitting(`${part} ${fragment}`, placed, wanted);
+          throw tensorSizeMismatch(`${part} ${fragment}`, placed, wanted);
       }
     }
   }
 }
 
-export const unfitting = (name: string, found: number | undefined, wanted: number): HelioError =>
+export const tensorSizeMismatch = (name: string, found: number | undefined, wanted: number): HelioError =>
   new HelioError(
     'HELIO-3001',
     `Tensor ${name} has ${found ?? 'no'} elements, but ${wanted} are expected.`,

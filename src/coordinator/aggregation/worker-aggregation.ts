@@ -7,11 +7,11 @@ import {
   Aggregation,
   type AggregationSettings,
   type ChunkSum,
-  type LeftSum,
-  type Measured,
-  type OpenedSum,
+  type MaskedSumInput,
+  type UnmaskedSum,
+  type UpdateNorm,
 } from './aggregation.ts';
-import { addUpMasks, areMany } from './mask-threads.ts';
+import { needsMaskThreads, sumMasksInThreads } from './mask-threads.ts';
 import { type AggregationState, piecesOf, type StatePart, type StatePieces } from './state-pieces.ts';
 
 /** The encoded broadcast, and the averaged float32 pseudo-gradient with its hash, for the store. */
@@ -72,7 +72,7 @@ export class WorkerAggregation {
   }
 
   /** @throws HelioError HELIO-4004 if it cannot be decoded. @see Aggregation.contribute */
-  contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Promise<Measured> {
+  contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Promise<UpdateNorm> {
     return this.#thread.call('contribute', [fragment, island, encoded, maxNorm], [encoded.payload.buffer]);
   }
 
@@ -90,12 +90,14 @@ export class WorkerAggregation {
   }
 
   /** A large set of masks is first summed in other threads. No other call may be made meanwhile. */
-  mergeSum(fragment: number, sum: OpenedSum): Promise<MergeResult> {
-    const merge = (masks: LeftSum['masks']): Promise<MergeResult> =>
+  mergeSum(fragment: number, sum: UnmaskedSum): Promise<MergeResult> {
+    const merge = (masks: MaskedSumInput['masks']): Promise<MergeResult> =>
       this.#thread.call('mergeSum', [fragment, { ...sum, masks }]);
     const words = wordsOf(this.fragments[fragment]!.elements);
     // Exact integers span two words, and their masks are added with carry.
-    return !this.#isWhole && areMany(sum.masks, words) ? addUpMasks(sum.masks, words).then(merge) : merge(sum.masks);
+    return !this.#isWhole && needsMaskThreads(sum.masks, words)
+      ? sumMasksInThreads(sum.masks, words).then(merge)
+      : merge(sum.masks);
   }
 
   /** @throws HelioError HELIO-4004 when its size is wrong. @see Aggregation.takeChunk */

@@ -6,14 +6,14 @@ import { bearerAuth } from 'hono/bearer-auth';
 import { bodyLimit } from 'hono/body-limit';
 import { codeRoutes, type JoinCodeServer } from '../../net/join-code-routes.ts';
 import { type LinkQuality, linkQualitySchema } from '../../protocol/link-quality.ts';
-import { standingSchema } from '../../protocol/standing.ts';
+import { explainedStatusSchema } from '../../protocol/standing.ts';
 import { HelioError } from '../../util/errors.ts';
 import { allIslands } from '../core/roster.ts';
 import { siteQualitySchema } from '../core/site-quality.ts';
 import type { Island, RunSettings, RunState } from '../core/state.ts';
 import { isOver, runStepOf } from '../core/state.ts';
 import {
-  type Factors,
+  type EnergyFactors,
   islandShare,
   islandShareSchema,
   type RunEnergy,
@@ -24,7 +24,7 @@ import { addPlanRoute, PLAN_PATH } from '../features/energy/server-routes.ts';
 import type { JoinRequest } from '../server/join-requests.ts';
 import type { Machine } from '../server/peer.ts';
 import { addHostRoutes, HOST_PATHS, type HostRouteHandlers } from './host-routes.ts';
-import { standingOf } from './island-status.ts';
+import { islandStatusOf } from './island-status.ts';
 import type { RunMetrics } from './metrics.ts';
 
 /** Options of the coordinator's HTTP API (health, metrics, status, administration), which shares the WebSocket port. */
@@ -49,7 +49,7 @@ export interface HttpOptions {
   readonly isHost: (socket: Socket) => void;
   readonly settings: RunSettings;
   readonly energy: () => RunEnergy;
-  readonly factors: Factors;
+  readonly factors: EnergyFactors;
   readonly host: HostRouteHandlers;
   /** Why the run cannot proceed now, or null. */
   readonly ready: () => Promise<string | null>;
@@ -90,7 +90,7 @@ const statusSchema = z
         step: z.int().nullable(),
         tokens: z.int(),
         offences: z.int(),
-        standing: standingSchema,
+        standing: explainedStatusSchema,
         /** The relay that it connects through. */
         relay: z.string().optional(),
         /** For a disconnected away island: Unix time of its last status report, which may be outdated. */
@@ -170,7 +170,7 @@ const DEPRECATED_ROUTES = {
 } as const;
 const JOIN_REQUEST_PATHS = ['/v1/join-requests', '/v1/join-requests/*', '/v1/knocks', '/v1/knocks/*'];
 
-export function httpSide(options: HttpOptions): OpenAPIHono {
+export function coordinatorApi(options: HttpOptions): OpenAPIHono {
   const { version, adminToken, metrics } = options;
   const app = new OpenAPIHono({
     defaultHook: (result, c) => (result.success ? undefined : c.json({ error: z.prettifyError(result.error) }, 400)),
@@ -256,7 +256,7 @@ function statusOf({
     relays: [...relays()],
     islands: allIslands(state.islands).map((each) => ({
       ...shown(each),
-      standing: standingOf(settings, state, each, machines.get(each.name)?.host),
+      standing: islandStatusOf(settings, state, each, machines.get(each.name)?.host),
       ...(machines.get(each.name)?.relay === undefined ? {} : { relay: machines.get(each.name)!.relay }),
       asleepSinceS: each.status === 'away' && each.rest?.connected === false ? (each.toldS ?? null) : null,
       energy: islandShare(each, factors),

@@ -1,31 +1,36 @@
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
-import { type Standing, standing } from '../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../protocol/standing.ts';
 import { entryOf } from '../core/persistent-map.ts';
 import { isPicked } from '../core/sampling.ts';
 import type { Island, RunSettings, RunState } from '../core/state.ts';
 import { isOver, nextMergeStepOf, runStepOf } from '../core/state.ts';
 import { hasUsualLink } from '../features/butterfly/merge.ts';
-import { CATCHES_UP } from '../features/slow-links/backpressure.ts';
+import { CATCHING_UP } from '../features/slow-links/backpressure.ts';
 
-export const RUN_IS_OVER = standing('finished', 'run-is-over', 'The run is over.');
+export const RUN_IS_OVER = explainedStatus('finished', 'run-is-over', 'The run is over.');
 
 /** An island's platform. */
 type Host = (IslandMessage & { readonly kind: 'hello' })['host'];
 
 /** An island's status and its explanation, for the CLI and the dashboard. A pure function of the run's state. */
-export function standingOf(settings: RunSettings, state: RunState, island: Island, host: Host = 'process'): Standing {
+export function islandStatusOf(
+  settings: RunSettings,
+  state: RunState,
+  island: Island,
+  host: Host = 'process',
+): ExplainedStatus {
   const { status, told, key } = island;
   const banned = key === '' ? undefined : entryOf(state.banned, key);
   // A run that was moved without keys records the ban only under the island's name.
   if (banned !== undefined || island.left === 'offences')
-    return standing('banned', 'offences', banned ?? 'repeated protocol violations');
+    return explainedStatus('banned', 'offences', banned ?? 'repeated protocol violations');
   // Once the run is over, every participant counts as finished, even if it left earlier.
   if (isOver(state.phase) && island.sentAway !== true) return RUN_IS_OVER;
   switch (status) {
     case 'joining': {
       const known = island.joins > 1 ? 'connected-again' : 'new';
-      return standing(
+      return explainedStatus(
         'joining',
         known,
         'It downloads the model, reads its data, and contributes from the next merge on.',
@@ -35,42 +40,42 @@ export function standingOf(settings: RunSettings, state: RunState, island: Islan
       return trainingStatus(settings, state, island);
     case 'away':
       // An island must not suggest commands to the host.
-      return told === undefined ? standing('away', 'policy', null) : { ...told, fix: null };
+      return told === undefined ? explainedStatus('away', 'policy', null) : { ...told, fix: null };
     case 'gone':
       return goneStatus(island, host);
   }
 }
 
-function trainingStatus(settings: RunSettings, state: RunState, island: Island): Standing {
+function trainingStatus(settings: RunSettings, state: RunState, island: Island): ExplainedStatus {
   const { phase, islands } = state;
   const { expectedIslands, awaitedIslands = expectedIslands, outer, steps } = settings;
   const readyCount = `${islands.training.size} of ${awaitedIslands} islands are ready`;
   if (phase === 'gathering')
-    return standing('holding', 'run-gathers', `Training begins when all are ready: ${readyCount}.`);
+    return explainedStatus('holding', 'run-gathers', `Training begins when all are ready: ${readyCount}.`);
   if (phase === 'measuring' || phase === 'concluding')
-    return standing('holding', 'run-validates', 'The model is being evaluated on the validation data.');
+    return explainedStatus('holding', 'run-validates', 'The model is being evaluated on the validation data.');
   if (phase === 'paused')
-    return standing(
+    return explainedStatus(
       'training',
       'below-quorum',
       `The next merge waits for a quorum of ${outer.quorum}; connected: ${islands.training.size}.`,
     );
   if (!isPicked({ settings, state }, 0, island.name))
-    return standing(
+    return explainedStatus(
       'holding',
       'waits-for-turn',
       'Other islands train this round. This one waits to be selected for a later round.',
     );
-  if (island.downlink?.holds) return CATCHES_UP;
+  if (island.downlink?.holds) return CATCHING_UP;
   const due = island.due.every((at) => at !== null);
   const at = nextMergeStepOf(state);
   return due
-    ? standing(
+    ? explainedStatus(
         'holding',
         'waits-for-merge',
         `It has uploaded its update, or is about to. The merge is at ${stepText(at, steps)}.`,
       )
-    : standing(
+    : explainedStatus(
         'training',
         'at-work',
         `Its next merge is at ${stepText(at, steps)}; the run is at ${runStepOf(state).toLocaleString('en-US')}.${describeRoute(settings, island)}`,
@@ -93,11 +98,11 @@ const COMES_BACK: Readonly<Record<Host, string>> = {
   cluster: 'It continues when its program is started again.',
 };
 
-function goneStatus({ left = 'left', name, sentAway }: Island, host: Host): Standing {
+function goneStatus({ left = 'left', name, sentAway }: Island, host: Host): ExplainedStatus {
   if (sentAway === true)
-    return standing('gone', 'invitation-revoked', 'It joined with an invitation that was revoked.');
-  if (left === 'reviewed') return standing('away', left, 'It has reviewed the run, and has not joined yet.');
+    return explainedStatus('gone', 'invitation-revoked', 'It joined with an invitation that was revoked.');
+  if (left === 'reviewed') return explainedStatus('away', left, 'It has reviewed the run, and has not joined yet.');
   // A rejoin command can be suggested only for an island that runs the Heliotrope CLI.
   const runsCli = host === 'process' && (left === 'left' || left === 'lease-expired');
-  return standing('gone', left, COMES_BACK[host], runsCli ? `heliotrope join LINK --name ${name}` : null);
+  return explainedStatus('gone', left, COMES_BACK[host], runsCli ? `heliotrope join LINK --name ${name}` : null);
 }

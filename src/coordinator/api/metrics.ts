@@ -7,7 +7,7 @@ import { runStepOf } from '../core/state.ts';
 import type { RunEnergy } from '../features/energy/run-energy.ts';
 
 /** Values that are read at scrape time. */
-export interface Observed {
+export interface MetricSources {
   readonly state: RunState;
   readonly connections: number;
   /** Unauthenticated connections. */
@@ -32,7 +32,7 @@ const PHASES: readonly Phase[] = [
 const SECONDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];
 
 /** Deprecated names of four counters. They were released as gauges, and stay gauges. */
-const DEPRECATED_GAUGES: readonly (readonly [name: string, value: (observed: Observed) => number])[] = [
+const DEPRECATED_GAUGES: readonly (readonly [name: string, value: (observed: MetricSources) => number])[] = [
   ['heliotrope_merges', ({ state }) => state.merges],
   ['heliotrope_merged_tokens', ({ state }) => state.mergedTokens],
   ['heliotrope_sent_bytes', ({ traffic }) => traffic().sentBytes],
@@ -48,7 +48,7 @@ function minimum(values: readonly (number | null)[]): number {
 /** A coordinator's Prometheus metrics. No label holds an island name, which keeps cardinality bounded. */
 export class RunMetrics {
   readonly registry = new Registry();
-  readonly #observe: () => Observed;
+  readonly #observe: () => MetricSources;
   readonly merges = new Histogram({
     name: 'heliotrope_merge_seconds',
     help: 'Time from the decision to merge until the result is committed.',
@@ -74,7 +74,7 @@ export class RunMetrics {
     registers: [this.registry],
   });
 
-  constructor(run: string, observe: () => Observed) {
+  constructor(run: string, observe: () => MetricSources) {
     this.#observe = observe;
     this.registry.setDefaultLabels({ run });
     collectDefaultMetrics({ register: this.registry });
@@ -162,7 +162,7 @@ export class RunMetrics {
     return this.registry.metrics();
   }
 
-  #gauge(name: string, help: string, value: (observed: Observed) => number): void {
+  #gauge(name: string, help: string, value: (observed: MetricSources) => number): void {
     const observe = this.#observe;
     const gauge: Gauge = new Gauge({
       name,
@@ -173,7 +173,7 @@ export class RunMetrics {
   }
 
   /** Exposes a cumulative value as a counter. By Prometheus convention, its name ends in `_total`. */
-  #counter(name: string, help: string, value: (observed: Observed) => number): void {
+  #counter(name: string, help: string, value: (observed: MetricSources) => number): void {
     const observe = this.#observe;
     let before = 0;
     const counter: Counter = new Counter({
@@ -193,7 +193,7 @@ export class RunMetrics {
     help: string,
     label: string,
     values: readonly string[],
-    value: (observed: Observed, label: string) => number,
+    value: (observed: MetricSources, label: string) => number,
   ): void {
     const observe = this.#observe;
     const gauge: Gauge = new Gauge({

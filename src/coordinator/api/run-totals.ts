@@ -1,4 +1,4 @@
-import { toldLoss } from '../../protocol/messages.ts';
+import { reportedLoss } from '../../protocol/messages.ts';
 import { totalProgress } from '../core/membership.ts';
 import type { Island, RunState } from '../core/state.ts';
 import type { RunEnergy } from '../features/energy/run-energy.ts';
@@ -25,7 +25,7 @@ export const costName = (currency: string): string => `cost ${currency}`;
 export function meanLoss(islands: readonly Pick<Island, 'progress'>[]): number | null {
   let [sum, count] = [0, 0];
   for (const { progress } of islands) {
-    const loss = progress === null ? null : toldLoss(progress);
+    const loss = progress === null ? null : reportedLoss(progress);
     if (loss === null) continue;
     sum += loss;
     count++;
@@ -42,7 +42,7 @@ export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals
     if (island.status !== 'training') continue;
     training++;
     if (island.progress === null || island.progress.tokens === 0) continue;
-    const own = toldLoss(island.progress);
+    const own = reportedLoss(island.progress);
     if (own === null) continue;
     const [count, least, greatest, sum] = loss ?? [0, own, own, 0];
     loss = [count + 1, Math.min(least, own), Math.max(greatest, own), sum + own, own];

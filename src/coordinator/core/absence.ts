@@ -1,4 +1,4 @@
-import type { Reason, Standing } from '../../protocol/standing.ts';
+import type { ExplainedStatus, Reason } from '../../protocol/standing.ts';
 import { startingAt } from './claims.ts';
 import { releaseEvaluation, wakeEvaluation } from './evaluation.ts';
 import type { Event } from './events.ts';
@@ -22,7 +22,7 @@ const DEFAULT_ABSENCE_MS = 3 * 24 * 3_600_000;
 const MAX_ABSENCE_MS = 14 * 24 * 3_600_000;
 
 /** Handles an island's status report. Only a change to or from `away` affects the run. */
-export function islandStands(tx: Transition, event: Event & { readonly kind: 'standing' }): void {
+export function handleStatusReport(tx: Transition, event: Event & { readonly kind: 'standing' }): void {
   const { island: name, standing, atS } = event;
   const island = tx.islandOf(name);
   // A pause ordered by the coordinator takes precedence. The island reports again when it reconnects.
@@ -87,14 +87,14 @@ const LOST: ReadonlySet<Reason> = new Set(['connection-lost', 'lease-expired', '
  * Handles a lost connection of an away island, which stays away and keeps its unmerged work. @returns whether it
  * applied
  */
-export function fallsAsleep(tx: Transition, { name, status, rest, due }: Island, because: Reason): boolean {
+export function disconnectWhileAway(tx: Transition, { name, status, rest, due }: Island, because: Reason): boolean {
   if (status !== 'away' || rest === undefined || !LOST.has(because)) return false;
   tx.island(name, { rest: { ...rest, connected: false }, due: due.map(() => null) });
   return true;
 }
 
 /** The absence record after a coordinator restart, when the length of the downtime is unknown. */
-export const asleepAfterRestart = (nowMs: number) => ({
+export const absenceAfterRestart = (nowMs: number) => ({
   sinceMs: nowMs,
   untilMs: nowMs + RETURN_GRACE_MS,
   connected: false,
@@ -104,7 +104,7 @@ export const asleepAfterRestart = (nowMs: number) => ({
 export const isAnyoneExpectedBack = ({ islands }: RunState, nowMs: number): boolean =>
   keysOf(islands.away).some((name) => islandOf(islands, name)!.rest!.untilMs > nowMs);
 
-const describeAbsence = ({ reason, next }: Standing): string => next?.what ?? reason.replaceAll('-', ' ');
+const describeAbsence = ({ reason, next }: ExplainedStatus): string => next?.what ?? reason.replaceAll('-', ' ');
 
 const expectedUntilMs = (nowMs: number, { backInMs }: Event & { readonly kind: 'standing' }): number =>
   nowMs +
@@ -115,7 +115,7 @@ const expectedUntilMs = (nowMs: number, { backInMs }: Event & { readonly kind: '
  *
  * @param nowS Unix time
  */
-export function backIn({ state, next }: Standing, nowS: number): { readonly backInMs?: number } {
+export function returnDelay({ state, next }: ExplainedStatus, nowS: number): { readonly backInMs?: number } {
   const atS = next?.atS ?? null;
   return state !== 'away' || atS === null ? {} : { backInMs: Math.max(0, Math.round(1000 * (atS - nowS))) };
 }

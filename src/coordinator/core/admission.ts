@@ -4,7 +4,7 @@ import { readInvitation } from '../../protocol/invitation.ts';
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { maskingKeyText } from '../../protocol/secure-sum.ts';
 import { HelioError } from '../../util/errors.ts';
-import { isKnown, type Newcomer, objectionTo } from './membership.ts';
+import { isKnown, type JoinCandidate, joinRejection } from './membership.ts';
 import { allIslands } from './roster.ts';
 import type { RunState } from './state.ts';
 
@@ -22,7 +22,7 @@ export interface AdmissionContext {
 
 export type Admission =
   /** `invitation` is null for a known island; otherwise its use has yet to be counted. */
-  | { readonly kind: 'admitted'; readonly invitation: Newcomer['invitation'] }
+  | { readonly kind: 'admitted'; readonly invitation: JoinCandidate['invitation'] }
   /** The island is unknown and has no invitation, so the host must approve it. */
   | { readonly kind: 'ask-host' };
 
@@ -87,8 +87,8 @@ export async function admission(
       'Sign the challenge of this connection.',
     );
   }
-  const requireAllowed = (invitation: Newcomer['invitation']): void => {
-    const objection = objectionTo(state(), { island: hello.island, key: hello.key, invitation });
+  const requireAllowed = (invitation: JoinCandidate['invitation']): void => {
+    const objection = joinRejection(state(), { island: hello.island, key: hello.key, invitation });
     if (objection !== null) throw new HelioError(objection.code, objection.what, objection.remedy);
   };
   requireAllowed(null);

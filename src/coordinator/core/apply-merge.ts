@@ -1,20 +1,20 @@
 import { isMomentum } from '../../outer/shared-momentum.ts';
-import { fastestSpeed, usualPace } from './claims.ts';
+import { fastestSpeed, medianPace } from './claims.ts';
 import { lateOf, settleLate } from './late-updates.ts';
 import { isConnected } from './membership.ts';
-import { type LengthVote, withVotes } from './norm-outliers.ts';
+import { type NormSample, withNormSamples } from './norm-outliers.ts';
 import { emptyMap, has, keysOf } from './persistent-map.ts';
 import { allIslands } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { claimedSpeedOf } from './schedule.ts';
-import type { Island, Merged } from './state.ts';
+import type { Island, MergedUpdate } from './state.ts';
 import { spentEpsilon } from './stop-rules.ts';
 import type { Transition } from './transition.ts';
-import { addedUp } from './weights.ts';
+import { mergeInputs } from './weights.ts';
 
 /** Applies a decided merge (`merging.ts`) to the run's state. */
 
-const voteOf = (island: Island, index: number, length: number, steps: number): LengthVote => ({
+const voteOf = (island: Island, index: number, length: number, steps: number): NormSample => ({
   island: island.name,
   length,
   steps,
@@ -25,7 +25,7 @@ const voteOf = (island: Island, index: number, length: number, steps: number): L
 /** A merge that was just decided, or read from a committed record. */
 export interface MergeDecision {
   readonly fragment: number;
-  readonly contributions: readonly Merged[];
+  readonly contributions: readonly MergedUpdate[];
   readonly runStep: number;
   readonly progress: number;
   readonly nextStep: number;
@@ -36,7 +36,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
   const { fragment: index, contributions, runStep, progress, nextStep } = decision;
   const { outer } = tx.settings;
   const version = tx.state.fragments[index]!.version + 1;
-  const lengths = withVotes(
+  const lengths = withNormSamples(
     tx.state.fragments[index]!.lengths,
     contributions.flatMap(({ island, length, steps }) =>
       length === undefined || steps === 0 ? [] : [voteOf(tx.islandOf(island), index, length, steps)],
@@ -52,7 +52,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
     progress,
     nextStep,
     lengths,
-    pace: usualPace(lengths),
+    pace: medianPace(lengths),
     fastest: fastestSpeed(present),
     stage: { kind: 'open' },
   });
@@ -93,7 +93,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
     kind: 'merge',
     fragment: index,
     version,
-    weights: addedUp(contributions),
+    weights: mergeInputs(contributions),
     contributions,
     receivers,
     ...(late.size === 0 ? {} : { waiting: keysOf(late) }),

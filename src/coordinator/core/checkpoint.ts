@@ -1,5 +1,5 @@
 import { has, withoutEntry } from './persistent-map.ts';
-import { canHandIn, trainingNames } from './roster.ts';
+import { canUpload, trainingNames } from './roster.ts';
 import type { PendingCheckpoint } from './state.ts';
 import type { Transition } from './transition.ts';
 
@@ -38,7 +38,7 @@ export function beginCheckpoint(tx: Transition, thenStop: boolean): void {
 export function islandSaved(tx: Transition, island: string, checkpoint: string): void {
   const pending = tx.state.checkpoint;
   if (pending?.id !== checkpoint || !has(pending.waiting, island)) return;
-  const open = pending.open - (canHandIn(tx.islandOf(island)) ? 1 : 0);
+  const open = pending.open - (canUpload(tx.islandOf(island)) ? 1 : 0);
   tx.update({ checkpoint: { ...pending, waiting: withoutEntry(pending.waiting, island), open } });
 }
 

@@ -1,5 +1,5 @@
 import { mostInnerSteps } from '../../outer/settings.ts';
-import { type LengthVote, longestAllowed } from './norm-outliers.ts';
+import { type NormSample, normBoundFor } from './norm-outliers.ts';
 import type { FragmentState, Pace, RunSettings } from './state.ts';
 
 /**
@@ -40,7 +40,7 @@ const MAX_PROGRESS_FACTOR = 4;
 const MIN_ISLANDS = 3;
 
 /** Median steps per millisecond; null while too few islands have been measured. */
-export function usualPace(votes: readonly LengthVote[]): number | null {
+export function medianPace(votes: readonly NormSample[]): number | null {
   const paces = votes.flatMap(({ stepsPerMs }) => (typeof stepsPerMs === 'number' ? [stepsPerMs] : []));
   return paces.length < MIN_ISLANDS ? null : paces.toSorted((a, b) => a - b)[paces.length >> 1]!;
 }
@@ -51,7 +51,7 @@ export function usualPace(votes: readonly LengthVote[]): number | null {
  *
  * @returns null if no island has reported one
  */
-export function fastestSpeed(votes: readonly LengthVote[]): number | null {
+export function fastestSpeed(votes: readonly NormSample[]): number | null {
   const claimed = votes.flatMap(({ claimedTokensPerS = 0 }) => (claimedTokensPerS > 0 ? [claimedTokensPerS] : []));
   if (claimed.length === 0) return null;
   const sorted = claimed.toSorted((a, b) => a - b);
@@ -87,14 +87,14 @@ export function boundedClaim(
 }
 
 /** The largest norm that an update may have, given its bounded steps. */
-export function mostLength(
+export function maxUpdateNorm(
   settings: Pick<RunSettings, 'outer' | 'tokensPerStep'>,
   fragment: Pick<FragmentState, 'pace' | 'lengths'>,
   pace: Pace,
   claim: Claim,
   nowMs: number,
 ): number {
-  return longestAllowed(fragment.lengths, boundedClaim(settings, fragment, pace, claim, nowMs).steps);
+  return normBoundFor(fragment.lengths, boundedClaim(settings, fragment, pace, claim, nowMs).steps);
 }
 
 /** Whether the claimed tokens fit into the claimed steps. An update that claims more is not merged. */
@@ -117,13 +117,13 @@ export function dueFromMs(
 }
 
 /** Updates an island's measured speed. @param steps taken since it received the fragment */
-export const measured = (pace: Pace, steps: number, nowMs: number): Pace =>
+export const withMeasuredSpeed = (pace: Pace, steps: number, nowMs: number): Pace =>
   pace.receivedMs === null || steps === 0
     ? pace
     : { ...pace, stepsPerMs: steps / Math.max(1, nowMs - pace.receivedMs) };
 
 /** The most steps by which a merge may advance the run, so that the run does not get ahead of most islands. */
-export function mostProgress(steps: readonly number[]): number {
+export function maxProgress(steps: readonly number[]): number {
   const sorted = steps.toSorted((a, b) => a - b);
   if (sorted.length < MIN_ISLANDS) return sorted.at(-1) ?? 0;
   const capped = sorted.slice(0, -Math.max(1, Math.floor(sorted.length / 4)));

@@ -1,9 +1,9 @@
-import { dueFromMs, measured } from './claims.ts';
+import { dueFromMs, withMeasuredSpeed } from './claims.ts';
 import type { Event } from './events.ts';
-import { lateOf, mayBeLate } from './late-updates.ts';
+import { allowsLateUpdates, lateOf } from './late-updates.ts';
 import { entryOf, has, mapFrom, valuesOf, withEntry } from './persistent-map.ts';
 import { isPicked } from './sampling.ts';
-import { isAdmitted, stepsUntilDue } from './schedule.ts';
+import { isFreshEnough, stepsUntilDue } from './schedule.ts';
 import { NEVER_MS, type Transition } from './transition.ts';
 
 /** Handles an island's report that it has finished its inner steps for a fragment. */
@@ -13,12 +13,12 @@ export function islandDue(
 ): void {
   const { settings, state, nowMs } = tx;
   const known = state.fragments[fragment];
-  if (known === undefined || !isAdmitted(settings, known, version) || !isPicked(tx, fragment, island)) return;
+  if (known === undefined || !isFreshEnough(settings, known, version) || !isPicked(tx, fragment, island)) return;
   const { paces, due, status, sent } = tx.islandOf(island);
   if (has(lateOf(known), island)) return;
   if (status === 'away') return partlyDue(tx, island, fragment);
   // The report crossed a broadcast in flight. Counting it would pull a round that has only just begun.
-  if (version < sent[fragment]! && mayBeLate(settings.outer)) return;
+  if (version < sent[fragment]! && allowsLateUpdates(settings.outer)) return;
   const key = `${island} ${fragment}`;
   // Ignores duplicates, which would fill the event log.
   if (due[fragment] !== null || entryOf(state.early, key)?.version === known.version) return;
@@ -36,7 +36,7 @@ export function islandDue(
 
 function recordPace(tx: Transition, island: string, fragment: number): void {
   const { paces } = tx.islandOf(island);
-  const pace = measured(paces[fragment]!, plannedOf(tx, island, fragment), tx.nowMs);
+  const pace = withMeasuredSpeed(paces[fragment]!, plannedOf(tx, island, fragment), tx.nowMs);
   tx.island(island, { paces: paces.with(fragment, pace) });
 }
 

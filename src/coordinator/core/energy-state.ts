@@ -6,7 +6,7 @@ export interface IslandEnergy {
   /** One entry per energy log, newest last. An island starts a new log when it loses its files. */
   readonly accounts: readonly EnergyAccount[];
   /** Why its latest report was rejected. */
-  readonly refused?: Refusal;
+  readonly refused?: EnergyRejection;
 }
 
 export interface EnergyAccount {
@@ -22,7 +22,7 @@ export interface EnergyClaim extends EnergyAccount {
   readonly atS: number;
 }
 
-export interface Refusal {
+export interface EnergyRejection {
   readonly rule: 'accounts' | 'backwards' | 'power' | 'time' | 'tokens' | 'parts' | 'emissions' | 'clock';
   readonly reason: string;
 }

@@ -28,7 +28,7 @@ export const isPlausible = ({ lossSum, tokens, correct }: PartAnswer): boolean =
   (correct ?? 0) <= tokens;
 
 /** Initial evaluators per part: two if a stop rule depends on the result, or if there are too few parts to compare. */
-export const wantedAtFirst = (parts: number, islands: number, decides: boolean): number =>
+export const initialEvaluators = (parts: number, islands: number, decides: boolean): number =>
   islands >= MIN_ISLANDS && (decides || parts < MIN_ISLANDS) ? 2 : 1;
 
 /** The accepted result of a part: the median loss, or the larger of two. */
@@ -49,7 +49,7 @@ export const outliers = (part: EvaluationPart): readonly PartAnswer[] => {
 const isEmptyForOne = ({ answers }: EvaluationPart): boolean => answers.length === 1 && answers[0]!.tokens === 0;
 
 /** Raises the number of evaluators for each suspicious part. */
-export function doubting(
+export function requestRechecks(
   parts: readonly EvaluationPart[],
   islands: number,
   knownTokens: readonly number[],
@@ -78,7 +78,7 @@ export function doubting(
 }
 
 /** The result of an evaluation. */
-export interface Overall {
+export interface ValidationResult {
   /** The mean over all examples or tokens, except where `limited` says otherwise. */
   readonly loss: number;
   readonly tokens: number;
@@ -95,7 +95,7 @@ export interface Overall {
  * @param own whether each part is a federation site's private data; those differ naturally and are never clamped
  * @returns undefined if all parts are empty
  */
-export function overall(parts: readonly EvaluationPart[], own = false): Overall | undefined {
+export function combineParts(parts: readonly EvaluationPart[], own = false): ValidationResult | undefined {
   const counted = parts.filter((part) => acceptedAnswer(part).tokens > 0);
   if (counted.length === 0) return undefined;
   const accepted = counted.map(acceptedAnswer);
@@ -125,7 +125,7 @@ function withinBounds(answers: readonly PartAnswer[]): readonly PartAnswer[] {
   });
 }
 
-function meanOf(answers: readonly PartAnswer[]): Pick<Overall, 'loss' | 'tokens' | 'accuracy'> {
+function meanOf(answers: readonly PartAnswer[]): Pick<ValidationResult, 'loss' | 'tokens' | 'accuracy'> {
   const tokens = answers.reduce((sum, answer) => sum + answer.tokens, 0);
   const counted = answers.every(({ correct }) => correct !== null);
   return {

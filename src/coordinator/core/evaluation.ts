@@ -1,9 +1,16 @@
-import { acceptedAnswer, doubting, isPlausible, outliers, overall, wantedAtFirst } from './evaluation-answers.ts';
+import {
+  acceptedAnswer,
+  combineParts,
+  initialEvaluators,
+  isPlausible,
+  outliers,
+  requestRechecks,
+} from './evaluation-answers.ts';
 import type { Evaluation, EvaluationPart, EvaluationRequest } from './evaluation-state.ts';
 import type { Event } from './events.ts';
-import { panelOf } from './sampling.ts';
-import { countTraining, training } from './schedule.ts';
-import { type MeasuredSite, withMeasured } from './site-quality.ts';
+import { validationPanel } from './sampling.ts';
+import { countTraining, trainingIslands } from './schedule.ts';
+import { type MeasuredSite, withSiteResult } from './site-quality.ts';
 import type { Island, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
 
@@ -26,7 +33,7 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label']): voi
   const count = own ? Math.max(1, able) : settings.evaluation.parts;
   const wanted = own
     ? 1
-    : wantedAtFirst(count, able, settings.stop.loss !== undefined || settings.stop.patience !== undefined);
+    : initialEvaluators(count, able, settings.stop.loss !== undefined || settings.stop.patience !== undefined);
   const part: EvaluationPart = { wanted, asked: [], answers: [], passed: [] };
   tx.update({
     evaluations: id,
@@ -57,9 +64,9 @@ const NO_SCORED_TOKENS =
 
 /** The islands that can evaluate. Those still downloading a merge are skipped if others can replace them. */
 function evaluators(tx: Transition): readonly Island[] {
-  const able = training(tx.state).filter(({ evaluates }) => evaluates);
+  const able = trainingIslands(tx.state).filter(({ evaluates }) => evaluates);
   const prompt = able.filter(({ downlink }) => downlink?.is !== 'receiving');
-  return panelOf(tx, prompt.length === 0 || tx.settings.evaluation.own === true ? able : prompt);
+  return validationPanel(tx, prompt.length === 0 || tx.settings.evaluation.own === true ? able : prompt);
 }
 
 /** Advances the evaluation as far as possible. For most events this returns in O(1). */
@@ -90,7 +97,7 @@ export function advanceEvaluation(tx: Transition): void {
  * order, but no new request can. They must be allowed to finish: with streamed fragments, no gap between merges may be
  * long enough.
  */
-export function passEvaluation(tx: Transition): void {
+export function overtakeEvaluation(tx: Transition): void {
   const { evaluation } = tx.state;
   if (evaluation !== null) tx.update({ evaluation: isUnderWay(evaluation) ? { ...evaluation, isPast: true } : null });
 }
@@ -108,7 +115,7 @@ function concludePast(tx: Transition, islands: number): void {
 
 /** Requests second opinions, except on private data. */
 const withRechecks = (tx: Transition, parts: readonly EvaluationPart[], islands: number): readonly EvaluationPart[] =>
-  tx.settings.evaluation.own === true ? parts : doubting(parts, islands, tokensKnown(tx));
+  tx.settings.evaluation.own === true ? parts : requestRechecks(parts, islands, tokensKnown(tx));
 
 const isOpen = ({ wanted, answers }: EvaluationPart): boolean => answers.length < wanted;
 /** Whether a part needs another evaluator. */
@@ -289,7 +296,7 @@ function conclude(tx: Transition): void {
   const { parts: all, label, runStep, merges } = tx.state.evaluation!;
   // A private part has no result if its island has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
-  const result = overall(parts, tx.settings.evaluation.own);
+  const result = combineParts(parts, tx.settings.evaluation.own);
   if (result === undefined) return giveUp(tx, tx.state.evaluation!, NO_SCORED_TOKENS);
   const { loss, tokens, accuracy, robustLoss, limited } = result;
   const apart = new Set(parts.flatMap(outliers).map(({ island }) => island));
@@ -306,7 +313,7 @@ function conclude(tx: Transition): void {
     ...(tx.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
-  const sites = noteSites(tx, parts, label);
+  const sites = recordSiteResults(tx, parts, label);
   tx.record({
     kind: 'evaluation',
     label,
@@ -335,7 +342,7 @@ function giveUp(tx: Transition, { label, runStep }: Evaluation, reason: string):
  *
  * @returns the results for the evaluation record; empty if the data is shared or differentially private
  */
-export function noteSites(
+export function recordSiteResults(
   tx: Transition,
   parts: readonly EvaluationPart[],
   label: Evaluation['label'],
@@ -352,6 +359,6 @@ export function noteSites(
       accuracy: correct === null ? null : correct / tokens,
     }));
   for (const site of sites)
-    tx.island(site.island, { measured: withMeasured(tx.islandOf(site.island).measured, site, label) });
+    tx.island(site.island, { measured: withSiteResult(tx.islandOf(site.island).measured, site, label) });
   return sites;
 }

@@ -2,12 +2,12 @@ import type { Agreement } from '../../outer/agreement.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { CoordinatorMessage, Progress } from '../../protocol/messages.ts';
 import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts';
-import type { Reason, Standing } from '../../protocol/standing.ts';
-import type { ThinLink } from '../../protocol/thin-link.ts';
-import type { EnergyClaim, Refusal } from './energy-state.ts';
+import type { ExplainedStatus, Reason } from '../../protocol/standing.ts';
+import type { SlowLinkSettings } from '../../protocol/thin-link.ts';
+import type { EnergyClaim, EnergyRejection } from './energy-state.ts';
 import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
 import type { MeasuredSite } from './site-quality.ts';
-import type { Held, Island, KnownRelay, Merged, Phase, RunState } from './state.ts';
+import type { Island, KnownRelay, LocalFragmentState, MergedUpdate, Phase, RunState } from './state.ts';
 
 /**
  * The state machine's inputs (events) and outputs (effects, and records for the run's history). Events are stored and
@@ -27,7 +27,7 @@ export type Event =
       readonly invitation: { readonly id: string; readonly uses: number } | null;
       /** Whether the island can run validation; true by default. */
       readonly evaluates?: boolean;
-      readonly holds: readonly Held[];
+      readonly holds: readonly LocalFragmentState[];
       /** Unix time; absent in logs from earlier versions. */
       readonly atS?: number;
       readonly masking?: MaskingKey | undefined;
@@ -117,7 +117,7 @@ export type Event =
   | {
       readonly kind: 'standing';
       readonly island: string;
-      readonly standing: Standing;
+      readonly standing: ExplainedStatus;
       /** Unix time of arrival. */
       readonly atS?: number | undefined;
       /** The delay until the island expects to return, if it announced one. */
@@ -143,15 +143,15 @@ export type Event =
 export interface Region {
   readonly relay: string;
   /** The codec for the relay's sum, if not the run's own. */
-  readonly codec?: ThinLink['codec'];
+  readonly codec?: SlowLinkSettings['codec'];
   readonly members: readonly { readonly island: string; readonly weight: number }[];
 }
 
 /** A message that the state machine can build. The welcome needs the model, so the server builds it. */
-export type Word = Exclude<CoordinatorMessage, { readonly kind: 'welcome' }>;
+export type ControlMessage = Exclude<CoordinatorMessage, { readonly kind: 'welcome' }>;
 
 export type Effect =
-  | { readonly kind: 'send'; readonly island: string; readonly message: Word }
+  | { readonly kind: 'send'; readonly island: string; readonly message: ControlMessage }
   /** Sends an island the welcome and these fragments; if `fresh`, also the preprocessing settings and base weights. */
   | {
       readonly kind: 'send-state';
@@ -168,7 +168,7 @@ export type Effect =
       readonly version: number;
       readonly weights: readonly { readonly island: string; readonly weight: number }[];
       /** All updates that arrived, for the merge record. */
-      readonly contributions: readonly Merged[];
+      readonly contributions: readonly MergedUpdate[];
       readonly receivers: readonly string[];
       /** Islands whose late updates are kept for the next merge. */
       readonly waiting?: readonly string[];
@@ -229,7 +229,7 @@ export type RunRecord =
       readonly fragment: number;
       readonly version: number;
       readonly runStep: number;
-      readonly contributions: readonly Merged[];
+      readonly contributions: readonly MergedUpdate[];
       readonly missing: readonly string[];
       /** The privacy budget spent so far per island, under differential privacy. */
       readonly epsilon?: number;
@@ -266,7 +266,7 @@ export type RunRecord =
   | {
       readonly kind: 'energy-refused';
       readonly island: string;
-      readonly rule: Refusal['rule'];
+      readonly rule: EnergyRejection['rule'];
       readonly reason: string;
     }
   /** The grid energy plan was recomputed. If no plan is feasible, `rule` names the violated constraint. */
@@ -288,8 +288,8 @@ export type RunRecord =
   | { readonly kind: 'doubted'; readonly island: string; readonly reason: string }
   | { readonly kind: 'left-out'; readonly island: string; readonly fragment: number; readonly reason: string }
   /** An island's upload plan changed because its link is slow; null: back to the default. */
-  | { readonly kind: 'link'; readonly island: string; readonly thin: ThinLink | null }
-  | { readonly kind: 'relay-link'; readonly relay: string; readonly thin: ThinLink | null }
+  | { readonly kind: 'link'; readonly island: string; readonly thin: SlowLinkSettings | null }
+  | { readonly kind: 'relay-link'; readonly relay: string; readonly thin: SlowLinkSettings | null }
   /** Merges stop, or resume, waiting for an island with a slow downlink. */
   | { readonly kind: 'downlink'; readonly island: string; readonly isSlow: boolean }
   /** An island now exchanges updates with peers directly; null: through the coordinator. */

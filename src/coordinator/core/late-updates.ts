@@ -1,6 +1,6 @@
 import type { OuterSettings } from '../../outer/settings.ts';
-import type { ThinLink } from '../../protocol/thin-link.ts';
-import { MOST_MERGES } from '../../protocol/thin-link.ts';
+import type { SlowLinkSettings } from '../../protocol/thin-link.ts';
+import { MAX_UPLOAD_MERGES } from '../../protocol/thin-link.ts';
 import type { Event } from './events.ts';
 import {
   emptyMap,
@@ -12,7 +12,7 @@ import {
   withoutEntry,
 } from './persistent-map.ts';
 import { pullFor } from './pull.ts';
-import type { Arrived, FragmentState, LateUpdate, RunSettings } from './state.ts';
+import type { ArrivedUpdate, FragmentState, LateUpdate, RunSettings } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -25,15 +25,15 @@ import type { Transition } from './transition.ts';
  * Whether the run's settings permit late updates. They do not with asynchronous merges or a fixed schedule, nor when
  * islands carry unmerged work over, which would merge it twice.
  */
-export const mayBeLate = ({ pull, exactOverlap, oneStepDelay, carryOver }: OuterSettings): boolean =>
+export const allowsLateUpdates = ({ pull, exactOverlap, oneStepDelay, carryOver }: OuterSettings): boolean =>
   pull === 'present' && !exactOverlap && !oneStepDelay && !carryOver;
 
 /**
  * Whether any island that times out may deliver for the next merge. Not if updates are full parameters, which would
  * undo later merges, or if all islands must use one codec (`outer/up-codecs.ts`).
  */
-export const mayComeLate = ({ outer, upCodecs = [] }: Pick<RunSettings, 'outer' | 'upCodecs'>): boolean =>
-  mayBeLate(outer) &&
+export const allowsLateAfterTimeout = ({ outer, upCodecs = [] }: Pick<RunSettings, 'outer' | 'upCodecs'>): boolean =>
+  allowsLateUpdates(outer) &&
   upCodecs.length > 0 &&
   !(outer.upCodec === 'f32' && outer.maxStaleness === 0 && outer.topology === 'star');
 
@@ -49,7 +49,7 @@ export const isLateAwaited = (
 ): boolean => arrived === undefined && base <= version && version - base <= maxStaleness;
 
 /** The inputs of a merge: the updates that arrived in time, plus the late ones that arrived since the last merge. */
-export function withLate(fragment: FragmentState, arrived: PersistentMap<Arrived>): PersistentMap<Arrived> {
+export function withLate(fragment: FragmentState, arrived: PersistentMap<ArrivedUpdate>): PersistentMap<ArrivedUpdate> {
   return entriesOf(lateOf(fragment)).reduce((all, [island, late]) => {
     if (late.arrived === undefined || isTooOld(late, fragment)) return all;
     const { base, ...contribution } = late.arrived;
@@ -58,10 +58,15 @@ export function withLate(fragment: FragmentState, arrived: PersistentMap<Arrived
 }
 
 export const isTooOld = ({ version }: LateUpdate, fragment: Pick<FragmentState, 'version'>): boolean =>
-  fragment.version - version >= MOST_MERGES;
+  fragment.version - version >= MAX_UPLOAD_MERGES;
 
 /** Requests updates that the current merge will not wait for. @param thin overrides the upload plan for this request */
-export function askLate(tx: Transition, index: number, names: readonly string[], thin?: ThinLink): void {
+export function requestLateUpdates(
+  tx: Transition,
+  index: number,
+  names: readonly string[],
+  thin?: SlowLinkSettings,
+): void {
   const fragment = tx.state.fragments[index]!;
   const asked = { sinceMs: tx.nowMs, version: fragment.version };
   tx.fragment(index, { late: names.reduce((late, name) => withEntry(late, name, asked), lateOf(fragment)) });
@@ -72,10 +77,10 @@ export function askLate(tx: Transition, index: number, names: readonly string[],
   }
 }
 
-export function lateArrives(
+export function receiveLateUpdate(
   tx: Transition,
   { island, fragment: index, version }: Event & { readonly kind: 'contributed' },
-  arrived: Arrived,
+  arrived: ArrivedUpdate,
 ): void {
   const late = lateOf(tx.state.fragments[index]!);
   const asked = entryOf(late, island)!;

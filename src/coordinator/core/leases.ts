@@ -13,7 +13,7 @@ interface Lease {
   seenMs: number;
 }
 
-export interface Silent {
+export interface ExpiredLease {
   readonly island: string;
   readonly silentMs: number;
 }
@@ -49,11 +49,11 @@ export class Leases {
    *
    * @param isHeard whether bytes have arrived from an island, e.g. part of a large frame on a slow link
    */
-  expire(nowMs: number, isHeard: (island: string) => boolean = () => false): readonly Silent[] {
+  expire(nowMs: number, isHeard: (island: string) => boolean = () => false): readonly ExpiredLease[] {
     this.#clock ??= new ListeningClock(MAX_TICK_MS, nowMs);
     this.#clock.tick(nowMs);
     const atMs = this.#clock.at(nowMs);
-    const silent: Silent[] = [];
+    const silent: ExpiredLease[] = [];
     for (const [island, lease] of this.#leases) {
       const silentMs = atMs - lease.seenMs;
       if (silentMs <= lease.leaseMs * QUIET) continue;
@@ -70,4 +70,4 @@ export const leaseOf = (host: 'process' | 'tab' | 'cluster', leaseMs: number): n
   host === 'tab' ? Math.max(leaseMs, TAB_LEASE_MS) : leaseMs;
 
 /** The reason that is logged for a heartbeat timeout. */
-export const silence = (silentMs: number): string => `silent for ${Math.round(silentMs / 1000)} s`;
+export const timeoutReason = (silentMs: number): string => `silent for ${Math.round(silentMs / 1000)} s`;

@@ -1,16 +1,16 @@
 import { sendsWhole } from '../../outer/settings.ts';
 import type { Progress } from '../../protocol/messages.ts';
 import type { Reason } from '../../protocol/standing.ts';
-import { fallsAsleep } from './absence.ts';
+import { disconnectWhileAway } from './absence.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { releaseEvaluation } from './evaluation.ts';
 import type { Event } from './events.ts';
 import { forgetLate } from './late-updates.ts';
 import { emptyMap, entryOf, withEntry } from './persistent-map.ts';
 import { allIslands, countOf, islandOf, mapIslands } from './roster.ts';
-import { isAdmitted } from './schedule.ts';
+import { isFreshEnough } from './schedule.ts';
 import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
-import type { Held, Island, KnownRelay, RunState } from './state.ts';
+import type { Island, KnownRelay, LocalFragmentState, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /** Maximum islands per run, including those that left, unless the run expects more. */
@@ -20,19 +20,19 @@ export const isConnected = ({ status, rest }: Island): boolean =>
   status !== 'gone' && (status !== 'away' || rest?.connected === true);
 
 /** All connected islands, including those still joining. */
-export const present = (state: RunState): readonly Island[] => allIslands(state.islands).filter(isConnected);
+export const connectedIslands = (state: RunState): readonly Island[] => allIslands(state.islands).filter(isConnected);
 
 /** Protocol violations after which a key is banned. */
 const MAX_OFFENCES = 3;
 
 /** An island that asks to join. `invitation` is null if the island may be known, or the host approved it. */
-export interface Newcomer {
+export interface JoinCandidate {
   readonly island: string;
   readonly key: string;
   readonly invitation: { readonly id: string; readonly uses: number } | null;
 }
 
-export interface Objection {
+export interface JoinRejection {
   readonly code: 'HELIO-4003' | 'HELIO-4005';
   readonly what: string;
   readonly remedy: string;
@@ -48,11 +48,11 @@ export const isKnown = ({ islands }: Pick<RunState, 'islands'>, name: string): b
  * Why an island may not join, or null. Checked at the handshake and again on joining, as its invitation may be revoked
  * in between.
  */
-export function objectionTo(
+export function joinRejection(
   state: Pick<RunState, 'islands' | 'banned' | 'revoked'>,
-  { island: name, key, invitation }: Newcomer,
+  { island: name, key, invitation }: JoinCandidate,
   maxIslands = MAX_ISLANDS,
-): Objection | null {
+): JoinRejection | null {
   const { islands, banned, revoked = {} } = state;
   const offence = entryOf(banned, key);
   if (offence !== undefined)
@@ -62,7 +62,7 @@ export function objectionTo(
       // The ban applies to the key, so the host can admit the machine under a new one.
       remedy: "Ask the run's host for a new invitation, and join with a different --name and --state.",
     };
-  const refused = (what: string, remedy: string): Objection => ({ code: 'HELIO-4003', what, remedy });
+  const refused = (what: string, remedy: string): JoinRejection => ({ code: 'HELIO-4003', what, remedy });
   const named = islandOf(islands, name);
   if (named !== undefined && isKnown(state, name)) {
     if (named.key !== key)
@@ -95,7 +95,7 @@ export function objectionTo(
 /** Admits a new or returning island. It replaces any open connection under the same name. */
 export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }): void {
   const { island: name, key, invitation, holds, evaluates, masking } = event;
-  const objection = objectionTo(tx.state, event, Math.max(MAX_ISLANDS, tx.settings.expectedIslands));
+  const objection = joinRejection(tx.state, event, Math.max(MAX_ISLANDS, tx.settings.expectedIslands));
   if (objection !== null) {
     tx.send(name, { kind: 'refused', ...objection });
     return tx.effect({ kind: 'disconnect', island: name });
@@ -160,14 +160,19 @@ function sinceOf(known: Island | undefined, { atS }: Event & { readonly kind: 'j
  * Whether a returning island can keep its local state of a fragment: its work is unmerged, its base is recent enough,
  * and it can decode the next broadcast.
  */
-function canResume({ settings, state }: Transition, index: number, held: Held | undefined, merged: number): boolean {
+function canResume(
+  { settings, state }: Transition,
+  index: number,
+  held: LocalFragmentState | undefined,
+  merged: number,
+): boolean {
   const fragment = state.fragments[index]!;
-  if (held === undefined || held.round <= merged || !isAdmitted(settings, fragment, held.version)) return false;
+  if (held === undefined || held.round <= merged || !isFreshEnough(settings, fragment, held.version)) return false;
   return held.newest === fragment.version || (sendsWhole(settings.outer) && held.newest <= fragment.version);
 }
 
 /** Counts a protocol violation. The third bans the island's key; with `bans`, the first does. */
-export function offend(tx: Transition, name: string, reason: string, bans = false): void {
+export function recordViolation(tx: Transition, name: string, reason: string, bans = false): void {
   const { key, offences: before } = tx.islandOf(name);
   const offences = before + 1;
   const banned = bans || offences >= MAX_OFFENCES;
@@ -211,7 +216,7 @@ export function forgetKeys(tx: Transition): void {
 
 export function leave(tx: Transition, name: string, reason: string, because: Reason): void {
   forgetLate(tx, name);
-  if (fallsAsleep(tx, tx.islandOf(name), because)) return;
+  if (disconnectWhileAway(tx, tx.islandOf(name), because)) return;
   tx.island(name, { status: 'gone', left: because });
   releaseEvaluation(tx, name);
   tx.record({ kind: 'island', island: name, status: 'gone', reason });

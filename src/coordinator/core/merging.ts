@@ -2,14 +2,14 @@ import { applyMerge } from './apply-merge.ts';
 import { countEarly } from './due-reports.ts';
 import { hasArrivedLate, reopenLate, withLate } from './late-updates.ts';
 import { emptyMap, has, keysOf, mapFrom } from './persistent-map.ts';
-import { patienceMs, pullFor } from './pull.ts';
-import { canHandIn } from './roster.ts';
-import { handingIn, isPicked, lacksIslands, pickMore } from './sampling.ts';
-import { nextDue, partOfRound, training, wholeRound } from './schedule.ts';
+import { pullFor, pullTimeoutMs } from './pull.ts';
+import { canUpload } from './roster.ts';
+import { islandsToPull, isPicked, lacksIslands, pickMore } from './sampling.ts';
+import { nextDue, progressAfterAsyncMerge, progressAfterSyncMerge, trainingIslands } from './schedule.ts';
 import type { FragmentState, Island, Pulling, RunSettings, RunState } from './state.ts';
 import { isMerging } from './stop-rules.ts';
 import { type Collecting, NEVER_MS, type PullPlan, type Transition } from './transition.ts';
-import { weighed } from './weights.ts';
+import { withMergeWeights } from './weights.ts';
 
 /**
  * Decides when a fragment is merged, and from which updates (Decoupled DiLoCo, arXiv 2604.21428).
@@ -55,7 +55,7 @@ function advanceFragment(tx: Transition, index: number): void {
       if (isBelowMinimum(tx)) return;
       // All other islands have left, so only late updates remain to be merged.
       if (due === 0 && lacking === 0 && hasArrivedLate(tx.state.fragments[index]!))
-        return pull(tx, index, training(tx.state));
+        return pull(tx, index, trainingIslands(tx.state));
       if (tx.settings.outer.sampling !== undefined) return advanceRound(tx, index, stage, allDue);
       if (pullMode === 'due') {
         if (allDue || (enough && quorum !== 'all')) return pull(tx, index, dueFor(tx, index));
@@ -96,7 +96,7 @@ function pull(tx: Transition, index: number, candidates: readonly Island[]): voi
     stage: {
       kind: 'pulling',
       sinceMs: tx.nowMs,
-      untilMs: tx.nowMs + patienceMs(tx, islands),
+      untilMs: tx.nowMs + pullTimeoutMs(tx, islands),
       asked: mapFrom(islands.map(({ name }) => [name, true])),
       arrived: emptyMap,
       open: islands.length,
@@ -122,8 +122,12 @@ export function aggregateUpdates(tx: Transition, index: number, stage: Collectin
 
 /** Decides the merge: the weight of each update, and the step that the run reaches. */
 export function merge(tx: Transition, index: number, stage: Collecting): void {
-  const progress = (tx.settings.outer.pull === 'due' ? partOfRound : wholeRound)(tx, index, stage);
-  const contributions = weighed(tx, stage.arrived);
+  const progress = (tx.settings.outer.pull === 'due' ? progressAfterAsyncMerge : progressAfterSyncMerge)(
+    tx,
+    index,
+    stage,
+  );
+  const contributions = withMergeWeights(tx, stage.arrived);
   if (!contributions.some(({ weight }) => weight > 0)) {
     reopenLate(tx, index, keysOf(stage.arrived));
     return tx.fragment(index, { stage: { kind: 'open' } });
@@ -141,9 +145,9 @@ function advanceRound(tx: Transition, index: number, stage: Open, allDue: boolea
     const { differentialPrivacy } = tx.settings.outer;
     if (differentialPrivacy !== undefined && lacksIslands(tx, index)) return waitForBudget(tx, index, stage);
   } else if (allDue) return pull(tx, index, dueFor(tx, index));
-  const names = handingIn(tx, index);
+  const names = islandsToPull(tx, index);
   if (names === undefined) return waitForOthers(tx, index, stage);
-  return pull(tx, index, names.map((name) => tx.islandOf(name)).filter(canHandIn));
+  return pull(tx, index, names.map((name) => tx.islandOf(name)).filter(canUpload));
 }
 
 /** The connected islands have spent their privacy budget. Waits for others to return, and otherwise ends the run. */
@@ -181,7 +185,7 @@ function waitForOthers(tx: Transition, index: number, stage: Open): void {
     return tx.fragment(index, { stage: { ...stage, untilMs: tx.nowMs + waitMs } });
   }
   if (tx.nowMs < stage.untilMs) return;
-  for (const { name, due } of training(tx.state))
+  for (const { name, due } of trainingIslands(tx.state))
     if (due[index] === null && isPicked(tx, index, name)) tx.island(name, { overdue: true });
   tx.fragment(index, { stage: { kind: 'open' } });
   advanceFragment(tx, index);
@@ -218,7 +222,7 @@ export function deadlineMs(
 
 /** Training islands, plus away islands with unmerged work. */
 const islandsWithWork = (tx: Transition, index: number): readonly Island[] => [
-  ...training(tx.state),
+  ...trainingIslands(tx.state),
   ...dueFor(tx, index).filter(({ status }) => status === 'away'),
 ];
 
@@ -228,7 +232,7 @@ const dueFor = (tx: Transition, index: number): readonly Island[] =>
 
 /** Pulled islands that could have answered but have not. */
 const unanswered = (tx: Transition, { asked, arrived, open }: Pulling): readonly string[] =>
-  open === 0 ? [] : keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(tx.islandOf(name)));
+  open === 0 ? [] : keysOf(asked).filter((name) => !has(arrived, name) && canUpload(tx.islandOf(name)));
 
 type Open = FragmentState['stage'] & { readonly kind: 'open' };
 

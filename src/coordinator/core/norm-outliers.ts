@@ -6,7 +6,7 @@
  */
 
 /** Statistics of an island's latest update to a fragment. */
-export interface LengthVote {
+export interface NormSample {
   readonly island: string;
   /** The norm ‖Δₘ‖, as measured by the coordinator. */
   readonly length: number;
@@ -25,13 +25,13 @@ const MIN_ISLANDS = 3;
 const MAX_VOTES = 256;
 
 /** Adds new norms. Rejected updates count too, so that a few islands with small norms cannot lock out a majority. */
-export function withVotes(votes: readonly LengthVote[], fresh: readonly LengthVote[]): readonly LengthVote[] {
+export function withNormSamples(votes: readonly NormSample[], fresh: readonly NormSample[]): readonly NormSample[] {
   const voted = new Set(fresh.map(({ island }) => island));
   return [...votes.filter(({ island }) => !voted.has(island)), ...subsample(fresh)].slice(-MAX_VOTES);
 }
 
 /** Subsamples evenly by norm, which preserves the median regardless of island names. */
-function subsample(votes: readonly LengthVote[]): readonly LengthVote[] {
+function subsample(votes: readonly NormSample[]): readonly NormSample[] {
   if (votes.length <= MAX_VOTES) return votes;
   const byLength = votes.toSorted((a, b) => a.length - b.length);
   return Array.from({ length: MAX_VOTES }, (_, i) => byLength[Math.floor(((i + 0.5) * votes.length) / MAX_VOTES)]!);
@@ -42,7 +42,7 @@ function subsample(votes: readonly LengthVote[]): readonly LengthVote[] {
  *
  * @param steps the update's bounded step count
  */
-export function longestAllowed(votes: readonly LengthVote[], steps: number): number {
+export function normBoundFor(votes: readonly NormSample[], steps: number): number {
   const usual = votes.length < MIN_ISLANDS ? 0 : upperMedian(votes.map((vote) => vote.length));
   if (usual === 0) return Number.POSITIVE_INFINITY;
   const usualSteps = upperMedian(votes.map((vote) => vote.steps));

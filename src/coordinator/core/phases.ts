@@ -2,14 +2,14 @@ import { countFragments, isMomentum } from '../../outer/shared-momentum.ts';
 import { isAnyoneExpectedBack } from './absence.ts';
 import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
-import { advanceEvaluation, beginEvaluation, passEvaluation, wakeEvaluation } from './evaluation.ts';
-import { present } from './membership.ts';
+import { advanceEvaluation, beginEvaluation, overtakeEvaluation, wakeEvaluation } from './evaluation.ts';
+import { connectedIslands } from './membership.ts';
 import { advanceFragments } from './merging.ts';
 import { emptyMap, has, keysOf } from './persistent-map.ts';
 import { pullFor } from './pull.ts';
 import { emptyRoster } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
-import { countTraining, firstDue, training } from './schedule.ts';
+import { countTraining, firstDue, trainingIslands } from './schedule.ts';
 import type { Phase, RunSettings, RunState } from './state.ts';
 import { isOver, runStepOf } from './state.ts';
 import {
@@ -128,7 +128,7 @@ export function advance(tx: Transition): void {
       if (advanceFragments(tx)) afterMerge(tx);
       const why = whyComplete(tx);
       if (why !== null) {
-        enter(tx, 'concluding', hasValidation(tx) ? `${why}; validating the result` : why);
+        enterPhase(tx, 'concluding', hasValidation(tx) ? `${why}; validating the result` : why);
         if (!isUnsettled(tx)) beginEvaluation(tx, 'after');
       }
       break;
@@ -159,16 +159,16 @@ function gather(tx: Transition): void {
   if (ready === 0 && isAnyoneExpectedBack(tx.state, tx.nowMs)) return;
   if (ready === 0) return fail(tx, `no island joined within ${tx.settings.gatherMs / 1000} s`);
   if (tx.state.firstLoss !== null || tx.state.merges > 0 || !hasValidation(tx)) return begin(tx);
-  enter(tx, 'measuring', `${ready} of ${awaitedIslands} islands are ready; validating the initial model`);
+  enterPhase(tx, 'measuring', `${ready} of ${awaitedIslands} islands are ready; validating the initial model`);
   beginEvaluation(tx, 'before');
 }
 
 function begin(tx: Transition): void {
   const islands = countTraining(tx.state);
-  enter(tx, 'training', `${islands} ${islands === 1 ? 'island trains' : 'islands train'}`);
+  enterPhase(tx, 'training', `${islands} ${islands === 1 ? 'island trains' : 'islands train'}`);
   tx.update({ aloneSinceMs: null, trainingSinceMs: tx.nowMs });
   if (tx.settings.outer.sampling !== undefined) pickRound(tx, 0);
-  for (const { name, paces } of training(tx.state)) {
+  for (const { name, paces } of trainingIslands(tx.state)) {
     tx.island(name, {
       paces: paces.map((pace) => (pace.workSinceMs === null ? pace : startingAt(pace, tx.nowMs))),
     });
@@ -183,7 +183,7 @@ export function afterMerge(tx: Transition): void {
   // A momentum merge does not change the model, and is not counted.
   if (tx.effects.some((effect) => effect.kind === 'merge' && isMomentum(outer, effect.fragment))) return;
   const merges = tx.state.merges - (tx.state.fragments[outer.fragments]?.version ?? 0);
-  passEvaluation(tx);
+  overtakeEvaluation(tx);
   if (whyComplete(tx) !== null || runStepOf(tx.state) >= tx.settings.steps) return;
   const floor = minRounds(tx);
   const every = (rounds: number): boolean => merges % (Math.max(rounds, floor) * outer.fragments) === 0;
@@ -209,12 +209,12 @@ function checkQuorum(tx: Transition): void {
   const hasQuorum = there >= needed;
   const { phase } = tx.state;
   if (phase === 'training' && !hasQuorum)
-    enter(
+    enterPhase(
       tx,
       'paused',
       there === 0 ? describeEmptyRun(tx.state) : `below quorum: ${there} of ${needed} islands are connected`,
     );
-  if (phase === 'paused' && hasQuorum) enter(tx, 'training', 'quorum reached again');
+  if (phase === 'paused' && hasQuorum) enterPhase(tx, 'training', 'quorum reached again');
   if (there > 0) return;
   if (isAnyoneExpectedBack(tx.state, tx.nowMs)) {
     if (tx.state.aloneSinceMs !== null) tx.update({ aloneSinceMs: null });
@@ -237,8 +237,8 @@ function conclude(tx: Transition): void {
   if (tx.state.checkpointMerges !== tx.state.merges) return beginCheckpoint(tx, false);
   const { lastLoss } = tx.state;
   const result = lastLoss === null ? 'no island has validated the model' : `validation loss ${lastLoss.toFixed(4)}`;
-  enter(tx, 'finished', hasValidation(tx) ? result : 'all requested statistics are aggregated');
-  end(tx, 'finished', 'the stop rule is met');
+  enterPhase(tx, 'finished', hasValidation(tx) ? result : 'all requested statistics are aggregated');
+  endRun(tx, 'finished', 'the stop rule is met');
 }
 
 /** Handles a stop request: waits for merges in progress, writes a checkpoint, and stops all islands. */
@@ -247,8 +247,8 @@ function interrupt(tx: Transition): void {
   if (isStopping(tx) && (phase !== 'concluding' || isUnsettled(tx) || evaluation !== null)) return;
   if ((phase === 'training' || phase === 'paused') && isMerging(tx)) return;
   if (phase === 'gathering' || phase === 'measuring') {
-    enter(tx, 'interrupted', 'stopped before training began');
-    return end(tx, 'interrupted', 'stopped before training began');
+    enterPhase(tx, 'interrupted', 'stopped before training began');
+    return endRun(tx, 'interrupted', 'stopped before training began');
   }
   if (checkpoint !== null) return;
   beginCheckpoint(tx, true);
@@ -265,22 +265,22 @@ function finishCheckpoint(tx: Transition): void {
   tx.effect({ kind: 'commit', checkpoint: id, missing });
   tx.record({ kind: 'checkpoint', checkpoint: id, runStep: runStepOf(tx.state), missing });
   if (checkpoint.thenStop) {
-    enter(tx, 'interrupted', `stopped; checkpoint ${checkpoint.id} is complete`);
-    end(tx, 'interrupted', `checkpoint ${checkpoint.id}`);
+    enterPhase(tx, 'interrupted', `stopped; checkpoint ${checkpoint.id} is complete`);
+    endRun(tx, 'interrupted', `checkpoint ${checkpoint.id}`);
   } else if (tx.state.stopRequested) interrupt(tx);
 }
 
 function fail(tx: Transition, reason: string): void {
-  enter(tx, 'failed', reason);
-  end(tx, 'failed', reason);
+  enterPhase(tx, 'failed', reason);
+  endRun(tx, 'failed', reason);
 }
 
-export function end(tx: Transition, status: 'finished' | 'interrupted' | 'failed', reason: string): void {
-  for (const { name } of present(tx.state)) tx.send(name, { kind: 'stop', reason: status });
+export function endRun(tx: Transition, status: 'finished' | 'interrupted' | 'failed', reason: string): void {
+  for (const { name } of connectedIslands(tx.state)) tx.send(name, { kind: 'stop', reason: status });
   tx.effect({ kind: 'end', status, reason });
 }
 
-export function enter(tx: Transition, phase: Phase, reason: string): void {
+export function enterPhase(tx: Transition, phase: Phase, reason: string): void {
   tx.update({ phase });
   tx.record({ kind: 'phase', phase, reason });
 }

@@ -1,6 +1,6 @@
-import type { Event, Word } from './events.ts';
+import type { ControlMessage, Event } from './events.ts';
 import { has, keysOf } from './persistent-map.ts';
-import { canHandIn } from './roster.ts';
+import { canUpload } from './roster.ts';
 import type { FragmentState, Island, Pulling, RunState } from './state.ts';
 import { NEVER_MS, type Transition } from './transition.ts';
 
@@ -12,7 +12,7 @@ const MIN_TIMEOUT_MS = 1_000;
  * Four times the slowest island's usual response time, up to the heartbeat timeout. Islands that missed the last pull
  * do not lengthen it.
  */
-export function patienceMs({ settings }: Transition, islands: readonly Island[]): number {
+export function pullTimeoutMs({ settings }: Transition, islands: readonly Island[]): number {
   const answering = islands.filter(({ missed }) => missed === 0);
   const slowestMs = (answering.length > 0 ? answering : islands).reduce(
     (slowest, { answerMs }) => Math.max(slowest, answerMs ?? Number.POSITIVE_INFINITY),
@@ -22,7 +22,7 @@ export function patienceMs({ settings }: Transition, islands: readonly Island[])
 }
 
 /** Fragments whose pull has timed out with answers outstanding. */
-export const waitsThatEnd = ({ fragments }: RunState, nowMs: number): readonly number[] =>
+export const timedOutPulls = ({ fragments }: RunState, nowMs: number): readonly number[] =>
   fragments.flatMap(({ stage }, index) =>
     stage.kind === 'pulling' && stage.open > 0 && nowMs >= stage.untilMs ? [index] : [],
   );
@@ -35,7 +35,7 @@ const SAFETY_FACTOR = 1.25;
  * timeout: 100 M parameters are 50 MB, which takes a home uplink 20 seconds to minutes. Without the extension, the
  * island would miss every merge.
  */
-export function waitForArriving(
+export function extendPullTimeout(
   tx: Transition,
   { fragment: index, shares }: Event & { readonly kind: 'arriving' },
 ): void {
@@ -47,7 +47,7 @@ export function waitForArriving(
   if (cameShares < (stage.cameShares ?? 0) + MIN_PROGRESS) return;
   const passedMs = tx.nowMs - stage.sinceMs;
   const isOpen = (name: string): boolean =>
-    has(stage.asked, name) && !has(stage.arrived, name) && canHandIn(tx.islandOf(name));
+    has(stage.asked, name) && !has(stage.arrived, name) && canUpload(tx.islandOf(name));
   const needMs = new Map(
     shares.flatMap(({ island, share }) =>
       share > 0 && isOpen(island) ? [[island, passedMs / Math.min(1, share)] as const] : [],
@@ -55,7 +55,7 @@ export function waitForArriving(
   );
   const maxMs = maxWaitMs(tx, stage, index, needMs);
   const worthMs = [...needMs]
-    .filter(([island, ms]) => ms <= maxMs && isHopeful(tx.islandOf(island), version))
+    .filter(([island, ms]) => ms <= maxMs && isRetryDue(tx.islandOf(island), version))
     .map(([, ms]) => ms);
   const untilMs = stage.sinceMs + Math.min(maxMs, SAFETY_FACTOR * Math.max(0, ...worthMs));
   if (untilMs > Math.max(tx.nowMs, stage.untilMs)) tx.fragment(index, { stage: { ...stage, untilMs, cameShares } });
@@ -88,7 +88,7 @@ const lowerMedian = (values: readonly number[]): number =>
 const MAX_DOUBLINGS = 6;
 
 /** Whether to wait for an island at this version, with exponential backoff after each missed pull. */
-export const isHopeful = ({ missed }: Island, version: number): boolean =>
+export const isRetryDue = ({ missed }: Island, version: number): boolean =>
   version % 2 ** Math.min(missed, MAX_DOUBLINGS) === 0;
 
 /**
@@ -98,7 +98,7 @@ export function pullFor(
   { stage, version }: FragmentState,
   fragment: number,
   { name, masking, thin }: Pick<Island, 'name' | 'masking' | 'thin'>,
-): (Word & { readonly kind: 'pull' }) | undefined {
+): (ControlMessage & { readonly kind: 'pull' }) | undefined {
   const { sum, direct = [] } = stage.kind === 'pulling' ? stage : {};
   if (sum === undefined)
     return {

@@ -40,7 +40,7 @@ export function withIsland(roster: Roster, island: Island): Roster {
   const { byShard, byInvitation } = roster;
   const sameCounts =
     before?.status === status &&
-    canHandIn(before) === canHandIn(island) &&
+    canUpload(before) === canUpload(island) &&
     before?.due === island.due &&
     before?.expected === island.expected &&
     before?.downlink === island.downlink &&
@@ -106,12 +106,12 @@ function counted(tallies: readonly Tally[], name: string, before: Island | undef
 }
 
 /** Whether an island can upload: it is training, or is away but still connected. */
-export const canHandIn = (island: Island | undefined): boolean =>
+export const canUpload = (island: Island | undefined): boolean =>
   island?.status === 'training' || (island?.status === 'away' && island.rest?.connected === true);
 
 /** Whether an island is due for a fragment, or is still awaited (`lacking`). An away island is never awaited. */
 function countsAs(island: Island | undefined, index: number): 'due' | 'lacking' | undefined {
-  if (island === undefined || !canHandIn(island) || island.downlink?.is === 'receiving') return undefined;
+  if (island === undefined || !canUpload(island) || island.downlink?.is === 'receiving') return undefined;
   if (island.due[index] !== null) return 'due';
   const isExpected = island.status === 'training' && island.expected[index] === true && !isOverdue(island);
   return isExpected ? 'lacking' : undefined;

@@ -3,7 +3,7 @@ import { panelSize, pickedOf, type Sampling } from '../../outer/sampling.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { emptyMap, has, keysOf, mapFrom, withEntry } from './persistent-map.ts';
 import { allIslands } from './roster.ts';
-import { training } from './schedule.ts';
+import { trainingIslands } from './schedule.ts';
 import type { Island } from './state.ts';
 import { NEVER_MS, type Transition } from './transition.ts';
 
@@ -16,7 +16,7 @@ import { NEVER_MS, type Transition } from './transition.ts';
 /** Selects the islands for the round that starts now. @returns their names */
 export function pickRound(tx: Transition, index: number): readonly string[] {
   const { sampling } = tx.settings.outer;
-  const eligible = training(tx.state).filter((island) => hasBudget(tx, island));
+  const eligible = trainingIslands(tx.state).filter((island) => hasBudget(tx, island));
   // Too few islands have privacy budget left for another sum, so the run ends.
   if (isAllSpent(tx)) tx.update({ isSpent: true });
   const names = pick(tx, index, sampling!, eligible);
@@ -32,7 +32,7 @@ const isAllSpent = (tx: Transition): boolean =>
 
 /** Selects replacements for islands that left, if the round would otherwise fail. */
 export function pickMore(tx: Transition, index: number): void {
-  const others = training(tx.state).filter((island) => !island.expected[index] && hasBudget(tx, island));
+  const others = trainingIslands(tx.state).filter((island) => !island.expected[index] && hasBudget(tx, island));
   if (isAllSpent(tx)) return tx.update({ isSpent: true });
   const missing = minParticipants(tx) - countActive(tx, index);
   const names = pick(tx, index, { sites: missing, spare: 0, by: 'chance' }, others).slice(0, missing);
@@ -87,7 +87,7 @@ export const isPicked = (
  * The islands to pull, or undefined while the round continues. Once enough have finished, those are pulled. At the
  * deadline, all selected islands are pulled with their partial work (Li et al., arXiv 1812.06127, section 3).
  */
-export function handingIn({ settings, state, nowMs }: Transition, index: number): readonly string[] | undefined {
+export function islandsToPull({ settings, state, nowMs }: Transition, index: number): readonly string[] | undefined {
   const { sites } = settings.outer.sampling!;
   const { due } = state.islands.tallies[index]!;
   const { round } = state.fragments[index]!;
@@ -97,7 +97,10 @@ export function handingIn({ settings, state, nowMs }: Transition, index: number)
 }
 
 /** A fixed sample of islands for validation, so that losses are comparable between rounds. */
-export function panelOf({ settings }: Pick<Transition, 'settings'>, eligible: readonly Island[]): readonly Island[] {
+export function validationPanel(
+  { settings }: Pick<Transition, 'settings'>,
+  eligible: readonly Island[],
+): readonly Island[] {
   const { sampling } = settings.outer;
   if (sampling === undefined) return eligible;
   return ranked(eligible, (name) => hashToUnit(`${settings.seed ?? 0} panel ${name}`)).slice(

@@ -1,17 +1,17 @@
 import { innerStepsAt, type OuterSettings } from '../../outer/settings.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
-import { mostProgress } from './claims.ts';
+import { maxProgress } from './claims.ts';
 import type { Event } from './events.ts';
 import { isLateAwaited, lateOf } from './late-updates.ts';
 import { entryOf, has, valuesOf } from './persistent-map.ts';
-import { canHandIn, islandOf, trainingNames } from './roster.ts';
+import { canUpload, islandOf, trainingNames } from './roster.ts';
 import type { FragmentState, Island, Pulling, RunSettings, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /** The merge schedule: when each fragment is due, and whether an island's update is still accepted. */
 
 /** All training islands. O(islands): call it once per merge, not once per event. */
-export const training = ({ islands }: Pick<RunState, 'islands'>): readonly Island[] =>
+export const trainingIslands = ({ islands }: Pick<RunState, 'islands'>): readonly Island[] =>
   trainingNames(islands).map((name) => islandOf(islands, name)!);
 
 export const countTraining = ({ islands }: Pick<RunState, 'islands'>): number => islands.training.size;
@@ -47,7 +47,7 @@ function momentumDue(settings: RunSettings, from: number): number {
 }
 
 /** Whether version `base` of a fragment is within `maxStaleness`. */
-export const isAdmitted = ({ outer }: RunSettings, { version }: FragmentState, base: number): boolean =>
+export const isFreshEnough = ({ outer }: RunSettings, { version }: FragmentState, base: number): boolean =>
   base <= version && version - base <= outer.maxStaleness;
 
 type Claim = Pick<Event & { readonly kind: 'contributed' }, 'island' | 'fragment' | 'version' | 'round'>;
@@ -75,7 +75,7 @@ export function isAwaited(settings: RunSettings, state: RunState, claim: Claim):
  * Whether to accept an upload that is starting: it is requested now, or may be by the time it completes. A pull that
  * times out empty is retried at once, and the island does not restart its upload for that.
  */
-export function mayCome(settings: RunSettings, state: RunState, begun: Claim): boolean {
+export function acceptsUpload(settings: RunSettings, state: RunState, begun: Claim): boolean {
   if (isAwaited(settings, state, begun)) return true;
   const known = state.fragments[begun.fragment];
   const from = islandOf(state.islands, begun.island);
@@ -84,7 +84,7 @@ export function mayCome(settings: RunSettings, state: RunState, begun: Claim): b
 
 /** Whether the round is unmerged and its base version is recent enough. */
 const isNext = (settings: RunSettings, known: FragmentState, from: Island, { fragment, version, round }: Claim) =>
-  canHandIn(from) && round > from.merged[fragment]! && isAdmitted(settings, known, version);
+  canUpload(from) && round > from.merged[fragment]! && isFreshEnough(settings, known, version);
 
 /** The latest round that the coordinator has received from an island for a fragment. */
 function newestRound({ fragments, islands }: RunState, fragment: number, island: string): number {
@@ -116,21 +116,21 @@ export const claimedSpeedOf = ({ progress }: Island): number =>
   progress === null || progress.computeS === 0 ? 0 : Math.min(MAX_SPEED, progress.tokens / progress.computeS);
 
 /** The run's step after an asynchronous merge: the merged steps are averaged over all training islands. */
-export function partOfRound(tx: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
+export function progressAfterAsyncMerge(tx: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
   const steps = valuesOf(arrived).reduce((sum, contribution) => sum + contribution.steps, 0);
   const { progress } = tx.state.fragments[index]!;
   return Math.min(tx.settings.steps, progress + steps / Math.max(1, countTraining(tx.state)));
 }
 
 /** The run's step after a synchronous merge: as scheduled, unless the islands trained fewer steps. */
-export function wholeRound(tx: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
+export function progressAfterSyncMerge(tx: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
   const { progress, nextStep, runStep } = tx.state.fragments[index]!;
-  const trained = mostProgress(valuesOf(arrived).map(({ steps }) => steps));
+  const trained = maxProgress(valuesOf(arrived).map(({ steps }) => steps));
   return Math.min(Math.max(nextStep, runStep), Math.max(progress, runStep) + trained);
 }
 
 /** The schedule that is sent to an island along with a fragment's parameters. */
-export function placeOf(settings: RunSettings, state: RunState, fragment: number, island: string) {
+export function fragmentCursorOf(settings: RunSettings, state: RunState, fragment: number, island: string) {
   const { version } = state.fragments[fragment]!;
   return {
     fragment,

@@ -6,27 +6,27 @@ import type { Evaluation } from './evaluation-state.ts';
  * Results are self-reported and cannot be verified.
  */
 
-export const measuredSchema = z.object({
+export const siteResultSchema = z.object({
   /** Nats per example; for regression, the mean squared error divided by the target's variance. */
   loss: z.number(),
   examples: z.int().min(0),
   /** For classifiers only. */
   accuracy: z.number().nullable(),
 });
-export type Measured = z.output<typeof measuredSchema>;
+export type SiteResult = z.output<typeof siteResultSchema>;
 
 export const siteQualitySchema = z.object({
   /** The result of the initial model; null for a site that joined later. */
-  before: measuredSchema.nullable(),
-  last: measuredSchema,
+  before: siteResultSchema.nullable(),
+  last: siteResultSchema,
 });
 export type SiteQuality = z.output<typeof siteQualitySchema>;
 
-export type MeasuredSite = Measured & { readonly island: string };
+export type MeasuredSite = SiteResult & { readonly island: string };
 
-export const withMeasured = (
+export const withSiteResult = (
   known: SiteQuality | undefined,
-  { loss, examples, accuracy }: Measured,
+  { loss, examples, accuracy }: SiteResult,
   label: Evaluation['label'],
 ): SiteQuality => {
   const last = { loss, examples, accuracy };

@@ -2,7 +2,7 @@ import { UNKNOWN_PACE } from './claims.ts';
 import { emptyMap, has, keysOf, mapFrom, type PersistentMap, valuesOf } from './persistent-map.ts';
 import { recounted } from './roster.ts';
 import { UNKNOWN_SHARD } from './shards.ts';
-import type { Arrived, EarlyDue, FragmentState, Island, PendingCheckpoint, RunState } from './state.ts';
+import type { ArrivedUpdate, EarlyDue, FragmentState, Island, PendingCheckpoint, RunState } from './state.ts';
 import { NEVER_MS } from './transition.ts';
 
 /**
@@ -97,7 +97,7 @@ function stageOf(stage: FragmentState['stage'], training: PersistentMap<true>): 
     case 'grace':
       return { ...stage, holdsMs: stage.holdsMs ?? NEVER_MS };
     case 'pulling': {
-      const [asked, arrived] = [names(stage.asked), table<Arrived>(stage.arrived)];
+      const [asked, arrived] = [names(stage.asked), table<ArrivedUpdate>(stage.arrived)];
       return { ...stage, asked, arrived, open: openOf(asked, arrived, training) };
     }
   }

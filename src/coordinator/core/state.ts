@@ -2,11 +2,11 @@ import type { OuterSettings } from '../../outer/settings.ts';
 import type { UpCodec } from '../../outer/up-codecs.ts';
 import type { Progress } from '../../protocol/messages.ts';
 import type { MaskingKey, Sum } from '../../protocol/secure-sum.ts';
-import type { Reason, Standing } from '../../protocol/standing.ts';
-import type { ThinLink } from '../../protocol/thin-link.ts';
+import type { ExplainedStatus, Reason } from '../../protocol/standing.ts';
+import type { SlowLinkSettings } from '../../protocol/thin-link.ts';
 import type { IslandEnergy } from './energy-state.ts';
 import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
-import type { LengthVote } from './norm-outliers.ts';
+import type { NormSample } from './norm-outliers.ts';
 import type { PersistentMap } from './persistent-map.ts';
 import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';
@@ -63,7 +63,7 @@ export interface KnownRelay {
   readonly invitation: string;
   /** Its uplink bandwidth, if slow, and the codec of its sums, if not the run's own. */
   readonly upBitsPerS?: number | undefined;
-  readonly codec?: ThinLink['codec'];
+  readonly codec?: SlowLinkSettings['codec'];
 }
 
 export interface RunState {
@@ -165,7 +165,7 @@ export interface Island {
   readonly name: string;
   readonly status: 'joining' | 'training' | 'away' | 'gone';
   /** Set while it is away. */
-  readonly rest?: Rest;
+  readonly rest?: Absence;
   readonly shard: number;
   /**
    * The public key that owns this name. Empty after a run is moved without keys; the next admitted island then claims
@@ -210,7 +210,7 @@ export interface Island {
   /** The merged model's quality on its private data, self-reported. */
   readonly measured?: SiteQuality;
   /** The status that it last reported. */
-  readonly told?: Standing;
+  readonly told?: ExplainedStatus;
   /** Unix time of that report. */
   readonly toldS?: number;
   /** Why it is gone. */
@@ -221,7 +221,7 @@ export interface Island {
   readonly masking?: MaskingKey;
   /** Its uplink bandwidth, if slow, and its upload plan, if not the default. */
   readonly upBitsPerS?: number | undefined;
-  readonly thin?: ThinLink | undefined;
+  readonly thin?: SlowLinkSettings | undefined;
   /**
    * For a butterfly island: its link looked slow for the first time at the last merge, or it reported a bandwidth cap.
    */
@@ -247,7 +247,7 @@ export interface Island {
   readonly reach?: 'near' | 'open';
 }
 
-export interface Rest {
+export interface Absence {
   readonly sinceMs: number;
   /** Until when the island is expected back: its announced time plus a grace period. */
   readonly untilMs: number;
@@ -269,7 +269,7 @@ export interface FragmentState {
   readonly progress: number;
   readonly nextStep: number;
   /** Recent update norms, for outlier rejection. */
-  readonly lengths: readonly LengthVote[];
+  readonly lengths: readonly NormSample[];
   /** Median steps per millisecond; null while too few islands have been measured. */
   readonly pace: number | null;
   /** Tokens per second of the fastest training island; null before any has reported. */
@@ -296,7 +296,7 @@ export interface FragmentState {
         readonly sinceMs: number;
         readonly untilMs: number;
         readonly asked: PersistentMap<true>;
-        readonly arrived: PersistentMap<Arrived>;
+        readonly arrived: PersistentMap<ArrivedUpdate>;
         /** The number of pulled islands that can still answer and have not. */
         readonly open: number;
         /** Total upload progress when the timeout was last extended. */
@@ -310,7 +310,7 @@ export interface FragmentState {
         /** Butterfly: islands are summing their offered updates. */
         readonly kind: 'reducing';
         readonly asked: PersistentMap<true>;
-        readonly arrived: PersistentMap<Arrived>;
+        readonly arrived: PersistentMap<ArrivedUpdate>;
         readonly isReduced: boolean;
       }
     | {
@@ -319,7 +319,7 @@ export interface FragmentState {
         readonly session: string;
         readonly isDone: boolean;
         readonly asked: PersistentMap<true>;
-        readonly arrived: PersistentMap<Arrived>;
+        readonly arrived: PersistentMap<ArrivedUpdate>;
       }
     | {
         /** Secure aggregation: the committee is supplying the masks that do not cancel. */
@@ -327,12 +327,12 @@ export interface FragmentState {
         readonly untilMs: number;
         readonly sum: Sum;
         readonly asked: PersistentMap<true>;
-        readonly arrived: PersistentMap<Arrived>;
+        readonly arrived: PersistentMap<ArrivedUpdate>;
       };
 }
 
 /** An update that awaits its merge, with its bounded counts and its norm (`length`; absent in old logs). */
-export interface Arrived {
+export interface ArrivedUpdate {
   readonly round: number;
   readonly steps: number;
   readonly tokens: number;
@@ -352,11 +352,11 @@ export interface LateUpdate {
   readonly version: number;
   /** It holds full parameters, which would undo later merges, so it is discarded on arrival. */
   readonly isWhole?: boolean;
-  readonly arrived?: Arrived & { readonly base: number };
+  readonly arrived?: ArrivedUpdate & { readonly base: number };
 }
 
 /** An island's part in a merge. Its round counts as merged even if the weight is 0. */
-export interface Merged extends Omit<Arrived, 'behind' | 'isOffered'> {
+export interface MergedUpdate extends Omit<ArrivedUpdate, 'behind' | 'isOffered'> {
   readonly island: string;
   readonly weight: number;
 }
@@ -381,7 +381,7 @@ export interface EarlyDue {
 }
 
 /** A reconnecting island's local position in one fragment. */
-export interface Held {
+export interface LocalFragmentState {
   /** The version that it trains from, and the latest version that it has. */
   readonly version: number;
   readonly newest: number;

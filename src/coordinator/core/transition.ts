@@ -1,7 +1,7 @@
-import type { Effect, RunRecord, Word } from './events.ts';
+import type { ControlMessage, Effect, RunRecord } from './events.ts';
 import { has } from './persistent-map.ts';
-import { canHandIn, islandOf, withIsland } from './roster.ts';
-import type { FragmentState, Island, Merged, Pulling, RunSettings, RunState } from './state.ts';
+import { canUpload, islandOf, withIsland } from './roster.ts';
+import type { FragmentState, Island, MergedUpdate, Pulling, RunSettings, RunState } from './state.ts';
 
 /** Stands in for an infinite time, which JSON cannot represent. */
 export const NEVER_MS = Number.MAX_SAFE_INTEGER;
@@ -32,7 +32,7 @@ export interface MergeHooks {
   /** Advances a stage that a feature has started. Each feature ignores the others' stages. */
   advance?(tx: Transition, index: number, stage: Collecting): void;
   /** A merge is about to be applied. `asked` are the islands that were pulled. */
-  beforeMerge?(tx: Transition, index: number, asked: readonly string[], merged: readonly Merged[]): void;
+  beforeMerge?(tx: Transition, index: number, asked: readonly string[], merged: readonly MergedUpdate[]): void;
   /** False excludes an island from the broadcast of the result. */
   receivesResult?(tx: Transition, island: Island): boolean;
 }
@@ -77,9 +77,9 @@ export class Transition {
   /** Adds or replaces an island. */
   put(island: Island): void {
     const { name } = island;
-    const could = canHandIn(islandOf(this.state.islands, name));
+    const could = canUpload(islandOf(this.state.islands, name));
     this.update({ islands: withIsland(this.state.islands, island) });
-    if (could !== canHandIn(island)) this.#answersExpected(name, could ? -1 : 1);
+    if (could !== canUpload(island)) this.#answersExpected(name, could ? -1 : 1);
   }
 
   /** Keeps the counts of outstanding answers right when an island becomes able or unable to answer. */
@@ -101,7 +101,7 @@ export class Transition {
     this.effects.push(effect);
   }
 
-  send(island: string, message: Word): void {
+  send(island: string, message: ControlMessage): void {
     this.effect({ kind: 'send', island, message });
   }
 

@@ -1,17 +1,17 @@
-import { standing } from '../../protocol/standing.ts';
-import { boundedClaim, measured } from './claims.ts';
+import { explainedStatus } from '../../protocol/standing.ts';
+import { boundedClaim, withMeasuredSpeed } from './claims.ts';
 import type { Event } from './events.ts';
-import { lateArrives, lateOf } from './late-updates.ts';
+import { lateOf, receiveLateUpdate } from './late-updates.ts';
 import { isConnected, leave } from './membership.ts';
-import { withVotes } from './norm-outliers.ts';
+import { withNormSamples } from './norm-outliers.ts';
 import { entryOf, has, withEntry, withoutEntry } from './persistent-map.ts';
-import { canHandIn } from './roster.ts';
+import { canUpload } from './roster.ts';
 import { isAwaited } from './schedule.ts';
 import type { Pulling } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /** Handles an update that the server has received: bounds its claimed counts, and adds it to the pending merge. */
-export function contributed(tx: Transition, event: Event & { readonly kind: 'contributed' }): void {
+export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'contributed' }): void {
   const fragment = tx.state.fragments[event.fragment];
   if (fragment === undefined || !isAwaited(tx.settings, tx.state, event)) return;
   const late = entryOf(lateOf(fragment), event.island);
@@ -25,7 +25,8 @@ export function contributed(tx: Transition, event: Event & { readonly kind: 'con
   const { steps, tokens } = boundedClaim(tx.settings, fragment, pace, claim, tx.nowMs);
   const behind = fragment.version - event.version;
   // An island that was pulled before it was due is timed by the steps in its update.
-  const { stepsPerMs } = tx.islandOf(island).due[event.fragment] === null ? measured(pace, steps, sinceMs) : pace;
+  const { stepsPerMs } =
+    tx.islandOf(island).due[event.fragment] === null ? withMeasuredSpeed(pace, steps, sinceMs) : pace;
   const arrived = {
     round,
     steps,
@@ -38,7 +39,7 @@ export function contributed(tx: Transition, event: Event & { readonly kind: 'con
   if (late !== undefined) {
     // A late update says nothing about normal response times or training speed.
     tx.island(island, { paces: paces.with(event.fragment, { ...pace, workSinceMs: sinceMs }) });
-    return lateArrives(tx, event, arrived);
+    return receiveLateUpdate(tx, event, arrived);
   }
   const stage = fragment.stage as Pulling;
   tx.fragment(event.fragment, {
@@ -58,7 +59,7 @@ export function contributed(tx: Transition, event: Event & { readonly kind: 'con
  * Handles an update that is rejected without penalty. The island reconnects and restarts from the current fragment. The
  * merge does not wait for it, but its norm still counts toward the median.
  */
-export function leftOut(tx: Transition, event: Event & { readonly kind: 'left-out' }): void {
+export function handleRejectedUpdate(tx: Transition, event: Event & { readonly kind: 'left-out' }): void {
   const { island, fragment: index, round, steps, length, reason } = event;
   const fragment = tx.state.fragments[index];
   const { merged } = tx.islandOf(island);
@@ -67,11 +68,11 @@ export function leftOut(tx: Transition, event: Event & { readonly kind: 'left-ou
   if (fragment?.stage.kind !== 'pulling' || !has(fragment.stage.asked, island) || round <= merged[index]!) return;
   const { stage, lengths } = fragment;
   tx.fragment(index, {
-    lengths: length === undefined ? lengths : withVotes(lengths, [{ island, length, steps }]),
+    lengths: length === undefined ? lengths : withNormSamples(lengths, [{ island, length, steps }]),
     stage: {
       ...stage,
       asked: withoutEntry(stage.asked, island),
-      open: stage.open - (canHandIn(tx.islandOf(island)) && !has(stage.arrived, island) ? 1 : 0),
+      open: stage.open - (canUpload(tx.islandOf(island)) && !has(stage.arrived, island) ? 1 : 0),
     },
   });
   discardRound(tx, island, index, round, reason);
@@ -83,7 +84,7 @@ export function discardRound(tx: Transition, island: string, index: number, roun
   tx.record({ kind: 'left-out', island, fragment: index, reason });
   if (!isConnected(tx.islandOf(island))) return;
   const what = `HELIO-4007: an update to fragment ${index} was left out: ${reason}.`;
-  tx.send(island, { kind: 'standing', ...standing('joining', 'contribution-left-out', what) });
+  tx.send(island, { kind: 'standing', ...explainedStatus('joining', 'contribution-left-out', what) });
   leave(tx, island, 'reconnects because its update was left out', 'contribution-left-out');
   tx.effect({ kind: 'disconnect', island });
 }

@@ -1,10 +1,13 @@
 import { weightInMerge } from '../../outer/merge.ts';
 import { entriesOf, mapFrom, type PersistentMap } from './persistent-map.ts';
-import type { Arrived, Merged } from './state.ts';
+import type { ArrivedUpdate, MergedUpdate } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /** The arrived updates with their merge weights, sorted by island name. */
-export const weighed = ({ settings: { outer } }: Transition, arrived: PersistentMap<Arrived>): readonly Merged[] =>
+export const withMergeWeights = (
+  { settings: { outer } }: Transition,
+  arrived: PersistentMap<ArrivedUpdate>,
+): readonly MergedUpdate[] =>
   entriesOf(arrived).map(([island, { behind, isOffered: _, ...contribution }]) => ({
     island,
     ...contribution,
@@ -12,21 +15,24 @@ export const weighed = ({ settings: { outer } }: Transition, arrived: Persistent
   }));
 
 /** The name under which a relay's sum enters a merge. Island names cannot contain a colon. */
-export const regionName = (relay: string): string => `relay:${relay}`;
+export const relaySumName = (relay: string): string => `relay:${relay}`;
 
 /** Removes lost updates. Their islands continue from the merge result. */
-export function without(arrived: PersistentMap<Arrived>, lost: readonly string[]): PersistentMap<Arrived> {
+export function withoutLost(
+  arrived: PersistentMap<ArrivedUpdate>,
+  lost: readonly string[],
+): PersistentMap<ArrivedUpdate> {
   const gone = new Set(lost);
   return mapFrom(entriesOf(arrived).filter(([island]) => !gone.has(island)));
 }
 
 /** The name under which an update is summed: its island's, or its relay's. */
-export const nameInSum = ({ island, relay }: Pick<Merged, 'island' | 'relay'>): string =>
-  relay === undefined ? island : regionName(relay);
+export const nameInSum = ({ island, relay }: Pick<MergedUpdate, 'island' | 'relay'>): string =>
+  relay === undefined ? island : relaySumName(relay);
 
 /** The weighted inputs of a merge: each direct upload, and one sum per relay. */
-export function addedUp(
-  contributions: readonly Pick<Merged, 'island' | 'weight' | 'relay'>[],
+export function mergeInputs(
+  contributions: readonly Pick<MergedUpdate, 'island' | 'weight' | 'relay'>[],
 ): readonly { readonly island: string; readonly weight: number }[] {
   const weights = new Map<string, number>();
   for (const contribution of contributions) {

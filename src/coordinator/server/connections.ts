@@ -11,9 +11,9 @@ import { refusal } from '../../protocol/refusal.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { LEFT_AFTER_REVIEW } from '../../protocol/standing.ts';
 import { HelioError } from '../../util/errors.ts';
-import { backIn } from '../core/absence.ts';
+import { returnDelay } from '../core/absence.ts';
 import type { FeatureContext } from './context.ts';
-import { faultOf, unexplained } from './fault.ts';
+import { faultOf, internalError } from './fault.ts';
 import type { ServerFeature } from './feature.ts';
 import { Handshake, OWN_VERSIONS, requireVersion } from './handshake.ts';
 import { newPeer, type Peer } from './peer.ts';
@@ -146,7 +146,7 @@ export class RunConnections {
       case 'standing': {
         const { kind, due, ...standing } = message;
         const atS = options.nowS();
-        return take({ kind, island, standing, atS, due, ...backIn(standing, atS) });
+        return take({ kind, island, standing, atS, due, ...returnDelay(standing, atS) });
       }
       case 'fetch':
         return void effects.fetch(peer, message.hash).catch((error: unknown) => this.refuse(peer, error));
@@ -184,7 +184,7 @@ export class RunConnections {
     if (fault === 'ours' || fault === 'disk') return context.failed(cause);
     if (peer.name === undefined) context.guard.refused(peer.address);
     peer.stage = 'refused';
-    const error = fault === 'bug' ? unexplained(cause) : (cause as HelioError);
+    const error = fault === 'bug' ? internalError(cause) : (cause as HelioError);
     if (fault === 'bug') context.fault(cause, `a message from ${peer.name ?? 'an unauthenticated client'}`);
     context.countRefusal(error.code);
     peer.channel.send(refusal(error));

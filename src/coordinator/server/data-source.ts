@@ -4,7 +4,7 @@
  */
 export interface DataSource {
   /** @param part a shard index, or the validation set @throws HelioError if it cannot be prepared, as on a full disk */
-  index(part: DataPart): Promise<DataIndex | Making>;
+  index(part: DataPart): Promise<DataIndex | PendingPart>;
   /** Present if the training text is streamed. */
   readonly stream?: BlockSource | undefined;
 }
@@ -27,7 +27,7 @@ export interface DataIndex {
 }
 
 /** A part that is still being prepared. */
-export interface Making {
+export interface PendingPart {
   /** Progress, from 0 to 1. */
   readonly done: number;
 }

@@ -8,7 +8,7 @@ import type { CoordinatorMessage } from '../../protocol/messages.ts';
 import { transferMetered } from '../../protocol/metered.ts';
 import type { Effect, RunRecord } from '../core/events.ts';
 import { islandOf } from '../core/roster.ts';
-import { placeOf } from '../core/schedule.ts';
+import { fragmentCursorOf } from '../core/schedule.ts';
 import type { RunState } from '../core/state.ts';
 import { recordOf } from '../store/run-store.ts';
 import { firstFeatureResult, type ServerFeature } from './feature.ts';
@@ -197,7 +197,7 @@ export class EffectExecutor {
     for (const feature of features) feature.onMerged?.(packed, result);
     for (const island of receivers) {
       const peer = this.#peerOf(island, decision);
-      peer?.channel.send({ kind: 'place', ...placeOf(settings, decision.state, fragment, island) });
+      peer?.channel.send({ kind: 'place', ...fragmentCursorOf(settings, decision.state, fragment, island) });
       if (peer !== undefined && route?.(peer) !== true) this.#transfer(peer, packed);
       const turn = this.#yieldTurn();
       if (turn !== undefined) await turn;
@@ -255,7 +255,7 @@ export class EffectExecutor {
       const route = await firstFeatureResult(this.#context.features(), (feature) =>
         feature.routeFragment?.(peer, whole, fragment, version),
       );
-      peer.channel.send({ kind: 'place', ...placeOf(this.#options.settings, state, fragment, island) });
+      peer.channel.send({ kind: 'place', ...fragmentCursorOf(this.#options.settings, state, fragment, island) });
       if (route?.(peer) !== true) this.#transfer(peer, whole);
     }
   }

@@ -45,7 +45,7 @@ export function faultOf(error: unknown, isOtherVersion = false): Fault {
 }
 
 /** The error that an island receives when its message triggers a coordinator bug. */
-export const unexplained = (cause: unknown): HelioError =>
+export const internalError = (cause: unknown): HelioError =>
   new HelioError(
     'HELIO-4003',
     `The coordinator failed to process a message: ${cause}`,

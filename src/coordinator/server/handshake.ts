@@ -2,14 +2,14 @@ import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
-import { standing } from '../../protocol/standing.ts';
+import { explainedStatus } from '../../protocol/standing.ts';
 import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { admission, requireMasking, requireOwnKey } from '../core/admission.ts';
 import type { Event } from '../core/events.ts';
 import { leaseOf } from '../core/leases.ts';
 import { countOf, islandOf } from '../core/roster.ts';
-import type { Held, RunState } from '../core/state.ts';
+import type { LocalFragmentState, RunState } from '../core/state.ts';
 import type { JoinRequest } from './join-requests.ts';
 import { JOIN_REQUEST_MS, JoinRequests } from './join-requests.ts';
 import type { ServerOptions } from './options.ts';
@@ -124,7 +124,7 @@ export class Handshake {
     peer.stage = 'joined';
     peer.beginnings = beginnings;
     const { key, invitation, evaluates, masking } = peer;
-    const joined = (held: readonly Held[]): void =>
+    const joined = (held: readonly LocalFragmentState[]): void =>
       this.#context.take({
         kind: 'joined',
         island,
@@ -165,7 +165,7 @@ export class Handshake {
     });
     this.#context.waits(peer, JOIN_REQUEST_MS + 1_000);
     const what = `Waiting for the host to approve ${hello.island}.`;
-    peer.channel.send({ kind: 'standing', ...standing('waiting', 'host-is-asked', what) });
+    peer.channel.send({ kind: 'standing', ...explainedStatus('waiting', 'host-is-asked', what) });
     this.#options.onJoinRequest(request);
   }
 
@@ -253,14 +253,14 @@ export class Handshake {
    * Checks an island's fragments against the coordinator's hashes. After a restore from backup, the same version number
    * may hold different parameters.
    */
-  async #compare(peer: Peer, holds: Resume['holds']): Promise<readonly Held[]> {
+  async #compare(peer: Peer, holds: Resume['holds']): Promise<readonly LocalFragmentState[]> {
     const { aggregation } = this.#options;
     const own = await Promise.all(aggregation.fragments.map((_, fragment) => aggregation.digest(fragment)));
     return holds.map(({ hash, ...held }, fragment) => {
       const expected = own[fragment];
       if (expected === undefined || expected.version !== held.newest || expected.hash === hash) return held;
       const what = `Fragment ${fragment} differs from the coordinator's at version ${held.newest}. It is downloaded again, and the work on it is dropped.`;
-      peer.channel.send({ kind: 'standing', ...standing('joining', 'model-differs', what) });
+      peer.channel.send({ kind: 'standing', ...explainedStatus('joining', 'model-differs', what) });
       return { ...held, round: 0 };
     });
   }

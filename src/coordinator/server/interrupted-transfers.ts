@@ -1,15 +1,15 @@
-import type { Beginning } from '../../protocol/frame.ts';
+import type { PartialTransfer } from '../../protocol/frame.ts';
 
 /** Total memory for partial uploads, one per island. The oldest are dropped first. */
 const MAX_BYTES = 256 * 2 ** 20;
 
 /** Keeps partial uploads from broken connections, so that islands can resume them. */
 export class InterruptedTransfers {
-  readonly #byIsland = new Map<string, Beginning>();
+  readonly #byIsland = new Map<string, PartialTransfer>();
   #bytes = 0;
 
   /** Stores an island's partial upload, if there is room. */
-  keep(island: string, beginnings: readonly Beginning[]): void {
+  keep(island: string, beginnings: readonly PartialTransfer[]): void {
     this.take(island);
     const broken = beginnings.findLast(({ payload, received }) => received < payload.length);
     if (broken === undefined || broken.payload.length > MAX_BYTES) return;
@@ -22,7 +22,7 @@ export class InterruptedTransfers {
   }
 
   /** Removes and returns an island's partial upload. */
-  take(island: string): readonly Beginning[] {
+  take(island: string): readonly PartialTransfer[] {
     const broken = this.#byIsland.get(island);
     if (broken === undefined) return [];
     this.#byIsland.delete(island);

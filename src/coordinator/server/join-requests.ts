@@ -1,4 +1,4 @@
-import { countedAs, networksOf } from '../../net/address.ts';
+import { networksOf, rateLimitKey } from '../../net/address.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Hello, Peer } from './peer.ts';
@@ -54,7 +54,7 @@ export class JoinRequests {
    */
   add(peer: Peer, hello: Hello, expire: (key: string) => void): JoinRequest {
     const { island, key } = hello;
-    const address = countedAs(peer.address);
+    const address = rateLimitKey(peer.address);
     if (this.#timesDeclined(key) > 0 || this.#timesDeclined(address) >= MAX_DECLINED_PER_ADDRESS)
       throw blocked('The host declined this island, or others from its address.');
     if (this.#pending.has(key))

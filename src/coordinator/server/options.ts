@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http';
-import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { JoinCodeServer } from '../../net/join-code-routes.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
@@ -49,7 +49,7 @@ export interface ServerOptions {
   /** CPU seconds over all of the run's coordinator processes; defaults to this process's. */
   readonly hostCpuS?: () => number;
   /** The upload bandwidth limiter, shared by all runs of the process. */
-  readonly up?: LinkTurns | undefined;
+  readonly up?: BandwidthLimiter | undefined;
   /** Whether all islands are on this machine, so that traffic uses no network energy. */
   readonly isLocal?: boolean;
   /** The host's public key, and a function that signs invitations and receipts with its secret key. */

@@ -1,12 +1,12 @@
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
-import type { LinkMeter } from '../../net/bandwidth-meter.ts';
-import { strangersLimit, type TokenBucket } from '../../net/limits.ts';
+import type { BandwidthMeter } from '../../net/bandwidth-meter.ts';
+import { type TokenBucket, unauthenticatedLimit } from '../../net/limits.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
-import { Channel, overWebSocket, type Turns } from '../../protocol/channel.ts';
+import { Channel, overWebSocket, type SendScheduler } from '../../protocol/channel.ts';
 import type { Reception } from '../../protocol/frame.ts';
 import { type CoordinatorMessage, type IslandMessage, islandMessageSchema } from '../../protocol/messages.ts';
-import type { Place } from '../../protocol/place.ts';
+import type { IslandLocation } from '../../protocol/place.ts';
 import type { RelayedLink } from '../../protocol/relay.ts';
 
 export type Hello = IslandMessage & { readonly kind: 'hello' };
@@ -24,7 +24,7 @@ export interface Machine {
   readonly device: string;
   readonly threads: number;
   /** Its location, if reported. */
-  readonly place?: Place | undefined;
+  readonly place?: IslandLocation | undefined;
   /** The relay that it connects through. */
   readonly relay?: string | undefined;
 }
@@ -68,7 +68,7 @@ export interface Peer {
   /** Bytes flushed to it, and when that count last grew. */
   taken: { readonly bytes: number; readonly atMs: number };
   /** Measures bandwidth and latency, from admission on. */
-  link: LinkMeter | undefined;
+  link: BandwidthMeter | undefined;
   /** Its owner's current upload cap, which may change by the hour. */
   upBitsPerS: number | undefined;
   /** The relay that has opened this connection for its island. */
@@ -92,7 +92,7 @@ export function newPeer(
   }: {
     readonly nonce: string;
     readonly reception: Reception;
-    readonly up: Turns | undefined;
+    readonly up: SendScheduler | undefined;
     readonly nowMs: number;
   },
 ): Peer {
@@ -102,7 +102,7 @@ export function newPeer(
     heardBytes: wire.bytesRead,
     address,
     nonce,
-    limit: strangersLimit(nowMs),
+    limit: unauthenticatedLimit(nowMs),
     channel: new Channel(overWebSocket(socket), islandMessageSchema, reception, up),
     begun: new Map(),
     taking: new Set(),

@@ -1,11 +1,11 @@
-import { LinkMeter } from '../../net/bandwidth-meter.ts';
+import { BandwidthMeter } from '../../net/bandwidth-meter.ts';
 import { type Traffic, TrafficCounter } from '../../net/traffic-counter.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { Reason } from '../../protocol/standing.ts';
 import { type Delivery, deliveryOver, mergeBytesOf } from '../core/download-time.ts';
-import type { Word } from '../core/events.ts';
-import { Leases, silence } from '../core/leases.ts';
-import { regionName } from '../core/weights.ts';
+import type { ControlMessage } from '../core/events.ts';
+import { Leases, timeoutReason } from '../core/leases.ts';
+import { relaySumName } from '../core/weights.ts';
 import { InterruptedTransfers } from './interrupted-transfers.ts';
 import type { ServerOptions } from './options.ts';
 import { isReceiving, isStuck, type Machine, type Peer, trafficOn } from './peer.ts';
@@ -123,7 +123,7 @@ export class Peers {
       if (link === undefined || stage !== 'joined') return [];
       if (relay === undefined) return [deliveryOver(island, [link], this.#mergeBytes)];
       const last = { receivingMs: relayed?.receivingMs ?? 0, outBitsPerS: relayed?.downBitsPerS ?? null };
-      return [deliveryOver(island, [relays.get(regionName(relay))?.link ?? link, last], this.#mergeBytes)];
+      return [deliveryOver(island, [relays.get(relaySumName(relay))?.link ?? link, last], this.#mergeBytes)];
     });
   }
 
@@ -134,7 +134,7 @@ export class Peers {
   }
 
   /** Sends a message to every joined island. */
-  tell(message: Word): void {
+  tell(message: ControlMessage): void {
     for (const { stage, channel } of this.#peers.values()) if (stage === 'joined') channel.send(message);
   }
 
@@ -147,7 +147,7 @@ export class Peers {
     }
     peer.channel.resumeFrom(this.#interrupted.take(name));
     peer.number = ++this.#hellos;
-    peer.link = new LinkMeter(peer.socket, peer.wire, this.#nowMs);
+    peer.link = new BandwidthMeter(peer.socket, peer.wire, this.#nowMs);
     peer.link.look(true);
     this.#peers.set(name, peer);
     this.#leases.seen(name, this.#nowMs(), leaseMs);
@@ -182,7 +182,7 @@ export class Peers {
     const isHeard = (island: string): boolean => isReceiving(this.#peers.get(island));
     for (const { island, silentMs } of this.#leases.expire(nowMs, isHeard)) {
       const peer = this.#peers.get(island);
-      if (peer !== undefined) this.forget(peer, silence(silentMs), 'lease-expired');
+      if (peer !== undefined) this.forget(peer, timeoutReason(silentMs), 'lease-expired');
       peer?.socket.close(1008, 'lease expired');
     }
   }

@@ -1,5 +1,5 @@
 import { type Receipt, receiptText } from '../../protocol/receipts.ts';
-import type { Merged } from '../core/state.ts';
+import type { MergedUpdate } from '../core/state.ts';
 import type { SignedReceipt } from '../store/receipts.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
@@ -8,7 +8,7 @@ import type { Peer } from './peer.ts';
 const PURGE_S = 86_400;
 
 /** The signed metadata of an update that awaits its merge. */
-export interface HandedIn {
+export interface SignedUpdate {
   readonly key: string;
   readonly version: number;
   readonly round: number;
@@ -18,13 +18,13 @@ export interface HandedIn {
 }
 
 /** The merged updates, with their bounded counts. */
-type Contributions = readonly Pick<Merged, 'island' | 'weight' | 'steps' | 'tokens'>[];
+type Contributions = readonly Pick<MergedUpdate, 'island' | 'weight' | 'steps' | 'tokens'>[];
 type PeerOf = (island: string) => Peer | undefined;
 
 /** Signs, stores and sends a receipt for each merged update. At most one per island and fragment is pending. */
 export class Receipts {
   readonly #options: Pick<ServerOptions, 'run' | 'sign' | 'store' | 'nowS'>;
-  readonly #waiting: Map<string, HandedIn>[] = [];
+  readonly #waiting: Map<string, SignedUpdate>[] = [];
   #last: Promise<void> = Promise.resolve();
   #purgedAtS = -Infinity;
 
@@ -32,7 +32,7 @@ export class Receipts {
     this.#options = options;
   }
 
-  handedIn(fragment: number, island: string, what: HandedIn): void {
+  handedIn(fragment: number, island: string, what: SignedUpdate): void {
     this.#waiting[fragment] ??= new Map();
     this.#waiting[fragment].set(island, what);
   }
@@ -49,7 +49,7 @@ export class Receipts {
 
   /** Issues the receipts of a committed merge in the background. Rejects if the store fails. */
   merged(fragment: number, version: number, contributions: Contributions, peerOf: PeerOf): Promise<void> {
-    const waiting = this.#waiting[fragment] ?? new Map<string, HandedIn>();
+    const waiting = this.#waiting[fragment] ?? new Map<string, SignedUpdate>();
     // Late updates stay pending for a later merge.
     const merged = new Set(contributions.map(({ island }) => island));
     this.#waiting[fragment] = new Map([...waiting].filter(([island]) => !merged.has(island)));
@@ -65,7 +65,7 @@ export class Receipts {
     fragment: number,
     version: number,
     contributions: Contributions,
-    waiting: ReadonlyMap<string, HandedIn>,
+    waiting: ReadonlyMap<string, SignedUpdate>,
     peerOf: PeerOf,
   ): Promise<void> {
     const { run, sign, store, nowS } = this.#options;

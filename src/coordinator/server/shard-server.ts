@@ -2,19 +2,19 @@ import { createHmac, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import { byteRange } from '../../net/byte-range.ts';
 import { TokenBucket } from '../../net/limits.ts';
-import type { Answer } from '../../net/listener.ts';
+import type { RequestHandler } from '../../net/listener.ts';
 import { DATA_PATH, type DataOffer, type WebFile } from '../../protocol/delivery.ts';
 import { HelioError } from '../../util/errors.ts';
-import { objectionTo } from '../core/membership.ts';
+import { joinRejection } from '../core/membership.ts';
 import { islandOf } from '../core/roster.ts';
 import type { RunState } from '../core/state.ts';
 import { isOver, runStepOf } from '../core/state.ts';
 import type { DataIndex, DataPart, DataSource } from './data-source.ts';
 
-export interface DataDeskOptions {
+export interface ShardServerOptions {
   readonly run: string;
   /** Secret for signing tokens. It survives restarts, so tokens stay valid. */
   readonly secret: string;
@@ -27,7 +27,7 @@ export interface DataDeskOptions {
   /** Whether model tensors are queued for sending. They have priority over data. */
   readonly isSending: () => boolean;
   /** Upload bandwidth limit, if any. */
-  readonly up?: LinkTurns | undefined;
+  readonly up?: BandwidthLimiter | undefined;
   readonly nowMs: () => number;
 }
 
@@ -45,13 +45,13 @@ const RETRY_AFTER_S = 1;
 const IDLE_TIMEOUT_MS = 120_000;
 
 /** Serves each authenticated island its own shard and the validation data, and nothing else. */
-export class DataDesk {
-  readonly #options: DataDeskOptions;
+export class ShardServer {
+  readonly #options: ShardServerOptions;
   readonly #clients = new Map<string, Client>();
   #open = 0;
   #sending = { atMs: Number.NEGATIVE_INFINITY, is: false };
 
-  constructor(options: DataDeskOptions) {
+  constructor(options: ShardServerOptions) {
     this.#options = options;
   }
 
@@ -74,7 +74,7 @@ export class DataDesk {
     const island = islandOf(state.islands, name);
     if (island === undefined) return undefined;
     if (!timingSafeEqual(Buffer.from(token), Buffer.from(this.#tokenOf(name, island.key)))) return undefined;
-    return objectionTo(state, { island: name, key: island.key, invitation: null }) === null ? name : undefined;
+    return joinRejection(state, { island: name, key: island.key, invitation: null }) === null ? name : undefined;
   }
 
   /**
@@ -83,7 +83,7 @@ export class DataDesk {
    * @param others handles all other requests
    * @param known called with the socket of each authenticated island
    */
-  orElse(others: Answer, known: (socket: Socket) => void): Answer {
+  orElse(others: RequestHandler, known: (socket: Socket) => void): RequestHandler {
     return async (request, response) => {
       if (request.url?.startsWith(`${DATA_PATH}/`) !== true) return others(request, response);
       const island = this.islandOf(request);

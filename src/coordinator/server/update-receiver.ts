@@ -2,12 +2,12 @@ import type { Content, Transfer } from '../../protocol/frame.ts';
 import { isSignedBy, updateText } from '../../protocol/identity.ts';
 import { workText } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
-import { isConsistent, mostLength } from '../core/claims.ts';
+import { isConsistent, maxUpdateNorm } from '../core/claims.ts';
 import type { Event } from '../core/events.ts';
 import { lateOf } from '../core/late-updates.ts';
 import { has } from '../core/persistent-map.ts';
 import { islandOf } from '../core/roster.ts';
-import { isAwaited, mayCome } from '../core/schedule.ts';
+import { acceptsUpload, isAwaited } from '../core/schedule.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
 import type { EffectExecutor } from './effect-executor.ts';
 import { faultOf } from './fault.ts';
@@ -60,7 +60,7 @@ export class UpdateReceiver {
     if (peer.name === undefined) return false;
     const begun = peer.begun.get(content.fragment) ?? 0;
     if (begun >= MAX_CONCURRENT_UPLOADS) return false;
-    if (!mayCome(this.#options.settings, this.#context.state(), { ...content, island: peer.name })) return false;
+    if (!acceptsUpload(this.#options.settings, this.#context.state(), { ...content, island: peer.name })) return false;
     peer.begun.set(content.fragment, begun + 1);
     return true;
   }
@@ -155,7 +155,7 @@ export class UpdateReceiver {
       return undefined;
     }
     const { fragments, islands } = this.#context.state();
-    return mostLength(settings, fragments[fragment]!, islandOf(islands, island)!.paces[fragment]!, claim, nowMs());
+    return maxUpdateNorm(settings, fragments[fragment]!, islandOf(islands, island)!.paces[fragment]!, claim, nowMs());
   }
 
   /** Passes an update to the aggregation thread, and reports it to the state machine. */

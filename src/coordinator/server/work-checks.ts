@@ -9,14 +9,14 @@ export interface WorkChecks {
   /** Whether islands with this invitation are verified, and so must commit to each round's starting state. */
   isChecked(invitation: string | null): invitation is string;
   /** Whether to recompute this update. The island is never told of a check that it passed. */
-  picks(work: Picked, invitation: string): boolean;
-  check(work: HandedInWork): void;
+  picks(work: WorkCandidate, invitation: string): boolean;
+  check(work: SubmittedWork): void;
 }
 
-export type Picked = Pick<HandedInWork, 'key' | 'tokens'>;
+export type WorkCandidate = Pick<SubmittedWork, 'key' | 'tokens'>;
 
 /** A pending update, with everything needed to recompute it. */
-export interface HandedInWork {
+export interface SubmittedWork {
   readonly island: string;
   readonly key: string;
   /** The island's self-reported device. */
@@ -34,7 +34,7 @@ export interface HandedInWork {
   readonly hash: string;
   readonly work: SignedWork;
   /** Requests the optimizer state that the round started from. */
-  readonly moments: () => Promise<Shown>;
+  readonly moments: () => Promise<OptimizerStateAnswer>;
   /** Bans the island. */
   readonly refute: (reason: string) => void;
 }
@@ -43,4 +43,4 @@ export interface HandedInWork {
  * The optimizer state, or why it is missing: the connection closed (`cut-off`), or the island did not answer
  * (`not-shown`).
  */
-export type Shown = Uint8Array | 'cut-off' | 'not-shown';
+export type OptimizerStateAnswer = Uint8Array | 'cut-off' | 'not-shown';

@@ -40,4 +40,4 @@ export function hashOf(bytes: Uint8Array): string {
 const UPDATE_BYTES = 2 ** 30;
 
 /** A blob's name. */
-export const NAME = /^[0-9a-f]{64}$/;
+export const BLOB_NAME = /^[0-9a-f]{64}$/;

@@ -28,14 +28,14 @@ const isFree = (nowS: string): string => `epoch > 0 AND (released = ${RELEASED} 
  * A run's assignment to one of several hosts, from `helio_runs` in the same database. Only the current assignee can
  * take the run.
  */
-export interface Given {
+export interface RunAssignment {
   readonly copy: string;
   readonly host: string;
   readonly term: number;
 }
 
 /** One process's claim on a run. */
-export interface Held {
+export interface RunOwnership {
   readonly run: string;
   /** The process name, with a random suffix. */
   readonly holder: string;
@@ -44,7 +44,7 @@ export interface Held {
   /** An SQL expression for the database's clock, in seconds. */
   readonly nowS: string;
   /** If undefined, any process may take the run once it is free. */
-  readonly given: Given | undefined;
+  readonly given: RunAssignment | undefined;
 }
 
 /**
@@ -54,7 +54,7 @@ export interface Held {
  * @returns the new epoch
  * @throws HelioError HELIO-3005 if another process owns the run
  */
-export async function takeRun(transaction: Transaction, held: Held, alone: boolean): Promise<number> {
+export async function takeRun(transaction: Transaction, held: RunOwnership, alone: boolean): Promise<number> {
   const { run, holder, nowS, given } = held;
   await transaction.query(TABLE);
   await transaction.query(
@@ -94,7 +94,12 @@ export async function takeRun(transaction: Transaction, held: Held, alone: boole
  * @returns false if this transaction is already committed
  * @throws HelioError HELIO-3005 if another process has taken the run
  */
-export async function claim(transaction: Transaction, held: Held, epoch: number, number: number): Promise<boolean> {
+export async function claim(
+  transaction: Transaction,
+  held: RunOwnership,
+  epoch: number,
+  number: number,
+): Promise<boolean> {
   const [mine] = await transaction.query(
     `UPDATE helio_holders SET number = $3, renewed_s = ${held.nowS} WHERE run = $1 AND epoch = $2 AND number = $4 RETURNING epoch`,
     [held.run, epoch, number, number - 1],
@@ -106,7 +111,7 @@ export async function claim(transaction: Transaction, held: Held, epoch: number,
 }
 
 /** Renews ownership. @throws HelioError HELIO-3005 if another process has taken the run */
-export async function renew(transaction: Transaction, held: Held, epoch: number): Promise<void> {
+export async function renew(transaction: Transaction, held: RunOwnership, epoch: number): Promise<void> {
   const [mine] = await transaction.query(
     `UPDATE helio_holders SET renewed_s = ${held.nowS} WHERE run = $1 AND epoch = $2 RETURNING epoch`,
     [held.run, epoch],
@@ -117,14 +122,14 @@ export async function renew(transaction: Transaction, held: Held, epoch: number)
 }
 
 /** Releases the run: the next process can take it at once. */
-export async function release(transaction: Transaction, held: Held, epoch: number): Promise<void> {
+export async function release(transaction: Transaction, held: RunOwnership, epoch: number): Promise<void> {
   await transaction.query(`UPDATE helio_holders SET released = ${RELEASED} WHERE run = $1 AND epoch = $2`, [
     held.run,
     epoch,
   ]);
 }
 
-const takenOver = (held: Held, by: unknown): HelioError =>
+const takenOver = (held: RunOwnership, by: unknown): HelioError =>
   new HelioError(
     'HELIO-3005',
     `The run ${held.run} in ${held.place} was taken over by another process: ${nameOf(by)}.`,

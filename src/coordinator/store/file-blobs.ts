@@ -2,7 +2,7 @@ import { type FileHandle, mkdir, open, readdir, rename, rm, stat } from 'node:fs
 import path from 'node:path';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { HOST, isAlive } from '../../util/processes.ts';
-import { type BlobStore, NAME, PIECE_BYTES, type Pieces } from './blobs.ts';
+import { BLOB_NAME, type BlobStore, PIECE_BYTES, type Pieces } from './blobs.ts';
 import { verified, verify } from './pieces.ts';
 import { within } from './retry.ts';
 
@@ -49,7 +49,7 @@ export class FileBlobs implements BlobStore {
   }
 
   async list(): Promise<readonly string[]> {
-    return (await this.#names()).filter((name) => NAME.test(name));
+    return (await this.#names()).filter((name) => BLOB_NAME.test(name));
   }
 
   async tidy(): Promise<void> {

@@ -1,6 +1,6 @@
 import pg from 'pg';
 import type { Row, Value } from './database.ts';
-import { SilenceError, within } from './retry.ts';
+import { ResponseTimeoutError, within } from './retry.ts';
 
 /**
  * One PostgreSQL connection. If it breaks, only its own queries fail. It has one caller at a time, every query has a
@@ -90,7 +90,7 @@ export class PostgresSession {
         return await within(answer, ms);
       } catch (error) {
         const now = socketOf(this.#client).bytesRead;
-        if (!(error instanceof SilenceError) || now === bytes) throw error;
+        if (!(error instanceof ResponseTimeoutError) || now === bytes) throw error;
         bytes = now;
       }
     }

@@ -2,10 +2,10 @@ import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 import { HelioError } from '../../util/errors.ts';
 import { type Database, isHeld, type Row, type Transaction, type Value } from './database.ts';
-import { claim, type Given, type Held, release, renew, takeRun } from './fencing.ts';
+import { claim, type RunAssignment, type RunOwnership, release, renew, takeRun } from './fencing.ts';
 import type { PostgresSession } from './postgres-session.ts';
 import { type Attempt, DEFAULT_RETRY, type RetryPolicy, within, withRetries } from './retry.ts';
-import { CONNECT_MS, openAlone, type SessionPool } from './session-pool.ts';
+import { CONNECT_MS, openReplacingStale, type SessionPool } from './session-pool.ts';
 
 /** The retry limit for the first connection is short, since the address may be wrong. */
 const OPEN_MS = 20_000;
@@ -16,7 +16,7 @@ const RENEW_MS = 10_000;
 const PING_MS = 4_000;
 
 /** A run in a multi-host deployment, which uses its host's connection pool. */
-export interface GivenRun extends Given {
+export interface AssignedRun extends RunAssignment {
   readonly sessions: SessionPool;
 }
 
@@ -31,7 +31,7 @@ export async function openPostgres(
   url: string,
   run: string,
   retry: Partial<RetryPolicy> = {},
-  given?: GivenRun,
+  given?: AssignedRun,
 ): Promise<Database> {
   const database = new PostgresDatabase(url, run, { ...DEFAULT_RETRY, ...retry }, given);
   await database.take();
@@ -41,7 +41,7 @@ export async function openPostgres(
 class PostgresDatabase implements Database {
   readonly place: string;
   readonly #url: string;
-  readonly #held: Held;
+  readonly #held: RunOwnership;
   readonly #retry: RetryPolicy;
   readonly #pool: SessionPool | undefined;
   /** A dedicated connection, used if there is no pool. */
@@ -57,7 +57,7 @@ class PostgresDatabase implements Database {
   #ping: Promise<void> | undefined;
   #renewal: NodeJS.Timeout | undefined;
 
-  constructor(url: string, run: string, retry: RetryPolicy, given: GivenRun | undefined) {
+  constructor(url: string, run: string, retry: RetryPolicy, given: AssignedRun | undefined) {
     const { host, pathname } = new URL(url);
     this.place = `postgres://${host}${pathname}`;
     this.#url = url;
@@ -194,7 +194,7 @@ class PostgresDatabase implements Database {
     if (this.#session !== undefined && !this.#session.lost) return this.#session;
     // `application_name` is limited to 63 bytes, so only the random suffix is used.
     const name = `heliotrope ${this.#held.holder.replace(/^.*#/, '')}`;
-    this.#session = await openAlone(this.#url, name, connectMs, () => this.#renewLater(500));
+    this.#session = await openReplacingStale(this.#url, name, connectMs, () => this.#renewLater(500));
     if (this.#epoch > 0) await this.#lockSession(this.#session);
     return this.#session;
   }

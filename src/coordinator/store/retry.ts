@@ -86,7 +86,7 @@ const HOUR_MS = 3_600_000;
 export const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`;
 
 /** A timeout. */
-export class SilenceError extends Error {
+export class ResponseTimeoutError extends Error {
   readonly code = 'ETIMEDOUT';
 
   constructor(ms: number) {
@@ -98,7 +98,7 @@ export class SilenceError extends Error {
 /** Awaits a promise with a timeout; a later result is ignored. @throws SilenceError */
 export async function within<T>(promise: Promise<T>, ms: number): Promise<T> {
   const late = Promise.withResolvers<never>();
-  const timer = setTimeout(() => late.reject(new SilenceError(ms)), ms);
+  const timer = setTimeout(() => late.reject(new ResponseTimeoutError(ms)), ms);
   promise.catch(() => {});
   try {
     return await Promise.race([promise, late.promise]);

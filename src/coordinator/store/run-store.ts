@@ -1,9 +1,9 @@
 import type { Effect, Event } from '../core/events.ts';
 import { islandOf } from '../core/roster.ts';
-import type { Merged, RunSettings, RunState } from '../core/state.ts';
+import type { MergedUpdate, RunSettings, RunState } from '../core/state.ts';
 import type { Bucket } from './downsample.ts';
 import type { SignedReceipt } from './receipts.ts';
-import type { KeptRecord, RecordQuery, SeriesPoint, SeriesQuery } from './series.ts';
+import type { RecordQuery, SeriesPoint, SeriesQuery, StoredRecord } from './series.ts';
 
 /**
  * A run's durable state: an append-only event log, the committed merges, and snapshots to replay from. Only committed
@@ -46,8 +46,8 @@ export interface RunStore {
   /** All receipts, the oldest first, a page at a time. */
   allReceipts(): AsyncIterable<readonly SignedReceipt[]>;
   /** Stores history records and metric buckets. With `pruneAtS`, also applies the retention limits. */
-  keep(what: Kept): Promise<void>;
-  records(query: RecordQuery): Promise<readonly KeptRecord[]>;
+  keep(what: TelemetryBatch): Promise<void>;
+  records(query: RecordQuery): Promise<readonly StoredRecord[]>;
   series(query: SeriesQuery): Promise<readonly SeriesPoint[]>;
   /**
    * Buckets that have not been rolled up into coarser ones yet.
@@ -64,8 +64,8 @@ export interface RunStore {
   close(): Promise<void>;
 }
 
-export interface Kept {
-  readonly records: readonly KeptRecord[];
+export interface TelemetryBatch {
+  readonly records: readonly StoredRecord[];
   readonly buckets: readonly Bucket[];
   /** The current Unix time, if expired rows should be deleted now. */
   readonly pruneAtS?: number;
@@ -108,7 +108,7 @@ export interface MergeRecord {
   readonly nextStep: number;
 }
 
-export interface RecordedContribution extends Merged {
+export interface RecordedContribution extends MergedUpdate {
   /** The island's public key. */
   readonly key: string;
   /** The content hash of its update; empty if unknown. */

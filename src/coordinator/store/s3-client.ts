@@ -1,6 +1,6 @@
 import { AwsV4Signer } from 'aws4fetch';
 import { HelioError } from '../../util/errors.ts';
-import { type Attempt, DEFAULT_RETRY, type RetryPolicy, SilenceError, withRetries } from './retry.ts';
+import { type Attempt, DEFAULT_RETRY, ResponseTimeoutError, type RetryPolicy, withRetries } from './retry.ts';
 import type { CredentialSource, S3Credentials } from './s3-credentials.ts';
 
 export interface S3Options {
@@ -128,7 +128,7 @@ export class S3Client {
     let timer: NodeJS.Timeout | undefined;
     const expect = (ms: number): void => {
       clearTimeout(timer);
-      timer = setTimeout(() => abort.abort(new SilenceError(ms)), ms);
+      timer = setTimeout(() => abort.abort(new ResponseTimeoutError(ms)), ms);
     };
     const sendMs = ((body?.length ?? 0) / SLOWEST_BYTES_PER_S) * 1000;
     heard(sendMs);
@@ -190,7 +190,7 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
     if (length > MAX_BYTES) throw new Error(`the response exceeds ${MAX_BYTES} bytes`);
     // A response that only trickles counts as a timeout.
     const tookMs = performance.now() - startMs;
-    if (tookMs > 30_000 + (length / SLOWEST_BYTES_PER_S) * 1000) throw new SilenceError(tookMs);
+    if (tookMs > 30_000 + (length / SLOWEST_BYTES_PER_S) * 1000) throw new ResponseTimeoutError(tookMs);
   }
   const compressed = response.headers.has('content-encoding');
   const bodiless = response.body === null;

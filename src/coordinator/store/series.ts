@@ -39,16 +39,16 @@ const KINDS: Readonly<Record<RecordKind, true>> = {
 };
 export const RECORD_KINDS = Object.keys(KINDS) as readonly RecordKind[];
 /** Records retained per kind, and the maximum characters per record. */
-export const MOST_RECORDS = 20_000;
+export const MAX_RECORDS = 20_000;
 const MAX_CHARACTERS = 8_192;
 /** Rows retained per resolution, over all islands. Run-level rows do not count. */
-export const MOST_BUCKETS = 500_000;
+export const MAX_BUCKETS = 500_000;
 /** Maximum rows per query; the newest are returned. */
 const MAX_RESULT_ROWS = 100_000;
 /** Maximum islands in an SQL filter. With more, all rows are read and filtered here. */
 const MAX_FILTERED_ISLANDS = 128;
 
-export interface KeptRecord {
+export interface StoredRecord {
   /** Unix time. */
   readonly atS: number;
   readonly record: RunRecord;
@@ -92,7 +92,7 @@ export interface SeriesPoint {
 export async function insertRecords(
   transaction: Transaction,
   run: string,
-  records: readonly KeptRecord[],
+  records: readonly StoredRecord[],
   number: number,
 ): Promise<void> {
   const rows = records.map(({ atS, record }, i) => [run, number + i, record.kind, atS, textOf(record)]);
@@ -103,14 +103,14 @@ export async function insertRecords(
 export async function selectRecords(
   transaction: Transaction,
   run: string,
-  { kinds, fromS = 0, toS = Number.MAX_SAFE_INTEGER, most = MOST_RECORDS }: RecordQuery,
-): Promise<readonly KeptRecord[]> {
+  { kinds, fromS = 0, toS = Number.MAX_SAFE_INTEGER, most = MAX_RECORDS }: RecordQuery,
+): Promise<readonly StoredRecord[]> {
   const rows: Row[] = [];
   for (const kind of new Set(kinds))
     rows.push(
       ...(await transaction.query(
         'SELECT number, at_s, record FROM helio_records WHERE run = $1 AND kind = $2 AND at_s >= $3 AND at_s < $4 ORDER BY number DESC LIMIT $5',
-        [run, kind, fromS, toS, Math.min(most, MOST_RECORDS)],
+        [run, kind, fromS, toS, Math.min(most, MAX_RECORDS)],
       )),
     );
   return rows
@@ -221,7 +221,7 @@ export async function prune(
   transaction: Transaction,
   run: string,
   nowS: number,
-  most: { readonly records: number; readonly buckets: number } = { records: MOST_RECORDS, buckets: MOST_BUCKETS },
+  most: { readonly records: number; readonly buckets: number } = { records: MAX_RECORDS, buckets: MAX_BUCKETS },
 ): Promise<void> {
   for (const kind of RECORD_KINDS)
     await transaction.query(

@@ -11,7 +11,7 @@ interface Slot {
 }
 
 /** Opens a session, and terminates any stale session of the same name, which could still hold row locks. */
-export async function openAlone(
+export async function openReplacingStale(
   url: string,
   name: string,
   connectMs: number,
@@ -48,7 +48,7 @@ export class SessionPool {
     try {
       if (this.#isClosed) throw new Error("this host's connection pool is closed");
       if (slot.session === undefined || slot.session.lost)
-        slot.session = await openAlone(this.#url, slot.name, connectMs, () => {});
+        slot.session = await openReplacingStale(this.#url, slot.name, connectMs, () => {});
       return await work(slot.session);
     } finally {
       const next = this.#waiting.shift();

@@ -10,20 +10,20 @@ import type {
   Checkpoint,
   CommittedMerge,
   History,
-  Kept,
   LoggedEvent,
   MergeRecord,
   RunStore,
   Snapshot,
+  TelemetryBatch,
 } from './run-store.ts';
 import {
   insertBuckets,
   insertRecords,
-  type KeptRecord,
   prune,
   type RecordQuery,
   type SeriesPoint,
   type SeriesQuery,
+  type StoredRecord,
   selectRecords,
   selectSeries,
   selectUnfinished,
@@ -235,7 +235,7 @@ export class SqlRunStore implements RunStore {
     } while (after !== undefined);
   }
 
-  keep({ records, buckets, pruneAtS }: Kept): Promise<void> {
+  keep({ records, buckets, pruneAtS }: TelemetryBatch): Promise<void> {
     const number = this.#records + 1;
     this.#records += records.length;
     return this.#transact(async (transaction) => {
@@ -245,7 +245,7 @@ export class SqlRunStore implements RunStore {
     });
   }
 
-  records(query: RecordQuery): Promise<readonly KeptRecord[]> {
+  records(query: RecordQuery): Promise<readonly StoredRecord[]> {
     return this.#transact((transaction) => selectRecords(transaction, this.#run, query));
   }
 

@@ -2,7 +2,7 @@ import { existsSync, statSync } from 'node:fs';
 import { DatabaseSync, type StatementSync } from 'node:sqlite';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import type { Database, Row, Transaction, Value } from './database.ts';
-import { claim, type Held, takeRun } from './fencing.ts';
+import { claim, type RunOwnership, takeRun } from './fencing.ts';
 
 /** How long to wait for a reader to release the file. */
 const BUSY_TIMEOUT_MS = 1_000;
@@ -47,7 +47,7 @@ export function openSqlite(file: string): Database {
     }
   };
   // The file lock excludes other processes. Where locks do not work, as on some network file systems, the epoch does.
-  const held: Held = {
+  const held: RunOwnership = {
     run: '',
     holder: `process ${process.pid}`,
     place: file,

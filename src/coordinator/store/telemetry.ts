@@ -3,7 +3,7 @@ import type { RunRecord } from '../core/events.ts';
 import { isHeld } from './database.ts';
 import { Downsampler, type Points } from './downsample.ts';
 import type { RunStore } from './run-store.ts';
-import type { KeptRecord } from './series.ts';
+import type { StoredRecord } from './series.ts';
 
 /** Maximum buffered records. Beyond it, the oldest are dropped and counted. */
 const MAX_WAITING = 20_000;
@@ -15,7 +15,7 @@ const PRUNE_S = 60;
 const SAMPLING_SHARE = 0.01;
 
 /** Counts of data dropped while the store was unavailable or too slow. */
-export interface Lost {
+export interface DroppedTelemetry {
   readonly records: number;
   readonly buckets: number;
 }
@@ -27,9 +27,9 @@ export interface Lost {
 export class Telemetry {
   readonly #store: Pick<RunStore, 'keep' | 'unfinishedSeries'>;
   readonly #nowS: () => number;
-  readonly #onLost: (lost: Lost) => void;
+  readonly #onLost: (lost: DroppedTelemetry) => void;
   readonly #downsampler = new Downsampler();
-  #records: KeptRecord[] = [];
+  #records: StoredRecord[] = [];
   #lostRecords = 0;
   #prunedAtS = 0;
   #writing: Promise<void> = Promise.resolve();
@@ -41,7 +41,7 @@ export class Telemetry {
   private constructor(
     store: Pick<RunStore, 'keep' | 'unfinishedSeries'>,
     nowS: () => number,
-    onLost: (lost: Lost) => void,
+    onLost: (lost: DroppedTelemetry) => void,
   ) {
     this.#store = store;
     this.#nowS = nowS;
@@ -54,7 +54,7 @@ export class Telemetry {
   static async begin(
     store: Pick<RunStore, 'keep' | 'unfinishedSeries'>,
     nowS: () => number,
-    onLost: (lost: Lost) => void,
+    onLost: (lost: DroppedTelemetry) => void,
   ): Promise<Telemetry> {
     const telemetry = new Telemetry(store, nowS, onLost);
     telemetry.#downsampler.seed(await store.unfinishedSeries(nowS()));

@@ -14,10 +14,10 @@ export type CorpusKind = 'text' | 'lines';
 export const kindOf = (file: string): CorpusKind =>
   /\.(jsonl|ndjson|json)(\.(gz|zst))?$|\.parquet$/i.test(file) ? 'lines' : 'text';
 
-export type Packing = 'gzip' | 'Zstandard' | 'Parquet';
+export type CorpusCompression = 'gzip' | 'Zstandard' | 'Parquet';
 
 /** The compressed format that must be decoded before a file can be read at arbitrary offsets. */
-export function packingOf(file: string): Packing | undefined {
+export function compressionOf(file: string): CorpusCompression | undefined {
   const ending = path.extname(file).toLowerCase();
   return ending === '.gz' ? 'gzip' : ending === '.zst' ? 'Zstandard' : ending === '.parquet' ? 'Parquet' : undefined;
 }

@@ -25,13 +25,13 @@ import {
   type TextEncoding,
 } from '../../formats/text-encoding.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { foldField, isObject } from '../record-fields.ts';
 import { columnRecords, mayHoldColumns } from './column-json.ts';
 import { kindOf } from './corpus-files.ts';
 import { layoutOfColumns } from './records.ts';
 import { readBytes, type TextFile } from './text-file.ts';
-import { keepCached, prepareCache } from './unpack.ts';
+import { prepareCache, touchCached } from './unpack.ts';
 
 /**
  * The corpus reader seeks by byte offset, so it needs UTF-8 with LF line ends and one JSON record per line. Any other
@@ -100,7 +100,7 @@ export function normalizeFile(
       isWindows1252: encoding === 'windows-1252',
       ...(isLines ? { hasPlaces: isCopied, comments: counts.comments } : counts),
     };
-    writeWhole(meta, JSON.stringify(conversion));
+    writeFileAtomic(meta, JSON.stringify(conversion));
   } catch (error) {
     throw error instanceof HelioError ? error : explainSystemError(error, `convert ${text.name} into ${cache}`);
   }
@@ -111,7 +111,7 @@ function cached(text: TextFile, copy: string, meta: string): NormalizedFile | un
   if (!existsSync(meta)) return undefined;
   const { isCopied, ...found } = JSON.parse(readFileSync(meta, 'utf8')) as Conversion;
   if (isCopied && !existsSync(copy)) return undefined;
-  for (const file of isCopied ? [meta, copy] : [meta]) keepCached(file);
+  for (const file of isCopied ? [meta, copy] : [meta]) touchCached(file);
   return isCopied ? { ...found, file: copy, name: text.name } : text;
 }
 

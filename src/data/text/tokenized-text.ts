@@ -1,7 +1,7 @@
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, renameSync, rmSync, writeSync } from 'node:fs';
 import path from 'node:path';
 import { explainSystemError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { chatEncoder } from '../chat/encode-chat.ts';
 import { cutText } from '../text-pieces.ts';
 import { TokenFile } from '../token-file.ts';
@@ -54,7 +54,7 @@ export function tokenizePassages(tokenizer: Tokenizer, passages: Passages, optio
     // Stale metadata must not survive a crash while the files are rewritten.
     rmSync(metaFile, { force: true });
     const length = writeTokens(tokenizer, passages, tokenFile, documentFile, bytesPerToken, options.onProgress);
-    writeWhole(metaFile, JSON.stringify({ key: options.key, length }));
+    writeFileAtomic(metaFile, JSON.stringify({ key: options.key, length }));
   }
   const { length } = JSON.parse(readFileSync(metaFile, 'utf8')) as { length: number };
   const bytes = readFileSync(documentFile);
@@ -102,7 +102,7 @@ function writeTokens(
         length += block.length;
       });
       fsyncSync(descriptor);
-      writeWhole(documentFile, new Uint8Array(starts.buffer));
+      writeFileAtomic(documentFile, new Uint8Array(starts.buffer));
     } finally {
       closeSync(descriptor);
     }

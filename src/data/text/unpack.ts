@@ -17,7 +17,7 @@ import { createGunzip } from 'node:zlib';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { parquetLines } from '../parquet.ts';
-import { kindOf, type Packing, packingOf } from './corpus-files.ts';
+import { type CorpusCompression, compressionOf, kindOf } from './corpus-files.ts';
 import { columnsToRead, fieldsOf } from './records.ts';
 import type { TextFile } from './text-file.ts';
 import { unpackedBy, unpackZstandard } from './zstd-frames.ts';
@@ -56,19 +56,19 @@ const RETENTION_MS = 30 * 86_400_000;
 export async function unpackFiles(files: readonly string[], options: UnpackOptions): Promise<readonly TextFile[]> {
   const texts: TextFile[] = [];
   for (const file of files)
-    texts.push({ file: packingOf(file) === undefined ? file : await unpackFile(file, options), name: file });
+    texts.push({ file: compressionOf(file) === undefined ? file : await unpackFile(file, options), name: file });
   return texts;
 }
 
 async function unpackFile(file: string, options: UnpackOptions): Promise<string> {
   const { size, mtimeMs } = requireFile(file);
-  const packing = packingOf(file)!;
+  const packing = compressionOf(file)!;
   const columns = options.version === 1 ? fieldsOf(options.field) : { field: options.field ?? null };
   const key = [realpathSync(file), size, mtimeMs, packing === 'Parquet' ? columns : null];
   const name = createHash('sha256').update(JSON.stringify(key)).digest('hex').slice(0, 32);
   const target = path.join(options.folder, `${name}${kindOf(file) === 'lines' ? '.jsonl' : '.txt'}`);
   if (existsSync(target)) {
-    keepCached(target);
+    touchCached(target);
     return target;
   }
   const temporary = `${target}.${randomUUID()}.tmp`;
@@ -98,7 +98,11 @@ async function write(file: string, pieces: AsyncIterable<Uint8Array>): Promise<v
   }
 }
 
-function piecesOf(file: string, packing: Packing, { field, version }: UnpackOptions): AsyncIterable<Uint8Array> {
+function piecesOf(
+  file: string,
+  packing: CorpusCompression,
+  { field, version }: UnpackOptions,
+): AsyncIterable<Uint8Array> {
   switch (packing) {
     case 'gzip':
       return unpackedBy(createReadStream(file), createGunzip());
@@ -162,7 +166,7 @@ async function* inPieces(lines: AsyncIterable<string>): AsyncGenerator<Uint8Arra
 }
 
 /** Marks a cached file as used, at most weekly: a new modification time invalidates the caches that are made from it. */
-export function keepCached(file: string): void {
+export function touchCached(file: string): void {
   if (Date.now() - statSync(file).mtimeMs > RETENTION_MS / 4) utimesSync(file, new Date(), new Date());
 }
 

@@ -3,7 +3,7 @@ import { type Battery, type BatteryState, NO_BATTERY } from '../home/battery.ts'
 import type { AverageIntensity } from './intensity.ts';
 import type { EnergyInterval } from './interval.ts';
 import { type MeasuredHome, splitMeasured } from './measured-split.ts';
-import { type About, type Flows, recordOf, sourcesOf } from './record.ts';
+import { type Flows, type RecordMetadata, recordOf, sourcesOf } from './record.ts';
 import { anchored, type StoredCarbon, storedAt } from './stored-carbon.ts';
 
 /**
@@ -39,7 +39,7 @@ export interface MeteredStep {
   readonly measured?: MeasuredHome;
 }
 
-export interface IntervalInput extends About {
+export interface IntervalInput extends RecordMetadata {
   readonly step: Omit<HomeStep, 'hours'>;
   readonly measured?: MeasuredHome;
   /** Measured battery energy at the start of the interval. */

@@ -58,7 +58,7 @@ export interface Tariff {
 }
 
 /** Metadata of an energy record. */
-export interface About {
+export interface RecordMetadata {
   readonly part: EnergyInterval['part'];
   readonly name: string;
   readonly startMs: number;
@@ -81,7 +81,7 @@ export function recordOf(
   battery: Battery,
   before: StoredCarbon,
   { actual, shadow, sources }: Flows,
-  about: About,
+  about: RecordMetadata,
 ): { readonly stored: StoredCarbon; readonly record: EnergyInterval } {
   const { average, contract, pv = ROOFTOP_PV } = about;
   const chargedUp = charged(
@@ -137,7 +137,7 @@ const costOf = (wh: number, { perKWh, currency }: Tariff) => ({ perKWh, currency
 function counterfactualOf(
   actual: HomeFlows,
   shadow: HomeFlows,
-  { average, marginal }: About,
+  { average, marginal }: RecordMetadata,
 ): EnergyInterval['counterfactual'] {
   const extraImportWh = importWh(actual) - importWh(shadow) + actual.unservedComputeWh;
   const lostExportWh = shadow.pvToGridWh - actual.pvToGridWh;

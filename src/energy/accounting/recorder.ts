@@ -1,9 +1,9 @@
 import type { Battery } from '../home/battery.ts';
 import { type EnergyInterval, INTERVAL_MS } from './interval.ts';
-import { type About, type Flows, recordOf, sumOf } from './record.ts';
+import { type Flows, type RecordMetadata, recordOf, sumOf } from './record.ts';
 import type { StoredCarbon } from './stored-carbon.ts';
 
-type Metadata = Omit<About, 'startMs' | 'endMs'>;
+type Metadata = Omit<RecordMetadata, 'startMs' | 'endMs'>;
 
 /**
  * Aggregates time steps into 15-minute energy records. A record ends early when its metadata (such as an intensity or a
@@ -13,7 +13,7 @@ export class IntervalRecorder {
   readonly #battery: Battery;
   readonly #emit: (record: EnergyInterval) => void;
   #stored: StoredCarbon;
-  #open: { readonly flows: Flows; readonly about: About } | undefined;
+  #open: { readonly flows: Flows; readonly about: RecordMetadata } | undefined;
 
   constructor(battery: Battery, stored: StoredCarbon, emit: (record: EnergyInterval) => void) {
     this.#battery = battery;
@@ -60,7 +60,7 @@ export class IntervalRecorder {
 
 const quarterOf = (ms: number): number => Math.floor(ms / INTERVAL_MS);
 
-function continues(about: About, fromMs: number, metadata: Metadata): boolean {
+function continues(about: RecordMetadata, fromMs: number, metadata: Metadata): boolean {
   const { startMs, endMs, tokens: _, ...before } = about;
   const { tokens: __, ...now } = metadata;
   return (

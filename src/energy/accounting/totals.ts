@@ -27,13 +27,13 @@ export const NO_TOTALS: EnergyTotals = {
 };
 
 /** Embodied emissions and expected lifetime of a machine. */
-export interface MachineMade {
+export interface MachineFootprint {
   readonly totalG: number;
   readonly lifeHours: number;
 }
 
 /** Converts one record to totals. */
-export function totalsOfRecord(record: EnergyInterval, footprint?: MachineMade): EnergyTotals {
+export function totalsOfRecord(record: EnergyInterval, footprint?: MachineFootprint): EnergyTotals {
   const { computeWh, counterfactual: c, marketG, cost } = record;
   const seconds = (record.endMs - record.startMs) / 1000;
   const wh = totalOf(computeWh);

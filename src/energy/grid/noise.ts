@@ -47,7 +47,7 @@ export function noise(seed: number, stream: number, memory: number, firstHour: n
 }
 
 /** Standard normal CDF (Abramowitz and Stegun 26.2.17, error < 7.5e-8). */
-export function normalShare(z: number): number {
+export function normalCdf(z: number): number {
   const t = 1 / (1 + 0.2316419 * Math.abs(z));
   const tail =
     0.3989422804 *

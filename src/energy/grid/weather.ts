@@ -1,7 +1,7 @@
 import type { Origin } from '../figure.ts';
 import { HOUR_MS, type Series } from '../series.ts';
 import { clearSkyWeather, type Place, type Weather } from '../sun/index.ts';
-import { noise, normalShare, seedOf } from './noise.ts';
+import { noise, normalCdf, seedOf } from './noise.ts';
 
 /** Parameters of the seeded synthetic weather model. All values are assumptions. */
 
@@ -70,14 +70,14 @@ export function syntheticSky(place: Place, { climate, seed }: SkyOptions, fromMs
   const seasonC = 0.2 * latitude * figures.seasons * (place.latitudeDeg < 0 ? -1 : 1);
   for (let i = 0; i < hours; i++) {
     const middle = firstHour + i + 0.5;
-    const factor = 1 - (1 - DARKEST) * normalShare(clouds[i]!) ** power;
+    const factor = 1 - (1 - DARKEST) * normalCdf(clouds[i]!) ** power;
     const season = Math.cos((2 * Math.PI * (middle - WARMEST_DAY * DAY_HOURS)) / YEAR_HOURS);
     const day = Math.cos((2 * Math.PI * (middle + place.longitudeDeg / 15 - WARMEST_HOUR)) / DAY_HOURS);
     clouds[i] = factor;
     // Clouds damp the daily temperature cycle.
     warmth[i] = meanC + seasonC * season + figures.dayC * day * (0.4 + 0.6 * factor) + 3 * warmth[i]!;
     // Rayleigh distribution with the climate's mean wind speed.
-    const calm = Math.max(1e-9, 1 - normalShare(gusts[i]!));
+    const calm = Math.max(1e-9, 1 - normalCdf(gusts[i]!));
     gusts[i] = figures.windMPerS * (2 / Math.sqrt(Math.PI)) * Math.sqrt(-Math.log(calm));
   }
   const origin: Origin = { quality: 'modelled', method: `synthetic ${climate} weather, seed ${seed}` };

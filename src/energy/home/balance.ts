@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
 import { type Battery, type BatteryState, checkBattery, checkStored } from './battery.ts';
-import { checkNumber, MOST_W, WATTS } from './check.ts';
+import { checkNumber, MAX_POWER_W, WATTS } from './check.ts';
 
 /** Sources that the energy policy allows compute to use. */
 export interface ComputeMayUse {
@@ -225,7 +225,7 @@ export function balanceInto(home: Home, step: HomeStep, flows: FlowsBuffer): voi
   flows.energyWh = Math.min(battery.capacityWh, Math.max(0, heldWh + stored));
 }
 
-const isPower = (value: number): boolean => value >= 0 && value <= MOST_W;
+const isPower = (value: number): boolean => value >= 0 && value <= MAX_POWER_W;
 
 function refuse(step: HomeStep): never {
   for (const name of ['pvW', 'loadW', 'computeW'] as const) checkNumber(name, step[name], WATTS);

@@ -10,10 +10,10 @@ export interface Bounds {
 }
 
 /** Upper bound for any power value. Also rejects Infinity and NaN. */
-export const MOST_W = 1e9;
+export const MAX_POWER_W = 1e9;
 export const WATTS: Bounds = {
   min: 0,
-  max: MOST_W,
+  max: MAX_POWER_W,
   unit: 'W',
   remedy: 'Use a value in watts, 0 or more. Omit unknown values instead of passing 0.',
 };

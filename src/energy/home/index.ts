@@ -17,5 +17,5 @@ export {
 } from './balance.ts';
 export { type Battery, type BatteryState, batteryOf, checkBattery, checkStored, NO_BATTERY } from './battery.ts';
 export { householdShare } from './household.ts';
-export { hoursLeft, type ReserveWish, reserveWh } from './reserve.ts';
+export { hoursLeft, type ReserveSettings, reserveWh } from './reserve.ts';
 export { type ComputeRule, type HomeTraces, runHome } from './run.ts';

@@ -2,7 +2,7 @@ import type { Battery } from './battery.ts';
 import { checkNumber, WATTS } from './check.ts';
 
 /** The owner's battery reserve settings. */
-export interface ReserveWish {
+export interface ReserveSettings {
   /** Minimum reserve as a share of the capacity, 0 to 1. */
   readonly minimumShare: number;
   /** Outage duration that the battery must cover; 0 to ignore outages. A storm warning raises it. */
@@ -25,7 +25,7 @@ const OUTAGE = {
  *
  * @throws HelioError HELIO-1010
  */
-export function reserveWh(battery: Battery, { minimumShare, outageHours, baseLoadW }: ReserveWish): number {
+export function reserveWh(battery: Battery, { minimumShare, outageHours, baseLoadW }: ReserveSettings): number {
   checkNumber('minimumShare', minimumShare, SHARE);
   checkNumber('outageHours', outageHours, OUTAGE);
   checkNumber('baseLoadW', baseLoadW, WATTS);

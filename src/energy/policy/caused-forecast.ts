@@ -1,4 +1,4 @@
-import { MOST_W } from '../home/check.ts';
+import { MAX_POWER_W } from '../home/check.ts';
 import type { Home } from '../home/index.ts';
 import { HomeAhead } from '../schedule/caused.ts';
 
@@ -29,7 +29,7 @@ export function causedByGridG(home: Home, storedWh: number, hours: HomeHours): r
   const length = unknown < 0 ? intensityGPerKWh.length : unknown;
   // Clamp implausible meter readings.
   const clamped = (values: readonly number[]): readonly number[] =>
-    values.slice(0, length).map((w) => Math.min(MOST_W, Math.max(0, w)));
+    values.slice(0, length).map((w) => Math.min(MAX_POWER_W, Math.max(0, w)));
   const outlook = {
     hours: 1,
     pvW: clamped(pvW),
@@ -38,7 +38,7 @@ export function causedByGridG(home: Home, storedWh: number, hours: HomeHours): r
   };
   const ahead = new HomeAhead(home);
   const gramsOf = (hour: number, watts: number): number =>
-    watts > 0 ? ahead.causedGPerKWh(outlook, storedWh, hour, Math.min(MOST_W, watts)) * watts : 0;
+    watts > 0 ? ahead.causedGPerKWh(outlook, storedWh, hour, Math.min(MAX_POWER_W, watts)) * watts : 0;
   return intensityGPerKWh.map((g, hour) => {
     const more = gridW[hour]!;
     if (hour >= length || !(more > 0)) return g;

@@ -1,4 +1,4 @@
-import { type Reason, type Standing, standing } from '../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus, type Reason } from '../../protocol/standing.ts';
 import { valueAt } from '../series.ts';
 import { clockTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
@@ -20,7 +20,7 @@ import { homeSurplusW, surplusW, takenFirst } from './surplus.ts';
 
 export interface Decision {
   /** The site's status: `training`, or `away` with the deciding rule and the next expected change. */
-  readonly standing: Standing;
+  readonly standing: ExplainedStatus;
   /** Power limit for the machine, W; 0 while paused. */
   readonly powerW: number;
   readonly memory: PolicyMemory;
@@ -253,8 +253,8 @@ function trains(situation: Situation, memory: PolicyMemory, reason: Reason, what
   // If a grid signal limits the power, name its source.
   const isDimmed = strictest !== null && powerW < site.machine.mostW && powerW >= strictest.allowedW;
   const status = isDimmed
-    ? standing('training', 'grid-signal', `${what} ${allowance(strictest, timeZone)}.`)
-    : standing('training', reason, what);
+    ? explainedStatus('training', 'grid-signal', `${what} ${allowance(strictest, timeZone)}.`)
+    : explainedStatus('training', reason, what);
   const next = memory.isOn
     ? { ...memory, decidedMs: nowMs }
     : { ...memory, isOn: true, sinceMs: nowMs, timerSinceMs: null, importWh: 0, decidedMs: nowMs };

@@ -1,5 +1,5 @@
 import { type Problem, problemOf } from './problem.ts';
-import { kthLargest, priceThatBuys } from './select.ts';
+import { kthLargest, marginalPriceBracket } from './select.ts';
 import type { PlanIsland, PlanJob, Planned, PlanResult } from './types.ts';
 
 /** Maximum number of iterations of the search for the token price λ. */
@@ -163,7 +163,7 @@ function fill(problem: Problem, members: Int32Array): Planned {
       for (const slot of slotsByPrice(problem, i)) if (least > 0) least -= take(i, slot, least);
     }
   const open = openSlots(problem, members, usedWh);
-  const { below, upTo } = priceThatBuys(open.price, open.tokens, left);
+  const { below, upTo } = marginalPriceBracket(open.price, open.tokens, left);
   const marginalSlots: number[] = [];
   for (let k = 0; k < open.slot.length; k++) {
     const slot = open.slot[k]!;

@@ -1,4 +1,4 @@
-import { type GridPlan, type IslandForecast, MOST_HOURS } from '../../protocol/forecast.ts';
+import { type GridPlan, type IslandForecast, MAX_FORECAST_HOURS } from '../../protocol/forecast.ts';
 import { HOUR_MS, seriesOf } from '../series.ts';
 import { participationBalance } from './fairness.ts';
 import { planGreedy } from './greedy.ts';
@@ -14,7 +14,7 @@ export interface RunGoal {
 }
 
 /** The coordinator's information about an island. */
-export interface Expected {
+export interface IslandEnergyOutlook {
   readonly island: string;
   readonly forecast: IslandForecast;
   /**
@@ -57,7 +57,7 @@ export interface RunPlan {
  * An island with unknown efficiency gets the mean of the others. An hour with unknown intensity or price gets the worst
  * known value, so it is scheduled last.
  */
-export function planRun(goal: RunGoal, expected: readonly Expected[], nowMs: number): RunPlan {
+export function planRun(goal: RunGoal, expected: readonly IslandEnergyOutlook[], nowMs: number): RunPlan {
   const startMs = Math.floor(nowMs / HOUR_MS) * HOUR_MS;
   const none = (rule: RunPlan['rule'], message: string, islands: readonly IslandBudget[] = [], sunTokens = 0) => ({
     startMs,
@@ -190,7 +190,7 @@ function hourly(
 ): Hourly {
   const first = (startMs - 1000 * startS) / HOUR_MS;
   // The island's clock is too far off to align its forecast.
-  if (Math.abs(first) > MOST_HOURS) return { sunW: [], gridW: [], price: [] };
+  if (Math.abs(first) > MAX_FORECAST_HOURS) return { sunW: [], gridW: [], price: [] };
   const from = (values: readonly (number | null)[], before: number): readonly number[] =>
     Array.from(
       { length: Math.max(0, Math.min(hours, values.length - first)) },
@@ -205,7 +205,7 @@ function hourly(
 }
 
 /** Mean tokens per Wh of the islands that report it; undefined if none does. */
-function meanTokensPerWh(expected: readonly Expected[]): number | undefined {
+function meanTokensPerWh(expected: readonly IslandEnergyOutlook[]): number | undefined {
   const known = expected.flatMap(({ tokensPerWh }) => tokensPerWh ?? []);
   return known.length === 0 ? undefined : known.reduce((a, b) => a + b, 0) / known.length;
 }

@@ -33,7 +33,7 @@ const ROUNDS = 4;
  *
  * @param price per slot; same length as `amount`, whose values are non-negative
  */
-export function priceThatBuys(
+export function marginalPriceBracket(
   price: Float64Array,
   amount: Float64Array,
   wanted: number,

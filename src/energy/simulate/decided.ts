@@ -15,7 +15,7 @@ export interface Hour {
 }
 
 /** Grid conditions and the home's time zone. */
-export interface HourAround {
+export interface HourConditions {
   /** Compared with the policy's `maxIntensityGPerKWh`, if set. */
   readonly intensityGPerKWh?: number | undefined;
   readonly pricePerKWh?: number | undefined;
@@ -31,7 +31,7 @@ export function decidedW(
   now: Hour,
   storedWh: number,
   policy: Policy,
-  around: HourAround = {},
+  around: HourConditions = {},
 ): number {
   const nowMs = now.fleet.startMs + now.hour * HOUR_MS;
   const site = siteOf(home, now.ofYear, storedWh, around);
@@ -43,7 +43,7 @@ function siteOf(
   { home, pvW, loadW, leastW, machineW }: HourlyHome,
   ofYear: number,
   storedWh: number,
-  { intensityGPerKWh, pricePerKWh }: HourAround,
+  { intensityGPerKWh, pricePerKWh }: HourConditions,
 ): SiteNow {
   const { capacityWh } = home.battery;
   const flows = balance(

@@ -4,7 +4,7 @@ import { type FlowsBuffer, importWh } from '../home/index.ts';
 import { FEED_IN, type FleetHome } from './fleet.ts';
 
 /** Attributional and counterfactual totals of a simulation, without per-hour records. */
-export interface FleetBooks {
+export interface FleetTotals {
   /** Compute energy by source. */
   pvWh: number;
   batteryWh: number;
@@ -22,7 +22,7 @@ export interface FleetBooks {
   cost: number;
 }
 
-export const emptyBooks = (): FleetBooks => ({
+export const emptyFleetTotals = (): FleetTotals => ({
   pvWh: 0,
   batteryWh: 0,
   gridWh: 0,
@@ -35,7 +35,7 @@ export const emptyBooks = (): FleetBooks => ({
   cost: 0,
 });
 
-export const storedAtFirst = ({ zone }: Pick<FleetHome, 'zone'>, energyWh: number): StoredCarbon =>
+export const initialStoredCarbon = ({ zone }: Pick<FleetHome, 'zone'>, energyWh: number): StoredCarbon =>
   storedAt(energyWh, zone.averageG[0]!);
 
 /**
@@ -44,8 +44,8 @@ export const storedAtFirst = ({ zone }: Pick<FleetHome, 'zone'>, energyWh: numbe
  * @param i hour of the year
  * @returns the carbon stored in the battery afterwards
  */
-export function book(
-  totals: FleetBooks,
+export function addHomeHour(
+  totals: FleetTotals,
   { home, zone }: Pick<FleetHome, 'home' | 'zone'>,
   i: number,
   before: StoredCarbon,

@@ -95,7 +95,7 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
   },
   ({ policy, machine }, file) => {
     const { powerCapW } = policy;
-    const minPowerW = leastTrainW(machine);
+    const minPowerW = minTrainPowerW(machine);
     if (powerCapW !== undefined && powerCapW < minPowerW)
       throw invalid(
         `${file}: policy.powerCapW is ${powerCapW}, and the machine does not train below ${minPowerW} W.`,
@@ -134,5 +134,5 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
 const MIN_POWER_SHARE = 0.6;
 
 /** The machine's minimum training power, W. */
-export const leastTrainW = ({ trainW, minTrainW, idleW }: Site['machine']): number =>
+export const minTrainPowerW = ({ trainW, minTrainW, idleW }: Site['machine']): number =>
   minTrainW ?? Math.max(idleW, MIN_POWER_SHARE * trainW);

@@ -2,7 +2,7 @@ import { HelioError } from '../../util/errors.ts';
 
 /** Fetches JSON from a web service, with a timeout, a size limit and descriptive errors. */
 
-export const MOST_BYTES = 2 ** 21;
+export const MAX_RESPONSE_BYTES = 2 ** 21;
 
 /** A failed request to a service. `retryAfterMs` comes from its Retry-After header. */
 export class NoAnswer extends HelioError {
@@ -17,7 +17,7 @@ export class NoAnswer extends HelioError {
 }
 
 /** Appends `path` to a base URL that may have its own path prefix, as behind a proxy. */
-export const under = (baseUrl: string, path: string): URL => new URL(baseUrl.replace(/\/+$/, '') + path);
+export const serviceUrl = (baseUrl: string, path: string): URL => new URL(baseUrl.replace(/\/+$/, '') + path);
 
 const RETRY_NOTE = "The request is retried with backoff. Until then, the site's fallback is used, if it has one.";
 
@@ -107,8 +107,8 @@ async function readBody(at: string, response: Response): Promise<string> {
   let bytes = 0;
   for await (const piece of response.body ?? []) {
     bytes += piece.length;
-    if (bytes > MOST_BYTES)
-      throw new NoAnswer('HELIO-6202', `${at} answered more than ${MOST_BYTES} bytes.`, 'Check the base URL.');
+    if (bytes > MAX_RESPONSE_BYTES)
+      throw new NoAnswer('HELIO-6202', `${at} answered more than ${MAX_RESPONSE_BYTES} bytes.`, 'Check the base URL.');
     pieces.push(piece);
   }
   return Buffer.concat(pieces).toString('utf8');

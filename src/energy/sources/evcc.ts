@@ -4,7 +4,7 @@ import type { Vehicle } from '../policy/index.ts';
 import { fetchJson } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
 import type { Points } from './points.ts';
-import { shaped } from './services.ts';
+import { parseResponse } from './services.ts';
 
 /**
  * Client for evcc, an energy manager for solar vehicle charging: `GET /api/state` (docs.evcc.io/en/reference/state) and
@@ -64,7 +64,7 @@ export interface EvccState {
 
 /** @throws NoAnswer if the response is not an evcc state */
 export function evccState(answer: unknown): EvccState {
-  const { loadpoints } = shaped(NAME, stateSchema, unwrapped(answer));
+  const { loadpoints } = parseResponse(NAME, stateSchema, unwrapped(answer));
   const warnings = loadpoints.flatMap((loadpoint, i) =>
     isKnownMode(loadpoint.mode)
       ? []
@@ -201,7 +201,7 @@ export const evccTariff = (address: EvccAddress, deps: SourceDeps): Feed<Points>
           nowMs: deps.nowMs,
           again: RETRY_NOTE,
         }),
-      parse: (answer) => pointsOf(shaped(NAME, ratesSchema, unwrapped(answer)).rates),
+      parse: (answer) => pointsOf(parseResponse(NAME, ratesSchema, unwrapped(answer)).rates),
     },
     deps,
   );

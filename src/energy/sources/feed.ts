@@ -3,8 +3,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
-import { MOST_BYTES, NoAnswer } from './answer.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { MAX_RESPONSE_BYTES, NoAnswer } from './answer.ts';
 
 export interface SourceDeps {
   readonly nowMs: () => number;
@@ -35,7 +35,7 @@ const feedFileSchema = z.object({
 });
 
 /** A feed's value and its age. */
-export interface Fed<T> {
+export interface FeedValue<T> {
   readonly value: T;
   readonly fetchedMs: number;
   /** Why the value could not be refreshed. */
@@ -79,7 +79,7 @@ export class Feed<T> {
   }
 
   /** @throws HelioError if the request fails and there is no cached response from the last six hours */
-  get(fromMs: number, toMs: number): Promise<Fed<T>> {
+  get(fromMs: number, toMs: number): Promise<FeedValue<T>> {
     const { mostMs } = this.#options;
     const untilMs = mostMs === undefined ? toMs : Math.min(toMs, fromMs + mostMs);
     const mine = this.#queue.then(() => this.#get(fromMs, untilMs));
@@ -87,7 +87,7 @@ export class Feed<T> {
     return mine;
   }
 
-  async #get(fromMs: number, toMs: number): Promise<Fed<T>> {
+  async #get(fromMs: number, toMs: number): Promise<FeedValue<T>> {
     const nowMs = this.#deps.nowMs();
     // A timestamp in the future means that the clock was set back. Fetch again.
     if (this.#cached !== undefined && this.#cached.fetchedMs > nowMs + SKEW_MS) this.#cached = undefined;
@@ -119,7 +119,7 @@ export class Feed<T> {
     }
   }
 
-  #staleOrThrow(nowMs: number): Fed<T> {
+  #staleOrThrow(nowMs: number): FeedValue<T> {
     const kept = this.#cached;
     if (kept === undefined || nowMs - kept.fetchedMs > STALE_MS) throw this.#error!;
     const minutes = Math.round((nowMs - kept.fetchedMs) / 60_000);
@@ -139,7 +139,7 @@ export class Feed<T> {
     const file = this.#file;
     if (file === undefined || !existsSync(file)) return;
     try {
-      if (statSync(file).size > 2 * MOST_BYTES) return;
+      if (statSync(file).size > 2 * MAX_RESPONSE_BYTES) return;
       const { about, kept, peace } = feedFileSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
       if (about !== this.#options.about) return;
       if (peace !== undefined) {
@@ -157,7 +157,7 @@ export class Feed<T> {
     const file = this.#file;
     if (file === undefined) return;
     try {
-      writeWhole(file, JSON.stringify({ about: this.#options.about, kept: this.#cached, peace }));
+      writeFileAtomic(file, JSON.stringify({ about: this.#options.about, kept: this.#cached, peace }));
     } catch (error) {
       this.#deps.say(`The response of ${this.#options.name} could not be cached: ${(error as Error).message}`);
     }

@@ -4,25 +4,25 @@ import path from 'node:path';
 import { z } from 'zod';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import type { Signal, SiteNow } from '../policy/index.ts';
 import type { GridOperatorConfig } from '../site/grid-operator-schema.ts';
-import { MOST_BYTES, NoAnswer } from './answer.ts';
+import { MAX_RESPONSE_BYTES, NoAnswer } from './answer.ts';
 import type { SourceDeps } from './feed.ts';
 import {
   type AdrEvent,
   eventSchema,
   inForce,
   isFor,
+  type LoadLimit,
   parseTime,
   type TimelineEntry,
   timelineOf,
-  type Wish,
 } from './openadr.ts';
 import { Vtn } from './vtn.ts';
 
 /** Status of the connection to the grid operator. */
-export interface OperatorStanding {
+export interface GridOperatorStatus {
   readonly isHeard: boolean;
   /** Time of the last successful poll, Unix ms; null if none. */
   readonly heardMs: number | null;
@@ -120,7 +120,7 @@ export class GridOperator {
     }));
   }
 
-  get standing(): OperatorStanding {
+  get standing(): GridOperatorStatus {
     return {
       isHeard: this.#heardMs !== null && this.#problem === undefined,
       heardMs: this.#heardMs,
@@ -227,7 +227,7 @@ export class GridOperator {
     const file = this.#file;
     if (file === undefined || !existsSync(file)) return;
     try {
-      if (statSync(file).size > 2 * MOST_BYTES) return;
+      if (statSync(file).size > 2 * MAX_RESPONSE_BYTES) return;
       const { about, heardMs, events } = cacheSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
       if (about !== this.#cacheKey) return;
       this.#heardMs = heardMs;
@@ -242,7 +242,7 @@ export class GridOperator {
     const [file, kept] = [this.#file, JSON.stringify(events)];
     if (file === undefined || kept === this.#savedJson) return;
     try {
-      writeWhole(file, JSON.stringify({ about: this.#cacheKey, heardMs: this.#heardMs, events }));
+      writeFileAtomic(file, JSON.stringify({ about: this.#cacheKey, heardMs: this.#heardMs, events }));
       this.#savedJson = kept;
     } catch (error) {
       this.#warnOnce(
@@ -254,7 +254,11 @@ export class GridOperator {
 }
 
 /** @param baselineW the machine's power draw at the start of the event */
-function limitOf(wish: Wish, { leastW, mostW }: SiteNow['machine'], baselineW: number): Pick<Signal, 'limitW' | 'of'> {
+function limitOf(
+  wish: LoadLimit,
+  { leastW, mostW }: SiteNow['machine'],
+  baselineW: number,
+): Pick<Signal, 'limitW' | 'of'> {
   switch (wish.kind) {
     case 'machine':
       return { limitW: wish.unit === '%' ? (wish.most / 100) * mostW : wish.most };

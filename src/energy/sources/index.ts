@@ -6,7 +6,7 @@ import { HOUR_MS, type Series } from '../series.ts';
 import type { IntensityConfig, TariffConfig, WeatherConfig } from '../site/sources-schema.ts';
 import { clearSkyWeather, type Place, type Weather } from '../sun/index.ts';
 import { evccTariff } from './evcc.ts';
-import type { Fed, Feed, SourceDeps } from './feed.ts';
+import type { Feed, FeedValue, SourceDeps } from './feed.ts';
 import { openMeteoFeed } from './open-meteo.ts';
 import { INTENSITY, type Points, PRICE, seriesFrom, withLatestHeld } from './points.ts';
 import { electricityMapsFeed, G_PER_KWH_OF_LB_PER_MWH, gbFeed, wattTimeFeed } from './services.ts';
@@ -281,7 +281,7 @@ const fromFeed =
     return named(seriesFrom(withLatestHeld(fed.value, nowMs()), INTENSITY, fromMs, toMs, originOf(fed, method)));
   };
 
-const originOf = ({ fetchedMs, stale }: Fed<unknown>, method: string): Origin => ({
+const originOf = ({ fetchedMs, stale }: FeedValue<unknown>, method: string): Origin => ({
   quality: 'modelled',
   method,
   vintage: new Date(fetchedMs).toISOString(),

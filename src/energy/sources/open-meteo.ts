@@ -1,9 +1,9 @@
 import { z } from 'zod';
 import type { WeatherConfig } from '../site/sources-schema.ts';
 import type { Place } from '../sun/index.ts';
-import { fetchJson, NoAnswer, under } from './answer.ts';
+import { fetchJson, NoAnswer, serviceUrl } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
-import { secret, shaped } from './services.ts';
+import { parseResponse, secret } from './services.ts';
 import { AIR_C, WIND_M_PER_S } from './weather-file.ts';
 import { type WeatherTable, weatherTable } from './weather-table.ts';
 
@@ -42,7 +42,7 @@ export function openMeteoFeed(
   place: Place,
   deps: SourceDeps,
 ): Feed<WeatherTable> {
-  const url = under(baseUrl, '/v1/forecast');
+  const url = serviceUrl(baseUrl, '/v1/forecast');
   const query = {
     latitude: String(place.latitudeDeg),
     longitude: String(place.longitudeDeg),
@@ -65,7 +65,7 @@ export function openMeteoFeed(
         const { timeoutMs = 10_000, nowMs } = deps;
         const answer = await fetchJson(NAME, asked, { timeoutMs, nowMs });
         parse(answer);
-        const lastS = shaped(NAME, SCHEMAS[stepMinutes], answer).steps.time.at(-1) ?? 0;
+        const lastS = parseResponse(NAME, SCHEMAS[stepMinutes], answer).steps.time.at(-1) ?? 0;
         if (lastS * 1000 <= fromMs)
           throw new NoAnswer(
             'HELIO-6202',
@@ -81,7 +81,7 @@ export function openMeteoFeed(
 }
 
 function tableOf(answer: unknown, stepMinutes: 15 | 60): WeatherTable {
-  const { steps, units } = shaped(NAME, SCHEMAS[stepMinutes], answer);
+  const { steps, units } = parseResponse(NAME, SCHEMAS[stepMinutes], answer);
   for (const [name, wanted] of Object.entries(UNITS)) {
     const unit = units?.[name];
     // A variable that the weather model lacks has the unit "undefined", and nulls for values.

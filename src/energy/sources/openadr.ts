@@ -36,7 +36,7 @@ export const eventSchema = z.object({
 });
 export type AdrEvent = z.output<typeof eventSchema>;
 
-export type Wish =
+export type LoadLimit =
   /** Maximum power of the machine, in W or in % of its full power. */
   | { readonly kind: 'machine'; readonly most: number; readonly unit: 'W' | '%' }
   /** Reduction from the machine's power at the start of the event. */
@@ -52,7 +52,7 @@ export interface EventWindow {
   readonly event: string;
   readonly startMs: number;
   readonly endMs: number | null;
-  readonly wish: Wish;
+  readonly wish: LoadLimit;
 }
 
 /** One payload value of an event. `wish` is null for normal operation, which can override an event of lower priority. */
@@ -61,7 +61,7 @@ export interface TimelineEntry extends Omit<EventWindow, 'wish'> {
   readonly payloadType: string;
   /** Infinity when the event has none. */
   readonly priority: number;
-  readonly wish: Wish | null;
+  readonly wish: LoadLimit | null;
 }
 
 /** Power units of the specification's enumeration. A payload without a descriptor is in kW. */
@@ -72,7 +72,7 @@ const NOT_FOR_LOADS =
   /^(PRICE(_ALTERNATE)?|GHG|CURVE|CHARGE_STATE_SETPOINT|EXPORT_\w+|IMPORT_CAPACITY_(RESERVATION_FEE|AVAILABLE(_PRICE)?))$/;
 
 /** @returns null for normal operation; a description of the payload when it is not supported */
-function loadLimitOf(type: string, value: unknown, units: string): Wish | string | null {
+function loadLimitOf(type: string, value: unknown, units: string): LoadLimit | string | null {
   switch (type) {
     case 'SIMPLE':
       // The specification's example mapping: normal operation, then moderate, high and emergency load shed.

@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { HelioError } from '../../util/errors.ts';
 import { HOUR_MS } from '../series.ts';
 import type { IntensityConfig } from '../site/sources-schema.ts';
-import { fetchJson, NoAnswer, under } from './answer.ts';
+import { fetchJson, NoAnswer, serviceUrl } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
 import { HOLD_MS, type Points } from './points.ts';
 
@@ -22,7 +22,7 @@ const iso = (ms: number): string => `${new Date(ms).toISOString().slice(0, 16)}Z
  *
  * @throws NoAnswer naming the first invalid field
  */
-export function shaped<T>(name: string, schema: z.ZodType<T>, answer: unknown): T {
+export function parseResponse<T>(name: string, schema: z.ZodType<T>, answer: unknown): T {
   const parsed = schema.safeParse(answer);
   if (parsed.success) return parsed.data;
   const { path, message } = parsed.error.issues[0]!;
@@ -105,14 +105,14 @@ export function gbFeed({ baseUrl }: ConfigOf<'gb-carbon-intensity'>, deps: Sourc
       // The API's maximum range per request.
       mostMs: 14 * 24 * HOUR_MS,
       async ask(fromMs, toMs) {
-        const url = under(baseUrl, `/intensity/${iso(fromMs)}/${iso(toMs)}`);
+        const url = serviceUrl(baseUrl, `/intensity/${iso(fromMs)}/${iso(toMs)}`);
         const answer = await fetchJson(name, url, { timeoutMs, nowMs: deps.nowMs });
         checkNotStale(name, this.parse(answer), fromMs, deps.nowMs());
         return answer;
       },
       parse: (answer) => ({
         stepMs: HOUR_MS / 2,
-        points: shaped(name, gbSchema, answer).data.map(({ from, intensity: { actual, forecast } }) => [
+        points: parseResponse(name, gbSchema, answer).data.map(({ from, intensity: { actual, forecast } }) => [
           Date.parse(from),
           actual ?? forecast ?? Number.NaN,
         ]),
@@ -152,12 +152,12 @@ export function electricityMapsFeed(
   const name = 'Electricity Maps';
   const { timeoutMs = TIMEOUT_MS } = deps;
   const get = (path: string, query: Readonly<Record<string, string>>): Promise<unknown> => {
-    const url = under(baseUrl, `${path}?${new URLSearchParams({ zone, ...query })}`);
+    const url = serviceUrl(baseUrl, `${path}?${new URLSearchParams({ zone, ...query })}`);
     return fetchJson(name, url, { headers: { 'auth-token': secret(token, deps) }, timeoutMs, nowMs: deps.nowMs });
   };
   /** Converts the response to the format of `latest`. */
   const freeLatest = async (): Promise<unknown> => {
-    const { countryCode, data } = shaped(name, emFreeSchema, await get('/v3/home-assistant', {}));
+    const { countryCode, data } = parseResponse(name, emFreeSchema, await get('/v3/home-assistant', {}));
     const thisHour = iso(Math.floor(deps.nowMs() / HOUR_MS) * HOUR_MS);
     return { zone: countryCode, carbonIntensity: data.carbonIntensity, datetime: data.datetime ?? thisHour };
   };
@@ -190,7 +190,7 @@ export function electricityMapsFeed(
         return answers;
       },
       parse(answer) {
-        const parts = shaped(name, emSchema, answer);
+        const parts = parseResponse(name, emSchema, answer);
         for (const part of parts) checkZone(name, part.zone, zone);
         const observed = parts.flatMap((each) => ('forecast' in each ? [] : 'history' in each ? each.history : [each]));
         // The later of two values for an hour is used, so an observation replaces a forecast.
@@ -246,10 +246,10 @@ export function wattTimeFeed(
   const logIn = async (): Promise<string> => {
     const pair = Buffer.from(`${user}:${secret(password, deps)}`).toString('base64');
     const headers = { authorization: `Basic ${pair}` };
-    return shaped(
+    return parseResponse(
       name,
       wtLogin,
-      await fetchJson(name, under(baseUrl, '/login'), { headers, timeoutMs, nowMs: deps.nowMs }),
+      await fetchJson(name, serviceUrl(baseUrl, '/login'), { headers, timeoutMs, nowMs: deps.nowMs }),
     ).token;
   };
   return new Feed(
@@ -259,7 +259,7 @@ export function wattTimeFeed(
       // The API's forecast horizon.
       mostMs: 72 * HOUR_MS,
       async ask(fromMs, toMs) {
-        const url = under(baseUrl, '/v3/forecast');
+        const url = serviceUrl(baseUrl, '/v3/forecast');
         const hours = Math.min(72, Math.max(1, Math.ceil((toMs - deps.nowMs()) / HOUR_MS)));
         const query = { region, signal_type: 'co2_moer', horizon_hours: String(hours) };
         for (const [key, value] of Object.entries(query)) url.searchParams.set(key, value);
@@ -280,7 +280,7 @@ export function wattTimeFeed(
         return answer;
       },
       parse(answer) {
-        const { data, meta } = shaped(name, wtSchema, answer);
+        const { data, meta } = parseResponse(name, wtSchema, answer);
         checkZone(name, meta.region, region);
         return {
           stepMs: meta.data_point_period_seconds * 1000,

@@ -1,9 +1,9 @@
 import { z } from 'zod';
 import type { GridOperatorConfig, SecretFrom } from '../site/grid-operator-schema.ts';
-import { fetchJson, NoAnswer, under } from './answer.ts';
+import { fetchJson, NoAnswer, serviceUrl } from './answer.ts';
 import type { SourceDeps } from './feed.ts';
 import { type AdrEvent, descriptorSchema, eventSchema } from './openadr.ts';
-import { secret, shaped } from './services.ts';
+import { parseResponse, secret } from './services.ts';
 
 /**
  * Client of an OpenADR 3 server (virtual top node, VTN): `GET /programs`, `/events`, `/vens`, `/resources` and
@@ -53,7 +53,7 @@ interface Listing {
   readonly isComplete: boolean;
 }
 
-export interface Heard {
+export interface VtnEvents {
   readonly events: readonly AdrEvent[];
   /** Number of events that are ignored because they are malformed or beyond the page limit. */
   readonly unread: number;
@@ -91,7 +91,7 @@ export class Vtn {
     // This query comes first because it renews a revoked token.
     const untargeted = await this.#list('/programs', {});
     this.#targets = this.#config.targets ?? (await this.#grantedTargets().catch((error) => this.#knownTargets(error)));
-    const programs = shaped(NAME, programsSchema, (await this.#withTargeted(untargeted, '/programs', {})).rows);
+    const programs = parseResponse(NAME, programsSchema, (await this.#withTargeted(untargeted, '/programs', {})).rows);
     const wanted = programs.find(({ id, programName }) => [id, programName].includes(this.#config.program));
     if (wanted === undefined) {
       const names = [...new Set(programs.map(({ programName }) => programName))];
@@ -112,7 +112,7 @@ export class Vtn {
    *
    * @throws NoAnswer
    */
-  async events(programID: string): Promise<Heard> {
+  async events(programID: string): Promise<VtnEvents> {
     const list = async (query: Query): Promise<Listing> =>
       this.#withTargeted(await this.#list('/events', query), '/events', query);
     const active = { programID, active: 'true' };
@@ -201,7 +201,7 @@ export class Vtn {
     const rows: unknown[] = [];
     for (let page = 0; page < MAX_PAGES; page++) {
       const search = new URLSearchParams({ ...query, skip: String(rows.length), limit: String(PAGE) });
-      const found = shaped(NAME, rowsSchema, await this.#get(`${path}?${search}`, isRequired));
+      const found = parseResponse(NAME, rowsSchema, await this.#get(`${path}?${search}`, isRequired));
       rows.push(...found);
       if (found.length < PAGE) return { rows, isComplete: true };
     }
@@ -212,7 +212,7 @@ export class Vtn {
     const { nowMs } = this.#deps;
     const ask = async (): Promise<unknown> => {
       const authorization = `Bearer ${await this.#bearer()}`;
-      return fetchJson(NAME, under(this.#config.baseUrl, path), {
+      return fetchJson(NAME, serviceUrl(this.#config.baseUrl, path), {
         ...this.#options,
         headers: { authorization },
         nowMs,
@@ -246,7 +246,7 @@ export class Vtn {
   async #newToken(): Promise<z.output<typeof tokenSchema>> {
     const { baseUrl, tokenUrl } = this.#config;
     if (tokenUrl !== undefined) return this.#requestToken(new URL(tokenUrl));
-    const own = under(baseUrl, '/auth/token');
+    const own = serviceUrl(baseUrl, '/auth/token');
     const advertised = await this.#advertisedTokenUrl();
     if (advertised === undefined || advertised.href === own.href) return this.#requestToken(own);
     // A VTN behind a proxy may advertise an address that only works inside its own network.
@@ -257,7 +257,7 @@ export class Vtn {
 
   /** `GET /auth/server` is new in 3.1, and needs no token. */
   async #advertisedTokenUrl(): Promise<URL | undefined> {
-    const server = under(this.#config.baseUrl, '/auth/server');
+    const server = serviceUrl(this.#config.baseUrl, '/auth/server');
     const answer = await fetchJson(NAME, server, this.#options).catch((error: unknown) => {
       const isDown = error instanceof NoAnswer && error.code === 'HELIO-6201' && error.status !== 501;
       if (isDown || !(error instanceof NoAnswer)) throw error;
@@ -290,7 +290,7 @@ export class Vtn {
         'Check `clientId`, `clientSecret` and `scope` under `gridOperator` in site.yaml.',
       );
     });
-    return shaped(name, tokenSchema, answer);
+    return parseResponse(name, tokenSchema, answer);
   }
 }
 

@@ -1,8 +1,8 @@
-import { atan2Deg, cosDeg, sinDeg, turned } from './angles.ts';
+import { atan2Deg, cosDeg, sinDeg, wrapDeg } from './angles.ts';
 
 /** Horizon elevation at an azimuth, degrees. */
 export function horizonAtDeg(horizonDeg: readonly number[], azimuthDeg: number): number {
-  const sector = Math.floor((turned(azimuthDeg) / 360) * horizonDeg.length);
+  const sector = Math.floor((wrapDeg(azimuthDeg) / 360) * horizonDeg.length);
   return horizonDeg[Math.min(sector, horizonDeg.length - 1)]!;
 }
 

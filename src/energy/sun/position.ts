@@ -1,5 +1,5 @@
 import { pressurePa } from './air.ts';
-import { atan2Deg, cosDeg, sinDeg, tanDeg, turned } from './angles.ts';
+import { atan2Deg, cosDeg, sinDeg, tanDeg, wrapDeg } from './angles.ts';
 
 /** A geographic location. */
 export interface Place {
@@ -78,7 +78,7 @@ export function sunPosition(
   air: { readonly pressurePa?: number; readonly airC?: number } = {},
 ): SunPosition {
   const { rightAscensionDeg, sinDeclination, cosDeclination, siderealDeg, distanceAu } = celestial(atMs);
-  const hourAngleDeg = turned(siderealDeg + place.longitudeDeg - rightAscensionDeg + 180) - 180;
+  const hourAngleDeg = wrapDeg(siderealDeg + place.longitudeDeg - rightAscensionDeg + 180) - 180;
   const [sinLatitude, cosLatitude] = [sinDeg(place.latitudeDeg), cosDeg(place.latitudeDeg)];
   const cosHour = cosDeg(hourAngleDeg);
   const up = sinLatitude * sinDeclination + cosLatitude * cosDeclination * cosHour;
@@ -93,7 +93,7 @@ export function sunPosition(
       90 -
       elevationDeg -
       refractionDeg(elevationDeg, air.pressurePa ?? pressurePa(place.altitudeM), air.airC ?? MEAN_AIR_C),
-    azimuthDeg: turned(atan2Deg(east, north)),
+    azimuthDeg: wrapDeg(atan2Deg(east, north)),
     hourAngleDeg,
     distanceAu,
   };

@@ -3,15 +3,15 @@ import { HTTPException } from 'hono/http-exception';
 import { HelioError } from '../../util/errors.ts';
 import type { Api, ApiEnvironment, ApiOptions } from './context.ts';
 import { Guard, socketOf } from './guard.ts';
-import { addMarket, OPEN_MARKET } from './market-handlers.ts';
-import { addOthers } from './other-handlers.ts';
+import { addMarketRoutes, PUBLIC_MARKET_ROUTES } from './market-handlers.ts';
+import { addOtherRoutes } from './other-handlers.ts';
 import { addPages } from './pages.ts';
 import { problem, problemOf } from './problem.ts';
-import { addElsewhere } from './proxy-middleware.ts';
-import { addAnswers } from './read-handlers.ts';
+import { addProxyRoutes } from './proxy-middleware.ts';
+import { addReadRoutes } from './read-handlers.ts';
 import { visitorOf } from './sign-in.ts';
-import { Streams } from './streams.ts';
-import { addChanges } from './write-handlers.ts';
+import { EventStreams } from './streams.ts';
+import { addWriteRoutes } from './write-handlers.ts';
 
 export interface HostApi {
   readonly app: Api;
@@ -41,10 +41,10 @@ export function hostApi(options: ApiOptions): HostApi {
   });
   const guard = new Guard(options.known, () => performance.now());
   app.use('*', guard.check);
-  addElsewhere(app, options, guard);
+  addProxyRoutes(app, options, guard);
   const signedIn = async (c: Parameters<typeof guard.check>[0], next: () => Promise<void>) => {
     const route = `${c.req.method} ${c.req.path}`;
-    if (PUBLIC_ROUTES.test(route) || OPEN_MARKET.test(route)) return next();
+    if (PUBLIC_ROUTES.test(route) || PUBLIC_MARKET_ROUTES.test(route)) return next();
     const visitor = visitorOf(c, options, guard);
     if (visitor instanceof Response) return visitor;
     if (visitor === undefined)
@@ -58,11 +58,11 @@ export function hostApi(options: ApiOptions): HostApi {
   };
   app.use('/v1/*', signedIn);
   app.use('/metrics', signedIn);
-  const streams = new Streams(runs);
-  addAnswers(app, options);
-  addChanges(app, options, guard);
-  addOthers(app, options, streams);
-  if (options.market !== undefined) addMarket(app, options.market, options);
+  const streams = new EventStreams(runs);
+  addReadRoutes(app, options);
+  addWriteRoutes(app, options, guard);
+  addOtherRoutes(app, options, streams);
+  if (options.market !== undefined) addMarketRoutes(app, options.market, options);
   app.openAPIRegistry.registerComponent('securitySchemes', 'token', {
     type: 'http',
     scheme: 'bearer',

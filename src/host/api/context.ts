@@ -26,7 +26,7 @@ export interface ApiOptions {
   /** The visitor of a proxied request, as authenticated by the host that forwarded it. */
   readonly introduced?: ((request: IncomingMessage) => Visitor | undefined) | undefined;
   /** Returns a proxy to the run's owner, or to a host with capacity for a new run. Undefined for this host. */
-  readonly elsewhere?: ((run: string | undefined) => Promise<HandOnRequest | undefined>) | undefined;
+  readonly elsewhere?: ((run: string | undefined) => Promise<RequestProxy | undefined>) | undefined;
   /** Directory of the built dashboard. */
   readonly pages: string;
   /** Called on unexpected errors. */
@@ -36,7 +36,7 @@ export interface ApiOptions {
 }
 
 /** @param visitor the visitor authenticated on this host; if null, the run's owner authenticates the request */
-export type HandOnRequest = (
+export type RequestProxy = (
   request: IncomingMessage,
   response: ServerResponse,
   visitor: Visitor | null,
@@ -49,7 +49,7 @@ export interface ApiEnvironment {
 export type Api = OpenAPIHono<ApiEnvironment>;
 
 /** The run named in the path. @throws HelioError HELIO-1005 if it is missing or hidden from the visitor */
-export async function askedRun(
+export async function requestedRun(
   c: Context<ApiEnvironment>,
   runs: Runs,
   name = c.req.param('run') ?? '',

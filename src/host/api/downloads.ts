@@ -3,7 +3,7 @@ import { Readable } from 'node:stream';
 import { create } from 'tar';
 import { encodeGguf } from '../../ml/models/gguf.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
-import { isOfModel } from '../../run/folder/model-files.ts';
+import { isModelFile } from '../../run/folder/model-files.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 
@@ -16,7 +16,7 @@ export interface Download {
 }
 
 /** Whether a file belongs to a model in the Hugging Face layout. */
-const isDownloadable = (file: string): boolean => isOfModel(file) || /^(preparation\.json|README\.md)$/.test(file);
+const isDownloadable = (file: string): boolean => isModelFile(file) || /^(preparation\.json|README\.md)$/.test(file);
 
 /** Each download reads a whole model from disk. */
 const MAX_CONCURRENT_DOWNLOADS = 4;

@@ -1,9 +1,9 @@
 import type { IncomingMessage } from 'node:http';
 import type { Context, MiddlewareHandler } from 'hono';
-import { countedAs } from '../../net/address.ts';
+import { rateLimitKey } from '../../net/address.ts';
 import { type Rate, RateByAddress } from '../../net/limits.ts';
-import { type KnownNames, refusalOf } from '../../net/origin-check.ts';
-import { addressOfRequest, isHandedOn } from '../../net/request-address.ts';
+import { checkOrigin, type KnownNames } from '../../net/origin-check.ts';
+import { addressOfRequest, isProxied } from '../../net/request-address.ts';
 import { problem } from './problem.ts';
 
 /** Middleware that applies to every request: host and origin checks, rate limits, body limits and security headers. */
@@ -43,7 +43,7 @@ export const socketOf = (c: Context): IncomingMessage['socket'] | undefined => i
 /** Requests without a connection count as one address. */
 export function addressOf(c: Context): string {
   const incoming = incomingOf(c);
-  return countedAs((incoming && addressOfRequest(incoming)) || '127.0.0.1');
+  return rateLimitKey((incoming && addressOfRequest(incoming)) || '127.0.0.1');
 }
 
 export class Guard {
@@ -60,7 +60,7 @@ export class Guard {
   readonly check: MiddlewareHandler = async (c, next) => {
     setSecurityHeaders(c);
     const names = { host: c.req.header('host'), origin: c.req.header('origin') };
-    const refusal = isHandedOn(incomingOf(c)) ? undefined : refusalOf(names, this.#known);
+    const refusal = isProxied(incomingOf(c)) ? undefined : checkOrigin(names, this.#known);
     if (refusal === 'host')
       return problem(c, 421, 'This host does not accept the host name of the request.', {
         remedy: 'Open it by IP address, or add the name with --announce.',

@@ -1,71 +1,71 @@
 import type { Context } from 'hono';
 import { readerOf } from '../../market/core/message.ts';
-import { OPERATORS } from '../../market/core/model/commands.ts';
+import { OPERATOR_COMMANDS } from '../../market/core/model/commands.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
-import { deskOf, offersOf, planOf, quoteOf, windowsOf } from '../../market/server/views.ts';
-import { remembered } from '../../run/views/memoize.ts';
+import { offersOf, operatorQueueOf, planOf, quoteOf, windowsOf } from '../../market/server/views.ts';
+import { memoized } from '../../run/views/memoize.ts';
 import type { Api, ApiEnvironment, ApiOptions } from './context.ts';
 import { addressOf, socketOf } from './guard.ts';
-import { MARKET } from './market-routes.ts';
+import { MARKET_ROUTES } from './market-routes.ts';
 import { problem } from './problem.ts';
 
 const WINDOWS_CACHE_MS = 10_000;
 
 /** Market routes that need no token. Participants authenticate by signing requests with their keys. */
-export const OPEN_MARKET = /^(?:GET|POST) \/v1\/market(?:\/(?!operator(?:\/|$)).*)?$/;
+export const PUBLIC_MARKET_ROUTES = /^(?:GET|POST) \/v1\/market(?:\/(?!operator(?:\/|$)).*)?$/;
 
-export function addMarket(app: Api, market: MarketHost, { onKnown }: Pick<ApiOptions, 'onKnown'>): void {
+export function addMarketRoutes(app: Api, market: MarketHost, { onKnown }: Pick<ApiOptions, 'onKnown'>): void {
   const reader = (c: Context): Promise<string> => {
     const { pathname, search } = new URL(c.req.url);
     return readerOf(c.req.header('authorization'), market.key, pathname + search, market.nowS);
   };
-  app.openapi(MARKET.about, async (c) => c.json(await market.about(), 200));
-  app.openapi(MARKET.offers, async (c) => {
+  app.openapi(MARKET_ROUTES.about, async (c) => c.json(await market.about(), 200));
+  app.openapi(MARKET_ROUTES.offers, async (c) => {
     const { flopPerToken = null } = c.req.valid('query');
     return c.json([...(await market.look((rows, nowS) => offersOf(rows, flopPerToken, nowS)))], 200);
   });
   // Cached, because the route is public and is slow with thousands of offers.
-  app.openapi(MARKET.windows, async (c) =>
-    c.json(await remembered(market, 'windows', WINDOWS_CACHE_MS, () => market.look(windowsOf)), 200),
+  app.openapi(MARKET_ROUTES.windows, async (c) =>
+    c.json(await memoized(market, 'windows', WINDOWS_CACHE_MS, () => market.look(windowsOf)), 200),
   );
-  app.openapi(MARKET.plan, async (c) => {
+  app.openapi(MARKET_ROUTES.plan, async (c) => {
     const wants = c.req.valid('json');
     return c.json(await market.look((rows, nowS) => planOf(rows, wants, nowS)), 200);
   });
-  app.openapi(MARKET.quote, async (c) => {
+  app.openapi(MARKET_ROUTES.quote, async (c) => {
     const wants = c.req.valid('json');
     return c.json(await market.look((rows, nowS) => quoteOf(rows, wants, nowS)), 200);
   });
-  app.openapi(MARKET.message, async (c) => {
+  app.openapi(MARKET_ROUTES.message, async (c) => {
     const id = await market.take(c.req.valid('json'), addressOf(c));
     return c.json({ id }, 200);
   });
-  app.openapi(MARKET.mine, async (c) => {
+  app.openapi(MARKET_ROUTES.mine, async (c) => {
     const by = await reader(c);
     // A participant with credits or leases is exempt from the limits on unauthenticated connections.
     const socket = socketOf(c);
     if (socket !== undefined && (await market.isParticipant(by))) onKnown?.(socket);
     return c.json(await market.mine(by, c.req.valid('query').after, addressOf(c)), 200);
   });
-  app.openapi(MARKET.statement, async (c) =>
+  app.openapi(MARKET_ROUTES.statement, async (c) =>
     c.json([...(await market.statement(await reader(c), c.req.valid('query').deployment))], 200),
   );
-  app.openapi(MARKET.journal, async (c) => {
+  app.openapi(MARKET_ROUTES.journal, async (c) => {
     const by = c.req.header('authorization') === undefined ? undefined : await reader(c);
     return c.json([...(await market.journal(c.req.valid('query').after, by))], 200);
   });
-  app.openapi(MARKET.desk, async (c) => {
+  app.openapi(MARKET_ROUTES.desk, async (c) => {
     if (!isOperator(c)) return refused(c) as never;
-    return c.json(await market.look(deskOf), 200);
+    return c.json(await market.look(operatorQueueOf), 200);
   });
-  app.openapi(MARKET.wholeJournal, async (c) => {
+  app.openapi(MARKET_ROUTES.wholeJournal, async (c) => {
     if (!isOperator(c)) return refused(c) as never;
     return c.json([...(await market.journal(c.req.valid('query').after, null))], 200);
   });
-  app.openapi(MARKET.operate, async (c) => {
+  app.openapi(MARKET_ROUTES.operate, async (c) => {
     if (!isOperator(c)) return refused(c) as never;
     const { id, command } = c.req.valid('json');
-    if (!OPERATORS.has(command.kind))
+    if (!OPERATOR_COMMANDS.has(command.kind))
       return problem(
         c,
         400,

@@ -1,21 +1,21 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { messageSchema } from '../../market/core/message.ts';
 import { commandSchema } from '../../market/core/model/commands.ts';
-import { idSchema, wantsSchema } from '../../market/core/model/terms.ts';
+import { idSchema, orderRequirementsSchema } from '../../market/core/model/terms.ts';
 import {
-  aboutSchema,
-  deskSchema,
   doneSchema,
   journalSchema,
-  mineSchema,
+  marketSummarySchema,
   offerLineSchema,
+  operatorQueueSchema,
+  participantViewSchema,
   planSchema,
-  quoteAskedSchema,
+  quoteRequestSchema,
   quoteSchema,
   statementSchema,
   windowsSchema,
 } from '../../market/server/schema.ts';
-import { body, get, json, REFUSALS } from './routes.ts';
+import { body, ERROR_RESPONSES, get, json } from './routes.ts';
 
 /**
  * OpenAPI definitions of the market routes. Public data needs no authentication. A participant's data needs a signature
@@ -25,9 +25,9 @@ import { body, get, json, REFUSALS } from './routes.ts';
 const from = { query: z.object({ after: z.coerce.number().int().min(0).default(0) }) };
 const open = { security: [] };
 
-export const MARKET = {
+export const MARKET_ROUTES = {
   about: createRoute({
-    ...get('/v1/market', 'Market information: public key, fee and totals.', aboutSchema),
+    ...get('/v1/market', 'Market information: public key, fee and totals.', marketSummarySchema),
     ...open,
   }),
   offers: createRoute({
@@ -48,8 +48,8 @@ export const MARKET = {
     path: '/v1/market/plan',
     summary: 'Lists the matching offers and the condition that excluded each of the others. Places no order.',
     ...open,
-    request: body(wantsSchema),
-    responses: { 200: json(planSchema, 'The offers.'), ...REFUSALS },
+    request: body(orderRequirementsSchema),
+    responses: { 200: json(planSchema, 'The offers.'), ...ERROR_RESPONSES },
   }),
   quote: createRoute({
     method: 'post',
@@ -57,8 +57,8 @@ export const MARKET = {
     summary:
       'Quotes an order: the islands it would get for exactly its hours, their cost, and the cost of one more island.',
     ...open,
-    request: body(quoteAskedSchema),
-    responses: { 200: json(quoteSchema, 'The price and all matching offers.'), ...REFUSALS },
+    request: body(quoteRequestSchema),
+    responses: { 200: json(quoteSchema, 'The price and all matching offers.'), ...ERROR_RESPONSES },
   }),
   message: createRoute({
     method: 'post',
@@ -66,13 +66,13 @@ export const MARKET = {
     summary: 'Submits a signed command. `signed` is the JSON text of {market, nonce, atS, command}.',
     ...open,
     request: body(messageSchema),
-    responses: { 200: json(doneSchema, 'ID of the object that the command created or affected.'), ...REFUSALS },
+    responses: { 200: json(doneSchema, 'ID of the object that the command created or affected.'), ...ERROR_RESPONSES },
   }),
   mine: createRoute({
     ...get(
       '/v1/market/mine',
       'The state of your account. With `after` set to the version you have, the request waits for a newer one (long polling).',
-      mineSchema,
+      participantViewSchema,
     ),
     ...open,
     request: { query: z.object({ after: z.string().max(64).optional() }) },
@@ -91,7 +91,7 @@ export const MARKET = {
     ...open,
     request: from,
   }),
-  desk: createRoute(get('/v1/market/operator/desk', 'Items that await an operator decision.', deskSchema)),
+  desk: createRoute(get('/v1/market/operator/desk', 'Items that await an operator decision.', operatorQueueSchema)),
   wholeJournal: createRoute({
     ...get('/v1/market/operator/journal', 'The journal with the text of every entry. Operators only.', journalSchema),
     request: from,
@@ -101,6 +101,6 @@ export const MARKET = {
     path: '/v1/market/operator/commands',
     summary: 'Confirms incoming and outgoing payments and decides disputes. Idempotent by `id`. Operators only.',
     request: body(z.strictObject({ id: idSchema, command: commandSchema })),
-    responses: { 200: json(doneSchema, 'ID of the object that the command created or affected.'), ...REFUSALS },
+    responses: { 200: json(doneSchema, 'ID of the object that the command created or affected.'), ...ERROR_RESPONSES },
   }),
 } as const;

@@ -42,7 +42,7 @@ const problem = (description: string) => ({
 });
 const file = (type: string) => ({ [type]: { schema: z.any().openapi({ type: 'string', format: 'binary' }) } });
 /** Error responses that any route can return. */
-export const REFUSALS = {
+export const ERROR_RESPONSES = {
   400: problem('The request is invalid.'),
   401: problem('Authentication is required.'),
   403: problem('The role does not allow this, or the request is cross-origin.'),
@@ -69,10 +69,10 @@ export const get = <P extends string, R extends z.ZodType>(path: P, summary: str
   method: 'get' as const,
   path,
   summary,
-  responses: { 200: json(answer, summary), ...REFUSALS },
+  responses: { 200: json(answer, summary), ...ERROR_RESPONSES },
 });
 
-export const ANSWERS = {
+export const READ_ROUTES = {
   session: createRoute(get('/v1/session', 'The current visitor and role.', sessionSchema)),
   runs: createRoute(get('/v1/runs', 'All runs, newest first.', z.array(runLineSchema))),
   run: createRoute({
@@ -164,18 +164,18 @@ export const ANSWERS = {
 export const body = <T extends z.ZodType>(schema: T) => ({
   body: { content: { 'application/json': { schema } }, required: true as const },
 });
-const done = { 204: { description: 'Success.' }, ...REFUSALS };
+const done = { 204: { description: 'Success.' }, ...ERROR_RESPONSES };
 const formats = { ...file('application/x-tar'), ...file('application/octet-stream') };
 
 /** Routes that change state. */
-export const CHANGES = {
+export const WRITE_ROUTES = {
   open: createRoute({
     method: 'post',
     path: '/v1/session',
     summary: 'Signs a browser in with the code of a single-use link.',
     security: [],
     request: body(openSchema),
-    responses: { 200: json(sessionSchema, 'The session cookie is set.'), ...REFUSALS },
+    responses: { 200: json(sessionSchema, 'The session cookie is set.'), ...ERROR_RESPONSES },
   }),
   close: createRoute({ method: 'delete', path: '/v1/session', summary: 'Signs the browser out.', responses: done }),
   link: createRoute({
@@ -183,7 +183,7 @@ export const CHANGES = {
     path: '/v1/links',
     summary: 'Creates a single-use sign-in link that is valid for one hour. Operators only.',
     request: body(linkTermsSchema),
-    responses: { 200: json(linkSchema, 'The link.'), ...REFUSALS },
+    responses: { 200: json(linkSchema, 'The link.'), ...ERROR_RESPONSES },
   }),
   command: createRoute({
     method: 'post',
@@ -197,18 +197,18 @@ export const CHANGES = {
     path: '/v1/runs',
     summary: 'Submits a run. Operators of the whole host only.',
     request: body(submissionSchema),
-    responses: { 201: json(submittedSchema, 'The run is ready for islands to join.'), ...REFUSALS },
+    responses: { 201: json(submittedSchema, 'The run is ready for islands to join.'), ...ERROR_RESPONSES },
   }),
   invite: createRoute({
     method: 'post',
     path: '/v1/runs/{run}/invitations',
     summary: 'Creates an invitation link for islands. Operators only.',
     request: { params: run, ...body(invitationTermsSchema) },
-    responses: { 200: json(linkSchema, 'The link.'), ...REFUSALS },
+    responses: { 200: json(linkSchema, 'The link.'), ...ERROR_RESPONSES },
   }),
 } as const;
 
-export const OTHERS = {
+export const OTHER_ROUTES = {
   offer: createRoute({
     ...get('/v1/runs/{run}/offer', 'What the run requires of an island. Needs an invitation.', offerSchema),
     security: [],
@@ -221,7 +221,7 @@ export const OTHERS = {
     request: { params: run },
     responses: {
       200: { description: 'The run file.', content: { 'application/yaml': { schema: z.string() } } },
-      ...REFUSALS,
+      ...ERROR_RESPONSES,
     },
   }),
   download: createRoute({
@@ -231,7 +231,7 @@ export const OTHERS = {
     request: {
       params: run.extend({ checkpoint: z.string().regex(/^[A-Za-z0-9._-]{1,64}$/), format: z.enum(['hf', 'gguf']) }),
     },
-    responses: { 200: { description: 'The file.', content: formats }, ...REFUSALS },
+    responses: { 200: { description: 'The file.', content: formats }, ...ERROR_RESPONSES },
   }),
   events: createRoute({
     method: 'get',
@@ -240,14 +240,17 @@ export const OTHERS = {
     request: { query: z.object({ run: runName.optional() }) },
     responses: {
       200: { description: 'The schema of each event.', content: { 'text/event-stream': { schema: streamSchema } } },
-      ...REFUSALS,
+      ...ERROR_RESPONSES,
     },
   }),
   metrics: createRoute({
     method: 'get',
     path: '/metrics',
     summary: 'Metrics of all runs in the Prometheus text format.',
-    responses: { 200: { description: 'The metrics.', content: { 'text/plain': { schema: z.string() } } }, ...REFUSALS },
+    responses: {
+      200: { description: 'The metrics.', content: { 'text/plain': { schema: z.string() } } },
+      ...ERROR_RESPONSES,
+    },
   }),
   health: createRoute({
     method: 'get',
@@ -256,7 +259,7 @@ export const OTHERS = {
     security: [],
     responses: {
       200: { description: 'The process is alive.', content: { 'text/plain': { schema: z.string() } } },
-      ...REFUSALS,
+      ...ERROR_RESPONSES,
     },
   }),
   ready: createRoute({
@@ -266,7 +269,7 @@ export const OTHERS = {
     security: [],
     responses: {
       200: { description: 'The host is ready.', content: { 'text/plain': { schema: z.string() } } },
-      ...REFUSALS,
+      ...ERROR_RESPONSES,
       503: { description: 'The reason why the host is not ready.', content: { 'text/plain': { schema: z.string() } } },
     },
   }),

@@ -28,7 +28,7 @@ interface Listener {
 
 const encoder = new TextEncoder();
 
-export class Streams {
+export class EventStreams {
   readonly #runs: Runs;
   readonly #listeners = new Set<Listener>();
   #timer: NodeJS.Timeout | undefined;

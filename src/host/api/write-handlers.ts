@@ -1,16 +1,16 @@
 import { mayCommand } from '../auth/visitor.ts';
-import { type Api, type ApiOptions, askedRun } from './context.ts';
+import { type Api, type ApiOptions, requestedRun } from './context.ts';
 import type { Guard } from './guard.ts';
 import { problem } from './problem.ts';
-import { CHANGES } from './routes.ts';
+import { WRITE_ROUTES } from './routes.ts';
 import { signIn, signOut } from './sign-in.ts';
 
 /** Lifetime of a sign-in link that is sent to another person, who may not open it right away. */
 const LINK_LIFETIME_S = 3_600;
 
-export function addChanges(app: Api, options: ApiOptions, guard: Guard): void {
+export function addWriteRoutes(app: Api, options: ApiOptions, guard: Guard): void {
   const { runs, grants, secure, version, market } = options;
-  app.openapi(CHANGES.open, (c) => {
+  app.openapi(WRITE_ROUTES.open, (c) => {
     const visitor = signIn(c, c.req.valid('json').code, options);
     if (visitor !== undefined) return c.json({ ...visitor, version, hasMarket: market !== undefined }, 200);
     const refused = problem(c, 401, 'This link has expired or was already used.', {
@@ -18,11 +18,11 @@ export function addChanges(app: Api, options: ApiOptions, guard: Guard): void {
     });
     return (guard.wrong(c) ?? refused) as never;
   });
-  app.openapi(CHANGES.close, (c) => {
+  app.openapi(WRITE_ROUTES.close, (c) => {
     signOut(c, options);
     return c.body(null, 204);
   });
-  app.openapi(CHANGES.link, (c) => {
+  app.openapi(WRITE_ROUTES.link, (c) => {
     const visitor = c.get('visitor');
     const { role, run, island } = c.req.valid('json');
     // An operator of a single run can grant access to that run only.
@@ -40,22 +40,22 @@ export function addChanges(app: Api, options: ApiOptions, guard: Guard): void {
     });
     return c.json({ link: `${secure ? 'https' : 'http'}://${c.req.header('host')}/#open=${secret}` }, 200);
   });
-  app.openapi(CHANGES.command, async (c) => {
-    const source = await askedRun(c, runs);
+  app.openapi(WRITE_ROUTES.command, async (c) => {
+    const source = await requestedRun(c, runs);
     const command = c.req.valid('json');
     if (!mayCommand(c.get('visitor'), command))
       return problem(c, 403, 'Your role does not allow this command.') as never;
     await source.act(command);
     return c.body(null, 204);
   });
-  app.openapi(CHANGES.submit, async (c) => {
+  app.openapi(WRITE_ROUTES.submit, async (c) => {
     const { role, run } = c.get('visitor');
     if (role !== 'operator' || run !== null)
       return problem(c, 403, 'Only an operator of this host can start runs.') as never;
     return c.json(await runs.submit(c.req.valid('json')), 201);
   });
-  app.openapi(CHANGES.invite, async (c) => {
-    const source = await askedRun(c, runs);
+  app.openapi(WRITE_ROUTES.invite, async (c) => {
+    const source = await requestedRun(c, runs);
     if (c.get('visitor').role !== 'operator') return problem(c, 403, 'Only an operator can invite islands.') as never;
     return c.json({ link: await source.invite(c.req.valid('json')) }, 200);
   });

@@ -5,7 +5,7 @@ import { z } from 'zod';
 import { roleSchema } from '../../report/api/access.ts';
 import { hostFolder } from '../../run/network/host-address.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 
 /**
  * Access grants, stored as one file each in `runs/.host/`. Write access to that folder amounts to owning the host, so
@@ -29,7 +29,7 @@ const grantSchema = z.object({
   expiresS: z.number(),
 });
 export type Grant = z.output<typeof grantSchema>;
-export type Terms = Pick<Grant, 'kind' | 'name' | 'role' | 'run' | 'island'> & { readonly forS: number };
+export type GrantTerms = Pick<Grant, 'kind' | 'name' | 'role' | 'run' | 'island'> & { readonly forS: number };
 
 /** Format of a secret. Its first part is the grant ID, which is also the file name. */
 const SECRET = /^helio_([a-z0-9]{10})_([A-Za-z0-9_-]{32})$/;
@@ -47,7 +47,7 @@ export class Grants {
   }
 
   /** @returns the grant and its secret, which cannot be recovered later */
-  make({ forS, ...terms }: Terms): { readonly secret: string; readonly grant: Grant } {
+  make({ forS, ...terms }: GrantTerms): { readonly secret: string; readonly grant: Grant } {
     this.#evict(terms.kind);
     const id = Array.from(randomBytes(10), (byte) => (byte % 36).toString(36)).join('');
     const secret = `helio_${id}_${randomBytes(24).toString('base64url')}`;
@@ -55,7 +55,7 @@ export class Grants {
     const grant: Grant = { id, ...terms, sha256: sha256(secret), createdS, expiresS: createdS + Math.ceil(forS) };
     makeFolder(this.#folder);
     chmodSync(this.#folder, 0o700);
-    writeWhole(this.#fileOf(id), `${JSON.stringify(grant, null, 2)}\n`, 0o600);
+    writeFileAtomic(this.#fileOf(id), `${JSON.stringify(grant, null, 2)}\n`, 0o600);
     return { secret, grant };
   }
 

@@ -15,17 +15,17 @@ export interface Visitor {
 export const maySee = ({ run }: Visitor, target: string): boolean => run === null || run === target;
 
 /** Operators control every island, and an owner controls only their own. */
-export function maySteer({ role, island }: Visitor, target: string): boolean {
+export function mayControlIsland({ role, island }: Visitor, target: string): boolean {
   return role === 'operator' || (role === 'owner' && island === target);
 }
 
 /** A federation site's model quality is visible only to that site's owner and to operators. */
-export const maySeeQuality = maySteer;
+export const maySeeQuality = mayControlIsland;
 
 /** Commands that apply to a whole run need the operator role. */
 export function mayCommand(visitor: Visitor, command: RunCommand): boolean {
   const isIslandCommand = command.kind === 'mode' || command.kind === 'island';
-  return isIslandCommand ? maySteer(visitor, command.island) : visitor.role === 'operator';
+  return isIslandCommand ? mayControlIsland(visitor, command.island) : visitor.role === 'operator';
 }
 
 /** Removes the fields that only operators may see. */

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import path from 'node:path';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
-import { explainDatabase, type GivenRun } from '../../coordinator/store/postgres.ts';
+import { type AssignedRun, explainDatabase } from '../../coordinator/store/postgres.ts';
 import { SessionPool } from '../../coordinator/store/session-pool.ts';
 import { type RunLine, runLineSchema } from '../../report/api/runs.ts';
 import { nameIn } from '../../run/folder/run-identity.ts';
@@ -12,33 +12,39 @@ import type { HostPort } from '../../run/network/port.ts';
 import { type TlsOptions, tlsOf } from '../../run/network/tls.ts';
 import { lastKnown } from '../../run/views/memoize.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { VERSION } from '../../util/package.ts';
 import { ThreadClient } from '../../util/threads.ts';
-import { Misfits } from './config-mismatch.ts';
-import { DiskRoom } from './disk-space.ts';
-import { SILENT_MS } from './failure-detector.ts';
-import { mostBytesOf, type Restored, renewFolder, requireKnown, restoreFolder } from './folder-copy.ts';
-import { Held } from './owned-run.ts';
-import type { Look } from './presence.ts';
+import { ConfigMismatchCheck } from './config-mismatch.ts';
+import { DiskSpaceMonitor } from './disk-space.ts';
+import { HOST_TIMEOUT_MS } from './failure-detector.ts';
+import {
+  maxReplicaBytes,
+  type RestoredFiles,
+  renewFolder,
+  requireParsableRunFile,
+  restoreFolder,
+} from './folder-copy.ts';
+import { OwnedRun } from './owned-run.ts';
+import type { ClusterSnapshot } from './presence.ts';
 import { Statements } from './sql-connection.ts';
 import {
-  type Ask,
   addRun,
   agreeOn,
   filesOf,
-  freeRun,
+  type HostInfo,
   linesOfOthers,
   makeTables,
   type Peer,
+  releaseRun,
   removeRun,
   renameRun,
   runNamed,
   type SharedRun,
-  type Told,
+  type SqlQuery,
   takeRun,
 } from './tables.ts';
-import { isRoomElsewhere } from './takeover-policy.ts';
+import { hasPeerCapacity } from './takeover-policy.ts';
 
 export interface ClusterOptions {
   /** URLs of the shared database (postgres://…) and blob store (s3://…). Only state in them survives a host. */
@@ -55,7 +61,7 @@ export interface ClusterOptions {
 const PULSE_MS = 1_000;
 const LOOKUP_CACHE_MS = 2_000;
 const MAX_CACHED_LOOKUPS = 1_000;
-const EMPTY_SNAPSHOT: Look = { peers: [], gone: [], runs: [], isOutdated: false };
+const EMPTY_SNAPSHOT: ClusterSnapshot = { peers: [], gone: [], runs: [], isOutdated: false };
 
 /** One host's view of the hosts that share a database and a blob store: the live peers and the owner of each run. */
 export class Cluster {
@@ -63,32 +69,32 @@ export class Cluster {
   readonly host = randomBytes(8).toString('hex');
   readonly options: ClusterOptions;
   /** Runs that this host owns, by name. */
-  readonly held = new Map<string, Held>();
+  readonly held = new Map<string, OwnedRun>();
   /** Shared HMAC key that signs proxied requests. */
   key = '';
-  readonly ask: Ask;
+  readonly ask: SqlQuery;
   /** Free space in the runs directory. */
-  readonly disk: DiskRoom;
-  readonly misfits: Misfits;
+  readonly disk: DiskSpaceMonitor;
+  readonly misfits: ConfigMismatchCheck;
   readonly #statements: Statements;
   /** Connection pool for the stores of this host's runs. */
   readonly #sessions: SessionPool;
   readonly #thread: ThreadClient;
   readonly #pulse = new SharedArrayBuffer(4);
   #pulseTimer: NodeJS.Timeout | undefined;
-  #info: Told;
+  #info: HostInfo;
   #snapshot = EMPTY_SNAPSHOT;
   readonly #joinedMs = performance.now();
   #snapshotMs = performance.now();
   readonly #lookupCache = new Map<string, { readonly host: string; readonly untilMs: number }>();
-  #onSnapshot: (look: Look) => void = () => {};
+  #onSnapshot: (look: ClusterSnapshot) => void = () => {};
 
   private constructor(options: ClusterOptions) {
     this.options = options;
     const name = `process ${process.pid} on ${hostname()}`;
     const { mostRuns, runs, blobs } = options;
-    this.disk = new DiskRoom(runs);
-    this.misfits = new Misfits(options.say);
+    this.disk = new DiskSpaceMonitor(runs);
+    this.misfits = new ConfigMismatchCheck(options.say);
     this.#info = { name, version: VERSION, addresses: [], fingerprint: null, blobs, runs: 0, mostRuns };
     this.#statements = new Statements(options.store, `heliotrope runs ${this.host}`);
     this.#sessions = new SessionPool(options.store, `heliotrope ${this.host}`);
@@ -100,7 +106,7 @@ export class Cluster {
       }
     };
     this.#thread = new ThreadClient(new URL('./presence-thread', import.meta.url), 'hosts', (look) =>
-      this.#receiveSnapshot(look as Look),
+      this.#receiveSnapshot(look as ClusterSnapshot),
     );
   }
 
@@ -132,7 +138,7 @@ export class Cluster {
     const common = await agreeOn(this.ask, 'certificate', own);
     if (common === own) return;
     const pair = JSON.parse(common) as readonly string[];
-    for (const [i, file] of files.entries()) writeWhole(file, pair[i]!, 0o600);
+    for (const [i, file] of files.entries()) writeFileAtomic(file, pair[i]!, 0o600);
   }
 
   /** Starts the heartbeat, which makes this host visible to its peers. */
@@ -143,7 +149,7 @@ export class Cluster {
   }
 
   /** @param onLook called once a second with a snapshot of the database */
-  hear(onLook: (look: Look) => void): void {
+  hear(onLook: (look: ClusterSnapshot) => void): void {
     this.#onSnapshot = onLook;
   }
 
@@ -160,7 +166,7 @@ export class Cluster {
   /** Why this host cannot coordinate with its peers right now, or null if it can. */
   get whyNotReady(): string | null {
     const silentMs = performance.now() - this.#snapshotMs;
-    return silentMs < SILENT_MS ? null : `the database has not responded for ${Math.round(silentMs / 1000)} s`;
+    return silentMs < HOST_TIMEOUT_MS ? null : `the database has not responded for ${Math.round(silentMs / 1000)} s`;
   }
 
   /** Number of active runs on this host. */
@@ -179,7 +185,7 @@ export class Cluster {
 
   /** Whether the latest snapshot shows a peer with capacity. False if the snapshot is stale. */
   get isRoomElsewhere(): boolean {
-    return this.whyNotReady === null && isRoomElsewhere(this.#snapshot.peers);
+    return this.whyNotReady === null && hasPeerCapacity(this.#snapshot.peers);
   }
 
   /** If this host is full, a peer that can accept a new run. */
@@ -188,7 +194,7 @@ export class Cluster {
   }
 
   /** The ownership term that the run's store uses for fencing. */
-  given(run: string): GivenRun | undefined {
+  given(run: string): AssignedRun | undefined {
     const held = this.held.get(run);
     return held && { ...held.given, sessions: this.#sessions };
   }
@@ -252,7 +258,7 @@ export class Cluster {
   }
 
   /** Takes over a failed host's run and restores its folder. @returns undefined if another host was faster */
-  async take(run: SharedRun): Promise<Held | undefined> {
+  async take(run: SharedRun): Promise<OwnedRun | undefined> {
     const term = await takeRun(this.ask, run, this.host);
     if (term === undefined) return undefined;
     const taken = { ...run, host: this.host, term };
@@ -260,10 +266,10 @@ export class Cluster {
     try {
       const files = await filesOf(this.ask, run.copy);
       const restored = await restoreFolder(folder, run, files, this.#blobsOf(run.copy));
-      requireKnown(path.join(folder, 'run.yaml'));
+      requireParsableRunFile(path.join(folder, 'run.yaml'));
       return this.#own(taken, restored);
     } catch (error) {
-      await freeRun(this.ask, taken);
+      await releaseRun(this.ask, taken);
       throw error;
     }
   }
@@ -271,7 +277,7 @@ export class Cluster {
   /** Takes over a finished run on demand if its host is down. @returns whether this host took the run */
   async fetch(name: string): Promise<boolean> {
     // The list of live peers is reliable only after one heartbeat timeout.
-    if (this.held.has(name) || this.whyNotReady !== null || performance.now() - this.#joinedMs < SILENT_MS)
+    if (this.held.has(name) || this.whyNotReady !== null || performance.now() - this.#joinedMs < HOST_TIMEOUT_MS)
       return false;
     const run = await runNamed(this.ask, name);
     if (run?.hosting.stage !== 'over' || this.#snapshot.peers.some(({ host }) => host === run.host)) return false;
@@ -290,7 +296,7 @@ export class Cluster {
    */
   async copyHere({ name, copy }: SharedRun): Promise<void> {
     const files = await filesOf(this.ask, copy);
-    await this.disk.requireRoom(mostBytesOf(files));
+    await this.disk.requireRoom(maxReplicaBytes(files));
     await renewFolder(path.join(this.options.runs, name), copy, files, this.#blobsOf(copy));
   }
 
@@ -319,15 +325,15 @@ export class Cluster {
     this.#publish();
   }
 
-  #own(run: SharedRun, restored?: Restored): Held {
+  #own(run: SharedRun, restored?: RestoredFiles): OwnedRun {
     const { ask, options } = this;
-    const held = new Held(run, { ask, runs: options.runs, blobs: this.#blobsOf(run.copy), restored });
+    const held = new OwnedRun(run, { ask, runs: options.runs, blobs: this.#blobsOf(run.copy), restored });
     this.held.set(run.name, held);
     this.#publish();
     return held;
   }
 
-  #publish(change: Partial<Told> = {}): void {
+  #publish(change: Partial<HostInfo> = {}): void {
     const told = { ...this.#info, ...change, runs: this.load, mostRuns: this.mostRuns };
     if (JSON.stringify(told) === JSON.stringify(this.#info)) return;
     this.#info = told;
@@ -372,7 +378,7 @@ export class Cluster {
     await this.#sessions.close();
   }
 
-  #receiveSnapshot(look: Look): void {
+  #receiveSnapshot(look: ClusterSnapshot): void {
     if (look.isOutdated && !this.#snapshot.isOutdated)
       this.options.say(
         `This host no longer accepts runs: a newer version of Heliotrope has migrated the tables of ${databaseLabel(this.options.store)}. Update this host. Its current runs continue.`,

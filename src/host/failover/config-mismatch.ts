@@ -1,11 +1,11 @@
-import { SILENT_MS } from './failure-detector.ts';
-import type { Peer, Told } from './tables.ts';
+import { HOST_TIMEOUT_MS } from './failure-detector.ts';
+import type { HostInfo, Peer } from './tables.ts';
 
 /** After this delay, a killed host that had the same address has been detected as down. */
-const SETTLED_MS = SILENT_MS + 3_000;
+const SETTLED_MS = HOST_TIMEOUT_MS + 3_000;
 
 /** Warns once if this host's configuration conflicts with a peer's. Hosts that join later run the same check. */
-export class Misfits {
+export class ConfigMismatchCheck {
   readonly #warn: (sentence: string) => void;
   readonly #sinceMs = performance.now();
   #hasWarned = false;
@@ -16,20 +16,20 @@ export class Misfits {
     this.#warn = say;
   }
 
-  look(own: Told, peers: readonly Peer[]): void {
+  look(own: HostInfo, peers: readonly Peer[]): void {
     this.isApart ||= peers.some((peer) => usesOtherBlobStore(own, peer));
     if (this.#hasWarned || own.addresses.length === 0 || performance.now() - this.#sinceMs < SETTLED_MS) return;
     this.#hasWarned = true;
-    for (const sentence of misfits(own, peers)) this.#warn(sentence);
+    for (const sentence of configMismatches(own, peers)) this.#warn(sentence);
   }
 }
 
 /** Whether a peer uses a different blob store. Older versions do not report theirs. */
-const usesOtherBlobStore = (own: Pick<Told, 'blobs'>, { blobs }: Pick<Told, 'blobs'>): boolean =>
+const usesOtherBlobStore = (own: Pick<HostInfo, 'blobs'>, { blobs }: Pick<HostInfo, 'blobs'>): boolean =>
   blobs !== undefined && blobs !== own.blobs;
 
 /** Finds configuration mismatches that would otherwise surface only in a failover. @returns one warning each */
-export function misfits(own: Told, all: readonly Peer[]): readonly string[] {
+export function configMismatches(own: HostInfo, all: readonly Peer[]): readonly string[] {
   // A standby host has no listening address yet.
   const peers = all.filter(({ addresses }) => addresses.length > 0);
   const other = peers.find(({ fingerprint }) => (fingerprint === null) !== (own.fingerprint === null));

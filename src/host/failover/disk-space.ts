@@ -8,7 +8,7 @@ const MIN_FREE_BYTES = 2 ** 22;
 const RESERVED_BYTES = 2 ** 30;
 
 /** Monitors free space in the runs directory. */
-export class DiskRoom {
+export class DiskSpaceMonitor {
   readonly #folder: string;
   #isFull = false;
   #polling: Promise<void> | undefined;

@@ -4,16 +4,16 @@
  */
 
 /** Interval at which a host writes its heartbeat and polls those of its peers. */
-export const BEAT_MS = 1_000;
+export const HOST_HEARTBEAT_MS = 1_000;
 /** Timeout for a host whose database connection has closed, such as a killed process. */
 export const DISCONNECTED_MS = 3_000;
 /** Timeout for a connected host without heartbeats: a suspended process, a power loss or a network partition. */
-export const SILENT_MS = 10_000;
+export const HOST_TIMEOUT_MS = 10_000;
 /** A longer interval between polls is treated as a database outage and resets all timeouts. */
-const GAP_MS = 3 * BEAT_MS;
+const GAP_MS = 3 * HOST_HEARTBEAT_MS;
 
 /** A host's heartbeat, as read from the database. */
-export interface Heard {
+export interface HostHeartbeat {
   readonly host: string;
   /** Counter that increases with each heartbeat. */
   readonly beat: number;
@@ -27,12 +27,12 @@ interface Known {
   readonly connectedMs: number;
 }
 
-export class SilenceWatch {
+export class HostFailureDetector {
   #known = new Map<string, Known>();
   #polledMs = Number.NEGATIVE_INFINITY;
 
   /** Processes one poll of the database. @param nowMs time on a monotonic clock @returns the hosts that are down */
-  look(all: readonly Heard[], nowMs: number): ReadonlySet<string> {
+  look(all: readonly HostHeartbeat[], nowMs: number): ReadonlySet<string> {
     const isGap = nowMs - this.#polledMs > GAP_MS;
     this.#polledMs = nowMs;
     const before = isGap ? new Map<string, Known>() : this.#known;
@@ -51,20 +51,20 @@ export class SilenceWatch {
       }),
     );
     const gone = [...this.#known].filter(
-      ([, { beatMs, connectedMs }]) => nowMs - beatMs >= SILENT_MS || nowMs - connectedMs >= DISCONNECTED_MS,
+      ([, { beatMs, connectedMs }]) => nowMs - beatMs >= HOST_TIMEOUT_MS || nowMs - connectedMs >= DISCONNECTED_MS,
     );
     return new Set(gone.map(([host]) => host));
   }
 }
 
 /** Longest time that a host needs to reconnect after a database outage. Its peers may reconnect sooner. */
-const RECONNECTED_MS = 6 * BEAT_MS;
+const RECONNECTED_MS = 6 * HOST_HEARTBEAT_MS;
 
 /**
  * Detects that only this host has lost the database. Peers also report ready in the first seconds of a general outage,
  * and before this host has reconnected, so their reports must persist for a while.
  */
-export class AloneWatch {
+export class PartitionDetector {
   #sinceMs: number | undefined;
 
   /**

@@ -15,9 +15,9 @@ import { z } from 'zod';
 import { movePaths } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
 import { type BlobStore, hashOf } from '../../coordinator/store/blobs.ts';
-import { isOfRun } from '../../run/archive/archive-file.ts';
+import { isArchivedFile } from '../../run/archive/archive-file.ts';
 import { readHosting, writeHosting } from '../../run/folder/hosting-file.ts';
-import { isOfModel } from '../../run/folder/model-files.ts';
+import { isModelFile } from '../../run/folder/model-files.ts';
 import { moveAside } from '../../run/folder/run-folder.ts';
 import { lockFolder, refuseIfHosted } from '../../run/folder/run-lock.ts';
 import { findSecrets, isRunSecret, secretFile, separateSecrets } from '../../run/folder/run-secrets.ts';
@@ -39,7 +39,8 @@ const AUXILIARY_FILES = /^(run\.admin|invitations\.jsonl|(members|checks|homes|r
 const pathOf = (folder: string, file: string): string =>
   isRunSecret(file) ? secretFile(folder, file) : path.join(folder, file);
 const isCopied = (file: string): boolean =>
-  !/^(history\.json|blobs\/.*)$/.test(file) && (isOfModel(file) || isOfRun(file, true) || AUXILIARY_FILES.test(file));
+  !/^(history\.json|blobs\/.*)$/.test(file) &&
+  (isModelFile(file) || isArchivedFile(file, true) || AUXILIARY_FILES.test(file));
 
 const contentSchema = z.union([
   z.object({ text: z.base64() }),
@@ -48,7 +49,7 @@ const contentSchema = z.union([
 type Content = z.output<typeof contentSchema>;
 
 /** The restored files by name, each with its stored content. */
-export type Restored = ReadonlyMap<string, Content>;
+export type RestoredFiles = ReadonlyMap<string, Content>;
 
 interface Copied {
   /** Inode, modification time and size of the file when it was copied. */
@@ -70,7 +71,7 @@ export class FolderCopy {
   #last: Promise<void> = Promise.resolve();
 
   /** @param restored files that were restored from the replica and need not be copied again */
-  constructor(folder: string, target: CopyTarget, restored: Restored = new Map()) {
+  constructor(folder: string, target: CopyTarget, restored: RestoredFiles = new Map()) {
     this.#target = target;
     this.#copied = new Map(
       [...restored].map(([file, content]) => [file, { ...markOf(pathOf(folder, file))!, content }]),
@@ -170,7 +171,7 @@ export async function restoreFolder(
   { copy, host }: Pick<SharedRun, 'copy' | 'host'>,
   files: ReadonlyMap<string, string>,
   blobs: BlobStore,
-): Promise<Restored> {
+): Promise<RestoredFiles> {
   if (!files.has('run.yaml'))
     throw new HelioError(
       'HELIO-3001',
@@ -208,13 +209,17 @@ export async function renewFolder(
 }
 
 /** Upper bound on the disk space that a replica's files need. */
-export const mostBytesOf = (files: ReadonlyMap<string, string>): number =>
+export const maxReplicaBytes = (files: ReadonlyMap<string, string>): number =>
   [...files.values()].reduce((bytes, text) => {
     const pieces = piecesOf(contentSchema.parse(JSON.parse(text))).length;
     return bytes + (pieces === 0 ? text.length : pieces * CHUNK_BYTES);
   }, 0);
 
-async function writeFiles(folder: string, files: ReadonlyMap<string, string>, blobs: BlobStore): Promise<Restored> {
+async function writeFiles(
+  folder: string,
+  files: ReadonlyMap<string, string>,
+  blobs: BlobStore,
+): Promise<RestoredFiles> {
   const restored = new Map<string, Content>();
   try {
     makeFolder(folder);
@@ -250,7 +255,7 @@ async function writeFiles(folder: string, files: ReadonlyMap<string, string>, bl
  * Checks that this version can parse a run file that the previous owner accepted.
  * @throws HelioError HELIO-3007 if it cannot, which means that the previous owner was a newer version
  */
-export function requireKnown(runFile: string): void {
+export function requireParsableRunFile(runFile: string): void {
   try {
     readRunFile(runFile);
   } catch (error) {

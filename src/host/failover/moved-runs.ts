@@ -5,7 +5,7 @@ import { lockFolder } from '../../run/folder/run-lock.ts';
 import { removeRunFolder } from '../../run/folder/run-secrets.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import type { Cluster } from './cluster.ts';
-import type { Look } from './presence.ts';
+import type { ClusterSnapshot } from './presence.ts';
 import { removedOf } from './tables.ts';
 
 const POLL_MS = 5_000;
@@ -17,7 +17,7 @@ const MAX_BACKOFF_MS = 3_600_000;
  * copied here, because local commands read the folder and the other host may be down by then. When the run is removed,
  * the local folder is removed too.
  */
-export class LeftRuns {
+export class MovedRuns {
   readonly #cluster: Cluster;
   /** Runs whose results are not here yet, by name, with the time of the next attempt and the backoff after it. */
   readonly #missing = new Map<string, { readonly fromMs: number; readonly waitMs: number }>();
@@ -42,7 +42,7 @@ export class LeftRuns {
   }
 
   /** Called once a second. Failures are logged and retried with backoff. */
-  async look({ runs }: Look): Promise<void> {
+  async look({ runs }: ClusterSnapshot): Promise<void> {
     const { disk, whyNotReady, options, held } = this.#cluster;
     for (const { name, copy } of runs)
       if (this.#copied.get(name) === copy && !held.has(name)) {

@@ -1,36 +1,36 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
-import type { Given } from '../../coordinator/store/fencing.ts';
+import type { RunAssignment } from '../../coordinator/store/fencing.ts';
 import { within } from '../../coordinator/store/retry.ts';
 import type { Hosting } from '../../run/folder/hosting-file.ts';
-import { FolderCopy, type Restored } from './folder-copy.ts';
-import { type Ask, freeRun, removeRun, type SharedRun, writeFile, writeLine, writeStage } from './tables.ts';
+import { FolderCopy, type RestoredFiles } from './folder-copy.ts';
+import { releaseRun, removeRun, type SharedRun, type SqlQuery, writeFile, writeLine, writeStage } from './tables.ts';
 
 const FINAL_SYNC_TIMEOUT_MS = 10_000;
 
-export interface HeldOptions {
-  readonly ask: Ask;
+export interface OwnedRunOptions {
+  readonly ask: SqlQuery;
   /** Directory that contains the run folders. */
   readonly runs: string;
   /** Blob store for the replica of the run's folder. */
   readonly blobs: BlobStore;
   /** Files restored from the replica, if the run was taken over from another host. */
-  readonly restored?: Restored | undefined;
+  readonly restored?: RestoredFiles | undefined;
 }
 
 /** A run that this host owns. Replicates the stage and files that another host needs for a failover. */
-export class Held {
-  readonly given: Given;
+export class OwnedRun {
+  readonly given: RunAssignment;
   /** The stage that is published to other hosts. */
   hosting: SharedRun['hosting'];
-  readonly #options: HeldOptions;
+  readonly #options: OwnedRunOptions;
   readonly #copy: FolderCopy;
   #name: string;
   #isStagePublished = true;
   #line = '';
 
-  constructor({ name, copy, host, term, hosting }: SharedRun, options: HeldOptions) {
+  constructor({ name, copy, host, term, hosting }: SharedRun, options: OwnedRunOptions) {
     this.given = { copy, host, term };
     this.hosting = hosting;
     this.#name = name;
@@ -94,7 +94,7 @@ export class Held {
     const synced = this.copyLogs().then(() => this.sync());
     if (this.isUnderWay) await within(synced, FINAL_SYNC_TIMEOUT_MS).catch(() => {});
     else await synced;
-    await freeRun(this.#options.ask, this.given);
+    await releaseRun(this.#options.ask, this.given);
   }
 
   async remove(): Promise<void> {

@@ -1,7 +1,7 @@
 import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { Presence, type PresenceOptions } from './presence.ts';
-import type { Told } from './tables.ts';
+import type { HostInfo } from './tables.ts';
 
 /** Heartbeats run in a worker thread, because writing a large model can block the main thread for seconds. */
 
@@ -15,7 +15,7 @@ answerCalls(
       presence = new Presence(options, (look) => notify(port, look));
       return presence.begin();
     },
-    tell: (told: Told) => presence?.tell(told),
+    tell: (told: HostInfo) => presence?.tell(told),
     end: () => presence?.end(),
   },
   () => [],

@@ -1,7 +1,7 @@
 import { SCHEMA_VERSION } from '../../coordinator/store/migrations.ts';
-import { BEAT_MS, type Heard, SilenceWatch } from './failure-detector.ts';
+import { HOST_HEARTBEAT_MS, HostFailureDetector, type HostHeartbeat } from './failure-detector.ts';
 import { Statements } from './sql-connection.ts';
-import { type Ask, type Peer, runsUnderWay, type SharedRun, type Told, toldSchema } from './tables.ts';
+import { type HostInfo, hostInfoSchema, type Peer, type SharedRun, type SqlQuery, unfinishedRuns } from './tables.ts';
 
 /** Heartbeats stop when the main thread has been blocked for this long, so that another host takes over. */
 const HANG_TIMEOUT_MS = 60_000;
@@ -9,7 +9,7 @@ const HANG_TIMEOUT_MS = 60_000;
 const FORGET_S = 86_400;
 
 /** The cluster's state from one poll of the database. */
-export interface Look {
+export interface ClusterSnapshot {
   /** Live hosts, excluding this one. */
   readonly peers: readonly Peer[];
   /** Hosts that are down. */
@@ -23,7 +23,7 @@ export interface Look {
 export interface PresenceOptions {
   readonly url: string;
   readonly host: string;
-  readonly told: Told;
+  readonly told: HostInfo;
   /** A counter that the main thread increments while its event loop is responsive. */
   readonly pulse: SharedArrayBuffer;
 }
@@ -33,14 +33,14 @@ export class Presence {
   readonly #statements: Statements;
   readonly #host: string;
   readonly #pulse: Int32Array;
-  readonly #onSnapshot: (look: Look) => void;
-  readonly #detector = new SilenceWatch();
-  #info: Told;
+  readonly #onSnapshot: (look: ClusterSnapshot) => void;
+  readonly #detector = new HostFailureDetector();
+  #info: HostInfo;
   #lastPulse = { pulse: 0, ms: performance.now() };
   #timer: NodeJS.Timeout | undefined;
   #isEnded = false;
 
-  constructor({ url, host, told, pulse }: PresenceOptions, onSnapshot: (look: Look) => void) {
+  constructor({ url, host, told, pulse }: PresenceOptions, onSnapshot: (look: ClusterSnapshot) => void) {
     this.#statements = new Statements(url, `heliotrope host ${host}`);
     this.#host = host;
     this.#info = told;
@@ -54,7 +54,7 @@ export class Presence {
     this.#schedule();
   }
 
-  tell(told: Told): void {
+  tell(told: HostInfo): void {
     this.#info = told;
   }
 
@@ -71,7 +71,7 @@ export class Presence {
       const work = this.#isMainThreadHung() ? Promise.resolve() : this.#beat();
       // Errors are retried at the next heartbeat. During a database outage no host is declared down and no run moves.
       void work.catch(() => {}).then(() => this.#isEnded || this.#schedule());
-    }, BEAT_MS);
+    }, HOST_HEARTBEAT_MS);
   }
 
   #isMainThreadHung(): boolean {
@@ -82,7 +82,7 @@ export class Presence {
   }
 
   async #beat(): Promise<void> {
-    const ask: Ask = (sql, values) => this.#statements.ask(sql, values);
+    const ask: SqlQuery = (sql, values) => this.#statements.ask(sql, values);
     const nowS = 'EXTRACT(EPOCH FROM clock_timestamp())::DOUBLE PRECISION';
     const [own] = await ask(
       `INSERT INTO helio_hosts (host, beat, session, told, beaten_s) VALUES ($1, 1, pg_backend_pid(), $2, ${nowS})
@@ -91,14 +91,14 @@ export class Presence {
       [this.#host, JSON.stringify(this.#info)],
     );
     // Read runs before hosts, so that every owner is either in the host list or has exited since.
-    const runs = await runsUnderWay(ask);
+    const runs = await unfinishedRuns(ask);
     const rows = await ask(
       `SELECT host, beat, told, beaten_s < ${nowS} - ${FORGET_S} AS is_old,
         EXISTS (SELECT 1 FROM pg_stat_activity WHERE pid = session) AS is_connected FROM helio_hosts WHERE host <> $1`,
       [this.#host],
     );
     const heartbeats = rows.map(
-      (row): Heard => ({
+      (row): HostHeartbeat => ({
         host: String(row.host),
         beat: Number(row.beat),
         isConnected: row.is_connected === true,
@@ -112,7 +112,7 @@ export class Presence {
       if (is_old === true && gone.has(String(host)))
         await ask('DELETE FROM helio_hosts WHERE host = $1', [host as string]);
     const peers = rows.flatMap(({ host, told }): Peer[] => {
-      const { data } = toldSchema.safeParse(JSON.parse(String(told)));
+      const { data } = hostInfoSchema.safeParse(JSON.parse(String(told)));
       return data === undefined || gone.has(String(host)) ? [] : [{ host: String(host), ...data }];
     });
     const isOutdated = Number(own?.tables) > SCHEMA_VERSION;

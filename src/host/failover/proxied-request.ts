@@ -9,7 +9,7 @@ import type { Visitor } from '../auth/visitor.ts';
  * that only hosts of the same database know.
  */
 
-export const HANDED_ON = 'heliotrope-handed-on';
+export const PROXY_HEADER = 'heliotrope-handed-on';
 
 const nullable = z.string().max(200).nullable();
 const claimsSchema = z.object({
@@ -17,27 +17,29 @@ const claimsSchema = z.object({
   /** Null if the proxying host did not authenticate the client. The run's owner may still do so. */
   visitor: z.object({ role: roleSchema, run: nullable, island: nullable, name: z.string().max(200) }).nullable(),
 });
-export interface Word {
+export interface ProxyClaims {
   readonly address: string;
   readonly visitor: Visitor | null;
 }
 
 type RequestLine = Pick<IncomingMessage, 'method' | 'url'>;
 
-export function signWord(key: string, { method, url }: RequestLine, claims: Word): string {
+export function signProxyClaims(key: string, { method, url }: RequestLine, claims: ProxyClaims): string {
   const body = Buffer.from(JSON.stringify(claims)).toString('base64url');
   return `${body}.${signature(key, `${method} ${url} ${body}`)}`;
 }
 
 /** Returns undefined if the header is missing or its signature is not valid for this request. */
-export function readWord(key: string, { method, url, headers }: RequestLine & Pick<IncomingMessage, 'headers'>) {
-  const header = headers[HANDED_ON];
+export function readProxyClaims(key: string, { method, url, headers }: RequestLine & Pick<IncomingMessage, 'headers'>) {
+  const header = headers[PROXY_HEADER];
   if (typeof header !== 'string') return undefined;
   const [body = '', signed = ''] = header.split('.');
   const [given, expected] = [Buffer.from(signed), Buffer.from(signature(key, `${method} ${url} ${body}`))];
   if (given.length !== expected.length || !timingSafeEqual(given, expected)) return undefined;
   try {
-    return claimsSchema.safeParse(JSON.parse(Buffer.from(body, 'base64url').toString())).data as Word | undefined;
+    return claimsSchema.safeParse(JSON.parse(Buffer.from(body, 'base64url').toString())).data as
+      | ProxyClaims
+      | undefined;
   } catch {
     return undefined;
   }

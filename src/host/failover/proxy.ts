@@ -3,7 +3,7 @@ import { connect as connectPlain, isIP, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { connect as connectSecure, type TLSSocket } from 'node:tls';
 import { HelioError } from '../../util/errors.ts';
-import { HANDED_ON } from './proxied-request.ts';
+import { PROXY_HEADER } from './proxied-request.ts';
 import type { Peer } from './tables.ts';
 
 /** Proxies requests and WebSockets to the host that owns a run, so that clients need the address of only one host. */
@@ -26,7 +26,7 @@ const HOP_BY_HOP = new Set([
  * @param claims the signed value of the proxy header
  * @throws HelioError HELIO-3005 if the peer is unreachable; no response has been sent then
  */
-export async function handOnRequest(
+export async function proxyRequest(
   request: IncomingMessage,
   response: ServerResponse,
   peer: Peer,
@@ -35,7 +35,7 @@ export async function handOnRequest(
   const socket = await connectTo(peer);
   // A body without a content length is forwarded in chunked encoding.
   const chunked = request.headers['transfer-encoding'] === undefined ? {} : { 'transfer-encoding': 'chunked' };
-  const headers = { ...withoutHop(request.headers), ...chunked, [HANDED_ON]: claims, connection: 'close' };
+  const headers = { ...withoutHop(request.headers), ...chunked, [PROXY_HEADER]: claims, connection: 'close' };
   const { method, url: path } = request;
   await new Promise<void>((resolve) => {
     const outgoing: ClientRequest = httpRequest({ method, path, headers, createConnection: () => socket });
@@ -57,7 +57,7 @@ export async function handOnRequest(
 }
 
 /** Responds with 503, so that the island retries and finds the next owner. The peer's address is not disclosed. */
-export function answerLater(response: ServerResponse, error: unknown): void {
+export function respondRetryLater(response: ServerResponse, error: unknown): void {
   if (!(error instanceof HelioError) || response.headersSent) throw error;
   response.writeHead(503, { 'content-type': 'application/json', 'retry-after': '1', connection: 'close' });
   response.end(`${JSON.stringify({ error: 'The run is moving to another host.' })}\n`);
@@ -82,7 +82,7 @@ export async function isReady(peer: Peer): Promise<boolean> {
 }
 
 /** Forwards a WebSocket upgrade request, then pipes bytes in both directions. */
-export async function handOnSocket(
+export async function proxySocket(
   request: IncomingMessage,
   socket: Duplex,
   head: Buffer,
@@ -94,9 +94,9 @@ export async function handOnSocket(
   if (socket.destroyed) return void upstream.destroy();
   const lines = [`${request.method} ${request.url} HTTP/1.1`];
   for (let i = 0; i < request.rawHeaders.length; i += 2)
-    if (request.rawHeaders[i]!.toLowerCase() !== HANDED_ON)
+    if (request.rawHeaders[i]!.toLowerCase() !== PROXY_HEADER)
       lines.push(`${request.rawHeaders[i]}: ${request.rawHeaders[i + 1]}`);
-  upstream.write(`${[...lines, `${HANDED_ON}: ${claims}`].join('\r\n')}\r\n\r\n`);
+  upstream.write(`${[...lines, `${PROXY_HEADER}: ${claims}`].join('\r\n')}\r\n\r\n`);
   upstream.write(head);
   const end = (): void => {
     upstream.destroy();
@@ -108,7 +108,7 @@ export async function handOnSocket(
 }
 
 const withoutHop = (headers: IncomingMessage['headers']) =>
-  Object.fromEntries(Object.entries(headers).filter(([name]) => !HOP_BY_HOP.has(name) && name !== HANDED_ON));
+  Object.fromEntries(Object.entries(headers).filter(([name]) => !HOP_BY_HOP.has(name) && name !== PROXY_HEADER));
 
 /** Tries each address of a peer, and checks its published certificate. @throws HelioError HELIO-3005 if all fail */
 async function connectTo({ addresses, fingerprint, name }: Peer): Promise<Socket> {

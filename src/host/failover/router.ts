@@ -5,14 +5,14 @@ import { HelioError } from '../../util/errors.ts';
 import type { ApiOptions } from '../api/context.ts';
 import type { Visitor } from '../auth/visitor.ts';
 import type { Cluster } from './cluster.ts';
-import { readWord, signWord, type Word } from './proxied-request.ts';
-import { handOnRequest, handOnSocket } from './proxy.ts';
+import { type ProxyClaims, readProxyClaims, signProxyClaims } from './proxied-request.ts';
+import { proxyRequest, proxySocket } from './proxy.ts';
 
 /** Routes requests to the host that owns the run, and verifies requests that other hosts have proxied here. */
-export class ClusterDoors {
+export class ClusterRouter {
   readonly #cluster: Cluster;
   /** Cached per request, because routing may shorten the URL and the signature covers the original. */
-  readonly #claims = new WeakMap<IncomingMessage, { readonly word: Word | undefined }>();
+  readonly #claims = new WeakMap<IncomingMessage, { readonly word: ProxyClaims | undefined }>();
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
@@ -27,13 +27,13 @@ export class ClusterDoors {
     // Ownership is unknown without the database. Close the socket so that the island tries another address.
     if (this.#cluster.whyNotReady !== null) return async (_, socket) => void socket.destroy();
     const peer = await this.#cluster.whoHas(run);
-    return peer && ((request, socket, head) => handOnSocket(request, socket, head, peer, this.#sign(request, null)));
+    return peer && ((request, socket, head) => proxySocket(request, socket, head, peer, this.#sign(request, null)));
   };
 
   readonly requestElsewhere: NonNullable<ApiOptions['elsewhere']> = async (run) => {
     const peer = run === undefined ? this.#cluster.withRoom : await this.#cluster.whoHas(run);
     if (peer !== undefined)
-      return (request, response, visitor) => handOnRequest(request, response, peer, this.#sign(request, visitor));
+      return (request, response, visitor) => proxyRequest(request, response, peer, this.#sign(request, visitor));
     if (run === undefined || !this.#cluster.isMoving(run)) return undefined;
     return async () => {
       throw new HelioError(
@@ -45,13 +45,13 @@ export class ClusterDoors {
   };
 
   #sign(request: IncomingMessage, visitor: Visitor | null): string {
-    return signWord(this.#cluster.key, request, { address: addressOfRequest(request), visitor });
+    return signProxyClaims(this.#cluster.key, request, { address: addressOfRequest(request), visitor });
   }
 
-  #claimsOf(request: IncomingMessage): Word | undefined {
+  #claimsOf(request: IncomingMessage): ProxyClaims | undefined {
     let known = this.#claims.get(request);
     if (known === undefined) {
-      known = { word: readWord(this.#cluster.key, request) };
+      known = { word: readProxyClaims(this.#cluster.key, request) };
       this.#claims.set(request, known);
     }
     return known.word;

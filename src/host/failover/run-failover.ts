@@ -3,12 +3,12 @@ import type { Summary } from '../../report/summary.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
 import type { Cluster } from './cluster.ts';
-import { AloneWatch } from './failure-detector.ts';
-import type { Held } from './owned-run.ts';
-import type { Look } from './presence.ts';
+import { PartitionDetector } from './failure-detector.ts';
+import type { OwnedRun } from './owned-run.ts';
+import type { ClusterSnapshot } from './presence.ts';
 import { isReady } from './proxy.ts';
 import type { SharedRun } from './tables.ts';
-import { freeRuns, isRoomElsewhere, lostRuns, runsToLeave, runsToTake } from './takeover-policy.ts';
+import { hasPeerCapacity, lostRuns, runsToRelease, runsToTake, unownedRuns } from './takeover-policy.ts';
 
 /** Intervals at which run changes and list entries are written to the database. */
 const SYNC_MS = 2_000;
@@ -30,9 +30,9 @@ const HOST_SPECIFIC_ERRORS: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 /** Callbacks with which failover controls the runs on this host. */
-export interface RunsHere {
+export interface FailoverCallbacks {
   /** Resumes a run whose folder has been restored. @returns whether it resumed; the callee reports failures */
-  readonly begin: (held: Held) => Promise<boolean>;
+  readonly begin: (held: OwnedRun) => Promise<boolean>;
   /** Abandons a run that another host now owns. */
   readonly lose: (name: string, why: HelioError) => void;
   /** Fails a run that this host cannot continue. This leads to a call of `failed`. */
@@ -42,9 +42,9 @@ export interface RunsHere {
 }
 
 /** Takes over runs that have no host, abandons runs that another host took, and replicates the rest to the database. */
-export class RunTaking {
+export class RunFailover {
   readonly #cluster: Cluster;
-  readonly #local: RunsHere;
+  readonly #local: FailoverCallbacks;
   readonly #seen = new Map<string, { readonly looks: number; readonly sinceMs: number }>();
   readonly #avoidedMs = new Map<string, number>();
   readonly #taking = new Set<string>();
@@ -53,26 +53,26 @@ export class RunTaking {
   #lineMs = 0;
   #isFailing = false;
   #isProbingPeers = false;
-  readonly #partition = new AloneWatch();
+  readonly #partition = new PartitionDetector();
 
   readonly #takes: boolean;
 
   /** @param takes whether to take over other hosts' runs; false for a host that serves a single run */
-  constructor(cluster: Cluster, local: RunsHere, takes: boolean) {
+  constructor(cluster: Cluster, local: FailoverCallbacks, takes: boolean) {
     this.#cluster = cluster;
     this.#local = local;
     this.#takes = takes;
   }
 
   /** Called once a second with the latest snapshot. */
-  see(snapshot: Look): void {
+  see(snapshot: ClusterSnapshot): void {
     const { host, mostRuns, load, disk, options } = this.#cluster;
     const nowMs = performance.now();
     const held = new Map([...this.#cluster.held.values()].map(({ given }) => [given.copy, given]));
     for (const run of lostRuns(snapshot, { held })) this.#lose(run, snapshot);
-    for (const { name } of runsToLeave(this.#cluster.held.values(), snapshot.peers, disk.isFull))
+    for (const { name } of runsToRelease(this.#cluster.held.values(), snapshot.peers, disk.isFull))
       this.#local.fail(name, diskFullError(options.runs));
-    const free = freeRuns(snapshot, { host, held });
+    const free = unownedRuns(snapshot, { host, held });
     const gone = new Set(this.#seen.keys());
     for (const { copy } of free) {
       const before = this.#seen.get(copy) ?? { looks: 0, sinceMs: nowMs };
@@ -138,7 +138,7 @@ export class RunTaking {
   failed(name: string, error: HelioError): boolean {
     const { held, peers, options, misfits } = this.#cluster;
     const run = held.get(name);
-    const isHostSpecific = isRoomElsewhere(peers) && HOST_SPECIFIC_ERRORS.has(error.code);
+    const isHostSpecific = hasPeerCapacity(peers) && HOST_SPECIFIC_ERRORS.has(error.code);
     const isInOtherStore = misfits.isApart && error.code === 'HELIO-3001';
     if (run === undefined || !(isHostSpecific || isInOtherStore || needsNewerVersion(error))) return false;
     this.#avoid(run.given.copy, avoidMs(error));
@@ -198,7 +198,7 @@ export class RunTaking {
     this.#avoidedMs.set(copy, performance.now() + forMs);
   }
 
-  #lose({ name, copy, host }: SharedRun, { peers }: Look): void {
+  #lose({ name, copy, host }: SharedRun, { peers }: ClusterSnapshot): void {
     const by = peers.find((peer) => peer.host === host)?.name ?? 'another host';
     this.#cluster.forget(name);
     // Let the local instance shut down before taking the run again.

@@ -1,11 +1,11 @@
 import { setTimeout as wait } from 'node:timers/promises';
 import { HelioError } from '../../util/errors.ts';
 import type { Cluster } from './cluster.ts';
-import { BEAT_MS } from './failure-detector.ts';
+import { HOST_HEARTBEAT_MS } from './failure-detector.ts';
 import { runNamed } from './tables.ts';
 
 /** Outcome of standby. `new`: no host had started the run. `taken`: its host is down and this host took over. */
-export type StoodBy = 'new' | 'taken' | 'over' | 'stopped';
+export type StandbyOutcome = 'new' | 'taken' | 'over' | 'stopped';
 
 /**
  * Waits as a standby until this host owns the run. Also waits out database outages, which may affect the owner too.
@@ -16,13 +16,13 @@ export async function standByRun(
   name: string,
   signal: AbortSignal,
   onWait: (host: string) => void,
-): Promise<StoodBy> {
+): Promise<StandbyOutcome> {
   let gone: ReadonlySet<string> = new Set();
   let hasWaited = false;
   cluster.hear((look) => {
     gone = new Set(['', ...look.gone]);
   });
-  const look = async (): Promise<StoodBy | undefined> => {
+  const look = async (): Promise<StandbyOutcome | undefined> => {
     const run = await runNamed(cluster.ask, name);
     if (run?.hosting.stage === 'over') return 'over';
     if (run === undefined) {
@@ -50,7 +50,7 @@ export async function standByRun(
       if (!isDatabaseDown) cluster.options.say(`${error.what} This host waits for the database.`);
       isDatabaseDown = true;
     }
-    await wait(BEAT_MS, undefined, { signal }).catch(() => {});
+    await wait(HOST_HEARTBEAT_MS, undefined, { signal }).catch(() => {});
   }
   return 'stopped';
 }

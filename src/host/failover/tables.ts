@@ -9,7 +9,7 @@ import { type Hosting, hostingSchema } from '../../run/folder/hosting-file.ts';
  * store uses as a fencing token.
  */
 
-export type Ask = (sql: string, values?: readonly Value[]) => Promise<readonly Row[]>;
+export type SqlQuery = (sql: string, values?: readonly Value[]) => Promise<readonly Row[]>;
 
 /** One transaction. The lock is needed because PostgreSQL's IF NOT EXISTS races with a concurrent CREATE TABLE. */
 const TABLES = `SELECT pg_advisory_xact_lock(hashtextextended('heliotrope tables', 0));
@@ -20,10 +20,10 @@ const TABLES = `SELECT pg_advisory_xact_lock(hashtextextended('heliotrope tables
     line TEXT NOT NULL DEFAULT '');
   CREATE TABLE IF NOT EXISTS helio_files (copy TEXT NOT NULL, file TEXT NOT NULL, content TEXT NOT NULL, PRIMARY KEY (copy, file))`;
 
-export const makeTables = async (ask: Ask): Promise<void> => void (await ask(TABLES));
+export const makeTables = async (ask: SqlQuery): Promise<void> => void (await ask(TABLES));
 
 /** The information that a host publishes to its peers. */
-export const toldSchema = z.object({
+export const hostInfoSchema = z.object({
   /** Human-readable process and machine name. */
   name: z.string().max(300),
   version: z.string().max(50),
@@ -37,9 +37,9 @@ export const toldSchema = z.object({
   runs: z.int().min(0),
   mostRuns: z.int().min(0),
 });
-export type Told = z.output<typeof toldSchema>;
+export type HostInfo = z.output<typeof hostInfoSchema>;
 
-export interface Peer extends Told {
+export interface Peer extends HostInfo {
   readonly host: string;
 }
 
@@ -67,14 +67,14 @@ const RUN = 'name, copy, host, term, hosting';
 const REMOVED = 'removed';
 
 /** Unfinished runs. Polled once a second. */
-export const runsUnderWay = async (ask: Ask): Promise<readonly SharedRun[]> =>
+export const unfinishedRuns = async (ask: SqlQuery): Promise<readonly SharedRun[]> =>
   (await ask(`SELECT ${RUN} FROM helio_runs WHERE hosting NOT LIKE '{"stage":"over"%'`)).flatMap(runIn);
 
-export const runNamed = async (ask: Ask, name: string): Promise<SharedRun | undefined> =>
+export const runNamed = async (ask: SqlQuery, name: string): Promise<SharedRun | undefined> =>
   (await ask(`SELECT ${RUN} FROM helio_runs WHERE name = $1`, [name])).flatMap(runIn)[0];
 
 /** Inserts a run unless its name is taken. @returns whether this host now owns it */
-export async function addRun(ask: Ask, { name, copy, host }: Pick<SharedRun, 'name' | 'copy' | 'host'>) {
+export async function addRun(ask: SqlQuery, { name, copy, host }: Pick<SharedRun, 'name' | 'copy' | 'host'>) {
   const rows = await ask(
     `INSERT INTO helio_runs (name, copy, host, term, hosting) VALUES ($1, $2, $3, 1, '{"stage":"preparing"}')
       ON CONFLICT (name) DO UPDATE SET copy = helio_runs.copy WHERE helio_runs.copy = $2 RETURNING name`,
@@ -84,11 +84,11 @@ export async function addRun(ask: Ask, { name, copy, host }: Pick<SharedRun, 'na
 }
 
 /** Renames a finished run so that a new run can use its name. */
-export const renameRun = async (ask: Ask, { name, copy }: SharedRun, to: string): Promise<void> =>
+export const renameRun = async (ask: SqlQuery, { name, copy }: SharedRun, to: string): Promise<void> =>
   void (await ask('UPDATE helio_runs SET name = $3 WHERE name = $1 AND copy = $2', [name, copy, to]));
 
 /** Takes over a run from its previous owner. @returns the new term, or undefined if another host took the run first */
-export async function takeRun(ask: Ask, { copy, host, term }: SharedRun, by: string): Promise<number | undefined> {
+export async function takeRun(ask: SqlQuery, { copy, host, term }: SharedRun, by: string): Promise<number | undefined> {
   const [taken] = await ask(
     `UPDATE helio_runs SET host = $4, term = $3::BIGINT + 1
       WHERE copy = $1 AND ((host = $2 AND term = $3) OR (host = $4 AND term = $3::BIGINT + 1)) RETURNING term`,
@@ -98,7 +98,10 @@ export async function takeRun(ask: Ask, { copy, host, term }: SharedRun, by: str
 }
 
 /** Updates a run's stage. @returns false if this host no longer owns the run */
-export async function writeStage(ask: Ask, { copy, host, term, hosting }: Omit<SharedRun, 'name'>): Promise<boolean> {
+export async function writeStage(
+  ask: SqlQuery,
+  { copy, host, term, hosting }: Omit<SharedRun, 'name'>,
+): Promise<boolean> {
   const rows = await ask('UPDATE helio_runs SET hosting = $4 WHERE copy = $1 AND host = $2 AND term = $3 RETURNING 1', [
     copy,
     host,
@@ -109,11 +112,11 @@ export async function writeStage(ask: Ask, { copy, host, term, hosting }: Omit<S
 }
 
 /** Releases a run to any host with capacity. */
-export const freeRun = async (ask: Ask, { copy, host, term }: Pick<SharedRun, 'copy' | 'host' | 'term'>) =>
+export const releaseRun = async (ask: SqlQuery, { copy, host, term }: Pick<SharedRun, 'copy' | 'host' | 'term'>) =>
   void (await ask("UPDATE helio_runs SET host = '' WHERE copy = $1 AND host = $2 AND term = $3", [copy, host, term]));
 
 /** Deletes a run and leaves a tombstone, because earlier owners still have its folder and may be offline. */
-export async function removeRun(ask: Ask, { copy, host, term }: Pick<SharedRun, 'copy' | 'host' | 'term'>) {
+export async function removeRun(ask: SqlQuery, { copy, host, term }: Pick<SharedRun, 'copy' | 'host' | 'term'>) {
   await ask(
     `WITH gone AS (DELETE FROM helio_runs WHERE copy = $1 AND host = $2 AND term = $3 RETURNING copy),
       files AS (DELETE FROM helio_files WHERE copy IN (SELECT copy FROM gone))
@@ -123,7 +126,7 @@ export async function removeRun(ask: Ask, { copy, host, term }: Pick<SharedRun, 
 }
 
 /** Those of `copies` that have a tombstone. */
-export const removedOf = async (ask: Ask, copies: readonly string[]): Promise<ReadonlySet<string>> =>
+export const removedOf = async (ask: SqlQuery, copies: readonly string[]): Promise<ReadonlySet<string>> =>
   new Set(
     (
       await ask("SELECT file FROM helio_files WHERE copy = $1 AND file = ANY(string_to_array($2, ','))", [
@@ -134,7 +137,11 @@ export const removedOf = async (ask: Ask, copies: readonly string[]): Promise<Re
   );
 
 /** Publishes a run's list entry to the other hosts. */
-export const writeLine = async (ask: Ask, { copy, host, term }: Omit<SharedRun, 'name' | 'hosting'>, line: string) =>
+export const writeLine = async (
+  ask: SqlQuery,
+  { copy, host, term }: Omit<SharedRun, 'name' | 'hosting'>,
+  line: string,
+) =>
   void (await ask('UPDATE helio_runs SET line = $4 WHERE copy = $1 AND host = $2 AND term = $3', [
     copy,
     host,
@@ -142,7 +149,7 @@ export const writeLine = async (ask: Ask, { copy, host, term }: Omit<SharedRun, 
     line,
   ]));
 
-export const linesOfOthers = async (ask: Ask, host: string): Promise<readonly { name: string; line: string }[]> =>
+export const linesOfOthers = async (ask: SqlQuery, host: string): Promise<readonly { name: string; line: string }[]> =>
   (await ask("SELECT name, line FROM helio_runs WHERE host <> $1 AND line <> ''", [host])).map(({ name, line }) => ({
     name: String(name),
     line: String(line),
@@ -150,7 +157,7 @@ export const linesOfOthers = async (ask: Ask, host: string): Promise<readonly { 
 
 /** Stores one file of a run as text, if this host owns the run. @returns whether it does */
 export async function writeFile(
-  ask: Ask,
+  ask: SqlQuery,
   { copy, host, term }: Omit<SharedRun, 'name' | 'hosting'>,
   file: string,
   content: string,
@@ -165,7 +172,7 @@ export async function writeFile(
   return rows.length > 0;
 }
 
-export const filesOf = async (ask: Ask, copy: string): Promise<ReadonlyMap<string, string>> =>
+export const filesOf = async (ask: SqlQuery, copy: string): Promise<ReadonlyMap<string, string>> =>
   new Map(
     (await ask('SELECT file, content FROM helio_files WHERE copy = $1', [copy])).map(({ file, content }) => [
       String(file),
@@ -176,7 +183,7 @@ export const filesOf = async (ask: Ask, copy: string): Promise<ReadonlyMap<strin
 /** Reserved copy ID for cluster-wide values. The first write wins. */
 const COMMON = '';
 
-export async function agreeOn(ask: Ask, what: string, offered: string): Promise<string> {
+export async function agreeOn(ask: SqlQuery, what: string, offered: string): Promise<string> {
   await ask('INSERT INTO helio_files (copy, file, content) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING', [
     COMMON,
     what,

@@ -1,14 +1,14 @@
 /** Pure failover policy: which runs this host takes over, has lost, or should release. */
 
-import type { Look } from './presence.ts';
+import type { ClusterSnapshot } from './presence.ts';
 import type { Peer, SharedRun } from './tables.ts';
 
 /** Maximum concurrent takeovers per host, because each one reads the run's data and checkpoint. */
-export const AT_ONCE = 4;
+export const MAX_CONCURRENT_TAKEOVERS = 4;
 /** A host with more runs than a peer leaves an orphaned run to that peer for this many polls. */
 const DEFER_POLLS = 3;
 
-export interface Standpoint {
+export interface FailoverState {
   /** ID of this host. */
   readonly host: string;
   /** Runs that this host owns, by copy ID. */
@@ -24,26 +24,26 @@ export interface Standpoint {
 }
 
 /** Unfinished runs without a live host. Includes runs that this host claimed without receiving the database's reply. */
-export function freeRuns(
-  { runs, gone }: Look,
-  { host, held }: Pick<Standpoint, 'host' | 'held'>,
+export function unownedRuns(
+  { runs, gone }: ClusterSnapshot,
+  { host, held }: Pick<FailoverState, 'host' | 'held'>,
 ): readonly SharedRun[] {
   const away = new Set(['', host, ...gone]);
   return runs.filter((run) => away.has(run.host) && !held.has(run.copy));
 }
 
 /** The orphaned runs that this host should take over now. */
-export function runsToTake(snapshot: Look, state: Standpoint): readonly SharedRun[] {
+export function runsToTake(snapshot: ClusterSnapshot, state: FailoverState): readonly SharedRun[] {
   const { load, mostRuns, taking, seen, avoided } = state;
-  const capacity = Math.min(AT_ONCE, mostRuns - load) - taking;
+  const capacity = Math.min(MAX_CONCURRENT_TAKEOVERS, mostRuns - load) - taking;
   const isBusier = snapshot.peers.some((peer) => peer.runs < load + taking && peer.runs < peer.mostRuns);
-  const free = freeRuns(snapshot, state).filter(({ copy }) => !avoided.has(copy));
+  const free = unownedRuns(snapshot, state).filter(({ copy }) => !avoided.has(copy));
   const own = free.filter(({ copy }) => !isBusier || (seen.get(copy) ?? 0) >= DEFER_POLLS);
   return own.slice(0, Math.max(0, capacity));
 }
 
 /** Runs that this host owned and that another host has since taken over. */
-export const lostRuns = ({ runs }: Look, { held }: Pick<Standpoint, 'held'>): readonly SharedRun[] =>
+export const lostRuns = ({ runs }: ClusterSnapshot, { held }: Pick<FailoverState, 'held'>): readonly SharedRun[] =>
   runs.filter((run) => {
     const own = held.get(run.copy);
     // Comparing terms ignores snapshots that were read before this host took the run.
@@ -51,12 +51,12 @@ export const lostRuns = ({ runs }: Look, { held }: Pick<Standpoint, 'held'>): re
   });
 
 /** Whether any peer has capacity for another run. */
-export const isRoomElsewhere = (peers: readonly Peer[]): boolean => peers.some(({ runs, mostRuns }) => runs < mostRuns);
+export const hasPeerCapacity = (peers: readonly Peer[]): boolean => peers.some(({ runs, mostRuns }) => runs < mostRuns);
 
 /** Runs to release to peers when the disk is full. Here they could write neither logs nor data for new islands. */
-export const runsToLeave = <T extends Pick<SharedRun, 'hosting'>>(
+export const runsToRelease = <T extends Pick<SharedRun, 'hosting'>>(
   held: Iterable<T>,
   peers: readonly Peer[],
   isDiskFull: boolean,
 ): readonly T[] =>
-  isDiskFull && isRoomElsewhere(peers) ? [...held].filter((run) => run.hosting.stage === 'live') : [];
+  isDiskFull && hasPeerCapacity(peers) ? [...held].filter((run) => run.hosting.stage === 'live') : [];

@@ -1,4 +1,4 @@
-import { standingOf } from '../../coordinator/api/island-status.ts';
+import { islandStatusOf } from '../../coordinator/api/island-status.ts';
 import { meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
 import { totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
@@ -6,22 +6,22 @@ import { type Island, isOver, nextMergeStepOf, type RunState, runStepOf } from '
 import { islandShare } from '../../coordinator/features/energy/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import { NO_PROGRESS } from '../../protocol/messages.ts';
-import type { Standing } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import type { RunCommand } from '../../report/api/commands.ts';
 import type { Checkpoint } from '../../report/api/history.ts';
 import type { IslandView, Site } from '../../report/api/islands.ts';
 import type { LiveRecord } from '../../report/records.ts';
-import { noteIssued } from '../../run/folder/invitations-file.ts';
+import { recordInvitation } from '../../run/folder/invitations-file.ts';
 import { openingCommand } from '../../run/folder/resume-command.ts';
-import type { RunLife } from '../../run/lifecycle/run-handle.ts';
-import { inviteTo, isOnlyHere, newInvitationId } from '../../run/network/addresses.ts';
+import type { RunHandle } from '../../run/lifecycle/run-handle.ts';
+import { inviteTo, isLoopbackOnly, newInvitationId } from '../../run/network/addresses.ts';
 import { homeOf } from '../../run/views/home-days.ts';
 import { machineOf } from '../../run/views/islands.ts';
 import type { IslandHome, RunAction, RunNow, RunSource } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { OwnHome } from './own-home.ts';
-import { emptyView, fold, leftS, speedOf, type View } from './progress.ts';
+import { emptyView, fold, islandThroughput, remainingS, type View } from './progress.ts';
 
 /** Operator commands that apply to a whole run. */
 export type RunChange = Extract<RunCommand['kind'], 'stop' | 'pause' | 'resume' | 'remove'>;
@@ -34,7 +34,7 @@ export class LiveRun implements RunSource {
   readonly parameters: number;
   readonly history: RunSource['history'];
   readonly metrics: NonNullable<RunSource['metrics']>;
-  readonly #handle: RunLife;
+  readonly #handle: RunHandle;
   readonly #change: (what: RunChange) => Promise<void>;
   readonly #ownHome: OwnHome;
   /** Throughput and the reason for the current phase, which the coordinator's state does not contain. */
@@ -43,7 +43,7 @@ export class LiveRun implements RunSource {
   #reason = '';
 
   /** @param home folder of this machine's home, whose island the dashboard can control */
-  constructor(run: string, handle: RunLife, home: string, change: (what: RunChange) => Promise<void>) {
+  constructor(run: string, handle: RunHandle, home: string, change: (what: RunChange) => Promise<void>) {
     const { prepared, folder } = handle.opened;
     this.run = run;
     this.folder = folder;
@@ -83,7 +83,7 @@ export class LiveRun implements RunSource {
       if (throughput !== null) tokensPerS = (tokensPerS ?? 0) + throughput;
     }
     const runStep = runStepOf(state);
-    const left = leftS(this.#view);
+    const left = remainingS(this.#view);
     return {
       state: state.phase,
       standing: this.#status(state),
@@ -108,7 +108,7 @@ export class LiveRun implements RunSource {
       energy: server.energy,
       joinRequests: [...server.joinRequests],
       invitation: isOver(state.phase) ? null : invitation,
-      onlyHere: isOnlyHere(served) ? openingCommand(this.folder) : null,
+      onlyHere: isLoopbackOnly(served) ? openingCommand(this.folder) : null,
     };
   }
 
@@ -171,7 +171,7 @@ export class LiveRun implements RunSource {
     const { served, identity } = this.#handle;
     const terms = { id: newInvitationId(), uses, expiresAt: Math.floor(Date.now() / 1000 + expiresS) };
     const link = await inviteTo(served, identity, terms);
-    noteIssued(this.folder, { ...terms, by: 'invite' });
+    recordInvitation(this.folder, { ...terms, by: 'invite' });
     return link;
   }
 
@@ -188,10 +188,10 @@ export class LiveRun implements RunSource {
   }
 
   #speedOf(island: string): number | null {
-    return speedOf(this.#view, island, this.atS);
+    return islandThroughput(this.#view, island, this.atS);
   }
 
-  #status(state: RunState): Standing {
+  #status(state: RunState): ExplainedStatus {
     const { phase } = state;
     const fix = phase === 'gathering' || phase === 'paused' ? `heliotrope invite ${this.run}` : null;
     // The reason for entering `training` names the islands at that time and may be stale.
@@ -211,7 +211,7 @@ export class LiveRun implements RunSource {
     return {
       island: island.name,
       status: island.status,
-      standing: standingOf(server.settings, state, island, machine?.host),
+      standing: islandStatusOf(server.settings, state, island, machine?.host),
       ...machineOf(machine),
       step: total.step,
       tokens: total.tokens,

@@ -5,7 +5,7 @@ import { parseSite } from '../../energy/site/site-file.ts';
 import { decodeYaml } from '../../formats/yaml-text.ts';
 import { readOverride, writeOverride } from '../../provider/inputs/manual-override.ts';
 import { changeMode } from '../../provider/site-file.ts';
-import { type HomeStanding, isRunning, readStanding } from '../../provider/status-file.ts';
+import { isRunning, readSiteStatus, type SiteStatus } from '../../provider/status-file.ts';
 import type { RunCommand } from '../../report/api/commands.ts';
 import type { IslandDetail } from '../../report/api/islands.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -54,8 +54,8 @@ export class OwnHome {
     if (status.siteFile !== null) changeMode(status.siteFile, modeOf(command.mode)!);
   }
 
-  #statusOf(island: string): HomeStanding | undefined {
-    const status = readStanding(this.#folder);
+  #statusOf(island: string): SiteStatus | undefined {
+    const status = readSiteStatus(this.#folder);
     const { part = null } = status ?? {};
     if (status === undefined || part?.run !== this.#run || part.island !== island) return undefined;
     return isRunning(status, Date.now()) && isWritable(this.#folder) ? status : undefined;

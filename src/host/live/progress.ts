@@ -1,9 +1,9 @@
 import { emptyMap, entryOf, type PersistentMap, withEntry } from '../../coordinator/core/persistent-map.ts';
 import type { Phase } from '../../coordinator/core/state.ts';
-import { toldLoss } from '../../protocol/messages.ts';
+import { reportedLoss } from '../../protocol/messages.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { LiveRecord } from '../../report/records.ts';
-import { type Growth, grown, perS } from './rate-window.ts';
+import { addRateSample, type RateWindow, ratePerS } from './rate-window.ts';
 
 /** A run's current progress, folded from its records, so that the dashboard and every terminal show the same values. */
 export interface View {
@@ -18,7 +18,7 @@ export interface View {
   /** The most recent validation losses. */
   readonly validation: readonly { readonly runStep: number; readonly loss: number }[];
   /** Step rate while the run is training. */
-  readonly pace: Growth | null;
+  readonly pace: RateWindow | null;
 }
 
 export interface IslandRow {
@@ -31,7 +31,7 @@ export interface IslandRow {
   /** Time of the island's last progress report. */
   readonly heardS: number;
   /** Token rate while the island is training. */
-  readonly pace: Growth | null;
+  readonly pace: RateWindow | null;
 }
 
 /** Rate windows. The run's is longer, because the run advances merge by merge and is extrapolated over hours. */
@@ -72,7 +72,7 @@ export function fold(before: View, record: LiveRecord): View {
       return {
         ...view,
         phase: record.phase,
-        pace: record.phase === 'training' ? grown(null, atS, stepsDone(view), RUN_WINDOW_S) : null,
+        pace: record.phase === 'training' ? addRateSample(null, atS, stepsDone(view), RUN_WINDOW_S) : null,
       };
     case 'island':
       return withIsland(view, record, { status: record.status, pace: null });
@@ -83,9 +83,9 @@ export function fold(before: View, record: LiveRecord): View {
         withIsland(view, record, {
           step,
           tokens,
-          loss: toldLoss(record.progress),
+          loss: reportedLoss(record.progress),
           heardS: atS,
-          pace: grown(pace, atS, tokens, ISLAND_WINDOW_S),
+          pace: addRateSample(pace, atS, tokens, ISLAND_WINDOW_S),
         }),
       );
     }
@@ -130,7 +130,9 @@ function withIsland(
 }
 
 const withStepRate = (view: View): View =>
-  view.phase === 'training' ? { ...view, pace: grown(view.pace, view.atS, stepsDone(view), RUN_WINDOW_S) } : view;
+  view.phase === 'training'
+    ? { ...view, pace: addRateSample(view.pace, view.atS, stepsDone(view), RUN_WINDOW_S) }
+    : view;
 
 const countOf = ({ status, step }: IslandRow): View['training'] =>
   status === 'training' ? { islands: 1, steps: step } : { islands: 0, steps: 0 };
@@ -142,15 +144,17 @@ export function stepsDone({ training, totalSteps, runStep }: View): number {
 }
 
 /** An island's tokens per second, including waiting and communication. @param nowS on the coordinator's clock */
-export function speedOf({ islands, atS }: View, island: string, nowS = atS): number | null {
+export function islandThroughput({ islands, atS }: View, island: string, nowS = atS): number | null {
   const { status, heardS, pace, tokens } = entryOf(islands, island) ?? NEW_ROW;
-  return status !== 'training' || pace === null || nowS - heardS > STALE_AFTER_S ? null : perS(pace, heardS, tokens);
+  return status !== 'training' || pace === null || nowS - heardS > STALE_AFTER_S
+    ? null
+    : ratePerS(pace, heardS, tokens);
 }
 
 /** Estimated seconds until the last step, at the recent rate. Null until a rate is known. */
-export function leftS(view: View): number | null {
+export function remainingS(view: View): number | null {
   if (isEndless(view.totalSteps)) return null;
   const done = stepsDone(view);
-  const rate = view.pace === null ? null : perS(view.pace, view.atS, done);
+  const rate = view.pace === null ? null : ratePerS(view.pace, view.atS, done);
   return rate === null || rate <= 0 ? null : (view.totalSteps - done) / rate;
 }

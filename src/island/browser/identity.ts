@@ -9,7 +9,7 @@ const DATABASE = 'heliotrope';
 const KEYS = 'keys';
 const NAME = 'island';
 
-export async function keptIdentity(): Promise<Identity> {
+export async function loadBrowserIdentity(): Promise<Identity> {
   const database = await openDatabase().catch(() => undefined);
   const stored = database === undefined ? undefined : await read(database).catch(() => undefined);
   const keys = stored ?? ((await crypto.subtle.generateKey('Ed25519', false, ['sign', 'verify'])) as CryptoKeyPair);

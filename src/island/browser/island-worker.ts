@@ -2,13 +2,13 @@ import { operatorsOnProcessor } from '../../ml/engine/capabilities.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import { HelioError } from '../../util/errors.ts';
 import { leaveReason } from '../core/leave-reason.ts';
-import type { IslandHost } from '../core/platform.ts';
+import type { IslandPlatform } from '../core/platform.ts';
 import { IslandSession } from '../runtime.ts';
 import { RemoteExchange } from '../trainer/remote-exchange.ts';
 import { RemoteTrainer } from '../trainer/remote-trainer.ts';
 import { ReconnectingConnection } from '../transport/reconnecting-connection.ts';
-import { keptIdentity } from './identity.ts';
-import type { FromIsland, IslandNews, IslandStart, ToIsland } from './page-messages.ts';
+import { loadBrowserIdentity } from './identity.ts';
+import type { BrowserIslandStatus, FromIsland, IslandStart, ToIsland } from './page-messages.ts';
 import { VisitorRules } from './visitor-rules.ts';
 import { openBrowserSocket } from './web-socket-wire.ts';
 import { WorkerThread } from './worker-thread.ts';
@@ -57,7 +57,7 @@ const withBrowserLock = <T>(work: () => Promise<T>): Promise<T> =>
 async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession['run']>>> {
   const { url, name, device, threads } = start;
   // Create the key first, so that there is nothing to clean up if the browser cannot.
-  const identity = await keptIdentity();
+  const identity = await loadBrowserIdentity();
   const say = (sentence: string): void => post({ kind: 'said', sentence });
   const engine = new WorkerThread(
     new Worker(new URL('./trainer-worker.ts', import.meta.url), { type: 'module' }),
@@ -72,7 +72,7 @@ async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession
   rules = own;
   const merged = { merges: 0, tokens: 0, bytes: 0 };
   let session: IslandSession | undefined;
-  const host: IslandHost = {
+  const host: IslandPlatform = {
     name,
     identity,
     invitation: start.invitation,
@@ -130,7 +130,7 @@ function statusOf(
   { work, isPrepared, isTraining }: IslandSession,
   { rest }: VisitorRules,
   { merges, tokens: mergedTokens, bytes }: { merges: number; tokens: number; bytes: number },
-): IslandNews {
+): BrowserIslandStatus {
   const { steps, tokens, tokensPerS, loss } = work;
   return {
     state: rest !== null ? 'away' : isTraining ? 'training' : isPrepared ? 'waiting' : 'joining',

@@ -1,6 +1,6 @@
 import type { ByteSource, Safetensors } from '../../ml/tensor/safetensors.ts';
 import { damaged, openBytes } from '../../ml/tensor/safetensors.ts';
-import type { CheckpointPlace } from '../trainer/checkpoint.ts';
+import type { IslandCheckpointStore } from '../trainer/checkpoint.ts';
 
 /**
  * Checkpoint storage in the origin private file system (OPFS, WHATWG File System Standard). A worker reads and writes
@@ -40,7 +40,7 @@ export async function namesIn(folder: FileSystemDirectoryHandle): Promise<readon
 }
 
 /** Checkpoint store in OPFS. A file is renamed into place once complete, because the tab may close during a write. */
-export const pageCheckpoints = (folder: FileSystemDirectoryHandle): CheckpointPlace => ({
+export const pageCheckpoints = (folder: FileSystemDirectoryHandle): IslandCheckpointStore => ({
   names: () => namesIn(folder),
   async write(name, file) {
     const part = `${name}.part`;

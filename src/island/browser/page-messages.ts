@@ -1,5 +1,5 @@
 import type { Ending } from '../runtime.ts';
-import type { DeviceNow, VisitorWishes } from './visitor-rules.ts';
+import type { DeviceNow, VisitorSettings } from './visitor-rules.ts';
 
 /** Messages between the page and the island's Web Worker. */
 
@@ -13,19 +13,19 @@ export interface IslandStart {
   readonly device: 'webgpu' | 'wasm';
   readonly threads: number;
   readonly timeZone: string;
-  readonly wishes: VisitorWishes;
+  readonly wishes: VisitorSettings;
   readonly now: DeviceNow;
 }
 
 export type ToIsland =
   | IslandStart
-  | { readonly kind: 'wishes'; readonly wishes: VisitorWishes }
+  | { readonly kind: 'wishes'; readonly wishes: VisitorSettings }
   | { readonly kind: 'device'; readonly now: DeviceNow }
   /** Leaves the run gracefully. */
   | { readonly kind: 'leave' };
 
 /** Island status shown on the page. */
-export interface IslandNews {
+export interface BrowserIslandStatus {
   readonly state: 'joining' | 'waiting' | 'training' | 'away';
   /** Why training is paused, and how to resume it; null while not paused. */
   readonly why: string | null;
@@ -41,7 +41,7 @@ export interface IslandNews {
 }
 
 export type FromIsland =
-  | { readonly kind: 'news'; readonly news: IslandNews }
+  | { readonly kind: 'news'; readonly news: BrowserIslandStatus }
   | { readonly kind: 'said'; readonly sentence: string }
   | { readonly kind: 'ended'; readonly ending: Ending }
   | { readonly kind: 'failed'; readonly what: string; readonly remedy: string };

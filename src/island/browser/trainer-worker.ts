@@ -6,8 +6,8 @@ import { dataArePrivate } from '../core/data-access.ts';
 import type { DataSizes } from '../core/layout.ts';
 import type { Assignment } from '../core/trainer-interface.ts';
 import { type LoadedData, openDelivered } from '../data/delivered-data.ts';
-import type { CheckpointPlace } from '../trainer/checkpoint.ts';
-import { LocalTrainer, type TrainerMachine } from '../trainer/local-trainer.ts';
+import type { IslandCheckpointStore } from '../trainer/checkpoint.ts';
+import { LocalTrainer, type TrainerPlatform } from '../trainer/local-trainer.ts';
 import { answerAsTrainer } from '../trainer/remote-trainer.ts';
 import { pageCheckpoints, pageFolder } from './page-files.ts';
 import { pagePieces } from './page-pieces.ts';
@@ -22,7 +22,7 @@ const REQUEST_TIMEOUT_MS = 300_000;
 
 const port = callerPort();
 
-const machine: TrainerMachine = {
+const machine: TrainerPlatform = {
   runtime: (device, threads): Promise<Runtime> =>
     webRuntime({ provider: device === 'webgpu' ? 'webgpu' : 'wasm', threads }),
   async openData({ run, job, data }, seed): Promise<{ readonly sizes: DataSizes; readonly data: LoadedData }> {
@@ -40,7 +40,7 @@ const machine: TrainerMachine = {
     if ('file' in base) throw new TypeError('a browser island cannot open a base model from a file');
     return readSafetensors(base, 'the base model sent by the coordinator');
   },
-  async checkpoints({ stateFolder }): Promise<CheckpointPlace | undefined> {
+  async checkpoints({ stateFolder }): Promise<IslandCheckpointStore | undefined> {
     const folder = await pageFolder('heliotrope', stateFolder);
     if (folder === undefined)
       notify(port, 'this browser cannot store files, so the optimizer state will be reset after a pause');

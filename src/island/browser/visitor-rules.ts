@@ -2,12 +2,12 @@ import { policySchema, type SiteForecast, type SiteNow } from '../../energy/poli
 import { HOUR_MS } from '../../energy/series.ts';
 import { modelledPvW, pvForecast } from '../../energy/site/solar.ts';
 import { clearSkyWeather, type SolarPlant, solarPlant } from '../../energy/sun/index.ts';
-import { type Standing, standing } from '../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../protocol/standing.ts';
 import type { OwnerRules } from '../core/platform.ts';
 import { Governor, type SiteView } from '../features/energy/governor.ts';
 
 /** The visitor's settings for when the page may train. */
-export interface VisitorWishes {
+export interface VisitorSettings {
   readonly isPaused: boolean;
   /** Whether to train on battery power, and while the tab is hidden. */
   readonly onBattery: boolean;
@@ -39,13 +39,13 @@ export class VisitorRules implements OwnerRules {
   readonly #nowMs: () => number;
   readonly #watchers: (() => void)[] = [];
   readonly #timer: ReturnType<typeof setInterval>;
-  #settings: VisitorWishes;
+  #settings: VisitorSettings;
   #device: DeviceNow;
   #sun: Governor | undefined;
-  #rest: Standing | null;
+  #rest: ExplainedStatus | null;
 
   /** @param nowMs Unix time */
-  constructor(wishes: VisitorWishes, device: DeviceNow, timeZone: string, nowMs: () => number) {
+  constructor(wishes: VisitorSettings, device: DeviceNow, timeZone: string, nowMs: () => number) {
     this.#timeZone = timeZone;
     this.#nowMs = nowMs;
     this.#settings = wishes;
@@ -58,7 +58,7 @@ export class VisitorRules implements OwnerRules {
     }, TICK_MS);
   }
 
-  get rest(): Standing | null {
+  get rest(): ExplainedStatus | null {
     return this.#rest;
   }
 
@@ -70,7 +70,7 @@ export class VisitorRules implements OwnerRules {
     this.#watchers.push(changed);
   }
 
-  wish(wishes: VisitorWishes): void {
+  wish(wishes: VisitorSettings): void {
     const before = this.#settings.sunAt;
     this.#settings = wishes;
     if (JSON.stringify(before) !== JSON.stringify(wishes.sunAt)) this.#sun = this.#governor();
@@ -93,19 +93,20 @@ export class VisitorRules implements OwnerRules {
     for (const changed of this.#watchers) changed();
   }
 
-  #decide(): Standing | null {
+  #decide(): ExplainedStatus | null {
     const { isPaused, onBattery, inBackground } = this.#settings;
     const { power, isHidden } = this.#device;
-    if (isPaused) return standing('away', 'paused-by-owner', 'Paused by you until you resume it.', 'Press Resume.');
+    if (isPaused)
+      return explainedStatus('away', 'paused-by-owner', 'Paused by you until you resume it.', 'Press Resume.');
     if (power === 'battery' && !onBattery)
-      return standing(
+      return explainedStatus(
         'away',
         'on-battery',
         'Your device is running on battery power.',
         'Plug it in, or allow training on battery.',
       );
     if (isHidden && !inBackground)
-      return standing(
+      return explainedStatus(
         'away',
         'in-background',
         'This tab is in the background.',
@@ -123,7 +124,7 @@ export class VisitorRules implements OwnerRules {
   }
 }
 
-function typicalHome(sunAt: NonNullable<VisitorWishes['sunAt']>): SiteView {
+function typicalHome(sunAt: NonNullable<VisitorSettings['sunAt']>): SiteView {
   const place = { ...sunAt, altitudeM: 0 };
   const plant: SolarPlant = solarPlant(place, {
     arrays: [{ peakW: ROOF_W, tiltDeg: 25, azimuthDeg: place.latitudeDeg < 0 ? 0 : 180, mounting: 'roof' }],

@@ -11,18 +11,18 @@ export interface FragmentClock {
   readonly stepsUntilDue: number;
   readonly reported: boolean;
   /** The counters at the last upload; null before the first, and after a restart, which loses the snapshot. */
-  readonly handedIn: Work | null;
+  readonly handedIn: RoundWork | null;
   /** When the island started waiting for this fragment. It waits once per version, for at most the grace period. */
   readonly heldSinceMs: number | null;
 }
 
-export interface Work {
+export interface RoundWork {
   readonly steps: number;
   readonly tokens: number;
 }
 
 /** Local work that an arriving merge does not include. */
-export interface Unmerged extends Work {
+export interface UnmergedWork extends RoundWork {
   readonly since: 'receipt' | 'handing-in';
   /** Steps that already made a merge due. They do not count toward the next one. */
   readonly dueBefore: number;
@@ -33,7 +33,7 @@ export function received(
   version: number,
   round: number,
   stepsUntilDue: number,
-  carried: Omit<Unmerged, 'since'> | null = null,
+  carried: Omit<UnmergedWork, 'since'> | null = null,
 ): FragmentClock {
   const { steps, tokens, dueBefore } = carried ?? { steps: 0, tokens: 0, dueBefore: 0 };
   return {
@@ -54,7 +54,7 @@ export const stepped = (clock: FragmentClock, tokens: number): FragmentClock => 
   tokens: clock.tokens + tokens,
 });
 
-export const handedIn = (clock: FragmentClock): FragmentClock => ({
+export const markUploaded = (clock: FragmentClock): FragmentClock => ({
   ...clock,
   handedIn: { steps: clock.steps, tokens: clock.tokens },
 });
@@ -63,7 +63,7 @@ export const handedIn = (clock: FragmentClock): FragmentClock => ({
  * The work missing from a merge that includes this island's rounds up to `merged`: the steps since the upload, or since
  * receipt if the upload was too late. Null if unknown.
  */
-export function unmerged(clock: FragmentClock, merged: number): Unmerged | null {
+export function unmerged(clock: FragmentClock, merged: number): UnmergedWork | null {
   const { steps, tokens, handedIn: before } = clock;
   if (merged < clock.round) return { since: 'receipt', steps, tokens, dueBefore: before?.steps ?? steps };
   if (before === null) return null;
@@ -81,7 +81,7 @@ export const isDue = (clock: FragmentClock): boolean =>
   !clock.reported && clock.stepsUntilDue > 0 && clock.steps >= clock.stepsUntilDue;
 
 /** The settings that limit how far an island may train ahead of a merge. */
-export type Holding = Pick<
+export type WaitSettings = Pick<
   OuterSettings,
   'overlapSteps' | 'graceS' | 'carryOver' | 'exactOverlap' | 'localShare' | 'secureAggregation' | 'sampling'
 >;
@@ -95,7 +95,7 @@ export type Holding = Pick<
  */
 export function holdsUntilMs(
   clocks: readonly FragmentClock[],
-  outer: Holding,
+  outer: WaitSettings,
   nowMs: number,
   isJoined = true,
 ): number | null {
@@ -115,22 +115,22 @@ export function holdsUntilMs(
 }
 
 /** Records when the island started waiting for each fragment that it is ahead of. */
-export const holding = (clocks: readonly FragmentClock[], outer: Holding, nowMs: number): FragmentClock[] =>
+export const holding = (clocks: readonly FragmentClock[], outer: WaitSettings, nowMs: number): FragmentClock[] =>
   clocks.map((clock) =>
     isAhead(clock, outer) && clock.heldSinceMs === null ? { ...clock, heldSinceMs: nowMs } : clock,
   );
 
 /** Whether steps taken after the upload are kept on top of the merge. */
-const keepsWork = ({ carryOver, exactOverlap }: Holding): boolean => carryOver || exactOverlap;
+const keepsWork = ({ carryOver, exactOverlap }: WaitSettings): boolean => carryOver || exactOverlap;
 
-const isAhead = (clock: FragmentClock, outer: Holding): boolean =>
+const isAhead = (clock: FragmentClock, outer: WaitSettings): boolean =>
   clock.stepsUntilDue > 0 && clock.steps >= endOfRound(clock, outer) + outer.overlapSteps;
 
 /**
  * The step at which work for a merge ends: the due step, or an earlier upload by a paused or slow island. The merge
  * overwrites later steps, unless the run carries them over.
  */
-function endOfRound({ stepsUntilDue, handedIn: before }: FragmentClock, outer: Holding): number {
+function endOfRound({ stepsUntilDue, handedIn: before }: FragmentClock, outer: WaitSettings): number {
   return keepsWork(outer) || before === null || before.steps === 0
     ? stepsUntilDue
     : Math.min(before.steps, stepsUntilDue);

@@ -1,17 +1,17 @@
 import { countFragments } from '../../outer/shared-momentum.ts';
 import { helloText } from '../../protocol/identity.ts';
 import { runInvitedTo } from '../../protocol/invitation.ts';
-import { faultOf } from '../../protocol/manifest.ts';
+import { manifestProblem } from '../../protocol/manifest.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
 import { readJob } from '../../protocol/run-file/job.ts';
 import { CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { IslandHost } from './platform.ts';
+import type { IslandPlatform } from './platform.ts';
 import type { Welcome } from './state.ts';
 
 /** The platform fields that go into a `hello`. */
-export type Introduced = Pick<
-  IslandHost,
+export type HelloFields = Pick<
+  IslandPlatform,
   | 'name'
   | 'identity'
   | 'invitation'
@@ -33,7 +33,7 @@ export type Introduced = Pick<
  * is valid elsewhere
  */
 export async function helloOf(
-  platform: Introduced,
+  platform: HelloFields,
   nonce: string,
   run: string,
 ): Promise<IslandMessage & { readonly kind: 'hello' }> {
@@ -79,7 +79,7 @@ export function readWelcome(message: CoordinatorMessage & { readonly kind: 'welc
   readonly unknown: readonly string[];
 } {
   const { job, unknown } = readJob(message.job);
-  const fault = faultOf(message.manifest, countFragments(job.outer));
+  const fault = manifestProblem(message.manifest, countFragments(job.outer));
   if (fault !== undefined)
     throw new HelioError('HELIO-4004', `The run's manifest is invalid: ${fault}.`, 'Report it to the host of the run.');
   return { welcome: { ...message, job }, unknown };

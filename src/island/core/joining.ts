@@ -6,9 +6,9 @@ import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { received } from './fragment-clock.ts';
-import { NOTHING } from './rounds.ts';
+import { KEEP_NONE } from './rounds.ts';
 import type { Global, IslandEvent, IslandState, Welcome } from './state.ts';
-import { malformedMessage, type Turn } from './transition.ts';
+import { type IslandTransition, malformedMessage } from './transition.ts';
 
 const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
@@ -22,7 +22,10 @@ function requireSameRun({ work }: IslandState, run: string): void {
   );
 }
 
-export function onChallenge(turn: Turn, message: CoordinatorMessage & { readonly kind: 'challenge' }): void {
+export function onChallenge(
+  turn: IslandTransition,
+  message: CoordinatorMessage & { readonly kind: 'challenge' },
+): void {
   const { protocol, oldest = protocol, nonce, run, model, secure } = message;
   agreedVersion(OWN_VERSIONS, { protocol, oldest }, 'coordinator');
   if (model === 'external') throw onlyPyTorch();
@@ -31,14 +34,14 @@ export function onChallenge(turn: Turn, message: CoordinatorMessage & { readonly
   turn.effect({ kind: 'hello', nonce, run, ...(secure === true ? { secure } : {}) });
 }
 
-export function onAdmitted(turn: Turn, { run }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
+export function onAdmitted(turn: IslandTransition, { run }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
   const { prepared, clocks, newest } = turn.state;
   requireSameRun(turn.state, run);
   const holds = prepared ? clocks.map(({ version, round }, i) => ({ version, round, newest: newest[i]!.version })) : [];
   turn.effect({ kind: 'resume', run: prepared ? run : null, holds });
 }
 
-export function onWelcome(turn: Turn, welcome: Welcome): void {
+export function onWelcome(turn: IslandTransition, welcome: Welcome): void {
   const { link, prepared } = turn.state;
   if (link !== 'joining' || turn.state.awaited !== null) throw malformedMessage('sent a second welcome message');
   const { outer, model } = welcome.job;
@@ -55,7 +58,7 @@ export function onWelcome(turn: Turn, welcome: Welcome): void {
 }
 
 /** Accepts a full fragment while joining. Before preparation it is only recorded, and loaded later with the others. */
-export function takeFull(turn: Turn, content: Global): void {
+export function takeFull(turn: IslandTransition, content: Global): void {
   const { fragment, version, round, stepsUntilDue, runStep } = content;
   const clocks = [...turn.state.clocks];
   clocks[fragment] = received(version, round + 1, stepsUntilDue);
@@ -66,11 +69,11 @@ export function takeFull(turn: Turn, content: Global): void {
   turn.update({ clocks, newest, came, place: Math.max(turn.state.place, runStep) });
   if (!turn.state.prepared) return;
   turn.effect({ kind: 'reset', content });
-  turn.effect({ kind: 'take', fragment, keep: NOTHING, place: turn.state.place });
+  turn.effect({ kind: 'take', fragment, keep: KEEP_NONE, place: turn.state.place });
 }
 
 /** Once all downloads are complete, a reconnecting island is ready and a new island starts preparing. */
-export function finishJoining(turn: Turn): void {
+export function finishJoining(turn: IslandTransition): void {
   const { awaited, prepared } = turn.state;
   if (awaited === null || isIncomplete(awaited)) return;
   if (prepared) becomeReady(turn, null);
@@ -80,7 +83,10 @@ export function finishJoining(turn: Turn): void {
 const isIncomplete = ({ preparation, base, fragments }: NonNullable<IslandState['awaited']>): boolean =>
   preparation || base || fragments.length > 0;
 
-export function prepared(turn: Turn, { restored, clocks, place }: IslandEvent & { readonly kind: 'prepared' }): void {
+export function prepared(
+  turn: IslandTransition,
+  { restored, clocks, place }: IslandEvent & { readonly kind: 'prepared' },
+): void {
   const before = turn.state.clocks;
   turn.update({
     prepared: true,
@@ -93,7 +99,7 @@ export function prepared(turn: Turn, { restored, clocks, place }: IslandEvent & 
   if (awaited !== null && !isIncomplete(awaited)) becomeReady(turn, restored);
 }
 
-function becomeReady(turn: Turn, restored: string | null): void {
+function becomeReady(turn: IslandTransition, restored: string | null): void {
   turn.update({ link: 'joined', awaited: null });
   turn.effect({ kind: 'send', message: { kind: 'ready', restored } });
   for (const feature of turn.features) feature.onReady?.(turn);

@@ -127,7 +127,7 @@ function scheduleOf({ inner, stop }: Job): Schedule {
 }
 
 /** Sum of the learning rates of the steps in (`from`, `to`]. */
-export const pathOf = (job: Job, from: number, to: number): number =>
+export const learningRateSum = (job: Job, from: number, to: number): number =>
   job.inner.rate * summedFactors(scheduleOf(job), from, to);
 
 /** Trainer options from the job. The caller adds the runtime and thread count. */

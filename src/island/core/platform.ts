@@ -1,18 +1,18 @@
 import type { MemoryNeed, Provider } from '../../ml/engine/session.ts';
-import type { EnergyHandIn } from '../../protocol/energy.ts';
+import type { EnergyReportMessage } from '../../protocol/energy.ts';
 import type { GridPlan, SiteShare } from '../../protocol/forecast.ts';
 import type { Packed, Transfer } from '../../protocol/frame.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
-import type { Place } from '../../protocol/place.ts';
+import type { IslandLocation } from '../../protocol/place.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
-import type { Standing } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import type { Terms } from './contract.ts';
 import type { DataAccess } from './data-access.ts';
 
 /** Everything that an island session needs from the platform it runs on (Node or a browser). */
 
-export interface IslandHost {
+export interface IslandPlatform {
   readonly name: string;
   readonly identity: Identity;
   /** Null for an island that requests admission without an invitation. */
@@ -32,13 +32,13 @@ export interface IslandHost {
   /** Whether the island downloads the finished model if the host offers it. */
   readonly fetchesResult?: boolean | undefined;
   /** Location, if the owner chooses to share it. */
-  readonly place?: Place | undefined;
+  readonly place?: IslandLocation | undefined;
   /** Approved terms that the run must match; undefined if no approval is required. */
   readonly contract?: Terms | undefined;
   /** The owner's rules for when to train; undefined to train at all times. */
   readonly rules?: OwnerRules | undefined;
   /** The owner's energy log, if there is one. */
-  readonly books?: EnergyBooks | undefined;
+  readonly books?: RunEnergyLog | undefined;
   /** Current upload bandwidth cap, if any. */
   readonly upBitsPerS?: number | null;
   /** Called on joining, with the network traffic that each round will cause. */
@@ -60,7 +60,7 @@ export interface IslandHost {
 /** What the machine's owner currently allows. The rules override the run and are checked before every step. */
 export interface OwnerRules {
   /** Why training is paused and until when; null while it is allowed. Any change produces a new object. */
-  readonly rest: Standing | null;
+  readonly rest: ExplainedStatus | null;
   /** Duty cycle while training, in (0, 1]. It limits power on devices without a hardware cap. */
   readonly dutyShare: number;
   /** Forecast of the energy available for training. Any change produces a new object. Undefined if not shared. */
@@ -74,14 +74,14 @@ export interface OwnerRules {
 }
 
 /** The part of the owner's energy log that a run uses. */
-export interface EnergyBooks {
+export interface RunEnergyLog {
   /** Attributes the machine's energy use to this run from now on. */
   begin(run: string, island: string): void;
   trained(tokens: number): void;
   /** The report for the host; undefined before the run begins. `totals` is a new object whenever it changes. */
-  readonly handIn: EnergyHandIn | undefined;
+  readonly handIn: EnergyReportMessage | undefined;
   /** Logs the energy used so far. @param rest the pause that starts now, or null when the island leaves the run */
-  settle(rest: Standing | null): void;
+  settle(rest: ExplainedStatus | null): void;
   /** Stops attributing energy use to the run. */
   end(): void;
 }

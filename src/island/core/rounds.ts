@@ -1,18 +1,18 @@
 import { innerStepsAt } from '../../outer/settings.ts';
-import { handedIn, isDue, isWritten, received, unmerged } from './fragment-clock.ts';
+import { isDue, isWritten, markUploaded, received, unmerged } from './fragment-clock.ts';
 import type { IslandState, Keep, Merged } from './state.ts';
-import { noSuchFragment, type Pull, type Turn } from './transition.ts';
+import { type IslandTransition, noSuchFragment, type Pull } from './transition.ts';
 
 /**
  * The round of a fragment: it becomes due (`reportDue`), the coordinator pulls the update (`contribute`), and the
  * merged fragment arrives (`opened`) and is applied (`write`).
  */
 
-export const NOTHING: Keep = { kind: 'share', share: 0 };
-export const EVERYTHING: Keep = { kind: 'share', share: 1 };
+export const KEEP_NONE: Keep = { kind: 'share', share: 0 };
+export const KEEP_ALL: Keep = { kind: 'share', share: 1 };
 
 /** Responds to the coordinator's pull by uploading the fragment's update. */
-export function contribute(turn: Turn, pull: Pull): void {
+export function contribute(turn: IslandTransition, pull: Pull): void {
   const { fragment } = pull;
   const { outer } = turn.state.work!;
   if (turn.state.clocks[fragment] === undefined) throw noSuchFragment(fragment);
@@ -29,30 +29,30 @@ export function contribute(turn: Turn, pull: Pull): void {
   const stepsSinceRead = outer.exactOverlap ? clock.steps - steps : null;
   turn.effect(Object.assign({ kind: 'contribute', content, stepsSinceRead } as const, ...extras));
   if (outer.oneStepDelay) nextRound(turn, fragment);
-  else if (!outer.exactOverlap) turn.clock(fragment, handedIn(clock));
+  else if (!outer.exactOverlap) turn.clock(fragment, markUploaded(clock));
 }
 
 /** Snapshots a fragment, once per round. */
-function read(turn: Turn, fragment: number): void {
+function read(turn: IslandTransition, fragment: number): void {
   const clock = turn.state.clocks[fragment]!;
   if (clock.handedIn !== null) return;
   turn.effect({ kind: 'read', fragment });
-  turn.clock(fragment, handedIn(clock));
+  turn.clock(fragment, markUploaded(clock));
 }
 
 /** One-step delay: starts the next round from the latest merged version, which may be unchanged. */
-function nextRound(turn: Turn, fragment: number): void {
+function nextRound(turn: IslandTransition, fragment: number): void {
   const { version, runStep, stepsUntilDue } = turn.state.newest[fragment]!;
   const clock = turn.state.clocks[fragment]!;
   turn.effect({ kind: 'rebase', fragment, version });
   turn.update({ place: Math.max(turn.state.place, runStep) });
-  turn.effect({ kind: 'take', fragment, keep: NOTHING, place: turn.state.place });
+  turn.effect({ kind: 'take', fragment, keep: KEEP_NONE, place: turn.state.place });
   const steps = version === clock.version ? innerStepsAt(turn.state.work!.outer, turn.state.place) : stepsUntilDue;
   turn.clock(fragment, received(version, clock.round + 1, steps));
 }
 
 /** Starts training. With client sampling, the island first applies the latest model, since its older work is stale. */
-export function begin(turn: Turn): void {
+export function begin(turn: IslandTransition): void {
   if (turn.state.work?.outer.sampling !== undefined)
     for (const fragment of turn.state.clocks.keys()) if (isUnwritten(turn.state, fragment)) write(turn, fragment);
   turn.update({ training: true, clocks: turn.state.clocks.map((clock) => ({ ...clock, reported: false })) });
@@ -60,15 +60,15 @@ export function begin(turn: Turn): void {
 }
 
 /** Handles a decoded merged fragment. In plain DiLoCo it is applied at once. */
-export function opened(turn: Turn, content: Merged): void {
+export function opened(turn: IslandTransition, content: Merged): void {
   const { fragment, runStep } = content;
   const { outer } = turn.state.work!;
   turn.update({ opened: turn.state.opened + 1 });
-  if (!isNews(turn.state, content)) return;
+  if (!isNewerVersion(turn.state, content)) return;
   turn.update({ newest: turn.state.newest.with(fragment, content) });
   if (outer.oneStepDelay) {
     turn.update({ place: Math.max(turn.state.place, runStep) });
-    turn.effect({ kind: 'take', fragment, keep: EVERYTHING, place: turn.state.place });
+    turn.effect({ kind: 'take', fragment, keep: KEEP_ALL, place: turn.state.place });
     const clock = turn.state.clocks[fragment]!;
     // If an exchange outlasts a round, the base may be too stale to merge. Restart, or the island is never pulled
     // again.
@@ -77,7 +77,7 @@ export function opened(turn: Turn, content: Merged): void {
     else turn.clock(fragment, { ...clock, reported: false });
   } else if (outer.exactOverlap) {
     // Make the merged parameters available for evaluation immediately.
-    turn.effect({ kind: 'take', fragment, keep: EVERYTHING, place: turn.state.place });
+    turn.effect({ kind: 'take', fragment, keep: KEEP_ALL, place: turn.state.place });
     writeAll(turn);
   } else write(turn, fragment);
   // The fragment may already be due again.
@@ -85,7 +85,7 @@ export function opened(turn: Turn, content: Merged): void {
 }
 
 /** Applies the latest global parameters of a fragment, replacing or mixing with the local ones, and starts a round. */
-function write(turn: Turn, fragment: number): void {
+function write(turn: IslandTransition, fragment: number): void {
   const { work, clocks, newest, place } = turn.state;
   const { version, round, runStep, stepsUntilDue } = newest[fragment]!;
   const { carryOver, exactOverlap, localShare } = work!.outer;
@@ -103,7 +103,7 @@ const isUnwritten = ({ clocks, newest }: IslandState, fragment: number): boolean
   newest[fragment]!.version > clocks[fragment]!.version;
 
 /** Exact overlap: applies the merged fragments that are scheduled for this step. */
-export function writeAll(turn: Turn): void {
+export function writeAll(turn: IslandTransition): void {
   const { work, clocks, newest } = turn.state;
   if (work?.outer.exactOverlap !== true) return;
   for (const [fragment, clock] of clocks.entries())
@@ -112,7 +112,7 @@ export function writeAll(turn: Turn): void {
 }
 
 /** Whether a decoded fragment is still the latest. A newer one may have arrived in full after a reconnection. */
-export const isNews = (
+export const isNewerVersion = (
   { newest }: Pick<IslandState, 'newest'>,
   { fragment, version }: Pick<Merged, 'fragment' | 'version'>,
 ): boolean => version > newest[fragment]!.version;
@@ -132,7 +132,7 @@ function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number
 }
 
 /** Tells the coordinator which fragments have completed their inner steps. */
-export function reportDue(turn: Turn): void {
+export function reportDue(turn: IslandTransition): void {
   const { link, work, clocks, stepMs, rest } = turn.state;
   if (rest !== null) return;
   // Take the snapshot at the due step, even while disconnected.

@@ -10,9 +10,17 @@ import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { HelioError } from '../../util/errors.ts';
 import { holding, holdsUntilMs, stepped } from './fragment-clock.ts';
 import { finishJoining, onAdmitted, onChallenge, onWelcome, prepared, takeFull } from './joining.ts';
-import { begin, contribute, EVERYTHING, opened, reportDue, writeAll } from './rounds.ts';
-import type { Activity, Global, IslandEvent, IslandState, Place, Told, Word } from './state.ts';
-import { handlerFor, malformedMessage, noSuchFragment, type Turn } from './transition.ts';
+import { begin, contribute, KEEP_ALL, opened, reportDue, writeAll } from './rounds.ts';
+import type {
+  Activity,
+  FragmentCursor,
+  Global,
+  InboundMessage,
+  IslandEvent,
+  IslandState,
+  OrderedMessage,
+} from './state.ts';
+import { handlerFor, type IslandTransition, malformedMessage, noSuchFragment } from './transition.ts';
 
 /** Whether to train a step or wait at `nowMs`. The returned state records when the wait began. */
 export function activity(
@@ -29,7 +37,7 @@ export function activity(
 }
 
 /** Applies an event. Events and messages that belong to an optional feature go to that feature's handler. */
-export function onEvent(turn: Turn, event: IslandEvent): void {
+export function onEvent(turn: IslandTransition, event: IslandEvent): void {
   switch (event.kind) {
     case 'connected':
       turn.update({ link: 'joining', awaited: null, places: [] });
@@ -64,12 +72,12 @@ export function onEvent(turn: Turn, event: IslandEvent): void {
   }
 }
 
-function toFeature(turn: Turn, table: 'events' | 'messages', input: IslandEvent | Told): void {
+function toFeature(turn: IslandTransition, table: 'events' | 'messages', input: IslandEvent | InboundMessage): void {
   const tables = turn.features.map((feature) => feature[table]);
-  handlerFor<(turn: Turn, input: unknown) => void>(tables, input.kind)(turn, input);
+  handlerFor<(turn: IslandTransition, input: unknown) => void>(tables, input.kind)(turn, input);
 }
 
-function onMessage(turn: Turn, message: Told): void {
+function onMessage(turn: IslandTransition, message: InboundMessage): void {
   switch (message.kind) {
     case 'challenge':
       return onChallenge(turn, message);
@@ -108,7 +116,7 @@ function onMessage(turn: Turn, message: Told): void {
 }
 
 /** Handles queued messages once the fragments that preceded them are decoded. */
-function handleQueued(turn: Turn): void {
+function handleQueued(turn: IslandTransition): void {
   for (
     let next = turn.state.later[0];
     next !== undefined && next.after <= turn.state.opened;
@@ -119,7 +127,7 @@ function handleQueued(turn: Turn): void {
   }
 }
 
-function handleOrdered(turn: Turn, word: Word): void {
+function handleOrdered(turn: IslandTransition, word: OrderedMessage): void {
   switch (word.kind) {
     case 'pull':
       return contribute(turn, word);
@@ -136,7 +144,7 @@ function handleOrdered(turn: Turn, word: Word): void {
   }
 }
 
-function onTransfer(turn: Turn, content: Content): void {
+function onTransfer(turn: IslandTransition, content: Content): void {
   const { awaited } = turn.state;
   switch (content.kind) {
     case 'preparation':
@@ -167,7 +175,7 @@ function onTransfer(turn: Turn, content: Content): void {
 /** A `place` message precedes its fragment. This many are buffered per fragment. */
 const MAX_PLACES = 3;
 
-function withPlace(places: IslandState['places'], place: Place): IslandState['places'] {
+function withPlace(places: IslandState['places'], place: FragmentCursor): IslandState['places'] {
   const before = places[place.fragment] ?? [];
   const changed = [...places];
   changed[place.fragment] = [place, ...before.filter(({ version }) => version !== place.version)].slice(0, MAX_PLACES);
@@ -175,7 +183,10 @@ function withPlace(places: IslandState['places'], place: Place): IslandState['pl
 }
 
 /** A delta applies only to the immediately preceding version. */
-function requireBase({ state }: Turn, { fragment, version, form }: Content & { readonly kind: 'merged' }): void {
+function requireBase(
+  { state }: IslandTransition,
+  { fragment, version, form }: Content & { readonly kind: 'merged' },
+): void {
   if (form !== 'update' || state.came[fragment] === version - 1) return;
   throw malformedMessage(
     `sent a delta against version ${version - 1} of fragment ${fragment}, but this island has version ${state.came[fragment]}`,
@@ -186,12 +197,12 @@ function requireBase({ state }: Turn, { fragment, version, form }: Content & { r
  * Handles an unrequested full fragment: the island missed its merge and is about to evaluate it. It becomes the latest
  * version, but training and the current round continue from the local parameters.
  */
-function takeForEvaluation(turn: Turn, content: Global): void {
+function takeForEvaluation(turn: IslandTransition, content: Global): void {
   const { fragment, version } = content;
   const { newest, came, place } = turn.state;
   turn.update({ newest: newest.with(fragment, content), came: came.with(fragment, version) });
   turn.effect({ kind: 'show', content });
-  turn.effect({ kind: 'take', fragment, keep: EVERYTHING, place });
+  turn.effect({ kind: 'take', fragment, keep: KEEP_ALL, place });
 }
 
 /** Whether a full fragment is needed for joining or is newer than the island's version. */
@@ -201,7 +212,7 @@ export const isWanted = (
 ): boolean => awaited?.fragments.includes(fragment) === true || version > (came[fragment] ?? Number.POSITIVE_INFINITY);
 
 /** Looks up the `place` message that announced a version. */
-function placeFor(turn: Turn, { fragment, version }: Pick<Place, 'fragment' | 'version'>) {
+function placeFor(turn: IslandTransition, { fragment, version }: Pick<FragmentCursor, 'fragment' | 'version'>) {
   const place = turn.state.places[fragment]?.find((each) => each.version === version);
   if (place === undefined)
     throw malformedMessage(`sent version ${version} of fragment ${fragment} without its place message`);

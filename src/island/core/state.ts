@@ -4,20 +4,20 @@ import type { Content } from '../../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Sum } from '../../protocol/secure-sum.ts';
-import type { Standing } from '../../protocol/standing.ts';
-import type { ThinLink } from '../../protocol/thin-link.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { SlowLinkSettings } from '../../protocol/thin-link.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 
 /** State, events and effects of the island's state machine. */
 
 /** The island-specific round number and due step for a fragment version, sent before the fragment itself. */
-export type Place = CoordinatorMessage & { readonly kind: 'place' };
-export type Merged = Content & { readonly kind: 'merged' } & Pick<Place, 'stepsUntilDue' | 'round'>;
-export type Global = Content & { readonly kind: 'global' } & Pick<Place, 'stepsUntilDue' | 'round'>;
+export type FragmentCursor = CoordinatorMessage & { readonly kind: 'place' };
+export type Merged = Content & { readonly kind: 'merged' } & Pick<FragmentCursor, 'stepsUntilDue' | 'round'>;
+export type Global = Content & { readonly kind: 'global' } & Pick<FragmentCursor, 'stepsUntilDue' | 'round'>;
 export type Welcome = Omit<CoordinatorMessage & { readonly kind: 'welcome' }, 'job'> & { readonly job: Job };
 
 /** A coordinator message, with the job in a welcome message parsed. */
-export type Told = Exclude<CoordinatorMessage, { readonly kind: 'welcome' }> | Welcome;
+export type InboundMessage = Exclude<CoordinatorMessage, { readonly kind: 'welcome' }> | Welcome;
 
 export interface IslandState {
   /**
@@ -42,19 +42,19 @@ export interface IslandState {
   readonly prepared: boolean;
   readonly training: boolean;
   /** Why the owner's rules have paused training; null if they have not. */
-  readonly rest: Standing | null;
+  readonly rest: ExplainedStatus | null;
   readonly clocks: readonly FragmentClock[];
   /** The latest decoded version of each fragment. With one-step delay, its clock may be one version behind. */
   readonly newest: readonly (Merged | Global)[];
   /** The latest received version of each fragment, including one still being decoded. */
   readonly came: readonly number[];
   /** Per fragment, the `place` messages for upcoming versions, newest first. */
-  readonly places: readonly (readonly Place[] | undefined)[];
+  readonly places: readonly (readonly FragmentCursor[] | undefined)[];
   /** Numbers of merged fragments received and decoded. */
   readonly arrived: number;
   readonly opened: number;
   /** Messages queued behind fragments that are still being decoded, so that all take effect in order. */
-  readonly later: readonly { readonly after: number; readonly word: Word }[];
+  readonly later: readonly { readonly after: number; readonly word: OrderedMessage }[];
   /**
    * Position in the learning-rate schedule and the data: the run's step plus local steps since. Dropped steps are
    * repeated.
@@ -63,13 +63,13 @@ export interface IslandState {
   /** Regional merges per round; 1 without regional averaging. */
   readonly regionMerges: number;
   /** Slow-link settings from the last pull. */
-  readonly thin?: ThinLink | undefined;
+  readonly thin?: SlowLinkSettings | undefined;
   /** Smoothed duration of an inner step. */
   readonly stepMs: number;
 }
 
 /** A message that must be handled after the fragments that preceded it. */
-export type Word = CoordinatorMessage & {
+export type OrderedMessage = CoordinatorMessage & {
   readonly kind: 'pull' | 'evaluate' | 'checkpoint' | 'stop' | 'start' | 'wait';
 };
 
@@ -77,8 +77,8 @@ export type IslandEvent =
   | { readonly kind: 'connected' }
   | { readonly kind: 'lost' }
   /** The owner's rules pause training, or resume it (null). Repeated when the reason or end time changes. */
-  | { readonly kind: 'ruled'; readonly rest: Standing | null }
-  | { readonly kind: 'told'; readonly message: Told }
+  | { readonly kind: 'ruled'; readonly rest: ExplainedStatus | null }
+  | { readonly kind: 'told'; readonly message: InboundMessage }
   /** A transfer has arrived. The caller holds its payload. */
   | { readonly kind: 'received'; readonly content: Content }
   | {
@@ -100,7 +100,7 @@ export type IslandEffect =
   /** Responds to a witness or unmask request of secure aggregation. */
   | { readonly kind: 'unmask'; readonly message: CoordinatorMessage & { readonly kind: 'witness' | 'unmask' } }
   /** Reports which fragment versions the island already has. */
-  | { readonly kind: 'resume'; readonly run: string | null; readonly holds: readonly Held[] }
+  | { readonly kind: 'resume'; readonly run: string | null; readonly holds: readonly HeldFragment[] }
   /** Uploads the optimizer state at the start of a round, for verification. */
   | { readonly kind: 'show-moments'; readonly hash: string }
   /** Stores a receipt signed by the host. */
@@ -132,7 +132,7 @@ export type IslandEffect =
       readonly content: Omit<Contribution, 'form' | 'codec' | 'signature'>;
       readonly stepsSinceRead: number | null;
       /** The fallback codec to use on a slow link. */
-      readonly thrifty?: ThinLink['codec'];
+      readonly thrifty?: SlowLinkSettings['codec'];
       /** The secure sum that the update is for, and the coordinator's version of the fragment. */
       readonly masked?: { readonly version: number; readonly sum: Sum };
     }
@@ -153,7 +153,7 @@ export type Keep =
   | { readonly kind: 'moved'; readonly from: 'handing-in' | 'receipt' };
 type Contribution = Content & { readonly kind: 'contribution' };
 /** A fragment's base version, latest version and round number. */
-export type Held = Pick<FragmentClock, 'version' | 'round'> & { readonly newest: number };
+export type HeldFragment = Pick<FragmentClock, 'version' | 'round'> & { readonly newest: number };
 
 /** The island's next action: train a step, or wait until `untilMs` at the latest. */
 export type Activity = { readonly kind: 'step' } | { readonly kind: 'hold'; readonly untilMs: number };

@@ -30,7 +30,7 @@ export interface IslandTrainer {
    * @param kept local progress to keep; a share of 1 leaves the training parameters unchanged
    * @param place the step in the schedule and data to continue from
    */
-  take(fragment: number, parameters: Float32Array, kept: Kept, place: number): Promise<void>;
+  take(fragment: number, parameters: Float32Array, kept: KeptProgress, place: number): Promise<void>;
   /** Evaluates the global parameters on part `part` of `of` of the held-out data: summed loss in nats, and tokens. */
   evaluate(part: number, of: number): Promise<Evaluation>;
   /** @param exchange ownership is transferred */
@@ -66,7 +66,7 @@ export interface IslandStep extends StepResult {
  * The local progress kept when global parameters are loaded: a fraction α, or the change since the flat parameters
  * `from`.
  */
-export type Kept =
+export type KeptProgress =
   | { readonly kind: 'share'; readonly share: number }
   | { readonly kind: 'moved'; readonly from: Float32Array };
 

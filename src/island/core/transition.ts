@@ -1,26 +1,26 @@
 import { HelioError } from '../../util/errors.ts';
 import type { FragmentClock } from './fragment-clock.ts';
-import type { IslandEffect, IslandEvent, IslandState, Told, Welcome, Word } from './state.ts';
+import type { InboundMessage, IslandEffect, IslandEvent, IslandState, OrderedMessage, Welcome } from './state.ts';
 
 /** Handlers for some kinds of a discriminated union. Each gets `Args`, then the value of its kind. */
 export type Handlers<T extends { readonly kind: string }, Args extends readonly unknown[], Result> = {
   readonly [K in T['kind']]?: (...args: [...Args, T & { readonly kind: K }]) => Result;
 };
 
-export type Pull = Word & { readonly kind: 'pull' };
+export type Pull = OrderedMessage & { readonly kind: 'pull' };
 
 /** What an optional feature adds to the state machine. All handlers are pure. See `features/table.ts`. */
 export interface FeatureTransitions {
   /** The coordinator messages and local events that only this feature handles. */
-  readonly messages?: Handlers<Told, [Turn], void>;
-  readonly events?: Handlers<IslandEvent, [Turn], void>;
-  onConnected?(turn: Turn): void;
+  readonly messages?: Handlers<InboundMessage, [IslandTransition], void>;
+  readonly events?: Handlers<IslandEvent, [IslandTransition], void>;
+  onConnected?(turn: IslandTransition): void;
   /** Called before the run's settings are accepted. Throws to refuse them. */
-  onWelcome?(turn: Turn, welcome: Welcome): void;
-  onReady?(turn: Turn): void;
-  onStep?(turn: Turn): void;
+  onWelcome?(turn: IslandTransition, welcome: Welcome): void;
+  onReady?(turn: IslandTransition): void;
+  onStep?(turn: IslandTransition): void;
   /** Validates a pull. @returns extra fields for the `contribute` effect */
-  onPull?(turn: Turn, pull: Pull): Partial<IslandEffect & { readonly kind: 'contribute' }>;
+  onPull?(turn: IslandTransition, pull: Pull): Partial<IslandEffect & { readonly kind: 'contribute' }>;
 }
 
 /** The first handler for `kind`. @throws TypeError if no feature has registered one */
@@ -31,7 +31,7 @@ export function handlerFor<Handler>(tables: readonly (object | undefined)[], kin
 }
 
 /** Accumulates the new state and the effects while one event is handled. */
-export class Turn {
+export class IslandTransition {
   readonly effects: IslandEffect[] = [];
   readonly features: readonly FeatureTransitions[];
   state: IslandState;

@@ -12,7 +12,7 @@ import { backoffMs, withJitter } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** Platform services needed to download training data: a `fetch`-like function and a piece cache. */
-export interface DataSurroundings {
+export interface DataPlatform {
   /**
    * Sends one GET request to the coordinator. Like `fetch`, it rejects on network errors.
    * @param path starts with a slash
@@ -44,11 +44,11 @@ const MAX_RETRY_AFTER_S = 60;
 /** HTTP client for an island's training data. It resumes interrupted downloads and retries with backoff. */
 export class DataPort {
   #offer: DataOffer & { readonly kind: 'delivered' };
-  readonly #platform: DataSurroundings;
+  readonly #platform: DataPlatform;
   /** The last failure reason, to avoid logging it twice. */
   #lastReason = '';
 
-  constructor(offer: DataOffer & { readonly kind: 'delivered' }, platform: DataSurroundings) {
+  constructor(offer: DataOffer & { readonly kind: 'delivered' }, platform: DataPlatform) {
     this.#offer = offer;
     this.#platform = platform;
   }

@@ -15,7 +15,7 @@ import { BYTES_OF, type DataOffer, type PieceArray, type ShardIndex } from '../.
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSizes } from '../core/layout.ts';
-import { DataPort, type DataSurroundings } from './data-port.ts';
+import { type DataPlatform, DataPort } from './data-port.ts';
 import { PieceLoader } from './piece-loader.ts';
 import { streamedBatches } from './streamed-batches.ts';
 
@@ -62,7 +62,7 @@ export async function openDelivered(
   job: Job,
   seed: number,
   evaluates: boolean,
-  environment: DataSurroundings,
+  environment: DataPlatform,
   memoryBytes = MEMORY_BYTES,
 ): Promise<{ readonly sizes: DataSizes; readonly data: LoadedData }> {
   const port = new DataPort(offer, environment);
@@ -84,7 +84,7 @@ export async function openDelivered(
 export async function openDeliveredHeldOut(
   offer: DataOffer & { readonly kind: 'delivered' },
   job: Job,
-  environment: DataSurroundings,
+  environment: DataPlatform,
 ): Promise<Pick<LoadedData, 'heldOut' | 'renew'>> {
   const port = new DataPort(offer, environment);
   const heldOut = await openHeldOut(port, job, new PieceLoader(port, MEMORY_BYTES));

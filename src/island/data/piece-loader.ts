@@ -8,7 +8,7 @@ const MAX_PREFETCHES = 32;
 /** Downloads of a corrupt piece before giving up. */
 const MAX_ATTEMPTS = 3;
 
-export interface Wanted {
+export interface PieceRef {
   readonly hash: string;
   /** Uncompressed size. */
   readonly bytes: number;
@@ -22,7 +22,7 @@ export class PieceLoader {
   readonly #memory = new Map<string, Uint8Array>();
   #bytes = 0;
   readonly #inFlight = new Map<string, Promise<void>>();
-  #missing = new Map<string, Wanted>();
+  #missing = new Map<string, PieceRef>();
 
   constructor(port: DataPort, memoryBytes: number) {
     this.#port = port;
@@ -30,7 +30,7 @@ export class PieceLoader {
   }
 
   /** Returns a piece from memory, or records it as missing. */
-  get(wanted: Wanted): Uint8Array | undefined {
+  get(wanted: PieceRef): Uint8Array | undefined {
     const cached = this.#memory.get(wanted.hash);
     if (cached === undefined) {
       this.#missing.set(wanted.hash, wanted);
@@ -64,13 +64,13 @@ export class PieceLoader {
     );
   }
 
-  #attempt<T>(make: () => T): readonly [T, readonly Wanted[]] {
+  #attempt<T>(make: () => T): readonly [T, readonly PieceRef[]] {
     this.#missing = new Map();
     const result = make();
     return [result, [...this.#missing.values()]];
   }
 
-  #load(wanted: Wanted): Promise<void> {
+  #load(wanted: PieceRef): Promise<void> {
     const before = this.#inFlight.get(wanted.hash);
     if (before !== undefined) return before;
     const loading = this.#fetch(wanted).finally(() => this.#inFlight.delete(wanted.hash));
@@ -78,7 +78,7 @@ export class PieceLoader {
     return loading;
   }
 
-  async #fetch(wanted: Wanted): Promise<void> {
+  async #fetch(wanted: PieceRef): Promise<void> {
     const { hash } = wanted;
     const stored = await this.#port.kept(hash);
     const known = stored === undefined ? undefined : await verified(stored, wanted);
@@ -115,7 +115,7 @@ export class PieceLoader {
 }
 
 /** Decompresses a piece; undefined if its hash does not match. */
-async function verified(packed: Uint8Array, { hash, bytes }: Wanted): Promise<Uint8Array | undefined> {
+async function verified(packed: Uint8Array, { hash, bytes }: PieceRef): Promise<Uint8Array | undefined> {
   const content = await gunzipExactly(packed, bytes).catch(() => undefined);
   if (content === undefined) return undefined;
   return hex(await digest(content)) === hash ? content : undefined;

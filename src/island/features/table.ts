@@ -1,7 +1,7 @@
 import type { IslandFeature } from '../core/session/feature.ts';
 import type { IslandEffect, IslandEvent, IslandState } from '../core/state.ts';
 import { onEvent } from '../core/state-machine.ts';
-import { Turn } from '../core/transition.ts';
+import { IslandTransition } from '../core/transition.ts';
 import { butterflyFeature } from './butterfly/feature.ts';
 import { energyFeature } from './energy/feature.ts';
 import { relayFeature } from './relay/feature.ts';
@@ -27,11 +27,11 @@ export const ISLAND_FEATURES: readonly IslandFeature[] = [
  *
  * @throws HelioError HELIO-4003 if the coordinator refuses the island, HELIO-4004 if it violates the protocol
  */
-export function reactIsland(
+export function transitionIsland(
   state: IslandState,
   event: IslandEvent,
 ): { readonly state: IslandState; readonly effects: readonly IslandEffect[] } {
-  const turn = new Turn(state, ISLAND_FEATURES);
+  const turn = new IslandTransition(state, ISLAND_FEATURES);
   onEvent(turn, event);
   return { state: turn.state, effects: turn.effects };
 }

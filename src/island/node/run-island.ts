@@ -1,16 +1,22 @@
 import { operatorsOnProcessor } from '../../ml/engine/capabilities.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Provider } from '../../ml/engine/session.ts';
-import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { Content, Sink } from '../../protocol/frame.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
-import type { Place } from '../../protocol/place.ts';
+import type { IslandLocation } from '../../protocol/place.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Terms } from '../core/contract.ts';
 import type { DataAccess } from '../core/data-access.ts';
 import { leaveReason } from '../core/leave-reason.ts';
-import type { CoordinatorConnection, EnergyBooks, ExchangeBytes, IslandHost, OwnerRules } from '../core/platform.ts';
+import type {
+  CoordinatorConnection,
+  ExchangeBytes,
+  IslandPlatform,
+  OwnerRules,
+  RunEnergyLog,
+} from '../core/platform.ts';
 import { ButterflyExchange } from '../features/butterfly/butterfly-exchange.ts';
 import { type Ending, IslandSession } from '../runtime.ts';
 import { RemoteExchange } from '../trainer/remote-exchange.ts';
@@ -18,7 +24,7 @@ import { RemoteTrainer } from '../trainer/remote-trainer.ts';
 import type { OpenWire } from '../transport/coordinator-socket.ts';
 import { ReconnectingConnection } from '../transport/reconnecting-connection.ts';
 import type { Route } from '../transport/route-search.ts';
-import { forgetPieces } from './data/piece-files.ts';
+import { deletePieceCache } from './data/piece-files.ts';
 import { BaseFiles } from './storage/base-file.ts';
 import { ReceiptFile } from './storage/receipt-file.ts';
 import { TraceFile } from './storage/trace-file.ts';
@@ -46,11 +52,11 @@ export interface NodeIslandOptions {
   /** File for the island's trace, if any. */
   readonly traceFile: string | undefined;
   /** Location, if the owner chooses to share it. */
-  readonly place?: Place | undefined;
+  readonly place?: IslandLocation | undefined;
   /** The owner's rules for when to train; undefined to train at all times. */
   readonly rules?: OwnerRules | undefined;
   /** The owner's energy log. */
-  readonly books?: EnergyBooks | undefined;
+  readonly books?: RunEnergyLog | undefined;
   /** Called periodically with the bytes sent and received since the last call. */
   readonly onBytes?: ((bytes: number) => void) | undefined;
   /** Port for butterfly exchange with other islands; 0 for any, undefined to go through the coordinator only. */
@@ -69,8 +75,8 @@ export interface NodeIslandOptions {
 
 /** Upload and download bandwidth limiters. */
 export interface IslandLink {
-  readonly up: LinkTurns;
-  readonly down: LinkTurns;
+  readonly up: BandwidthLimiter;
+  readonly down: BandwidthLimiter;
   /** Called on joining, with the network traffic that each round will cause. */
   welcomed(bytes: ExchangeBytes): void;
   /** Called at exit with the measured link quality. */
@@ -98,7 +104,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   let folder: string | undefined;
   // An island with private data reveals its updates only to the host.
   const exchangesDirectly = options.listen !== undefined && options.data.kind !== 'own';
-  const host: IslandHost = {
+  const host: IslandPlatform = {
     name: options.name,
     identity: options.identity,
     invitation: options.invitation,
@@ -180,7 +186,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     await exchange.release();
     await trainer.release().catch(() => {});
     bases.close();
-    if (ending === 'finished' && folder !== undefined) forgetPieces(folder);
+    if (ending === 'finished' && folder !== undefined) deletePieceCache(folder);
   }
 }
 

@@ -4,12 +4,12 @@ import type { IslandTrainer } from '../core/trainer-interface.ts';
 import { LocalTrainer } from '../trainer/local-trainer.ts';
 import { answerAsTrainer } from '../trainer/remote-trainer.ts';
 import { QuestionTrainer } from './federation/question-trainer.ts';
-import { type Delivery, NodeTrainerMachine } from './trainer/platform.ts';
+import { type Delivery, NodeTrainerPlatform } from './trainer/platform.ts';
 
 /** Entry point of the training thread. */
 const port = callerPort();
 const post = (notice: number | string): void => notify(port, notice);
-const platform = new NodeTrainerMachine(post, post);
+const platform = new NodeTrainerPlatform(post, post);
 /** `prepare` replaces this with a `QuestionTrainer` if the run is an analytics query. */
 let trainer: IslandTrainer = new LocalTrainer(platform);
 const chosen: Required<IslandTrainer> = {

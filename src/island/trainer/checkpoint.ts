@@ -9,7 +9,7 @@ import type { ExchangeState } from '../core/fragment-exchange.ts';
 import type { Variates } from './control-variates.ts';
 
 /** Storage for an island's checkpoints: a folder on disk, or OPFS in a browser. */
-export interface CheckpointPlace {
+export interface IslandCheckpointStore {
   /** Lists all file names. */
   names(): Promise<readonly string[]>;
   /** Writes a file atomically, in chunks. */
@@ -33,14 +33,14 @@ export interface IslandCheckpoint {
 }
 
 /** Checkpoints retained per island: as many as the run retains, plus one in progress. */
-export const KEPT_CHECKPOINTS = 3;
+export const MAX_ISLAND_CHECKPOINTS = 3;
 const NAME = /^checkpoint-([a-z0-9-]{1,64})\.safetensors$/;
 
 const fileOf = (checkpoint: string): string => `checkpoint-${checkpoint}.safetensors`;
 
 /** Writes a checkpoint atomically, streaming from the source arrays, and deletes the oldest ones. */
 export async function saveIslandCheckpoint(
-  store: CheckpointPlace,
+  store: IslandCheckpointStore,
   { run, checkpoint, trainer, clocks, exchange, personal = [], variates }: IslandCheckpoint,
 ): Promise<void> {
   const tensors = new Map<string, TensorSource>();
@@ -66,7 +66,7 @@ export async function saveIslandCheckpoint(
     ...(personal.length === 0 ? {} : { personal: JSON.stringify(personal) }),
   };
   await store.write(fileOf(checkpoint), layOutSafetensors(tensors, metadata));
-  for (const old of (await checkpointsIn(store)).slice(0, -KEPT_CHECKPOINTS)) await store.remove(fileOf(old));
+  for (const old of (await checkpointsIn(store)).slice(0, -MAX_ISLAND_CHECKPOINTS)) await store.remove(fileOf(old));
 }
 
 /** A checkpoint whose parameters and optimizer state are read lazily from its file. */
@@ -79,7 +79,7 @@ export interface OpenedCheckpoint extends IslandCheckpoint {
  * @throws HelioError HELIO-3001 if it is corrupt or belongs to another run
  */
 export async function openIslandCheckpoint(
-  store: CheckpointPlace,
+  store: IslandCheckpointStore,
   run: string,
   name: string | null,
 ): Promise<OpenedCheckpoint | undefined> {
@@ -129,7 +129,7 @@ function contentOf({ metadata, tensors }: Safetensors): Omit<IslandCheckpoint, '
   };
 }
 
-async function open(store: CheckpointPlace, file: string): Promise<Safetensors> {
+async function open(store: IslandCheckpointStore, file: string): Promise<Safetensors> {
   try {
     return await store.open(file);
   } catch (error) {
@@ -141,5 +141,5 @@ async function open(store: CheckpointPlace, file: string): Promise<Safetensors> 
 }
 
 /** Checkpoint ids, oldest first. */
-const checkpointsIn = async (store: CheckpointPlace): Promise<readonly string[]> =>
+const checkpointsIn = async (store: IslandCheckpointStore): Promise<readonly string[]> =>
   (await store.names()).flatMap((file) => NAME.exec(file)?.[1] ?? []).sort();

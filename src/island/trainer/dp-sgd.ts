@@ -9,7 +9,7 @@ import type { NoisySteps } from '../../privacy/differential/sampled-gaussian.ts'
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { LoadedExamples } from '../data/delivered-data.ts';
-import type { CheckpointPlace } from './checkpoint.ts';
+import type { IslandCheckpointStore } from './checkpoint.ts';
 
 /** Records the privacy budget spent in this run, across restarts. */
 const FILE = 'example-privacy.safetensors';
@@ -22,7 +22,7 @@ export interface PrivateExamplesOptions {
   /** Number of trainable parameters. */
   readonly trained: number;
   /** Persists the spent budget across restarts. */
-  readonly place: CheckpointPlace | undefined;
+  readonly place: IslandCheckpointStore | undefined;
   readonly random: RandomBytes;
   readonly say: (sentence: string) => void;
 }
@@ -153,7 +153,7 @@ export class PrivateExamples {
   }
 }
 
-async function readSpent(store: CheckpointPlace | undefined): Promise<readonly NoisySteps[]> {
+async function readSpent(store: IslandCheckpointStore | undefined): Promise<readonly NoisySteps[]> {
   if (store === undefined || !(await store.names()).includes(FILE)) return [];
   const file = await store.open(FILE);
   file.close();
@@ -166,6 +166,6 @@ async function readSpent(store: CheckpointPlace | undefined): Promise<readonly N
   );
 }
 
-async function writeSpent(store: CheckpointPlace | undefined, spent: readonly NoisySteps[]): Promise<void> {
+async function writeSpent(store: IslandCheckpointStore | undefined, spent: readonly NoisySteps[]): Promise<void> {
   await store?.write(FILE, layOutSafetensors(new Map(), { spent: JSON.stringify(spent) }));
 }

@@ -14,23 +14,30 @@ import type { Work } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
-import { type DataSizes, modelOf, momentumFragmentsOf, pathOf, personalOf, trainingOf } from '../core/layout.ts';
-import type { Assignment, IslandTrainer, Kept } from '../core/trainer-interface.ts';
+import {
+  type DataSizes,
+  learningRateSum,
+  modelOf,
+  momentumFragmentsOf,
+  personalOf,
+  trainingOf,
+} from '../core/layout.ts';
+import type { Assignment, IslandTrainer, KeptProgress } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
-import { unpackMoments } from '../features/verification/optimizer-state.ts';
+import { unpackOptimizerState } from '../features/verification/optimizer-state.ts';
 import { WorkRecord } from '../features/verification/work-record.ts';
-import { type CheckpointPlace, openIslandCheckpoint, saveIslandCheckpoint } from './checkpoint.ts';
+import { type IslandCheckpointStore, openIslandCheckpoint, saveIslandCheckpoint } from './checkpoint.ts';
 import { ControlVariates } from './control-variates.ts';
 import { PrivateExamples } from './dp-sgd.ts';
 
 /** Platform services that a trainer needs, implemented for Node and for browsers. */
-export interface TrainerMachine {
+export interface TrainerPlatform {
   runtime(device: Provider, threads: number): Promise<Runtime>;
   /** @param seed the island's data-order seed, from {@link seedOf} */
   openData(assignment: Assignment, seed: number): Promise<{ readonly sizes: DataSizes; readonly data: LoadedData }>;
   openBase(base: NonNullable<Assignment['base']>): Safetensors;
   /** The checkpoint store for this run; undefined if the platform has no storage. */
-  checkpoints(assignment: Assignment): Promise<CheckpointPlace | undefined>;
+  checkpoints(assignment: Assignment): Promise<IslandCheckpointStore | undefined>;
   /** Logs a line for the island's owner. */
   say(sentence: string): void;
   /** Saves the island's full personalized model, if the platform can. @returns its folder */
@@ -45,7 +52,7 @@ export interface RepeatedRound {
 }
 
 /** State of one simulated island while another uses the trainer. `variates` is absent before its first turn. */
-export interface OwnState {
+export interface SimulatedIslandState {
   readonly trainer: TrainerState;
   readonly variates?: ControlVariates | undefined;
 }
@@ -58,7 +65,7 @@ const DATA_WAIT_MS = 1_000;
 
 /** Trains in the current thread: runs the engine, loads batches and saves checkpoints. */
 export class LocalTrainer implements IslandTrainer {
-  readonly #platform: TrainerMachine;
+  readonly #platform: TrainerPlatform;
   /** Batches being loaded for the next step. */
   #next: { readonly first: number; readonly batches: Promise<readonly Batch[] | null> } | undefined;
   #work:
@@ -69,7 +76,7 @@ export class LocalTrainer implements IslandTrainer {
         readonly personal: readonly string[];
         readonly trainer: Trainer;
         readonly data: LoadedData;
-        readonly checkpoints: CheckpointPlace | undefined;
+        readonly checkpoints: IslandCheckpointStore | undefined;
         readonly examples: PrivateExamples | undefined;
       }
     | undefined;
@@ -79,7 +86,7 @@ export class LocalTrainer implements IslandTrainer {
   #variates: ControlVariates | undefined;
   #newVariates: (() => ControlVariates) | undefined;
 
-  constructor(platform: TrainerMachine) {
+  constructor(platform: TrainerPlatform) {
     this.#platform = platform;
   }
 
@@ -88,7 +95,8 @@ export class LocalTrainer implements IslandTrainer {
     this.#record = assignment.checked === true ? new WorkRecord(fragments[0]!) : undefined;
     const { job } = assignment;
     if (job.outer.strategy === 'scaffold')
-      this.#newVariates = () => new ControlVariates(fragments[0]!, (from, to) => pathOf(job, from, to), shareOf(job));
+      this.#newVariates = () =>
+        new ControlVariates(fragments[0]!, (from, to) => learningRateSum(job, from, to), shareOf(job));
     this.#variates = this.#newVariates?.();
   }
 
@@ -127,7 +135,7 @@ export class LocalTrainer implements IslandTrainer {
     return this.#variates?.handIn(own, trainer.steps) ?? own;
   }
 
-  async take(fragment: number, parameters: Float32Array, kept: Kept, place: number): Promise<void> {
+  async take(fragment: number, parameters: Float32Array, kept: KeptProgress, place: number): Promise<void> {
     const { trainer, assignment } = this.#ready();
     const layout = assignment.fragments[fragment]!;
     await trainer.write(
@@ -165,7 +173,7 @@ export class LocalTrainer implements IslandTrainer {
   async repeat(parameters: Float32Array, moments: Uint8Array, steps: number): Promise<RepeatedRound> {
     const { trainer, assignment } = this.#ready();
     const { job, fragments } = assignment;
-    const began = unpackMoments(moments, (await trainer.save()).moments, job.inner);
+    const began = unpackOptimizerState(moments, (await trainer.save()).moments, job.inner);
     await trainer.write(unpack(fragments[0]!, parameters));
     await trainer.load({ ...began, parameters: new Map() });
     let tokens = 0;
@@ -183,7 +191,7 @@ export class LocalTrainer implements IslandTrainer {
    * @param seed the island's data-order seed, from {@link seedOf}
    * @param state as returned by {@link leave}
    */
-  async become(seed: number, data: LoadedData, { trainer, variates }: OwnState): Promise<void> {
+  async become(seed: number, data: LoadedData, { trainer, variates }: SimulatedIslandState): Promise<void> {
     const work = this.#ready();
     this.#work = { ...work, data };
     this.#next = undefined;
@@ -196,7 +204,7 @@ export class LocalTrainer implements IslandTrainer {
   }
 
   /** Copies out the current island's state. Call {@link become} before training again. */
-  async leave(): Promise<OwnState> {
+  async leave(): Promise<SimulatedIslandState> {
     const state = await this.#ready().trainer.save();
     const copy = (arrays: ParameterArrays): ParameterArrays =>
       new Map([...arrays].map(([name, data]) => [name, data.slice()]));
@@ -288,7 +296,7 @@ export class LocalTrainer implements IslandTrainer {
   }
 }
 
-async function prepareWork(assignment: Assignment, packed: readonly Float32Array[], platform: TrainerMachine) {
+async function prepareWork(assignment: Assignment, packed: readonly Float32Array[], platform: TrainerPlatform) {
   const { job, island, threads, device, fragments } = assignment;
   const seed = await seedOf(job, island);
   const { sizes, data } = await platform.openData(assignment, seed);
@@ -346,8 +354,8 @@ async function privateExamples(
   job: Job,
   model: ModelConfig,
   { examples }: LoadedData,
-  place: CheckpointPlace | undefined,
-  platform: TrainerMachine,
+  place: IslandCheckpointStore | undefined,
+  platform: TrainerPlatform,
 ): Promise<PrivateExamples | undefined> {
   if (job.inner.differentialPrivacy === undefined) return undefined;
   if (examples === undefined)

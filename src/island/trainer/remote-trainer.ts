@@ -3,7 +3,7 @@ import type { Work } from '../../protocol/work.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import { buffersOf, type ExchangeState } from '../core/fragment-exchange.ts';
-import type { Assignment, IslandTrainer, Kept } from '../core/trainer-interface.ts';
+import type { Assignment, IslandTrainer, KeptProgress } from '../core/trainer-interface.ts';
 
 /** How long to wait for the current step at shutdown. */
 const RELEASE_TIMEOUT_MS = 10_000;
@@ -27,7 +27,7 @@ export class RemoteTrainer implements IslandTrainer {
   snapshot(fragment: number): Promise<Float32Array> {
     return this.#thread.call('snapshot', [fragment]);
   }
-  take(fragment: number, parameters: Float32Array, kept: Kept, place: number): Promise<void> {
+  take(fragment: number, parameters: Float32Array, kept: KeptProgress, place: number): Promise<void> {
     return this.#thread.call('take', [fragment, parameters, kept, place]);
   }
   evaluate(part: number, of: number): ReturnType<IslandTrainer['evaluate']> {

@@ -1,6 +1,6 @@
-import type { LinkMeter } from '../../net/bandwidth-meter.ts';
-import { Channel, type Socket, type Turns } from '../../protocol/channel.ts';
-import type { Beginning, Packed, Reception } from '../../protocol/frame.ts';
+import type { BandwidthMeter } from '../../net/bandwidth-meter.ts';
+import { Channel, type SendScheduler, type Socket } from '../../protocol/channel.ts';
+import type { Packed, PartialTransfer, Reception } from '../../protocol/frame.ts';
 import { InOrder } from '../../protocol/in-order.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { Manifest } from '../../protocol/manifest.ts';
@@ -16,8 +16,8 @@ import { RELAY_IS_BACK } from '../../protocol/relay.ts';
 import type { Incoming } from '../core/platform.ts';
 import type { DirectExchange } from '../features/butterfly/direct-link.ts';
 import { DirectLink, LINK_OVER } from '../features/butterfly/direct-link.ts';
-import { mostBytesOf } from './download-limits.ts';
-import type { Ended, Route, RouteError } from './route-search.ts';
+import { maxDownloadBytes } from './download-limits.ts';
+import type { ConnectionEnd, Route, RouteError } from './route-search.ts';
 
 /** Interval of the liveness check. The island sends its own heartbeat on every second check. */
 const POLL_MS = 1_000;
@@ -38,7 +38,7 @@ export interface Wire extends Socket {
   readonly packetLoss?: number | undefined;
   /** Bandwidth and latency measurement, if the platform supports it. */
   readonly meter?:
-    | Pick<LinkMeter, 'arrived' | 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
+    | Pick<BandwidthMeter, 'arrived' | 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
     | undefined;
   /** Closes gracefully, after flushing pending data. */
   close(code: number): void;
@@ -63,13 +63,13 @@ export interface ConnectionOptions {
   readonly openWire: OpenWire;
   readonly route: Route;
   /** Partial downloads from earlier connections, to be resumed. */
-  readonly before: readonly Beginning[];
+  readonly before: readonly PartialTransfer[];
   /** Where downloads are assembled. Defaults to memory. */
   readonly sink?: Reception['sink'];
   /** Peer-to-peer exchange, if the island supports it. */
   readonly direct?: DirectExchange | undefined;
   /** Upload bandwidth limiter, if there is a cap. */
-  readonly up?: Turns | undefined;
+  readonly up?: SendScheduler | undefined;
   /** Timeout for the coordinator's first message. */
   readonly connectMs: number;
   /** Fraction of the lease after which a silent coordinator is considered lost. */
@@ -86,7 +86,7 @@ export interface ConnectionHandlers {
   /** Receives incoming items in order. If the connection was opened, the last item is `lost`. */
   put(item: Incoming): void;
   /** Called once, last. @param fault the protocol violation or local error that ended the connection, if any */
-  ended(ended: Ended, fault: unknown): void;
+  ended(ended: ConnectionEnd, fault: unknown): void;
 }
 
 /**
@@ -124,7 +124,7 @@ export class CoordinatorSocket {
     this.#heardMs = options.nowMs();
     this.#wire = options.openWire(options.route, this.#handlers(handlers));
     const reception: Reception = {
-      most: (content) => mostBytesOf(content, this.#manifest),
+      most: (content) => maxDownloadBytes(content, this.#manifest),
       ...(options.sink === undefined ? {} : { sink: options.sink }),
     };
     this.#channel = new Channel(this.#wire, coordinatorMessageSchema, reception, options.up);
@@ -134,7 +134,7 @@ export class CoordinatorSocket {
         send: (message) => this.send(message),
         transfer: (packed) => this.#channel.transfer(packed),
         host: new URL(options.route.url).hostname,
-        mostBytes: (content) => mostBytesOf(content, this.#manifest),
+        mostBytes: (content) => maxDownloadBytes(content, this.#manifest),
       });
     const { connectMs } = options;
     const late = (): void => {
@@ -232,7 +232,7 @@ export class CoordinatorSocket {
     return this.#wire.bytesRead + this.#wire.bytesWritten;
   }
 
-  get beginnings(): readonly Beginning[] {
+  get beginnings(): readonly PartialTransfer[] {
     return this.#channel.beginnings;
   }
 
@@ -257,7 +257,7 @@ export class CoordinatorSocket {
     if (typeof timer === 'object') timer.unref?.();
   }
 
-  get #ended(): Ended {
+  get #ended(): ConnectionEnd {
     return {
       why: this.#why ?? 'closed',
       remedy: this.#remedy,

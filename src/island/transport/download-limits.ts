@@ -5,20 +5,20 @@ import type { Manifest } from '../../protocol/manifest.ts';
 /** Size limits for downloads from the coordinator, derived from the manifest in the welcome message. */
 
 /** A tokenizer or table layout. */
-export const MOST_PREPARATION_BYTES = 2 ** 28;
+export const MAX_PREPARATION_BYTES = 2 ** 28;
 /** Frozen base weights, which are streamed to disk: four billion float32 values. */
-export const MOST_BASE_BYTES = 2 ** 34;
+export const MAX_BASE_BYTES = 2 ** 34;
 /** Upper bounds for every codec: bytes per value, and fixed overhead. */
 const BYTES_PER_ELEMENT = 8;
 const OVERHEAD_BYTES = 2 ** 20;
 
 /** @param manifest undefined before the welcome message, when no fragment is accepted */
-export function mostBytesOf({ kind, ...content }: Content, manifest: Manifest | undefined): number {
+export function maxDownloadBytes({ kind, ...content }: Content, manifest: Manifest | undefined): number {
   switch (kind) {
     case 'preparation':
-      return MOST_PREPARATION_BYTES;
+      return MAX_PREPARATION_BYTES;
     case 'base':
-      return MOST_BASE_BYTES;
+      return MAX_BASE_BYTES;
     case 'global':
     case 'merged':
     case 'regional': {

@@ -1,5 +1,5 @@
-import type { Turns } from '../../protocol/channel.ts';
-import type { Beginning, Packed, Reception } from '../../protocol/frame.ts';
+import type { SendScheduler } from '../../protocol/channel.ts';
+import type { Packed, PartialTransfer, Reception } from '../../protocol/frame.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import { ListeningClock } from '../../protocol/listening-clock.ts';
 import type { IslandMessage } from '../../protocol/messages.ts';
@@ -7,7 +7,7 @@ import { HelioError } from '../../util/errors.ts';
 import type { CoordinatorConnection, Incoming } from '../core/platform.ts';
 import type { DirectExchange } from '../features/butterfly/direct-link.ts';
 import { type ConnectionOptions, CoordinatorSocket, type OpenWire } from './coordinator-socket.ts';
-import { describeRoute, type Ended, type Route, RouteSearch } from './route-search.ts';
+import { type ConnectionEnd, describeRoute, type Route, RouteSearch } from './route-search.ts';
 
 /** Number of unread items at which the island stops reading from the socket. */
 const MAX_INBOX = 256;
@@ -32,7 +32,7 @@ export interface ReconnectingConnectionOptions {
   /** Peer-to-peer exchange, if the island supports it. */
   readonly direct?: DirectExchange | undefined;
   /** Upload bandwidth limiter, if there is a cap. */
-  readonly up?: Turns | undefined;
+  readonly up?: SendScheduler | undefined;
   readonly isFinal?: ConnectionOptions['isFinal'];
   /** Called periodically with the bytes sent and received since the last call. */
   readonly onBytes?: ((bytes: number) => void) | undefined;
@@ -56,7 +56,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
   #link: LinkQuality | undefined;
   #announced: CoordinatorSocket | undefined;
   /** Downloads that were interrupted when the last socket closed. */
-  #partialDownloads: readonly Beginning[] = [];
+  #partialDownloads: readonly PartialTransfer[] = [];
   #wake: (() => void) | undefined;
   #fault: { readonly error: unknown } | undefined;
   #faults = 0;
@@ -152,7 +152,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
   }
 
   /** Connects on the current route. Resolves when that connection ends. */
-  #connect(): Promise<{ readonly ended: Ended; readonly fault: unknown }> {
+  #connect(): Promise<{ readonly ended: ConnectionEnd; readonly fault: unknown }> {
     const { route, hasOthers, isDetour } = this.#search;
     return new Promise((resolve) => {
       const connection = new CoordinatorSocket(
@@ -214,7 +214,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
   }
 
   /** Logs each route's error once, until it changes. */
-  #logFailure(route: Route, { why, remedy, joinedMs, retryAfterS, toFirst }: Ended, waitMs: number): void {
+  #logFailure(route: Route, { why, remedy, joinedMs, retryAfterS, toFirst }: ConnectionEnd, waitMs: number): void {
     const { log } = this.#options;
     if (toFirst === true) return log('the relay is available again; reconnecting through it');
     if (joinedMs !== null) return log(`connection lost (${why}); reconnecting to the coordinator`);
@@ -270,7 +270,7 @@ const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   });
 
 /** Treats an invalid address as a failed attempt, because other routes may be valid. */
-const failedToOpen = (error: unknown): { readonly ended: Ended; readonly fault: unknown } => {
+const failedToOpen = (error: unknown): { readonly ended: ConnectionEnd; readonly fault: unknown } => {
   const why = error instanceof Error ? error.message : String(error);
   return { ended: { why, heardMs: null, joinedMs: null, silent: false, retryAfterS: null }, fault: undefined };
 };

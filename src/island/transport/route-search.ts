@@ -22,7 +22,7 @@ export interface RouteError {
 }
 
 /** Why a connection ended or could not be opened. */
-export interface Ended {
+export interface ConnectionEnd {
   readonly why: string;
   /** How the island's owner can fix it, if known. */
   readonly remedy?: string | undefined;
@@ -61,7 +61,7 @@ export class RouteSearch {
   readonly #routes: readonly Route[];
   readonly #timeoutMs: number;
   readonly #random: () => number;
-  readonly #tried = new Map<Route, Ended>();
+  readonly #tried = new Map<Route, ConnectionEnd>();
   #index = 0;
   /** Consecutive failed attempts, over all routes. */
   #failures = 0;
@@ -103,7 +103,7 @@ export class RouteSearch {
    * Records how a connection ended and selects the next route.
    * @returns the delay before the next attempt, or null if the reconnect timeout has expired
    */
-  after(ended: Ended, nowMs: number): number | null {
+  after(ended: ConnectionEnd, nowMs: number): number | null {
     this.#tried.set(this.route, ended);
     if (ended.heardMs !== null) this.#heardMs = Math.max(this.#heardMs, ended.heardMs);
     if (ended.retryAfterS !== null) return this.#retryLater(ended.retryAfterS, nowMs);

@@ -5,14 +5,14 @@ import type { BidView } from '../server/schema.ts';
 
 type Priced = Pick<BidView, 'perMTokensMicro'> & Partial<Pick<BidView, 'price'>>;
 
-export function rateOf({ perMTokensMicro, price }: Priced): string {
+export function describeBidRate({ perMTokensMicro, price }: Priced): string {
   const tokens = `${formatCredits(Math.ceil(perMTokensMicro))} credits per million tokens`;
   const cap = price?.maxPerHourMicro;
   return cap === undefined ? tokens : `${formatCredits(cap)} credits per hour of training, at most ${tokens}`;
 }
 
-export const priceOf = (bid: Priced & Pick<BidView, 'islands' | 'gPerKWh'>): string =>
-  `${bid.islands} island${bid.islands === 1 ? '' : 's'} at ${rateOf(bid)}, ${Math.round(bid.gPerKWh)} g/kWh`;
+export const describeBid = (bid: Priced & Pick<BidView, 'islands' | 'gPerKWh'>): string =>
+  `${bid.islands} island${bid.islands === 1 ? '' : 's'} at ${describeBidRate(bid)}, ${Math.round(bid.gPerKWh)} g/kWh`;
 
 /** The budget must last this long. Otherwise the tenant would be in debt before the first receipts arrive. */
 const MIN_BUDGET_DURATION_S = 300;
@@ -30,7 +30,7 @@ export const isAffordable = (
 export const isPaidByWork = ({ price }: Pick<BidView, 'price'>): boolean => price.perHourMicro === 0;
 
 /** @param accepts whether bids are accepted automatically */
-export function takenHow(bid: Pick<BidView, 'id' | 'price'>, accepts: boolean, isTaken: boolean): string {
+export function acceptanceNote(bid: Pick<BidView, 'id' | 'price'>, accepts: boolean, isTaken: boolean): string {
   const hours = isPaidByWork(bid)
     ? ''
     : `; it also charges ${formatCredits(bid.price.perHourMicro)} credits per island-hour, even when idle`;

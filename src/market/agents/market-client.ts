@@ -1,15 +1,23 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
 import { isLoopback } from '../../net/address.ts';
-import { type Address, addressOfUrl, ask, type Question } from '../../net/http-client.ts';
+import { type Address, addressOfUrl, type JsonRequest, requestJson } from '../../net/http-client.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { KeptJournalRecord } from '../core/ledger/journal.ts';
+import type { StoredJournalRecord } from '../core/ledger/journal.ts';
 import type { StatementLine } from '../core/ledger/statement.ts';
 import { signMessage, signReading } from '../core/message.ts';
 import type { Command } from '../core/model/commands.ts';
-import type { Wants } from '../core/model/terms.ts';
-import type { About, MarketPlan, Mine, OfferLine, QuoteAsked, QuoteView, Windows } from '../server/schema.ts';
+import type { OrderRequirements } from '../core/model/terms.ts';
+import type {
+  MarketPlan,
+  MarketSummary,
+  OfferLine,
+  ParticipantView,
+  QuoteRequest,
+  QuoteView,
+  Windows,
+} from '../server/schema.ts';
 
 const REMEDY = 'Check that the market is running and that no firewall blocks it.';
 /** Attempts per command when the market is unreachable. Retries are safe, because messages are idempotent. */
@@ -21,10 +29,10 @@ const LONG_POLL_TIMEOUT_MS = 20_000;
 /** One participant's HTTP client for a market. */
 export class MarketClient {
   readonly identity: Identity;
-  readonly about: About;
+  readonly about: MarketSummary;
   readonly #address: Address;
 
-  private constructor(identity: Identity, about: About, address: Address) {
+  private constructor(identity: Identity, about: MarketSummary, address: Address) {
     this.identity = identity;
     this.about = about;
     this.#address = address;
@@ -36,12 +44,14 @@ export class MarketClient {
    */
   static async open(url: string, identity: Identity): Promise<MarketClient> {
     const address = await addressOfUrl(url, '--market').catch(nameTheMarket);
-    const about = await ask<About>(address, { method: 'GET', at: '/v1/market', remedy: REMEDY }).catch(nameTheMarket);
+    const about = await requestJson<MarketSummary>(address, { method: 'GET', at: '/v1/market', remedy: REMEDY }).catch(
+      nameTheMarket,
+    );
     return new MarketClient(identity, about, address);
   }
 
   /** Fetches the market's current public summary. */
-  look(): Promise<About> {
+  look(): Promise<MarketSummary> {
     return this.#ask({ method: 'GET', at: '/v1/market' });
   }
 
@@ -76,14 +86,14 @@ export class MarketClient {
    *
    * @param after a known version: the request then long-polls until the state changes or it times out
    */
-  mine(after?: string): Promise<Mine> {
+  mine(after?: string): Promise<ParticipantView> {
     return this.#read(`/v1/market/mine${after === undefined ? '' : `?after=${encodeURIComponent(after)}`}`, {
       withinMs: LONG_POLL_TIMEOUT_MS,
     });
   }
 
   /** Like `mine`, but resolves to undefined as soon as the signal is aborted. */
-  async news(after: string | undefined, signal: AbortSignal): Promise<Mine | undefined> {
+  async news(after: string | undefined, signal: AbortSignal): Promise<ParticipantView | undefined> {
     if (signal.aborted) return undefined;
     const { promise: aborted, resolve } = Promise.withResolvers<undefined>();
     const leave = (): void => resolve(undefined);
@@ -99,7 +109,7 @@ export class MarketClient {
     return this.#read(`/v1/market/statement${deployment === undefined ? '' : `?deployment=${deployment}`}`);
   }
 
-  journal(after: number): Promise<readonly KeptJournalRecord[]> {
+  journal(after: number): Promise<readonly StoredJournalRecord[]> {
     return this.#read(`/v1/market/journal?after=${after}`);
   }
 
@@ -112,28 +122,28 @@ export class MarketClient {
     return this.#ask({ method: 'GET', at: '/v1/market/windows' });
   }
 
-  async plan(wants: Wants): Promise<MarketPlan> {
+  async plan(wants: OrderRequirements): Promise<MarketPlan> {
     this.#requireSupported(wants);
     return this.#ask({ method: 'POST', at: '/v1/market/plan', body: wants });
   }
 
-  async quote(asked: QuoteAsked): Promise<QuoteView> {
+  async quote(asked: QuoteRequest): Promise<QuoteView> {
     this.#requireSupported(asked);
     return this.#ask({ method: 'POST', at: '/v1/market/quote', body: asked });
   }
 
-  async #read<T>(at: string, more: Pick<Question, 'withinMs'> = {}): Promise<T> {
+  async #read<T>(at: string, more: Pick<JsonRequest, 'withinMs'> = {}): Promise<T> {
     const authorization = await signReading(this.identity, this.about.key, at, Date.now() / 1000);
     return this.#ask<T>({ method: 'GET', at, authorization, ...more });
   }
 
   /** Uses a new connection per request, because hosts limit the age and traffic of unauthenticated connections. */
-  #ask<T>(question: Omit<Question, 'remedy' | 'alone'>): Promise<T> {
-    return ask<T>(this.#address, { ...question, alone: true, remedy: REMEDY }).catch(nameTheMarket);
+  #ask<T>(question: Omit<JsonRequest, 'remedy' | 'alone'>): Promise<T> {
+    return requestJson<T>(this.#address, { ...question, alone: true, remedy: REMEDY }).catch(nameTheMarket);
   }
 
   /** An older market would ignore these requirements and rent out any machine. */
-  #requireSupported({ acceleratorModels, acceleratorCount }: Wants): void {
+  #requireSupported({ acceleratorModels, acceleratorCount }: OrderRequirements): void {
     if (acceleratorModels === undefined && acceleratorCount === undefined) return;
     if (this.about.features?.includes('accelerator-lists')) return;
     throw new HelioError(
@@ -151,4 +161,4 @@ function nameTheMarket(error: unknown): never {
 }
 
 /** Maximum receipts per message, to stay within the market's request size limit. */
-export const MOST_RECEIPTS = 50;
+export const MAX_RECEIPTS_PER_MESSAGE = 50;

@@ -1,9 +1,9 @@
-/** The market's state machine: `carryOut` executes a command and `tick` applies timeouts. Both are pure and atomic. */
+/** The market's state machine: `executeCommand` executes a command and `tick` applies timeouts. Both are pure and atomic. */
 
 import { audit } from './handlers/audits.ts';
-import { passTime, tidy } from './handlers/clock.ts';
-import type { Desk } from './handlers/context.ts';
-import { useWhatCameIn } from './handlers/escrow.ts';
+import { passTime, pruneClosed } from './handlers/clock.ts';
+import type { MarketContext } from './handlers/context.ts';
+import { settleIncomingFunds } from './handlers/escrow.ts';
 import { endPayout, payout, topUp } from './handlers/funds.ts';
 import { decide, dispute, work } from './handlers/payments.ts';
 import { bid, endLease, islands, offer, reclaim, withdraw } from './handlers/provider.ts';
@@ -21,20 +21,26 @@ import {
   resumeGroup,
   takeOver,
 } from './handlers/tenant.ts';
-import { appendTo, type KeptJournalRecord } from './ledger/journal.ts';
+import { appendTo, type StoredJournalRecord } from './ledger/journal.ts';
 import type { Command } from './model/commands.ts';
-import { dropAll, type GenuineReceipt, keepAll, type Market, type MarketChange } from './model/state.ts';
+import {
+  commitAllTables,
+  type GenuineReceipt,
+  type Market,
+  type MarketChange,
+  rollBackAllTables,
+} from './model/state.ts';
 
 /** The effects of a command. They must be persisted atomically. */
-export interface Done {
+export interface CommandResult {
   readonly changes: readonly MarketChange[];
   /** Undefined if the command produced no events or ledger entries. */
-  readonly record: KeptJournalRecord | undefined;
+  readonly record: StoredJournalRecord | undefined;
   /** The id of the created or changed object. */
   readonly id: string;
 }
 
-export interface Asked {
+export interface CommandRequest {
   readonly command: Command;
   /** The message id, which makes the command idempotent. */
   readonly id: string;
@@ -51,7 +57,7 @@ export interface Asked {
  *
  * @throws HelioError HELIO-7001 to 7006
  */
-export const carryOut = (market: Market, { command, receipts = [], ...asked }: Asked): Done =>
+export const executeCommand = (market: Market, { command, receipts = [], ...asked }: CommandRequest): CommandResult =>
   transact({ market, events: [], entries: [], ...asked }, (context) => dispatch(context, command, receipts));
 
 /**
@@ -59,32 +65,32 @@ export const carryOut = (market: Market, { command, receipts = [], ...asked }: A
  *
  * @param isTidy also prune objects that were closed long ago
  */
-export const tick = (market: Market, nowS: number, heardS: Desk['heardS'], isTidy = false): Done =>
+export const tick = (market: Market, nowS: number, heardS: MarketContext['heardS'], isTidy = false): CommandResult =>
   transact(
     { market, id: `tick-${market.head.number + 1}`, by: null, nowS, heardS, events: [], entries: [] },
     (context) => {
       passTime(context);
-      if (isTidy) tidy(context);
+      if (isTidy) pruneClosed(context);
       return context.id;
     },
   );
 
-function transact(context: Desk, work: (context: Desk) => string): Done {
+function transact(context: MarketContext, work: (context: MarketContext) => string): CommandResult {
   const { market, events, entries, by, nowS } = context;
   try {
     const id = work(context);
-    useWhatCameIn(context);
+    settleIncomingFunds(context);
     const hasHappened = events.length > 0 || entries.length > 0;
     const record = hasHappened ? appendTo(market.head, { atS: nowS, by, events, entries }) : undefined;
     if (record !== undefined) market.head = { number: record.number, hash: record.hash };
-    return { changes: keepAll(market), record, id };
+    return { changes: commitAllTables(market), record, id };
   } catch (error) {
-    dropAll(market);
+    rollBackAllTables(market);
     throw error;
   }
 }
 
-function dispatch(context: Desk, command: Command, receipts: readonly GenuineReceipt[]): string {
+function dispatch(context: MarketContext, command: Command, receipts: readonly GenuineReceipt[]): string {
   switch (command.kind) {
     case 'deploy':
       return deploy(context, command);

@@ -10,7 +10,7 @@ import { type Command, commandSchema } from './model/commands.ts';
  */
 
 /** Allowed clock skew between a participant and the market, and so the lifetime of a message. */
-export const MESSAGE_S = 300;
+export const MESSAGE_LIFETIME_S = 300;
 
 const key = z.string().regex(KEY_PATTERN, 'is not a public key');
 
@@ -47,7 +47,7 @@ export async function signMessage(
 }
 
 /** A verified command. Its id is a hash of the sender's key and the signed text. */
-export interface Asking {
+export interface VerifiedCommand {
   readonly by: string;
   readonly id: string;
   readonly command: Command;
@@ -58,7 +58,7 @@ export interface Asking {
  *
  * @throws HelioError HELIO-7005 if the signature, market or timestamp is wrong; HELIO-7001 if the command is invalid
  */
-export async function readMessage(message: Message, market: string, nowS: number): Promise<Asking> {
+export async function readMessage(message: Message, market: string, nowS: number): Promise<VerifiedCommand> {
   const { key: by, signed, signature } = message;
   if (!(await isSignedBy(by, messageText(signed), signature)))
     throw new HelioError(
@@ -94,7 +94,7 @@ function parsed(text: string): unknown {
 
 function requireNow(atS: number, nowS: number): void {
   const lateS = Math.round(nowS - atS);
-  if (Math.abs(lateS) <= MESSAGE_S) return;
+  if (Math.abs(lateS) <= MESSAGE_LIFETIME_S) return;
   throw new HelioError(
     'HELIO-7005',
     `The request was signed ${Math.abs(lateS)} s ${lateS > 0 ? 'ago' : 'in the future'}, by the market's clock.`,

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { MICRO } from './ledger/money.ts';
-import type { Wants } from './model/terms.ts';
+import type { OrderRequirements } from './model/terms.ts';
 
 /**
  * Converts the resource requirements of an Akash Stack Definition Language file (versions 2.0 and 2.1) to market
@@ -83,7 +83,7 @@ export type Sdl = z.output<typeof sdlSchema>;
 export interface SdlGroup {
   readonly service: string;
   readonly placement: string;
-  readonly wants: Omit<Wants, 'flopPerToken'>;
+  readonly wants: Omit<OrderRequirements, 'flopPerToken'>;
   /** Requirements that this market does not support. */
   readonly leftOut: readonly string[];
 }

@@ -1,4 +1,4 @@
-import type { Standing } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import { escrowOf } from './ledger/accounts.ts';
 import { availableMicro } from './ledger/ledger.ts';
 import { formatCredits } from './ledger/money.ts';
@@ -7,12 +7,12 @@ import { coverage, openLeases } from './matching/capacity.ts';
 import { type HealthState, isStalled } from './model/health.ts';
 import { BID, DEPLOYMENT, GROUP, LEASE, ORDER, PAYMENT } from './model/lifecycles.ts';
 import type { Bid, Deployment, Group, Lease, Market, Order, Payment } from './model/state.ts';
-import { standingOf, type Told } from './model/transitions.ts';
+import { lifecycleStatus, type StatusDetails } from './model/transitions.ts';
 
 /** The display status of each market object: state, reason, what happens next, and a command that helps. */
 
 /** The tenant is warned when its credits last less than this. */
-export const LOW_S = 1_800;
+export const LOW_CREDITS_S = 1_800;
 
 /** How long a deployment's credits last at the current cost of its leases; null if nothing is being spent. */
 export function lastsS(market: Market, deployment: string): number | null {
@@ -23,18 +23,18 @@ export function lastsS(market: Market, deployment: string): number | null {
   return microPerS === 0 ? null : Math.floor(availableMicro(market, escrowOf(deployment)) / microPerS);
 }
 
-export function deploymentStanding(
+export function deploymentStatus(
   market: Market,
   { id, life, escrow, closesAtS }: Deployment,
   nowS: number,
-): Standing {
-  return standingOf(DEPLOYMENT, life, () => {
+): ExplainedStatus {
+  return lifecycleStatus(DEPLOYMENT, life, () => {
     const fix = `heliotrope ledger deposit ${id} CREDITS`;
     if (escrow.state === 'overdrawn')
       return { reason: 'overdrawn', next: 'It will be closed unless credits are added.', atS: closesAtS, fix };
     const left = lastsS(market, id);
     if (left === null) return { reason: 'no-lease', next: 'It waits for islands, and costs nothing meanwhile.' };
-    const isLow = left < LOW_S;
+    const isLow = left < LOW_CREDITS_S;
     const available = formatCredits(availableMicro(market, escrowOf(id)));
     return {
       reason: isLow ? 'credits-low' : 'at-work',
@@ -45,8 +45,8 @@ export function deploymentStanding(
   });
 }
 
-export const groupStanding = ({ id, deployment, life }: Group): Standing =>
-  standingOf(GROUP, life, (state) => {
+export const groupStatus = ({ id, deployment, life }: Group): ExplainedStatus =>
+  lifecycleStatus(GROUP, life, (state) => {
     switch (state) {
       case 'open':
         return { reason: 'wanted', next: 'See its order for the number of leased islands.' };
@@ -65,8 +65,12 @@ export const groupStanding = ({ id, deployment, life }: Group): Standing =>
     }
   });
 
-export function orderStanding(market: Market, { id, asked, bidsUntilS, life, wants }: Order, nowS: number): Standing {
-  return standingOf(ORDER, life, (state) => {
+export function orderStatus(
+  market: Market,
+  { id, asked, bidsUntilS, life, wants }: Order,
+  nowS: number,
+): ExplainedStatus {
+  return lifecycleStatus(ORDER, life, (state) => {
     if (state === 'active')
       return { reason: 'filled', next: 'Its islands are leased. An island that does not start or leaves is replaced.' };
     const leases = openLeases(market, id);
@@ -101,7 +105,7 @@ export function orderStanding(market: Market, { id, asked, bidsUntilS, life, wan
 }
 
 /** @param providers the invited providers that do not already hold a lease of the order */
-const replacementStatus = (providers: number, bids: number): Told =>
+const replacementStatus = (providers: number, bids: number): StatusDetails =>
   providers + bids === 0
     ? {
         reason: 'no-replacement',
@@ -113,8 +117,8 @@ const replacementStatus = (providers: number, bids: number): Told =>
         next: `An island is not training. Other providers asked for a replacement: ${providers}; open bids: ${bids}.`,
       };
 
-export const bidStanding = ({ validUntilS, life }: Bid): Standing =>
-  standingOf(BID, life, (state) => {
+export const bidStatus = ({ validUntilS, life }: Bid): ExplainedStatus =>
+  lifecycleStatus(BID, life, (state) => {
     switch (state) {
       case 'open':
         return { reason: 'waits-for-tenant', next: 'It expires unless the tenant accepts it.', atS: validUntilS };
@@ -132,11 +136,11 @@ const STALL_CAUSES: Readonly<Partial<Record<HealthState, string>>> = {
   'slow-start': 'Its island is connected, but has not finished its first step in time',
 };
 
-export function leaseStanding(
+export function leaseStatus(
   { life, beganS, hours, reclaimedAtS, paidUntilS, deployment, tokens, health }: Lease,
   nowS: number,
-): Standing {
-  return standingOf(LEASE, life, (state) => {
+): ExplainedStatus {
+  return lifecycleStatus(LEASE, life, (state) => {
     if (state === 'insufficient-funds')
       return {
         reason: 'overdrawn',
@@ -177,8 +181,8 @@ export function leaseStanding(
   });
 }
 
-export const paymentStanding = ({ id, objection, dueAtS, life }: Payment): Standing =>
-  standingOf(PAYMENT, life, (state) => {
+export const paymentStatus = ({ id, objection, dueAtS, life }: Payment): ExplainedStatus =>
+  lifecycleStatus(PAYMENT, life, (state) => {
     switch (state) {
       case 'pending':
         return {

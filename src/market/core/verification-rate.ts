@@ -9,14 +9,14 @@
  * While a run is active, payment is held for at least this many merges and seconds, so that verification can finish.
  * After a day the market pays automatically (`MarketRules.objectionS`).
  */
-export const HELD = { rounds: 120, seconds: 600 } as const;
+export const PAYMENT_HOLD = { rounds: 120, seconds: 600 } as const;
 
 const MIN_CHANCE = 0.02;
 /** Gives 0.13 for a new provider, and 0.03 after ten fulfilled leases. */
 const SLOPE = 0.4;
 
 /** The reliability of a provider without history (`reputation.ts`). */
-export const NEWCOMER = 2 / 3;
+export const NEWCOMER_RELIABILITY = 2 / 3;
 
 /**
  * The initial probability that an update is verified. An island's first update always is.

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { keptIdentity } from '../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { openPostgres } from '../../coordinator/store/postgres.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { type Rate, RateByAddress } from '../../net/limits.ts';
@@ -7,19 +7,19 @@ import type { Identity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { claimOf, debtOf, escrowOf, fundsOf } from '../core/ledger/accounts.ts';
-import { type KeptJournalRecord, readRecord } from '../core/ledger/journal.ts';
+import { readRecord, type StoredJournalRecord } from '../core/ledger/journal.ts';
 import { imbalanceOf } from '../core/ledger/ledger.ts';
 import { type StatementLine, statementOf } from '../core/ledger/statement.ts';
-import { type Asked, carryOut, type Done, tick } from '../core/market.ts';
-import { type Asking, MESSAGE_S, type Message, readMessage } from '../core/message.ts';
+import { type CommandRequest, type CommandResult, executeCommand, tick } from '../core/market.ts';
+import { MESSAGE_LIFETIME_S, type Message, readMessage, type VerifiedCommand } from '../core/message.ts';
 import type { Command } from '../core/model/commands.ts';
-import { OPERATORS } from '../core/model/commands.ts';
-import { type Market, type MarketRules, newMarket, restore, USUAL_RULES } from '../core/model/state.ts';
+import { OPERATOR_COMMANDS } from '../core/model/commands.ts';
+import { DEFAULT_MARKET_RULES, type Market, type MarketRules, newMarket, restore } from '../core/model/state.ts';
 import { Watchers } from './long-polls.ts';
 import { MarketStore } from './market-store.ts';
-import type { About, Mine } from './schema.ts';
+import type { MarketSummary, ParticipantView } from './schema.ts';
 import { genuineReceipts, requireIslands } from './signatures.ts';
-import { mineOf } from './views.ts';
+import { participantViewOf } from './views.ts';
 
 /** The market's folder, inside the host's runs folder. */
 export const marketFolder = (runs: string): string => path.join(runs, '.market');
@@ -81,7 +81,7 @@ export class MarketHost {
   static async open(options: MarketHostOptions): Promise<MarketHost> {
     const { folder, store } = options;
     makeFolder(folder);
-    const identity = await keptIdentity(path.join(folder, 'market.key'));
+    const identity = await loadOrCreateIdentity(path.join(folder, 'market.key'));
     const name = `market ${identity.publicKey}`;
     const database =
       store === undefined ? openSqlite(path.join(folder, 'market.sqlite')) : await openPostgres(store, name);
@@ -109,7 +109,7 @@ export class MarketHost {
     const verified = await readMessage(message, this.key, this.nowS);
     const before = this.#responses.get(verified.id);
     if (before !== undefined) return before.id;
-    if (OPERATORS.has(verified.command.kind))
+    if (OPERATOR_COMMANDS.has(verified.command.kind))
       throw new HelioError(
         'HELIO-7005',
         'Only the operator of this market may send this command.',
@@ -124,7 +124,7 @@ export class MarketHost {
     return id;
   }
 
-  async #take({ by, id, command }: Asking, address: string): Promise<string> {
+  async #take({ by, id, command }: VerifiedCommand, address: string): Promise<string> {
     const market = await this.#market();
     const nowMs = 1000 * this.#nowS();
     const isNew = market.offers.get(by) === undefined && market.accounts.get(fundsOf(by)) === undefined;
@@ -141,21 +141,24 @@ export class MarketHost {
     return this.#execute({ command, id, by: null });
   }
 
-  async #execute(asked: Pick<Asked, 'command' | 'id' | 'by' | 'receipts'>): Promise<string> {
-    const done = await this.#write((market) => carryOut(market, { ...asked, nowS: this.nowS, heardS: this.#heardS }));
+  async #execute(asked: Pick<CommandRequest, 'command' | 'id' | 'by' | 'receipts'>): Promise<string> {
+    const done = await this.#write((market) =>
+      executeCommand(market, { ...asked, nowS: this.nowS, heardS: this.#heardS }),
+    );
     return done.id;
   }
 
   /** Applies timeouts and periodic billing. */
   async pass(): Promise<void> {
     const isTidy = ++this.#ticks % PRUNE_INTERVAL_TICKS === 0;
-    for (const [id, { atS }] of this.#responses) if (atS < this.nowS - 2 * MESSAGE_S) this.#responses.delete(id);
+    for (const [id, { atS }] of this.#responses)
+      if (atS < this.nowS - 2 * MESSAGE_LIFETIME_S) this.#responses.delete(id);
     await this.#write((market) => tick(market, this.nowS, this.#heardS, isTidy)).catch((error: unknown) =>
       this.#options.onFault(error, "the market's clock"),
     );
   }
 
-  async #write(work: (market: Market) => Done): Promise<Done> {
+  async #write(work: (market: Market) => CommandResult): Promise<CommandResult> {
     const loaded = this.#market();
     const market = await loaded;
     const done = work(market);
@@ -179,7 +182,7 @@ export class MarketHost {
 
   async #load(): Promise<Market> {
     const { rows, head } = await this.#store.load();
-    const market = newMarket({ ...USUAL_RULES, ...this.#options.rules });
+    const market = newMarket({ ...DEFAULT_MARKET_RULES, ...this.#options.rules });
     restore(market, rows, head);
     const wrong = imbalanceOf(market);
     if (wrong === undefined) return market;
@@ -193,7 +196,7 @@ export class MarketHost {
   /** Heartbeat timeouts start when the market does, so its own downtime does not count against participants. */
   readonly #heardS = (key: string): number => this.#heartbeats.get(key) ?? this.#beganS;
 
-  about(): Promise<About> {
+  about(): Promise<MarketSummary> {
     return this.look((market) => ({
       key: this.key,
       feePermille: market.rules.feePermille,
@@ -224,7 +227,7 @@ export class MarketHost {
    *
    * @param after a known version: the call then long-polls until the view changes or it times out
    */
-  async mine(by: string, after: string | undefined, address: string): Promise<Mine> {
+  async mine(by: string, after: string | undefined, address: string): Promise<ParticipantView> {
     // Only a long poll counts as a heartbeat. A plain read may come from `market status`.
     if (after !== undefined) {
       this.#heartbeats.set(by, this.nowS);
@@ -232,7 +235,7 @@ export class MarketHost {
       this.#heartbeats.set(by, this.nowS);
     }
     const version = this.#watchers.versionOf(by);
-    return this.look((market, nowS) => ({ version, ...mineOf(market, by, nowS) }));
+    return this.look((market, nowS) => ({ version, ...participantViewOf(market, by, nowS) }));
   }
 
   /**
@@ -250,11 +253,11 @@ export class MarketHost {
   }
 
   /** @param reader whose records include their content; null for the operator, who sees all; undefined for none */
-  async journal(after: number, reader: string | null | undefined): Promise<readonly KeptJournalRecord[]> {
+  async journal(after: number, reader: string | null | undefined): Promise<readonly StoredJournalRecord[]> {
     const records = await this.#store.journal(after, MAX_RECORDS);
     if (reader === null) return records;
     const own = reader === undefined ? [] : [fundsOf(reader), debtOf(reader), claimOf(reader)];
-    const concerns = ({ text }: KeptJournalRecord): boolean => {
+    const concerns = ({ text }: StoredJournalRecord): boolean => {
       const { by, entries } = readRecord(text!);
       return (by !== null && by === reader) || entries.some(({ from, to }) => own.includes(from) || own.includes(to));
     };

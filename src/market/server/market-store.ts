@@ -4,11 +4,11 @@ import { HelioError } from '../../util/errors.ts';
 import {
   type ChainHead,
   type JournalRecord,
-  type KeptJournalRecord,
   NO_RECORDS,
   readRecord,
+  type StoredJournalRecord,
 } from '../core/ledger/journal.ts';
-import type { Done } from '../core/market.ts';
+import type { CommandResult } from '../core/market.ts';
 import { type MarketChange, TABLES as TABLE_NAMES } from '../core/model/state.ts';
 
 /**
@@ -28,7 +28,7 @@ const TABLES = [
 const VERSION = 1;
 
 interface Waiting {
-  readonly done: Done;
+  readonly done: CommandResult;
   readonly resolve: () => void;
   readonly reject: (error: unknown) => void;
 }
@@ -83,7 +83,7 @@ export class MarketStore {
    *
    * @throws HelioError if the write fails; all later writes then fail until `load` is called
    */
-  write(done: Done): Promise<void> {
+  write(done: CommandResult): Promise<void> {
     if (this.#failed !== undefined) return Promise.reject(this.#failed);
     if (done.record === undefined && done.changes.length === 0) return Promise.resolve();
     const written = new Promise<void>((resolve, reject) => this.#waiting.push({ done, resolve, reject }));
@@ -117,7 +117,7 @@ export class MarketStore {
   }
 
   /** Records after the given number, oldest first. */
-  journal(after: number, limit: number): Promise<readonly KeptJournalRecord[]> {
+  journal(after: number, limit: number): Promise<readonly StoredJournalRecord[]> {
     return this.#database.transact(async (transaction) => {
       const rows = await transaction.query(
         `SELECT number, text, content_hash, hash FROM helio_market_journal WHERE market = $1 AND number > $2
@@ -166,7 +166,7 @@ function rowOf(text: string): object | undefined {
   }
 }
 
-const recordOf = (row: Row): KeptJournalRecord => ({
+const recordOf = (row: Row): StoredJournalRecord => ({
   number: Number(row.number),
   text: String(row.text),
   contentHash: String(row.content_hash),
@@ -188,7 +188,7 @@ async function prepare(transaction: Transaction, place: string): Promise<void> {
   for (const statement of TABLES) await transaction.query(statement);
 }
 
-async function insertAll(transaction: Transaction, market: string, batch: readonly Done[]): Promise<void> {
+async function insertAll(transaction: Transaction, market: string, batch: readonly CommandResult[]): Promise<void> {
   const records = batch.flatMap(({ record }) => record ?? []);
   await insertRows(
     transaction,

@@ -1,15 +1,15 @@
 import { z } from 'zod';
 import { PREFERENCES } from '../../protocol/run-file/market.ts';
-import { standingSchema } from '../../protocol/standing.ts';
+import { explainedStatusSchema } from '../../protocol/standing.ts';
 import { CONDITIONS } from '../core/matching/screen.ts';
 import { HEALTH_STATES } from '../core/model/health.ts';
 import {
   hoursSchema,
   leaseEnergySchema,
   offerSchema,
+  orderRequirementsSchema,
   priceSchema,
   runSchema,
-  wantsSchema,
 } from '../core/model/terms.ts';
 
 /**
@@ -22,7 +22,7 @@ const seconds = z.number();
 const count = z.int().min(0);
 
 /** GET /v1/market: the public summary. */
-export const aboutSchema = z.object({
+export const marketSummarySchema = z.object({
   /** The market's public key, which every signed message includes. */
   key: z.string(),
   /** The fee on payments for work, in thousandths. */
@@ -40,7 +40,7 @@ export const aboutSchema = z.object({
   head: z.object({ number: count, hash: z.string() }),
 });
 
-export type About = z.output<typeof aboutSchema>;
+export type MarketSummary = z.output<typeof marketSummarySchema>;
 
 /** An offer, with its throughput and token price for a given model; these are null without a model. */
 export const offerLineSchema = z.object({
@@ -104,8 +104,8 @@ export const windowsSchema = z.object({
 export type Windows = z.output<typeof windowsSchema>;
 
 /** The request of POST /v1/market/quote: an order's requirements and ranking preference. */
-export const quoteAskedSchema = wantsSchema.extend({ prefer: z.enum(PREFERENCES).optional() });
-export type QuoteAsked = z.output<typeof quoteAskedSchema>;
+export const quoteRequestSchema = orderRequirementsSchema.extend({ prefer: z.enum(PREFERENCES).optional() });
+export type QuoteRequest = z.output<typeof quoteRequestSchema>;
 
 /** POST /v1/market/quote: a non-binding quote for the order's hours, or for the next hour. */
 export const quoteSchema = z.object({
@@ -137,14 +137,14 @@ const deployment = z.object({
   /** Available escrow, and how long it lasts at the current cost of the leases; null if nothing is being spent. */
   availableMicro: micro,
   lastsS: seconds.nullable(),
-  standing: standingSchema,
+  standing: explainedStatusSchema,
 });
-const group = z.object({ id: z.string(), deployment: z.string(), standing: standingSchema });
+const group = z.object({ id: z.string(), deployment: z.string(), standing: explainedStatusSchema });
 const order = z.object({
   id: z.string(),
   deployment: z.string(),
   run: runSchema,
-  wants: wantsSchema,
+  wants: orderRequirementsSchema,
   /** The number of islands still missing. */
   room: z.int(),
   /** The tenant's trust score, from 0 to 1. Overdrafts and lost disputes lower it. */
@@ -152,7 +152,7 @@ const order = z.object({
   bidsUntilS: seconds.nullable(),
   /** How often the order has reopened for bids. Absent in older markets. */
   reopenings: count.optional(),
-  standing: standingSchema,
+  standing: explainedStatusSchema,
 });
 export type OrderView = z.output<typeof order>;
 const bid = z.object({
@@ -171,7 +171,7 @@ const bid = z.object({
   noticeS: seconds,
   validUntilS: seconds,
   reliability: z.number(),
-  standing: standingSchema,
+  standing: explainedStatusSchema,
 });
 export type BidView = z.output<typeof bid>;
 const lease = z.object({
@@ -199,7 +199,7 @@ const lease = z.object({
   energy: leaseEnergySchema.nullable(),
   /** The health last reported by the tenant; absent before the first report. */
   health: z.object({ state: z.enum(HEALTH_STATES), detail: z.string().optional() }).optional(),
-  standing: standingSchema,
+  standing: explainedStatusSchema,
 });
 export type LeaseView = z.output<typeof lease>;
 
@@ -221,14 +221,14 @@ const payment = z.object({
   dueAtS: seconds,
   objection: z.object({ check: z.string(), evidence: z.string() }).nullable(),
   answer: z.string().nullable(),
-  standing: standingSchema,
+  standing: explainedStatusSchema,
 });
 
 /**
  * GET /v1/market/mine: one participant's view, as tenant and as provider. Lists are newest first, with at most {@link
- * MOST_SHOWN} entries.
+ * MAX_LIST_LENGTH} entries.
  */
-export const mineSchema = z.object({
+export const participantViewSchema = z.object({
   /** Changes whenever the view does. */
   version: z.string(),
   key: z.string(),
@@ -244,8 +244,8 @@ export const mineSchema = z.object({
   leases: z.array(lease),
   payments: z.array(payment),
 });
-export type Mine = z.output<typeof mineSchema>;
-export const MOST_SHOWN = 500;
+export type ParticipantView = z.output<typeof participantViewSchema>;
+export const MAX_LIST_LENGTH = 500;
 
 /** The id of the created or changed object. */
 export const doneSchema = z.object({ id: z.string() });
@@ -268,8 +268,8 @@ export const journalSchema = z.array(
 );
 
 /** GET /v1/market/operator/desk: payouts and disputes that await the operator. */
-export const deskSchema = z.object({
+export const operatorQueueSchema = z.object({
   payouts: z.array(z.object({ id: z.string(), key: z.string(), amountMicro: micro, to: z.string(), askedS: seconds })),
   disputes: z.array(payment.extend({ tenant: z.string(), provider: z.string() })),
 });
-export type Desk = z.output<typeof deskSchema>;
+export type OperatorQueue = z.output<typeof operatorQueueSchema>;

@@ -1,38 +1,38 @@
 import { soldHoursOf } from '../core/handlers/tenant.ts';
 import { claimOf, debtOf, escrowOf, fundsOf } from '../core/ledger/accounts.ts';
 import { accountOf, availableMicro } from '../core/ledger/ledger.ts';
-import { freeIslandsOf, missingOf } from '../core/matching/capacity.ts';
+import { freeIslandsOf, missingIslands } from '../core/matching/capacity.ts';
 import { quoteFor } from '../core/matching/quote.ts';
 import { reliabilityOf, trustIn } from '../core/matching/reputation.ts';
 import { expectedOf, screenAll, screeningSentences } from '../core/matching/screen.ts';
 import { hoursAhead } from '../core/matching/windows.ts';
 import type { Bid, Lease, Market, Order, Payment } from '../core/model/state.ts';
-import { perMTokensMicro, type Wants } from '../core/model/terms.ts';
+import { type OrderRequirements, perMTokensMicro } from '../core/model/terms.ts';
 import {
-  bidStanding,
-  deploymentStanding,
-  groupStanding,
+  bidStatus,
+  deploymentStatus,
+  groupStatus,
   lastsS,
-  leaseStanding,
-  orderStanding,
-  paymentStanding,
+  leaseStatus,
+  orderStatus,
+  paymentStatus,
 } from '../core/status.ts';
 import {
   type BidView,
-  type Desk,
   type LeaseView,
+  MAX_LIST_LENGTH,
   type MarketPlan,
-  type Mine,
-  MOST_SHOWN,
   type OfferLine,
-  type QuoteAsked,
+  type OperatorQueue,
+  type ParticipantView,
+  type QuoteRequest,
   type QuoteView,
   type Windows,
 } from './schema.ts';
 
 /** Builds a participant's view from the market's rows. */
 
-export function mineOf(market: Market, key: string, nowS: number): Omit<Mine, 'version'> {
+export function participantViewOf(market: Market, key: string, nowS: number): Omit<ParticipantView, 'version'> {
   const funds = accountOf(market, fundsOf(key));
   const orders = market.orders.of(key);
   const own = newest(orders.filter(({ tenant }) => tenant === key));
@@ -51,12 +51,12 @@ export function mineOf(market: Market, key: string, nowS: number): Omit<Mine, 'v
       run: deployment.run,
       availableMicro: availableMicro(market, escrowOf(deployment.id)),
       lastsS: lastsS(market, deployment.id),
-      standing: deploymentStanding(market, deployment, nowS),
+      standing: deploymentStatus(market, deployment, nowS),
     })),
     groups: newest(market.groups.of(key)).map((group) => ({
       id: group.id,
       deployment: group.deployment,
-      standing: groupStanding(group),
+      standing: groupStatus(group),
     })),
     orders: own.map((order) => orderOf(market, order, order.wants, nowS)),
     // Hide the tenant's price limits from providers.
@@ -77,27 +77,32 @@ const bestFunded = (market: Market, orders: readonly Order[]): readonly Order[] 
   orders
     .map((order) => ({ order, fundsMicro: availableMicro(market, escrowOf(order.deployment)) }))
     .sort((a, b) => isOver(a.order) - isOver(b.order) || b.fundsMicro - a.fundsMicro)
-    .slice(0, MOST_SHOWN)
+    .slice(0, MAX_LIST_LENGTH)
     .map(({ order }) => order);
 
 /** Open rows come first, however old, because an agent treats a missing lease as pruned. */
 const newest = <Row extends { readonly life: { readonly state: string; readonly sinceS: number } }>(
   rows: readonly Row[],
 ): readonly Row[] =>
-  rows.toSorted((a, b) => isOver(a) - isOver(b) || b.life.sinceS - a.life.sinceS).slice(0, MOST_SHOWN);
+  rows.toSorted((a, b) => isOver(a) - isOver(b) || b.life.sinceS - a.life.sinceS).slice(0, MAX_LIST_LENGTH);
 const isOver = ({ life }: { readonly life: { readonly state: string } }): number =>
   life.state === 'closed' || life.state === 'lost' ? 1 : 0;
 
-const orderOf = (market: Market, order: Order, wants: Wants, nowS: number): Mine['orders'][number] => ({
+const orderOf = (
+  market: Market,
+  order: Order,
+  wants: OrderRequirements,
+  nowS: number,
+): ParticipantView['orders'][number] => ({
   id: order.id,
   deployment: order.deployment,
   run: market.deployments.get(order.deployment)!.run,
   wants,
-  room: missingOf({ market }, order),
+  room: missingIslands({ market }, order),
   trust: trustIn(market, order.tenant),
   bidsUntilS: order.bidsUntilS,
   reopenings: order.reopenings ?? 0,
-  standing: orderStanding(market, order, nowS),
+  standing: orderStatus(market, order, nowS),
 });
 
 const bidOf = (market: Market, bid: Bid): BidView => ({
@@ -114,7 +119,7 @@ const bidOf = (market: Market, bid: Bid): BidView => ({
   noticeS: bid.terms.noticeS,
   validUntilS: bid.validUntilS,
   reliability: reliabilityOf(market, bid.provider),
-  standing: bidStanding(bid),
+  standing: bidStatus(bid),
 });
 
 const leaseOf = (market: Market, lease: Lease, nowS: number): LeaseView => ({
@@ -138,10 +143,10 @@ const leaseOf = (market: Market, lease: Lease, nowS: number): LeaseView => ({
   billedMicro: lease.billedMicro,
   energy: lease.energy ?? null,
   ...(lease.health === undefined ? {} : { health: lease.health }),
-  standing: leaseStanding(lease, nowS),
+  standing: leaseStatus(lease, nowS),
 });
 
-const paymentOf = (payment: Payment): Mine['payments'][number] => ({
+const paymentOf = (payment: Payment): ParticipantView['payments'][number] => ({
   id: payment.id,
   lease: payment.lease,
   upToTokens: payment.upToTokens,
@@ -150,7 +155,7 @@ const paymentOf = (payment: Payment): Mine['payments'][number] => ({
   dueAtS: payment.dueAtS,
   objection: payment.objection,
   answer: payment.answer,
-  standing: paymentStanding(payment),
+  standing: paymentStatus(payment),
 });
 
 /** @param flopPerToken the model for which offers are compared; null for none */
@@ -168,13 +173,13 @@ export const offersOf = (market: Market, flopPerToken: number | null, nowS: numb
       };
     })
     .sort((a, b) => (a.perMTokensMicro ?? a.offer.perHourMicro) - (b.perMTokensMicro ?? b.offer.perHourMicro))
-    .slice(0, MOST_SHOWN);
+    .slice(0, MAX_LIST_LENGTH);
 
-export function planOf(market: Market, wants: Wants, nowS: number): MarketPlan {
+export function planOf(market: Market, wants: OrderRequirements, nowS: number): MarketPlan {
   const screening = screenAll(market, wants, nowS);
   return {
     offers: screening.offers,
-    fit: screening.fit.slice(0, MOST_SHOWN).map(({ offer: { provider, terms }, expected }) => ({
+    fit: screening.fit.slice(0, MAX_LIST_LENGTH).map(({ offer: { provider, terms }, expected }) => ({
       provider,
       name: terms.name,
       islands: terms.islands,
@@ -185,7 +190,7 @@ export function planOf(market: Market, wants: Wants, nowS: number): MarketPlan {
   };
 }
 
-export function quoteOf(market: Market, { prefer, ...wants }: QuoteAsked, nowS: number): QuoteView {
+export function quoteOf(market: Market, { prefer, ...wants }: QuoteRequest, nowS: number): QuoteView {
   const quote = quoteFor(market, wants, nowS, prefer);
   return { ...quote, depth: [...quote.depth] };
 }
@@ -201,7 +206,7 @@ export const windowsOf = (market: Market, nowS: number): Windows => ({
   }),
 });
 
-export const deskOf = (market: Market): Desk => ({
+export const operatorQueueOf = (market: Market): OperatorQueue => ({
   payouts: [...market.payouts.entries()].map(([, payout]) => payout),
   disputes: [...market.payments.of('objected'), ...market.payments.of('disputed')].map((payment) => ({
     ...paymentOf(payment),

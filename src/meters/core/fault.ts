@@ -29,18 +29,18 @@ export function unreachable(device: string, address: string, error: unknown): He
   );
 }
 
-export const late = (device: string, address: string, what: string, timeoutMs: number): HelioError =>
+export const meterTimeout = (device: string, address: string, what: string, timeoutMs: number): HelioError =>
   new HelioError(
     'HELIO-6105',
     `${device} at ${address} did not ${what} within ${timeoutMs / 1_000} s.`,
     'Check the address. If the device is slow, raise timeoutS in its template.',
   );
 
-export const refused = (device: string, address: string, what: string, remedy: string): HelioError =>
+export const meterRefused = (device: string, address: string, what: string, remedy: string): HelioError =>
   new HelioError('HELIO-6104', `${device} at ${address} refused: ${what}.`, remedy);
 
 /** The device responded, but the value cannot be used. */
-export const unusable = (
+export const unusableResponse = (
   device: string,
   what: string,
   remedy = 'Check the template against the device’s firmware.',

@@ -4,7 +4,7 @@
  */
 
 import { HelioError } from '../../util/errors.ts';
-import { MissingValue, unusable } from '../core/fault.ts';
+import { MissingValue, unusableResponse } from '../core/fault.ts';
 import { at, matches, parsePath } from './json-path.ts';
 import type { Expression, Simple } from './schema.ts';
 
@@ -135,7 +135,7 @@ const MAX_SHOWN = 60;
 type States = string | number | readonly (string | number)[];
 
 /** The states that mean 1, and those that mean 0. */
-export interface Words {
+export interface StateMapping {
   readonly is?: States | undefined;
   readonly isNot?: States | undefined;
 }
@@ -147,7 +147,7 @@ export interface Words {
  * @param where location for error messages, such as `a.b in /status`
  * @throws HelioError HELIO-6102 if the value is missing or not a number
  */
-export function numberOf(raw: unknown, { is, isNot }: Words, device: string, where: string): number | null {
+export function numberOf(raw: unknown, { is, isNot }: StateMapping, device: string, where: string): number | null {
   if (raw === undefined) throw new MissingValue(device, `the response has no ${where}`);
   if (raw === null) return null;
   if (is !== undefined) {
@@ -160,7 +160,10 @@ export function numberOf(raw: unknown, { is, isNot }: Words, device: string, whe
     if (NONE.test(text.trim())) return null;
     if (isNot === undefined) return 0;
     const known = [is, isNot].flat().join(', ');
-    throw unusable(device, `${where} is ${JSON.stringify(text.slice(0, MAX_SHOWN))}, which is not one of ${known}`);
+    throw unusableResponse(
+      device,
+      `${where} is ${JSON.stringify(text.slice(0, MAX_SHOWN))}, which is not one of ${known}`,
+    );
   }
   if (typeof raw === 'boolean') return raw ? 1 : 0;
   if (typeof raw === 'number' && Number.isFinite(raw)) return raw;
@@ -170,7 +173,7 @@ export function numberOf(raw: unknown, { is, isNot }: Words, device: string, whe
     if (NONE.test(text)) return null;
   }
   const shown = JSON.stringify(raw)?.slice(0, MAX_SHOWN);
-  throw unusable(device, `${where} is ${shown}, which is not a number`);
+  throw unusableResponse(device, `${where} is ${shown}, which is not a number`);
 }
 
 /**
@@ -179,10 +182,10 @@ export function numberOf(raw: unknown, { is, isNot }: Words, device: string, whe
  * @param path JSON path; if undefined, the whole body is the value
  * @throws HelioError HELIO-6102
  */
-export function inText(
+export function numberInText(
   body: string,
   path: string | undefined,
-  words: Words & { readonly aggregate?: Aggregate | undefined },
+  words: StateMapping & { readonly aggregate?: Aggregate | undefined },
   device: string,
   where: string,
 ): number | null {
@@ -194,7 +197,7 @@ export function inText(
     document = JSON.parse(body);
   } catch {
     const html = /^\s*</.test(body) ? ' (it looks like a web page, such as a login page or another device)' : '';
-    throw unusable(device, `${where} is not JSON${html}: ${JSON.stringify(body.slice(0, MAX_SHOWN))}`);
+    throw unusableResponse(device, `${where} is not JSON${html}: ${JSON.stringify(body.slice(0, MAX_SHOWN))}`);
   }
   const [steps, place] = [parsePath(path)!, `${path} in ${where}`];
   return words.aggregate === undefined

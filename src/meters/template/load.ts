@@ -6,7 +6,7 @@ import { HelioError } from '../../util/errors.ts';
 import { type MeterTemplate, templateSchema } from './schema.ts';
 
 /** Maximum size of a template file. */
-export const TEMPLATE_BYTES = 200_000;
+export const MAX_TEMPLATE_BYTES = 200_000;
 const PUBLISHED = 'schema/meter-template.schema.json';
 
 /**
@@ -15,10 +15,10 @@ const PUBLISHED = 'schema/meter-template.schema.json';
  * @throws HelioError HELIO-6103 with file, line and column
  */
 export function parseTemplate(source: string, file: string): MeterTemplate {
-  if (source.length > TEMPLATE_BYTES)
+  if (source.length > MAX_TEMPLATE_BYTES)
     throw new HelioError(
       'HELIO-6103',
-      `${file} has ${source.length} characters; ${TEMPLATE_BYTES} at most.`,
+      `${file} has ${source.length} characters; ${MAX_TEMPLATE_BYTES} at most.`,
       `See ${PUBLISHED} for the template format.`,
     );
   return parseYaml(source, {
@@ -69,10 +69,10 @@ export function readTemplate(nameOrFile: string): MeterTemplate {
 function parse(file: string, shown: string): MeterTemplate {
   let source: string;
   try {
-    if (statSync(file).size > TEMPLATE_BYTES)
+    if (statSync(file).size > MAX_TEMPLATE_BYTES)
       throw new HelioError(
         'HELIO-6103',
-        `${shown} is larger than ${TEMPLATE_BYTES} bytes.`,
+        `${shown} is larger than ${MAX_TEMPLATE_BYTES} bytes.`,
         'Check that it is the right file.',
       );
     source = decodeYaml(readFileSync(file), { name: `The template ${shown}`, code: 'HELIO-6103' });

@@ -6,7 +6,7 @@ import type { MeterTemplate } from './schema.ts';
 export type Setting = string | number | boolean;
 export type Settings = Readonly<Record<string, Setting>>;
 
-export interface Filled {
+export interface FilledTemplate {
   readonly template: MeterTemplate;
   /** The owner's sign override, applied on top of the template's sign. */
   signOf(quantity: Quantity): 1 | -1;
@@ -23,7 +23,7 @@ export interface Filled {
  *
  * @throws HelioError HELIO-6103 for a missing, unknown or invalid setting
  */
-export function filledIn(template: MeterTemplate, settings: Settings): Filled {
+export function fillTemplate(template: MeterTemplate, settings: Settings): FilledTemplate {
   const given = new Map(Object.entries(settings));
   const signs = takeSigns(given, template.name);
   if (Object.hasOwn(template.settings, 'port')) splitPort(given, template.name);
@@ -113,7 +113,7 @@ const POWERS: readonly string[] = QUANTITIES.filter((quantity) => QUANTITY_UNITS
 function signsFor(
   { name, values }: MeterTemplate,
   signs: ReadonlyMap<string, 1 | -1>,
-): Pick<Filled, 'signOf' | 'warnings'> {
+): Pick<FilledTemplate, 'signOf' | 'warnings'> {
   const powers =
     values === 'energy-dashboard' ? POWERS : values.map(({ quantity }) => quantity).filter((q) => POWERS.includes(q));
   const signed = powers.filter((quantity) => SIGNED.has(quantity as Quantity));

@@ -1,7 +1,7 @@
 import { WebSocket } from 'ws';
 import { z } from 'zod';
 import { HelioError } from '../../util/errors.ts';
-import { late, refused, unreachable, unusable, within } from '../core/fault.ts';
+import { meterRefused, meterTimeout, unreachable, unusableResponse, within } from '../core/fault.ts';
 import { webSocketUrls } from './home-assistant-address.ts';
 
 /** An entity's state, which Home Assistant always stores as a string. */
@@ -99,7 +99,9 @@ export class HomeAssistantClient {
     for (const url of urls) {
       const client = new HomeAssistantClient(device, url, selfSigned, timeoutMs);
       try {
-        await within(client.#signIn(token), timeoutMs, () => late(device, url.host, 'accept the login', timeoutMs));
+        await within(client.#signIn(token), timeoutMs, () =>
+          meterTimeout(device, url.host, 'accept the login', timeoutMs),
+        );
         return client;
       } catch (error) {
         client.close();
@@ -171,7 +173,7 @@ export class HomeAssistantClient {
       const parsed = message.safeParse(jsonOf(String(data)));
       if (!parsed.success) {
         this.#fail(
-          unusable(this.#device, 'the server does not speak the Home Assistant protocol', 'Check the address.'),
+          unusableResponse(this.#device, 'the server does not speak the Home Assistant protocol', 'Check the address.'),
         );
         this.close();
         return;
@@ -182,7 +184,7 @@ export class HomeAssistantClient {
       else if (type === 'auth_invalid')
         this.#settle(
           0,
-          refused(
+          meterRefused(
             this.#device,
             this.#host,
             String(parsed.data.message ?? 'the token').slice(0, 200),
@@ -204,7 +206,7 @@ export class HomeAssistantClient {
       else
         this.#settle(
           id,
-          error?.code === 'not_found' ? new NotFound(what) : unusable(this.#device, `it refused: ${what}`),
+          error?.code === 'not_found' ? new NotFound(what) : unusableResponse(this.#device, `it refused: ${what}`),
         );
     }
   }
@@ -231,7 +233,7 @@ export class HomeAssistantClient {
     this.#pending.set(id, { resolve, reject });
     this.#socket.send(JSON.stringify({ id, ...command }));
     return within(promise, this.#timeoutMs, () => {
-      const error = late(this.#device, this.#host, `answer ${command.type}`, this.#timeoutMs);
+      const error = meterTimeout(this.#device, this.#host, `answer ${command.type}`, this.#timeoutMs);
       this.#fail(error);
       this.close();
       return error;

@@ -1,4 +1,4 @@
-import { MissingValue, unusable } from '../core/fault.ts';
+import { MissingValue, unusableResponse } from '../core/fault.ts';
 import { converted, deviceUnit, QUANTITY_UNITS, unitFits } from '../core/reading.ts';
 import { numberOf } from '../template/evaluate.ts';
 import type { TemplateOf, TermOf } from '../template/schema.ts';
@@ -59,7 +59,7 @@ export function openHomeAssistant(template: Template): HomeAssistantTransport {
       const answer = await (await connected()).energyPreferences();
       const dashboard = readDashboard(answer);
       if (dashboard === undefined || dashboard.values.length === 0)
-        throw unusable(
+        throw unusableResponse(
           name,
           ['its Energy settings contain no usable sensor', ...(dashboard?.notes ?? [])].join('. ').replace(/\.$/, ''),
           'Configure grid, solar and battery under Settings → Dashboards → Energy, or use the template home-assistant-entities.',
@@ -82,7 +82,7 @@ export function openHomeAssistant(template: Template): HomeAssistantTransport {
         if (other?.unit === QUANTITY_UNITS[quantity]) return value * other.factor;
         const own = known.unit === undefined ? undefined : deviceUnit(known.unit);
         if (own === undefined || !unitFits(quantity, own))
-          throw unusable(
+          throw unusableResponse(
             name,
             `${entity} is in ${known.unit ?? 'no unit'}, and ${quantity} is in ${QUANTITY_UNITS[quantity]}`,
             'Choose a sensor for this quantity, or set the unit in a custom template.',

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { HelioError } from '../../util/errors.ts';
-import { MissingValue, refused, unusable } from '../core/fault.ts';
-import { inText } from '../template/evaluate.ts';
+import { MissingValue, meterRefused, unusableResponse } from '../core/fault.ts';
+import { numberInText } from '../template/evaluate.ts';
 import { at, parsePath } from '../template/json-path.ts';
 import type { TemplateOf, TermOf } from '../template/schema.ts';
 import { digestAnswer } from './digest.ts';
@@ -30,11 +30,11 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
       headers: { 'content-type': 'application/json', accept: 'application/json' },
       body: JSON.stringify(body),
     });
-    if (answer.status >= 400) throw refused(name, base.host, `login returned HTTP ${answer.status}`, REMEDY);
+    if (answer.status >= 400) throw meterRefused(name, base.host, `login returned HTTP ${answer.status}`, REMEDY);
     const headers: Record<string, string> = {};
     if (token !== undefined) {
       const found = at(jsonOf(answer.body), parsePath(token)!);
-      if (typeof found !== 'string') throw unusable(name, `the login response has no ${token}`);
+      if (typeof found !== 'string') throw unusableResponse(name, `the login response has no ${token}`);
       headers.authorization = `Bearer ${found}`;
     }
     const set = answer.headers['set-cookie'] ?? [];
@@ -78,9 +78,9 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
       session = undefined;
       answer = await get(path);
     }
-    if (denied()) throw refused(name, base.host, `${shown(path)} returned HTTP ${answer.status}`, REMEDY);
+    if (denied()) throw meterRefused(name, base.host, `${shown(path)} returned HTTP ${answer.status}`, REMEDY);
     if (answer.status >= 300 && answer.status < 400)
-      throw unusable(
+      throw unusableResponse(
         name,
         `${shown(path)} redirects (${answer.status} to ${String(answer.headers.location).slice(0, 200)})`,
         'Configure that address instead; it may need https.',
@@ -92,7 +92,7 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
         'The device may be busy. The request is retried with backoff.',
       );
     if (answer.status === 404) throw new MissingValue(name, `${shown(path)} returned HTTP 404`);
-    if (answer.status !== 200) throw unusable(name, `${shown(path)} returned HTTP ${answer.status}`);
+    if (answer.status !== 200) throw unusableResponse(name, `${shown(path)} returned HTTP ${answer.status}`);
     return answer.body;
   };
 
@@ -102,7 +102,7 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
       return async ({ get: path, path: inJson, ...words }) => {
         const body = bodies.get(path) ?? fetchBody(path);
         bodies.set(path, body);
-        return inText(await body, inJson, words, name, shown(path));
+        return numberInText(await body, inJson, words, name, shown(path));
       };
     },
     async close() {},

@@ -1,7 +1,7 @@
 import { connect, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { HelioError } from '../../util/errors.ts';
-import { late, MissingValue, unreachable, unusable } from '../core/fault.ts';
+import { MissingValue, meterTimeout, unreachable, unusableResponse } from '../core/fault.ts';
 
 const HEADER_BYTES = 7;
 const MAX_FRAME_BYTES = 260;
@@ -111,7 +111,7 @@ export class ModbusClient {
       const remedy = 'Check model and firmware against the template.';
       throw error.exception === ILLEGAL_DATA_ADDRESS
         ? new MissingValue(this.#device, `at ${this.#address} it ${refusal}`, remedy)
-        : unusable(this.#device, `at ${this.#address} it ${refusal}`, remedy);
+        : unusableResponse(this.#device, `at ${this.#address} it ${refusal}`, remedy);
     }
   }
 
@@ -119,7 +119,7 @@ export class ModbusClient {
     const { promise, resolve, reject } = Promise.withResolvers<Socket>();
     const socket = connect({ host: this.#host, port: this.#port, noDelay: true });
     const timer = setTimeout(() => {
-      reject(late(this.#device, this.#address, 'accept a connection', this.#timeoutMs));
+      reject(meterTimeout(this.#device, this.#address, 'accept a connection', this.#timeoutMs));
       socket.destroy();
     }, this.#timeoutMs);
     socket.once('connect', () => {
@@ -143,7 +143,12 @@ export class ModbusClient {
     const timer = setTimeout(
       () =>
         reject(
-          late(this.#device, this.#address, `answer ${what} (a wrong unit id also causes a timeout)`, this.#timeoutMs),
+          meterTimeout(
+            this.#device,
+            this.#address,
+            `answer ${what} (a wrong unit id also causes a timeout)`,
+            this.#timeoutMs,
+          ),
         ),
       this.#timeoutMs,
     );
@@ -156,7 +161,10 @@ export class ModbusClient {
         reject(
           error instanceof ModbusException
             ? error
-            : unusable(this.#device, `at ${this.#address} it answered ${what} with ${(error as Error).message}`),
+            : unusableResponse(
+                this.#device,
+                `at ${this.#address} it answered ${what} with ${(error as Error).message}`,
+              ),
         );
       }
     };

@@ -1,7 +1,7 @@
 import type { MqttClient } from 'mqtt';
 import { HelioError } from '../../util/errors.ts';
-import { late, MissingValue, refused, unreachable, unusable, within } from '../core/fault.ts';
-import { inText, termsOf } from '../template/evaluate.ts';
+import { MissingValue, meterRefused, meterTimeout, unreachable, unusableResponse, within } from '../core/fault.ts';
+import { numberInText, termsOf } from '../template/evaluate.ts';
 import type { TemplateOf, TermOf } from '../template/schema.ts';
 import type { Transport } from './transport.ts';
 
@@ -71,15 +71,15 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
       for (const wake of waiting.get(topic) ?? []) wake();
     });
     try {
-      await within(connected, timeoutMs, () => late(name, hostOf(url), 'accept a connection', timeoutMs));
+      await within(connected, timeoutMs, () => meterTimeout(name, hostOf(url), 'accept a connection', timeoutMs));
       await within(opening.subscribeAsync([...topics]), timeoutMs, () =>
-        late(name, hostOf(url), 'subscribe', timeoutMs),
+        meterTimeout(name, hostOf(url), 'subscribe', timeoutMs),
       );
     } catch (error) {
       drop();
       const { code } = error as { code?: unknown };
       throw typeof code === 'number' && DENIED.has(code)
-        ? refused(name, hostOf(url), (error as Error).message, 'Check user and password of the broker.')
+        ? meterRefused(name, hostOf(url), (error as Error).message, 'Check user and password of the broker.')
         : unreachable(name, hostOf(url), error);
     }
     if (keepAlive !== undefined) {
@@ -130,17 +130,17 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
       return async ({ topic, path, ...words }, { aged, isCondition }) => {
         const { text, atMs } = await (words.optional === true ? ifPublished : firstOf)(topic, until);
         // An empty message deletes the topic, and is never repeated.
-        if (isCondition === true || text === '') return inText(text, path, words, name, topic);
+        if (isCondition === true || text === '') return numberInText(text, path, words, name, topic);
         const ageMs = Math.max(0, clock() - atMs);
         const ageS = Math.round(ageMs / 1_000);
         aged?.(ageMs);
         if (ageS > template.staleAfterS)
-          throw unusable(
+          throw unusableResponse(
             name,
             `the last message on ${topic} is ${ageS} s old`,
             'The broker is reachable; check that the device is online.',
           );
-        return inText(text, path, words, name, topic);
+        return numberInText(text, path, words, name, topic);
       };
     },
     async close() {

@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net';
 import { HelioError } from '../../util/errors.ts';
-import { late, refused, unreachable, unusable } from '../core/fault.ts';
+import { meterRefused, meterTimeout, unreachable, unusableResponse } from '../core/fault.ts';
 
 const MAX_LINE_LENGTH = 2_000;
 
@@ -34,7 +34,7 @@ export class NutClient {
     const { promise, resolve, reject } = Promise.withResolvers<NutClient>();
     const socket = connect({ host, port, noDelay: true });
     const timer = setTimeout(() => {
-      reject(late(device, address, 'accept a connection', timeoutMs));
+      reject(meterTimeout(device, address, 'accept a connection', timeoutMs));
       socket.destroy();
     }, timeoutMs);
     socket.once('error', (error) => {
@@ -57,7 +57,12 @@ export class NutClient {
     for (const line of [`USERNAME ${quoted(user)}`, `PASSWORD ${quoted(password)}`]) {
       const answer = await this.#request(line);
       if (answer.startsWith('ERR'))
-        throw refused(this.#device, this.#address, answer, 'Check user and password in upsd.users of that machine.');
+        throw meterRefused(
+          this.#device,
+          this.#address,
+          answer,
+          'Check user and password in upsd.users of that machine.',
+        );
     }
   }
 
@@ -74,7 +79,7 @@ export class NutClient {
       case 'VAR-NOT-SUPPORTED':
         return undefined;
       case 'UNKNOWN-UPS':
-        throw unusable(
+        throw unusableResponse(
           this.#device,
           `there is no UPS ${ups} at ${this.#address}`,
           'UPS names are the [sections] of ups.conf, and `upsc -l` lists them. Choose one with --set ups=NAME.',
@@ -87,14 +92,14 @@ export class NutClient {
           'Check its cable, and its driver: systemctl status nut-driver.',
         );
       case 'ACCESS-DENIED':
-        throw refused(
+        throw meterRefused(
           this.#device,
           this.#address,
           answer,
           'Allow this machine access: LISTEN in upsd.conf, users in upsd.users.',
         );
       default:
-        throw unusable(
+        throw unusableResponse(
           this.#device,
           `it answered ${JSON.stringify(answer.slice(0, 100))}`,
           'Check that this is a NUT server.',
@@ -111,7 +116,9 @@ export class NutClient {
     const { promise, resolve, reject } = Promise.withResolvers<string>();
     this.#waiting = { resolve, reject };
     const timer = setTimeout(() => {
-      this.#fail(late(this.#device, this.#address, `answer ${line.split(' ').slice(0, 2).join(' ')}`, this.#timeoutMs));
+      this.#fail(
+        meterTimeout(this.#device, this.#address, `answer ${line.split(' ').slice(0, 2).join(' ')}`, this.#timeoutMs),
+      );
       this.close();
     }, this.#timeoutMs);
     this.#socket.write(`${line}\n`);
@@ -123,7 +130,9 @@ export class NutClient {
     const end = this.#received.indexOf('\n');
     if (end < 0) {
       if (this.#received.length > MAX_LINE_LENGTH) {
-        this.#fail(unusable(this.#device, `it sent ${this.#received.length} characters without an end of line`));
+        this.#fail(
+          unusableResponse(this.#device, `it sent ${this.#received.length} characters without an end of line`),
+        );
         this.close();
       }
       return;

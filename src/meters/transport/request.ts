@@ -1,6 +1,6 @@
 import http from 'node:http';
 import https from 'node:https';
-import { late, unreachable } from '../core/fault.ts';
+import { meterTimeout, unreachable } from '../core/fault.ts';
 
 export interface Answer {
   readonly status: number;
@@ -52,7 +52,7 @@ export function request(device: string, url: URL, options: Request): Promise<Ans
   );
   // A total timeout, not an idle timeout, so that a slow trickle of bytes cannot block forever.
   const timer = setTimeout(() => {
-    reject(late(device, url.host, `answer ${url.pathname}`, timeoutMs));
+    reject(meterTimeout(device, url.host, `answer ${url.pathname}`, timeoutMs));
     sent.destroy();
   }, timeoutMs);
   sent.on('error', (error) => reject(unreachable(device, url.host, error)));

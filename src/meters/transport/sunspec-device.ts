@@ -1,15 +1,15 @@
-import { MissingValue, unusable } from '../core/fault.ts';
+import { MissingValue, unusableResponse } from '../core/fault.ts';
 import { numberOf } from '../template/evaluate.ts';
 import type { TermOf } from '../template/schema.ts';
 import {
   findModels,
-  type ModelPlace,
   MPPT_MODEL,
   type MpptModule,
   mpptModules,
   pointOf,
   type ReadHolding,
   readModel,
+  type SunSpecModelLocation,
 } from './sunspec.ts';
 
 type Term = Extract<TermOf<'modbus'>, { sunspec: unknown }>;
@@ -22,7 +22,7 @@ const BATTERY_MODELS: readonly number[] = [713, 802];
 export class SunSpecDevice {
   readonly #name: string;
   readonly #read: ReadHolding;
-  #models: readonly ModelPlace[] | undefined;
+  #models: readonly SunSpecModelLocation[] | undefined;
   readonly #blocks = new Map<number, Promise<readonly number[]>>();
   #notes: readonly string[] = [];
 
@@ -87,18 +87,21 @@ export class SunSpecDevice {
     return STORAGE.offsets.some((offset) => (pointOf(this.#name, storage, words, { offset, type: 'uint16' }) ?? 0) > 0);
   }
 
-  async #find(ids: readonly number[]): Promise<ModelPlace | undefined> {
+  async #find(ids: readonly number[]): Promise<SunSpecModelLocation | undefined> {
     this.#models ??= await findModels(this.#name, this.#read);
     return this.#models.find(({ id }) => ids.includes(id));
   }
 
-  async #words(model: ModelPlace): Promise<readonly number[]> {
+  async #words(model: SunSpecModelLocation): Promise<readonly number[]> {
     const block = this.#blocks.get(model.address) ?? readModel(model, this.#read);
     this.#blocks.set(model.address, block);
     const words = await block;
     if (words[0] === model.id) return words;
     this.forgetModels();
     this.#blocks.clear();
-    throw unusable(this.#name, `its SunSpec models have changed: found ${words[0]} at the address of ${model.id}`);
+    throw unusableResponse(
+      this.#name,
+      `its SunSpec models have changed: found ${words[0]} at the address of ${model.id}`,
+    );
   }
 }

@@ -1,5 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
-import { MissingValue, unusable } from '../core/fault.ts';
+import { MissingValue, unusableResponse } from '../core/fault.ts';
 import { decodeRegisters, REGISTER_TYPES, type RegisterType } from '../template/registers.ts';
 
 /** Possible base addresses of a SunSpec map (SunSpec Device Information Model Specification 1.1, §6.1). */
@@ -13,7 +13,7 @@ const HEADER = 2;
 const CHUNK = 120;
 
 /** Location of a SunSpec model in the register map. */
-export interface ModelPlace {
+export interface SunSpecModelLocation {
   readonly id: number;
   /** Address of the model id, which is followed by the length and the points. */
   readonly address: number;
@@ -29,9 +29,9 @@ export type ReadHolding = (address: number, count: number) => Promise<readonly n
  *
  * @throws HelioError HELIO-6102 if there is no SunSpec map or the chain does not end
  */
-export async function findModels(device: string, read: ReadHolding): Promise<readonly ModelPlace[]> {
+export async function findModels(device: string, read: ReadHolding): Promise<readonly SunSpecModelLocation[]> {
   const base = await findBase(device, read);
-  const models: ModelPlace[] = [];
+  const models: SunSpecModelLocation[] = [];
   let address = base + MARKER.length;
   while (models.length < MAX_MODELS && address + HEADER <= 0x1_0000) {
     // Some devices end the chain without the marker.
@@ -43,7 +43,7 @@ export async function findModels(device: string, read: ReadHolding): Promise<rea
     models.push({ id, address, size: HEADER + length });
     address += HEADER + length;
   }
-  throw unusable(device, `its SunSpec model chain has no end marker after ${models.length} models`);
+  throw unusableResponse(device, `its SunSpec model chain has no end marker after ${models.length} models`);
 }
 
 async function findBase(device: string, read: ReadHolding): Promise<number> {
@@ -55,7 +55,7 @@ async function findBase(device: string, read: ReadHolding): Promise<number> {
       if (!(error instanceof HelioError) || error.code !== 'HELIO-6102') throw error;
     }
   }
-  throw unusable(
+  throw unusableResponse(
     device,
     `there is no SunSpec map at ${BASES.join(', ')}`,
     'Enable SunSpec (not only Modbus) in the device settings, and check the unit id.',
@@ -63,7 +63,10 @@ async function findBase(device: string, read: ReadHolding): Promise<number> {
 }
 
 /** Reads all registers of a model, including id and length. */
-export async function readModel({ address, size }: ModelPlace, read: ReadHolding): Promise<readonly number[]> {
+export async function readModel(
+  { address, size }: SunSpecModelLocation,
+  read: ReadHolding,
+): Promise<readonly number[]> {
   const words: number[] = [];
   while (words.length < size) words.push(...(await read(address + words.length, Math.min(CHUNK, size - words.length))));
   return words;
@@ -83,18 +86,18 @@ export interface SunSpecPoint {
  */
 export function pointOf(
   device: string,
-  { id }: ModelPlace,
+  { id }: SunSpecModelLocation,
   words: readonly number[],
   { offset, type, scaleFactor }: SunSpecPoint,
 ): number | null {
   const size = REGISTER_TYPES[type].words;
   if (Math.max(offset + size, (scaleFactor ?? 0) + 1) > words.length)
-    throw unusable(device, `its SunSpec model ${id} has ${words.length} registers, and none at ${offset}`);
+    throw unusableResponse(device, `its SunSpec model ${id} has ${words.length} registers, and none at ${offset}`);
   const raw = decodeRegisters(words.slice(offset, offset + size), type, { noneBits: true });
   if (raw === null || scaleFactor === undefined) return raw;
   const power = decodeRegisters([words[scaleFactor]!], 'int16', { noneBits: true });
   if (power === null || Math.abs(power) > 10)
-    throw unusable(device, `the scale factor of its SunSpec model ${id} is ${power ?? 'not implemented'}`);
+    throw unusableResponse(device, `the scale factor of its SunSpec model ${id} is ${power ?? 'not implemented'}`);
   // Dividing by 10ⁿ is exact where multiplying by 10⁻ⁿ is not: 501 × 0.1 is 50.1, 1234 × 0.01 is not 12.34.
   return power < 0 ? raw / 10 ** -power : raw * 10 ** power;
 }

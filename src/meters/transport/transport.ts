@@ -1,7 +1,7 @@
 import type { DeviceUnit, Quantity } from '../core/reading.ts';
 
 /** Context for reading a term. */
-export interface Wanted {
+export interface TermContext {
   readonly quantity: Quantity;
   /** The device's unit. If undefined, the device reports its unit and the transport converts the value. */
   readonly unit?: DeviceUnit | undefined;
@@ -12,7 +12,7 @@ export interface Wanted {
 }
 
 /** Reads one term. Returns null if the device reports "not available"; throws on failure. */
-export type ReadWanted<T> = (term: T, context: Wanted) => Promise<number | null>;
+export type TermReader<T> = (term: T, context: TermContext) => Promise<number | null>;
 
 /** A connection to one device. */
 export interface Transport<T> {
@@ -21,7 +21,7 @@ export interface Transport<T> {
    *
    * @throws HelioError HELIO-6101, 6104 or 6105 if the device is unreachable, refuses access or times out
    */
-  poll(): Promise<ReadWanted<T>>;
+  poll(): Promise<TermReader<T>>;
   /** Warnings for the owner; complete after the first poll. */
   readonly notes?: readonly string[];
   close(): Promise<void>;

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
 import { openSafetensors, writeSafetensors } from '../tensor/safetensors-file.ts';
 import { LazyArrays, lazySources, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
@@ -31,7 +31,7 @@ export function saveAdapter(folder: string, model: LanguageConfig, parameters: P
     inference_mode: true,
   };
   const tensors = adapters.map(({ name, shape }) => [PREFIX + name, sourceOf(parameters, name, shape)] as const);
-  writeWhole(path.join(folder, 'adapter_config.json'), `${JSON.stringify(config, null, 2)}\n`);
+  writeFileAtomic(path.join(folder, 'adapter_config.json'), `${JSON.stringify(config, null, 2)}\n`);
   writeSafetensors(path.join(folder, 'adapter_model.safetensors'), new Map(tensors));
 }
 

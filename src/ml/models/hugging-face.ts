@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import type { ParameterArrays, ParameterSpec } from '../tensor/parameters.ts';
 import { FLOAT_TYPES, type Safetensors } from '../tensor/safetensors.ts';
 import { openSafetensors } from '../tensor/safetensors-file.ts';
@@ -44,7 +44,7 @@ export function saveWeights(
   shardBytes: number = SHARD_BYTES,
 ): void {
   const specs = parametersOf(withoutLora(model));
-  writeWhole(path.join(folder, 'config.json'), json(huggingFaceConfigOf(model, tokenIds)));
+  writeFileAtomic(path.join(folder, 'config.json'), json(huggingFaceConfigOf(model, tokenIds)));
   writeShards(folder, new Map(specs.map(({ name, shape }) => [name, sourceOf(parameters, name, shape)])), shardBytes);
 }
 

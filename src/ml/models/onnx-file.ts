@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { writePieces, writeWhole } from '../../util/files.ts';
+import { writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
 import type { Graph } from '../engine/graph.ts';
 import { type ExternalWeights, MAX_ONNX_BYTES, toOnnx } from '../engine/onnx.ts';
 import { elementsOf } from '../tensor/parameters.ts';
@@ -25,10 +25,10 @@ export function saveOnnx(
 ): void {
   const used = new Map([...weights.sources].filter(([input]) => graph.inputs.some((value) => value.name === input)));
   const bytes = [...used.values()].reduce((sum, source) => sum + 4 * elementsOf(source), 0);
-  if (bytes <= mostBytes) return writeWhole(file, toOnnx(graph, name, undefined, new Map(weights)));
+  if (bytes <= mostBytes) return writeFileAtomic(file, toOnnx(graph, name, undefined, new Map(weights)));
   const external = layOut(`${path.basename(file)}.data`, used);
-  writePieces(`${file}.data`, piecesOf(used));
-  writeWhole(file, toOnnx(graph, name, undefined, undefined, external));
+  writePiecesAtomic(`${file}.data`, piecesOf(used));
+  writeFileAtomic(file, toOnnx(graph, name, undefined, undefined, external));
 }
 
 const aligned = (bytes: number): number => Math.ceil(bytes / ALIGNMENT) * ALIGNMENT;

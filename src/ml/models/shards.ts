@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { elementsOf } from '../tensor/parameters.ts';
 import { writeSafetensors } from '../tensor/safetensors-file.ts';
 import type { TensorSource } from '../tensor/tensor-source.ts';
@@ -33,7 +33,7 @@ export function writeShards(folder: string, tensors: Tensors, shardBytes: number
   }
   const bytes = [...tensors.values()].reduce((sum, tensor) => sum + bytesOf(tensor), 0);
   const index = { metadata: { total_size: bytes }, weight_map: map };
-  writeWhole(path.join(folder, INDEX), `${JSON.stringify(index, null, 2)}\n`);
+  writeFileAtomic(path.join(folder, INDEX), `${JSON.stringify(index, null, 2)}\n`);
   removeOthers(folder, new Set(names));
 }
 

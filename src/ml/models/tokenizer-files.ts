@@ -3,7 +3,7 @@ import path from 'node:path';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import { BESIDE, type FilesBeside } from '../../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../../data/tokenizer.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import type { LanguageConfig, TokenIds } from './model.ts';
 import { requireTokenizerFile } from './model-folder.ts';
 import { readText } from './shards.ts';
@@ -46,7 +46,8 @@ export function saveTokenizer(
     ...beside,
     'tokenizer.json': tokenizerJson,
   };
-  for (const [name, text] of Object.entries(withStopTokens(all, tokenizer))) writeWhole(path.join(folder, name), text);
+  for (const [name, text] of Object.entries(withStopTokens(all, tokenizer)))
+    writeFileAtomic(path.join(folder, name), text);
 }
 
 /** The numbers of the tokens that begin and end a text, as `config.json` has them. */

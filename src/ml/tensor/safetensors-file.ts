@@ -1,5 +1,5 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
-import { writePieces } from '../../util/files.ts';
+import { writePiecesAtomic } from '../../util/files.ts';
 import { type ByteSource, damaged, openBytes, type Safetensors } from './safetensors.ts';
 import { layOutSafetensors } from './safetensors-layout.ts';
 import type { TensorSource } from './tensor-source.ts';
@@ -52,5 +52,5 @@ export function writeSafetensors(
   tensors: ReadonlyMap<string, TensorSource>,
   metadata?: Readonly<Record<string, string>>,
 ): void {
-  writePieces(file, layOutSafetensors(tensors, metadata).pieces());
+  writePiecesAtomic(file, layOutSafetensors(tensors, metadata).pieces());
 }

@@ -1,6 +1,6 @@
 import { BlockList, isIPv6 } from 'node:net';
 import { networkInterfaces } from 'node:os';
-import { countedAs } from '../address.ts';
+import { rateLimitKey } from '../address.ts';
 
 /**
  * Rate-limits guesses of a join code, which has {@link CODE_BITS} bits. Every exchange counts as a guess when it
@@ -48,7 +48,7 @@ export class GuessLimiter {
   /** @returns the guess, which counts as wrong until refunded, or the seconds to wait */
   take(address: string, nowMs: number): Guess | { readonly afterS: number } {
     this.#forget(nowMs);
-    const block = countedAs(address);
+    const block = rateLimitKey(address);
     const guesser = this.#guessers.get(block) ?? { fullMs: 0, wrong: 0, lastMs: nowMs };
     const lane = guesser.wrong < KNOWN_AFTER ? 'fresh' : 'known';
     const shared = this.#lanes[lane];

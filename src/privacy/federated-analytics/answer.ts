@@ -1,4 +1,4 @@
-import { isNumbers, type Question, type QuestionColumn } from '../../protocol/run-file/question.ts';
+import { isNumericColumn, type Question, type QuestionColumn } from '../../protocol/run-file/question.ts';
 import {
   COUNTED,
   centreOf,
@@ -95,7 +95,7 @@ export function answerOf(question: Question, totals: Float64Array): Answer {
     minCount: least,
     ...(added === undefined ? {} : { privacy: { epsilon: added.epsilon, delta: added.delta } }),
     columns: Object.entries(question.columns).map(([name, column]) =>
-      isNumbers(column)
+      isNumericColumn(column)
         ? numbersAnswer(name, column, least, (kind) => totalsOf(name, kind))
         : categoriesAnswer(name, column.categories, least, totalsOf(name, 'categories')),
     ),

@@ -1,4 +1,4 @@
-import { isNumbers, type Question, type QuestionColumn } from '../../protocol/run-file/question.ts';
+import { isNumericColumn, type Question, type QuestionColumn } from '../../protocol/run-file/question.ts';
 import { epsilonOf, noiseFor } from '../differential/accountant.ts';
 
 /**
@@ -47,7 +47,7 @@ export function measuresOf({ columns, differentialPrivacy }: Question): readonly
     first += cells;
   };
   for (const [name, column] of Object.entries(columns)) {
-    if (!isNumbers(column)) {
+    if (!isNumericColumn(column)) {
       add(name, 'categories', column.categories.length + OTHERWISE.length, 1);
       continue;
     }
@@ -62,7 +62,8 @@ export function measuresOf({ columns, differentialPrivacy }: Question): readonly
   return measures;
 }
 
-export const hasDeviation = (column: QuestionColumn): boolean => isNumbers(column) && (column.deviation ?? column.mean);
+export const hasDeviation = (column: QuestionColumn): boolean =>
+  isNumericColumn(column) && (column.deviation ?? column.mean);
 
 const scaleFor = (most: number, digits: number): number => 2 ** (digits - Math.ceil(Math.log2(most)));
 

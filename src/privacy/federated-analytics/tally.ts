@@ -1,4 +1,4 @@
-import { isNumbers, type Question } from '../../protocol/run-file/question.ts';
+import { isNumericColumn, type Question } from '../../protocol/run-file/question.ts';
 import { DiscreteGaussian } from '../differential/discrete-gaussian.ts';
 import { COUNTED, centreOf, type Measure, measuresOf, noiseOf, numbersIn, SITES, siteDeviation } from './measures.ts';
 
@@ -16,7 +16,7 @@ export function tally(question: Question, columns: ReadonlyMap<string, Values>):
     const column = question.columns[measure.column]!;
     const values = columns.get(measure.column)!;
     const cells = numbers.subarray(measure.first, measure.first + measure.cells);
-    if (isNumbers(column)) addNumbers(cells, measure, column, values as readonly (number | null)[]);
+    if (isNumericColumn(column)) addNumbers(cells, measure, column, values as readonly (number | null)[]);
     else addCategories(cells, measure, column.categories, values as readonly (string | null)[]);
   }
   return numbers;

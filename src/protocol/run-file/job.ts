@@ -60,6 +60,6 @@ export function readJob(given: Readonly<Record<string, unknown>>): {
 }
 
 /** A federated analytics job: it queries the sites' tables and trains no model. */
-export type Asking = Job & { readonly question: Question };
+export type AnalyticsJob = Job & { readonly question: Question };
 
-export const isQuestion = (job: Job): job is Asking => job.question !== undefined;
+export const isQuestion = (job: Job): job is AnalyticsJob => job.question !== undefined;

@@ -55,4 +55,4 @@ export const marketSchema = z.strictObject({
     .optional()
     .describe("Rent islands only in this daily time range, in the tenant's local time, such as 22:00-06:00."),
 });
-export type MarketWishes = z.output<typeof marketSchema>;
+export type MarketRequirements = z.output<typeof marketSchema>;

@@ -81,4 +81,4 @@ export const questionSchema = z
 export type Question = z.output<typeof questionSchema>;
 export type QuestionColumn = Question['columns'][string];
 
-export const isNumbers = (column: QuestionColumn): column is z.output<typeof numberColumn> => 'range' in column;
+export const isNumericColumn = (column: QuestionColumn): column is z.output<typeof numberColumn> => 'range' in column;

@@ -184,7 +184,7 @@ const stopSchema = z
 const ASYNC_INTERVAL_NOTE = 'With `pull: due`, the interval is at least a quarter of the number of islands.';
 
 /** Default intervals of validation and checkpoints, in merges. */
-export const USUAL_MERGES = { evaluation: 2, checkpoints: 5 } as const;
+export const DEFAULT_MERGE_INTERVALS = { evaluation: 2, checkpoints: 5 } as const;
 
 const everyMerges = (what: string, defaultMerges: number) =>
   count(1_000_000)
@@ -194,12 +194,12 @@ const everyMerges = (what: string, defaultMerges: number) =>
     );
 
 const evaluationSchema = z.strictObject({
-  everyMerges: everyMerges('Validate', USUAL_MERGES.evaluation),
+  everyMerges: everyMerges('Validate', DEFAULT_MERGE_INTERVALS.evaluation),
   tokens: count(100_000_000).default(32_768).describe('Number of held-out tokens or examples per validation.'),
 });
 
 const checkpointsSchema = z.strictObject({
-  everyMerges: everyMerges('Save a checkpoint', USUAL_MERGES.checkpoints),
+  everyMerges: everyMerges('Save a checkpoint', DEFAULT_MERGE_INTERVALS.checkpoints),
   keep: count(1_000).default(2).describe('Number of most recent checkpoints to keep.'),
 });
 
@@ -413,10 +413,10 @@ export const jobSchema = z
       clipNorm: positive.default(1),
     }),
     evaluation: evaluationSchema
-      .extend({ everyMerges: count(1_000_000).default(USUAL_MERGES.evaluation) })
+      .extend({ everyMerges: count(1_000_000).default(DEFAULT_MERGE_INTERVALS.evaluation) })
       .prefault({}),
     checkpoints: checkpointsSchema
-      .extend({ everyMerges: count(1_000_000).default(USUAL_MERGES.checkpoints) })
+      .extend({ everyMerges: count(1_000_000).default(DEFAULT_MERGE_INTERVALS.checkpoints) })
       .prefault({}),
     // Coordinators of earlier versions omit the keys that have defaults here.
     outer: z.strictObject({

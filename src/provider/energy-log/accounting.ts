@@ -1,5 +1,4 @@
 import {
-  type About,
   type AverageIntensity,
   accountAfter,
   type EnergyInterval,
@@ -13,6 +12,7 @@ import {
   type MeasuredHome,
   type MeteredStep,
   openAccount,
+  type RecordMetadata,
   sourcesOf,
   type Tariff,
   withMeter,
@@ -26,7 +26,7 @@ import type { GovernedSpan } from '../../island/features/energy/governor.ts';
 import type { Quantity } from '../../meters/index.ts';
 
 /** Inputs that energy accounting needs in addition to the governor's intervals. */
-export interface Known {
+export interface AccountingInputs {
   /** Origin of a fresh meter reading; undefined if the quantity is not measured. */
   measured(quantity: Quantity): Origin | undefined;
   average(atMs: number): AverageIntensity;
@@ -40,9 +40,9 @@ export interface Known {
 const MAX_INTERVAL_MS = 60_000;
 
 /** Energy accounting for a real site: the energy used for training, its sources and its emissions. */
-export class SiteBooks {
+export class SiteEnergyAccounting {
   readonly #site: Site;
-  readonly #inputs: Known;
+  readonly #inputs: AccountingInputs;
   readonly #home: Home;
   readonly #emit: (record: EnergyInterval) => void;
   #account: HomeAccount | undefined;
@@ -51,7 +51,7 @@ export class SiteBooks {
   /** Tokens trained since the last interval. */
   #tokens = 0;
 
-  constructor(site: Site, inputs: Known, emit: (record: EnergyInterval) => void) {
+  constructor(site: Site, inputs: AccountingInputs, emit: (record: EnergyInterval) => void) {
     this.#site = site;
     this.#inputs = inputs;
     this.#home = homeOf(site);
@@ -73,7 +73,7 @@ export class SiteBooks {
     const { flows, splitOrigin, isKnown } = this.#flowsOf(account, site, computeW, (toMs - fromMs) / 3_600_000);
     const marginal = this.#inputs.marginal(fromMs);
     const tariff = this.#inputs.tariff(fromMs);
-    const about: Omit<About, 'startMs' | 'endMs'> = {
+    const about: Omit<RecordMetadata, 'startMs' | 'endMs'> = {
       part: 'island',
       name: this.#site.name,
       tokens: this.#tokens,

@@ -5,20 +5,20 @@ import { z } from 'zod';
 import {
   type EnergyInterval,
   intervalLine,
-  type MachineMade,
+  type MachineFootprint,
   NO_TOTALS,
   readInterval,
   sumOfTotals,
   totalsOfRecord,
 } from '../../energy/accounting/index.ts';
-import { type EnergyHandIn, energyTotalsSchema, handInSchema } from '../../protocol/energy.ts';
-import type { Standing } from '../../protocol/standing.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { type EnergyReportMessage, energyReportSchema, energyTotalsSchema } from '../../protocol/energy.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 
 /** An island's energy totals for one run, the totals released to the host and when, and the last record counted. */
 const accountSchema = z.strictObject({
   version: z.literal(1),
-  ...handInSchema.shape,
+  ...energyReportSchema.shape,
   released: energyTotalsSchema,
   releasedMs: z.number(),
   lastStartMs: z.number().nullable(),
@@ -42,14 +42,14 @@ const RELEASE_INTERVAL_MS = 6 * 3_600_000;
  * `open.json` acts as a write-ahead log: a record is stored there before it is counted and appended, so recovery
  * neither loses nor repeats it.
  */
-export class BooksFile {
+export class EnergyLogFile {
   readonly #folder: string;
-  readonly #made: MachineMade | undefined;
+  readonly #made: MachineFootprint | undefined;
   /** The account of the island's current run. */
   #account: { readonly name: string; held: RunAccount } | undefined;
 
   /** @throws file system errors */
-  constructor(siteFolder: string, made?: MachineMade) {
+  constructor(siteFolder: string, made?: MachineFootprint) {
     this.#folder = path.join(siteFolder, 'energy');
     this.#made = made;
     makeFolder(this.#folder);
@@ -57,7 +57,7 @@ export class BooksFile {
   }
 
   /** The report for the host; undefined while the island is not in a run. */
-  get handIn(): EnergyHandIn | undefined {
+  get handIn(): EnergyReportMessage | undefined {
     if (this.#account === undefined) return undefined;
     const { account, released } = this.#account.held;
     return { account, totals: released };
@@ -78,7 +78,7 @@ export class BooksFile {
   /** Saves the record in progress. */
   remember(record: EnergyInterval | undefined): void {
     if (record === undefined) return;
-    writeWhole(this.#openFile, JSON.stringify({ account: this.#account?.name ?? null, record }));
+    writeFileAtomic(this.#openFile, JSON.stringify({ account: this.#account?.name ?? null, record }));
   }
 
   /** Counts a completed record and appends it to the log. */
@@ -94,7 +94,7 @@ export class BooksFile {
    * Releases the current totals to the host, at most once per `RELEASE_INTERVAL_MS`. They are released earlier if a
    * long pause begins or the island leaves the run (`rest` is null).
    */
-  release(nowMs: number, rest: Standing | null | undefined): void {
+  release(nowMs: number, rest: ExplainedStatus | null | undefined): void {
     if (this.#account === undefined) return;
     const { name, held } = this.#account;
     const isLong = rest === null || (rest?.next?.atS ?? 0) * 1000 - nowMs >= RELEASE_INTERVAL_MS;
@@ -156,7 +156,7 @@ export class BooksFile {
   }
 
   #write(name: string, account: RunAccount): void {
-    writeWhole(this.#accountFile(name), `${JSON.stringify(account)}\n`);
+    writeFileAtomic(this.#accountFile(name), `${JSON.stringify(account)}\n`);
   }
 
   get #openFile(): string {

@@ -2,7 +2,7 @@ import { existsSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { type System, thisSystem } from '../../meters/machine/system.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { drawnWith, type GpuRange, limitsFor, PowerCurve } from './power-limits.ts';
 
 /**
@@ -131,7 +131,7 @@ export class GpuPower {
       const wanted = this.#wantedW;
       const usual = this.#gpus.map(({ index, usualW }) => [index, usualW] as const);
       try {
-        writeWhole(savedFile(folder), JSON.stringify(Object.fromEntries(usual)));
+        writeFileAtomic(savedFile(folder), JSON.stringify(Object.fromEntries(usual)));
       } catch (error) {
         // Do not set a limit that could not be restored after a crash.
         return this.#disable(`GPU power is not capped, because the current limits cannot be saved: ${String(error)}`);

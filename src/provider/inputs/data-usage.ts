@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 
 const storedSchema = z.strictObject({
   /** UTC month, such as 2026-06. */
@@ -51,7 +51,7 @@ export class DataMeter {
     this.#savedMs = this.#nowMs();
     if (this.#bytes === this.#savedBytes) return;
     try {
-      writeWhole(this.#file, `${JSON.stringify({ month: this.#month, bytes: this.#bytes })}\n`);
+      writeFileAtomic(this.#file, `${JSON.stringify({ month: this.#month, bytes: this.#bytes })}\n`);
       this.#savedBytes = this.#bytes;
       this.#isFailing = false;
     } catch (error) {

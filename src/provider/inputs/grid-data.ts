@@ -75,9 +75,9 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
   let tariff: TariffFigures | undefined;
   let sky: WeatherFigures = { at: () => undefined, origin: { quality: 'assumed', method: 'no weather known' } };
   const notices = {
-    intensity: standInNotice('carbon intensity', say),
-    price: standInNotice('electricity price', say),
-    weather: standInNotice('weather', say),
+    intensity: fallbackNotice('carbon intensity', say),
+    price: fallbackNotice('electricity price', say),
+    weather: fallbackNotice('weather', say),
   };
   const held = (): Series | undefined => intensity.averageG ?? intensity.marginalG;
   const refresh = async (): Promise<void> => {
@@ -126,7 +126,7 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
  * Logs once when a value switches from its configured source to a fallback, and once when it switches back. The source
  * logs the cause.
  */
-export function standInNotice(what: string, say: (sentence: string) => void): (origin: Origin | undefined) => void {
+export function fallbackNotice(what: string, say: (sentence: string) => void): (origin: Origin | undefined) => void {
   let before: 'own' | 'stand-in' | 'unknown' = 'own';
   return (origin) => {
     const now = origin === undefined ? 'unknown' : origin.insteadOf === undefined ? 'own' : 'stand-in';

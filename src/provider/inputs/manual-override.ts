@@ -2,7 +2,7 @@ import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import type { Override } from '../../energy/policy/index.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 
 /**
  * The owner's manual override. It is a file, so that it survives restarts and the owner's other programs can write it.
@@ -29,5 +29,5 @@ export function readOverride(folder: string): Override | null {
 export function writeOverride(folder: string, override: Override | null): void {
   makeFolder(folder);
   if (override === null) rmSync(fileIn(folder), { force: true });
-  else writeWhole(fileIn(folder), `${JSON.stringify(override)}\n`);
+  else writeFileAtomic(fileIn(folder), `${JSON.stringify(override)}\n`);
 }

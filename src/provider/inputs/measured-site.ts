@@ -7,7 +7,7 @@ import {
   type SiteNow,
 } from '../../energy/policy/index.ts';
 import { homeOf, reservePercentOf } from '../../energy/site/home.ts';
-import { leastTrainW } from '../../energy/site/site-file.ts';
+import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import type { EvccState } from '../../energy/sources/evcc.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
@@ -16,7 +16,7 @@ import { combined, countedParts, NEEDED_QUANTITIES, silentParts } from '../../me
 import type { Held, MeterSet, Quantity } from '../../meters/index.ts';
 
 /** Inputs about a site that do not come from its meters. */
-export interface Surroundings {
+export interface SiteInputs {
   /** Modelled solar output from sun position and weather, W. Used if no meter measures it. */
   pvW(nowMs: number): number | undefined;
   forecast(nowMs: number): SiteForecast;
@@ -45,13 +45,13 @@ const SUN_DOWN_DEG = 5;
 export class MeasuredSite implements SiteView {
   readonly #site: Site;
   readonly #meters: MeterSet;
-  readonly #inputs: Surroundings;
+  readonly #inputs: SiteInputs;
   readonly #home: Home;
   readonly #silentSinceMs = new Map<string, number>();
   /** The last reported grid state. A meter that goes silent during an outage does not end the outage. */
   #isGridConnected = true;
 
-  constructor(site: Site, meters: MeterSet, inputs: Surroundings) {
+  constructor(site: Site, meters: MeterSet, inputs: SiteInputs) {
     this.#site = site;
     this.#meters = meters;
     this.#inputs = inputs;
@@ -63,7 +63,7 @@ export class MeasuredSite implements SiteView {
     const held = this.#readings(nowMs);
     const measured = (quantity: Quantity): number | undefined => combined(held, quantity)?.value;
     const has = (quantity: Quantity): boolean => countedParts(held, quantity).length > 0;
-    const bounds = { idleW: machine.idleW, leastW: leastTrainW(machine), mostW: machine.trainW };
+    const bounds = { idleW: machine.idleW, leastW: minTrainPowerW(machine), mostW: machine.trainW };
     const ownW = measured('compute-power') ?? computeW;
     const hasGridMeter = has('grid-power');
     const totalW = measured('load-power');

@@ -9,7 +9,7 @@ import { HelioError } from '../../util/errors.ts';
  *
  * `PUT /v1/limit {limitW, untilS?, from?}` · `DELETE /v1/limit` · `GET /v1/standing`
  */
-export interface SignalSwitch {
+export interface SignalServer {
   readonly port: number;
   signals(nowMs: number): readonly Signal[];
   close(): Promise<void>;
@@ -28,12 +28,12 @@ const MAX_BODY_BYTES = 4_096;
  * @param token if undefined, the server listens on loopback only, without authentication
  * @throws HelioError HELIO-4001 if the port is in use
  */
-export async function openSwitch(options: {
+export async function openSignalServer(options: {
   readonly port: number;
   readonly token: string | undefined;
   readonly standing: () => unknown;
   readonly changed: () => void;
-}): Promise<SignalSwitch> {
+}): Promise<SignalServer> {
   let limit: Signal | undefined;
   const server = createServer((request, response) => void answer(request, response));
   server.requestTimeout = 5_000;

@@ -3,7 +3,7 @@ import { chmodSync, existsSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type Service, serviceFor } from '../service.ts';
 import { lockSite } from '../site-lock.ts';
@@ -64,10 +64,10 @@ export function installService(service: Service, folder: string, warn: (warning:
     for (const [program, ...args] of service.uninstall) runOrWarn(program!, args, warn);
   for (const { file: target, content, mode, encoding } of service.files) {
     makeFolder(path.dirname(target));
-    writeWhole(target, Buffer.from(content, encoding), mode);
+    writeFileAtomic(target, Buffer.from(content, encoding), mode);
     chmodSync(target, mode);
   }
-  writeWhole(
+  writeFileAtomic(
     path.join(folder, 'service.json'),
     JSON.stringify({ files: service.files.map(({ file: target }) => target) }),
   );

@@ -1,7 +1,7 @@
 import { decide, newMemory } from '../../energy/policy/index.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { assumedWeather } from '../../energy/site/solar.ts';
-import type { Standing } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import { type HomeSpan, SimulatedHome } from '../../simulate/home.ts';
 
 const MINUTE_MS = 60_000;
@@ -21,14 +21,14 @@ export interface Slot {
   readonly batteryPercent: number | undefined;
 }
 
-export interface Rehearsal {
+export interface SiteSimulation {
   readonly slots: readonly Slot[];
   readonly trainedHours: number;
   readonly starts: number;
   readonly computeWh: { readonly pv: number; readonly battery: number; readonly grid: number };
   /** The moment with the most solar power beyond the household's use, and what the policy decided then. */
   readonly best?:
-    | { readonly atMs: number; readonly pvW: number; readonly loadW: number; readonly standing: Standing }
+    | { readonly atMs: number; readonly pvW: number; readonly loadW: number; readonly standing: ExplainedStatus }
     | undefined;
 }
 
@@ -44,7 +44,7 @@ export const assumedIntensity = ({ grid: { intensity } }: Site): number =>
  * Simulates a site's energy policy over a time range, with an average household and a fixed cloud factor. The
  * simulation starts a day early with a half-full battery, so that the initial charge does not matter.
  */
-export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
+export function simulateSite(site: Site, fromMs: number, toMs: number): SiteSimulation {
   const cloudFactor = assumedCloudFactor(site);
   const around = {
     weatherAt: assumedWeather(site, cloudFactor),
@@ -73,7 +73,7 @@ export function rehearse(site: Site, fromMs: number, toMs: number): Rehearsal {
   let memory = newMemory(startMs);
   let powerW = 0;
   let starts = 0;
-  let best: Rehearsal['best'];
+  let best: SiteSimulation['best'];
   for (let nowMs = startMs; nowMs < toMs; nowMs += STEP_MS) {
     // User activity and grid signals cannot be predicted, so they are left out.
     const now = home.now(nowMs, Math.max(site.machine.idleW, powerW));

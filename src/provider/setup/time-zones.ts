@@ -74,7 +74,9 @@ const PLACES: Readonly<Record<string, readonly [latitudeDeg: number, longitudeDe
 export const systemTimeZone = (): string => Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 /** @returns undefined for a time zone that is not in the table */
-export function placeOf(timeZone: string): { readonly latitudeDeg: number; readonly longitudeDeg: number } | undefined {
+export function timeZoneLocation(
+  timeZone: string,
+): { readonly latitudeDeg: number; readonly longitudeDeg: number } | undefined {
   const place = Object.hasOwn(PLACES, timeZone) ? PLACES[timeZone] : undefined;
   return place === undefined ? undefined : { latitudeDeg: place[0], longitudeDeg: place[1] };
 }

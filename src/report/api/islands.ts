@@ -2,18 +2,18 @@ import { z } from 'zod';
 import { siteQualitySchema } from '../../coordinator/core/site-quality.ts';
 import { islandShareSchema } from '../../coordinator/features/energy/run-energy.ts';
 import { linkQualitySchema } from '../../protocol/link-quality.ts';
-import { placeSchema } from '../../protocol/place.ts';
-import { standingSchema } from '../../protocol/standing.ts';
+import { islandLocationSchema } from '../../protocol/place.ts';
+import { explainedStatusSchema } from '../../protocol/standing.ts';
 import { mode } from './commands.ts';
 import { amount, count, known } from './fields.ts';
 
 export const islandSchema = z.object({
   island: z.string(),
   status: z.enum(['joining', 'training', 'away', 'gone']),
-  standing: standingSchema,
+  standing: explainedStatusSchema,
   /** The island's platform, device and thread count, and the relay that it connects through. */
   machine: z.object({ host: z.string(), device: z.string(), threads: count, relay: z.string().optional() }).nullable(),
-  place: placeSchema.nullable(),
+  place: islandLocationSchema.nullable(),
   step: count,
   tokens: count,
   tokensPerS: known,

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { runEnergySchema } from '../../coordinator/features/energy/run-energy.ts';
-import { standingSchema } from '../../protocol/standing.ts';
+import { explainedStatusSchema } from '../../protocol/standing.ts';
 import { amount, count, known, unit } from './fields.ts';
 import { simulationSchema } from './simulation-label.ts';
 
@@ -27,7 +27,7 @@ export const runLineSchema = z.object({
   run: z.string(),
   state: z.enum(RUN_STATES),
   /** The reason for the state, what happens next, and a command that helps. */
-  standing: standingSchema,
+  standing: explainedStatusSchema,
   startedAtS: known,
   /** Set once the run is no longer hosted. */
   endedAtS: known,

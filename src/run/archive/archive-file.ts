@@ -4,7 +4,7 @@ import { createGunzip } from 'node:zlib';
 import { Parser, type ReadEntry } from 'tar';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
-import { isOfModel } from '../folder/model-files.ts';
+import { isModelFile } from '../folder/model-files.ts';
 
 /**
  * Unpacks an exported run. The archive is untrusted: only regular files with known names and bounded sizes are
@@ -34,8 +34,8 @@ const SECRET = /^(run\.key|tls\.(key|cert)\.pem)$/;
  * Whether a file belongs in an archive. Python files are excluded, because they would be untrusted code.
  * @param name relative to the run's folder, with forward slashes
  */
-export const isOfRun = (name: string, withKeys: boolean): boolean =>
-  (isOfModel(name) && !name.endsWith('.py')) ||
+export const isArchivedFile = (name: string, withKeys: boolean): boolean =>
+  (isModelFile(name) && !name.endsWith('.py')) ||
   RUN_FILES.some((each) => each.test(name)) ||
   (withKeys && SECRET.test(name));
 
@@ -131,7 +131,7 @@ class Unpacking {
       throw this.foreign(`it contains a path outside the archive, ${quoted(name)}`);
     if (++this.#entries > MAX_FILES) throw this.foreign(`it contains more than ${MAX_FILES} files`);
     if (SECRET.test(name)) this.#hasKeys = true;
-    if (!isOfRun(name, this.#withKeys)) {
+    if (!isArchivedFile(name, this.#withKeys)) {
       if (!SECRET.test(name)) this.#others++;
       return void entry.resume();
     }

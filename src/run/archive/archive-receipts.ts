@@ -5,7 +5,7 @@ import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
 import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-file.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { runPublicKeyOf } from '../folder/run-key.ts';
 
 /** Archives include receipts, so that they can be verified wherever the run is imported. */
@@ -22,7 +22,7 @@ export async function receiptsOf(store: RunStore, folder: string): Promise<Reada
 }
 
 /** Imports the receipts signed with this run's key into the store. Those of another host stay in the run folder. */
-export async function takeReceipts(folder: string, store: RunStore): Promise<void> {
+export async function importReceipts(folder: string, store: RunStore): Promise<void> {
   const file = path.join(folder, RECEIPTS_FILE);
   if (!existsSync(file)) return;
   const publicKey = await runPublicKeyOf(folder);
@@ -38,7 +38,7 @@ export async function takeReceipts(folder: string, store: RunStore): Promise<voi
   }
   if (page.length > 0) await store.addReceipts(page);
   if (others.length === 0) rmSync(file);
-  else writeWhole(file, others.join(''));
+  else writeFileAtomic(file, others.join(''));
 }
 
 const RECEIPTS_PAGE = 1_000;

@@ -19,7 +19,7 @@ import path from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { create } from 'tar';
 import { hubNameOf } from '../../config/hub/model.ts';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
 import type { History } from '../../coordinator/store/run-store.ts';
 import { namedData } from '../../island/core/data-access.ts';
@@ -35,9 +35,9 @@ import { runKeyOf } from '../folder/run-key.ts';
 import { refuseIfHosted } from '../folder/run-lock.ts';
 import { isRunSecret, secretFile } from '../folder/run-secrets.ts';
 import { openStores } from '../folder/stores.ts';
-import { BLOBS, HISTORY, isOfRun, unpackRun } from './archive-file.ts';
+import { BLOBS, HISTORY, isArchivedFile, unpackRun } from './archive-file.ts';
 import { blobsOf, readHistory, withoutKeys } from './archive-history.ts';
-import { receiptsOf, takeReceipts } from './archive-receipts.ts';
+import { importReceipts, receiptsOf } from './archive-receipts.ts';
 
 export interface ExportOptions {
   readonly out?: string;
@@ -51,7 +51,7 @@ export async function writeRunArchive(
 ): Promise<{ readonly run: string; readonly file: string }> {
   const withKeys = options.withKeys === true;
   refuseIfHosted(folder);
-  const job = keptJobOf(folder);
+  const job = storedJobOf(folder);
   const out = path.resolve(options.out ?? `${job.name}.heliotrope.tar.gz`);
   const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-export-'));
   try {
@@ -61,7 +61,7 @@ export async function writeRunArchive(
         const name = path.relative(folder, source).replaceAll(path.sep, '/');
         // Blobs are copied from the blob store below.
         if (name === BLOBS || name.startsWith(`${BLOBS}/`)) return false;
-        return name === '' || (name === 'adapter' && statSync(source).isDirectory()) || isOfRun(name, withKeys);
+        return name === '' || (name === 'adapter' && statSync(source).isDirectory()) || isArchivedFile(name, withKeys);
       },
     });
     if (withKeys) await copyKeys(folder, scratch);
@@ -124,7 +124,7 @@ export async function importRunArchive(file: string, runs: string, withKeys: boo
   try {
     mkdirSync(unpacked);
     const { hasKeys, others } = await unpackRun(file, unpacked, withKeys);
-    const job = keptJobOf(unpacked);
+    const job = storedJobOf(unpacked);
     requireIdentity(unpacked, file);
     const read = readHistory(path.join(unpacked, HISTORY));
     // Without the host's keys this is a new host, so previously admitted islands must join again.
@@ -158,7 +158,7 @@ async function moveIntoRunFolder(
       renameSync(path.join(unpacked, name), isRunSecret(name) ? secretFile(folder, name) : path.join(folder, name));
   const { store } = await openStores({ store: undefined, blobs: undefined }, folder, runIdentity(run, folder));
   await store.load(history);
-  if (asHost) await takeReceipts(folder, store);
+  if (asHost) await importReceipts(folder, store);
   await store.close();
   // Create a new admin token, since the archive's author may know the old one.
   adminTokenOf(folder);

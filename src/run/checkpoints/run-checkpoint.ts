@@ -1,10 +1,10 @@
 import {
-  placesOf,
   STATE_PARTS,
   type StatePart,
   type StatePiece,
   type StatePieces,
-  unfitting,
+  tensorOffsets,
+  tensorSizeMismatch,
 } from '../../coordinator/aggregation/state-pieces.ts';
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
@@ -136,7 +136,7 @@ async function* piecesIn(
   named: Readonly<Record<string, string>>,
   fragments: readonly Fragment[],
 ): AsyncGenerator<StatePiece> {
-  const places = placesOf(fragments);
+  const places = tensorOffsets(fragments);
   for (const [key, hash] of Object.entries(named)) {
     const [, file] = FILE.exec(key) ?? [];
     if (file === undefined) continue;
@@ -162,7 +162,7 @@ function memoryPiece(name: string, data: Float32Array<ArrayBuffer>): StatePiece 
 
 /** Yields nothing for a tensor that the run does not have. */
 function* parameterPiece(
-  places: ReturnType<typeof placesOf>,
+  places: ReturnType<typeof tensorOffsets>,
   part: StatePart,
   name: string,
   data: Float32Array<ArrayBuffer>,
@@ -171,6 +171,6 @@ function* parameterPiece(
   const place = places.get(own);
   if (place === undefined) return;
   const isPart = own !== name && begin + data.length <= place.elements;
-  if (!isPart && data.length !== place.elements) throw unfitting(own, data.length, place.elements);
+  if (!isPart && data.length !== place.elements) throw tensorSizeMismatch(own, data.length, place.elements);
   yield { part, fragment: place.fragment, offset: place.offset + begin, data };
 }

@@ -9,7 +9,7 @@ import { inOwnUnits } from '../../ml/models/own-units.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { unpack } from '../../outer/fragments.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { saveExternal } from '../prepare/external/save-external.ts';
 import { withTrained } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
@@ -22,12 +22,12 @@ import { openCheckpoint } from './run-checkpoint.ts';
 export function savePreparation(folder: string, { model, preparation, tokenizer }: PreparedRun): void {
   if (model === null || preparation.kind === 'external') return;
   if (preparation.kind !== 'text')
-    writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
+    writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
   else if (isLanguage(model) && tokenizer !== undefined) {
     // Written first, so that a folder with a tokenizer always has the reader version too.
     const { kind, reader } = preparation;
     if (reader !== undefined)
-      writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader })}\n`);
+      writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader })}\n`);
     saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
   }
 }
@@ -74,7 +74,7 @@ export async function writeCheckpointModel(
     for (let i = 0; i < data.length; i++) into[i] = into[i]! + data[i]!;
   }
   const trained = new Map(fragments.flatMap((fragment, i) => [...unpack(fragment, packed[i]!)]));
-  writeWhole(path.join(folder, 'run.yaml'), writeRunFile(job));
+  writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile(job));
   savePreparation(folder, prepared);
   saveTrained(folder, prepared, withTrained(prepared, trained));
 }

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { type OpenedModel, openWeights, type SavedModel } from '../../ml/models/hugging-face.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig, withContext } from '../../ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
@@ -35,7 +35,7 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
   const { model, parameters, close } = openWeights(folder);
   try {
     if (isLanguage(model))
-      return { folder, model: asUsed(folder, model), parameters, close, ...loadFolderTokenizer(folder) };
+      return { folder, model: withTrainedContext(folder, model), parameters, close, ...loadFolderTokenizer(folder) };
     throw new HelioError(
       'HELIO-1006',
       `${folder} is a ${model.architecture}, which does not generate text.`,
@@ -51,10 +51,10 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
 const DEFAULT_CONTEXT = 1024;
 
 /** Limits a language model's context to its training length, which may be shorter than the base model's. */
-export function asUsed<M extends ModelConfig>(folder: string, model: M): M {
+export function withTrainedContext<M extends ModelConfig>(folder: string, model: M): M {
   if (!isLanguage(model)) return model;
   const file = path.join(folder, 'run.yaml');
-  const context = existsSync(file) ? keptJobOf(folder).context : DEFAULT_CONTEXT;
+  const context = existsSync(file) ? storedJobOf(folder).context : DEFAULT_CONTEXT;
   return withContext(model, Math.min(model.contextLength, context)) as M;
 }
 
@@ -69,7 +69,7 @@ export const hasModel = (folder: string): boolean =>
 /** Whether a folder belongs to a run with an external (PyTorch) model. */
 export function isExternalRun(folder: string): boolean {
   const file = path.join(folder, 'run.yaml');
-  return existsSync(file) && isExternal(keptJobOf(folder));
+  return existsSync(file) && isExternal(storedJobOf(folder));
 }
 
 /** @throws HelioError HELIO-1006 for an external model, which the built-in engine cannot run */
@@ -86,7 +86,7 @@ export function requireOwnModel(folder: string): void {
 /** Why a folder's model is incomplete, or undefined if it is complete. */
 export function whyPartial(folder: string): string | undefined {
   const file = path.join(folder, 'run.yaml');
-  if (!existsSync(file) || keptJobOf(folder).model.personal === undefined) return undefined;
+  if (!existsSync(file) || storedJobOf(folder).model.personal === undefined) return undefined;
   return `The last layer of ${path.basename(folder)} is untrained, because each site trained its own (model.personal).`;
 }
 

@@ -11,7 +11,7 @@ import { PieceFiles } from '../../island/node/data/piece-files.ts';
 import { tokenizerOf } from '../../island/node/data/preparation.ts';
 import type { StreamIndex } from '../../protocol/delivery.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { ThreadOptions } from './shards-thread.ts';
 import type { StreamNotice } from './stream-thread.ts';
@@ -157,7 +157,7 @@ export class DatasetStream implements BlockSource {
       this.#cursors.set(number + 1, next);
       // `n & -n` is the largest power of two that divides n.
       for (const n of this.#cursors.keys()) if (n > 0 && number - n > DENSE_CURSORS * (n & -n)) this.#cursors.delete(n);
-      writeWhole(this.#cursorFile, JSON.stringify({ key: this.#key, cursors: [...this.#cursors] }));
+      writeFileAtomic(this.#cursorFile, JSON.stringify({ key: this.#key, cursors: [...this.#cursors] }));
       this.#queued.get(number)?.resolve();
       this.#queued.delete(number);
     }

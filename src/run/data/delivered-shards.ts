@@ -1,7 +1,7 @@
 import { rmSync } from 'node:fs';
 import { type FileHandle, open, readFile } from 'node:fs/promises';
 import path from 'node:path';
-import type { DataIndex, DataPart, DataSource, Making } from '../../coordinator/server/data-source.ts';
+import type { DataIndex, DataPart, DataSource, PendingPart } from '../../coordinator/server/data-source.ts';
 import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
 import { explainSystemError, type HelioError } from '../../util/errors.ts';
 import { ThreadClient } from '../../util/threads.ts';
@@ -45,7 +45,7 @@ export class DeliveredShards implements DataSource {
     void this.#work();
   }
 
-  async index(part: DataPart): Promise<DataIndex | Making> {
+  async index(part: DataPart): Promise<DataIndex | PendingPart> {
     const made = this.stream !== undefined && part !== 'held-out' ? this.stream.index : this.#ready.get(part);
     if (made !== undefined) return made;
     const failure = this.#failed.get(part);

@@ -1,4 +1,4 @@
-import { fetchNamed } from '../../island/node/data/data-files.ts';
+import { downloadJobFiles } from '../../island/node/data/data-files.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -30,7 +30,7 @@ export async function prepareData(
         : 'Write `model: { architecture: llama }` for text, or gpt2.',
     );
   }
-  await fetchNamed(job, (sentence) => process.stderr.write(`${sentence}\n`));
+  await downloadJobFiles(job, (sentence) => process.stderr.write(`${sentence}\n`));
   if ('paths' in data) return prepareText(job, folder, given, isNew);
   if (job.model.architecture === 'cnn' && 'table' in data)
     throw new HelioError('HELIO-1001', 'model.architecture cnn does not fit a table.', 'Choose mlp.');

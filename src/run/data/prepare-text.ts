@@ -9,7 +9,7 @@ import { targetsIn } from '../../data/token-stream.ts';
 import { type Tokenizer, withEndOfText } from '../../data/tokenizer.ts';
 import { trustedFiles } from '../../island/node/data/data-files.ts';
 import { cachedShareOf } from '../../island/node/data/hub-dataset-files.ts';
-import { checkText, corpusOf, isPacked, textNotices } from '../../island/node/data/job-data.ts';
+import { checkText, isPacked, openJobCorpus, textNotices } from '../../island/node/data/job-data.ts';
 import {
   type Preparation,
   readOptionsOf,
@@ -39,7 +39,7 @@ export async function prepareText(
   const loaded = existing && tokenizerOf(existing);
   const reader = isNew ? TEXT_READER_VERSION : existing?.reader;
   const options = readOptionsOf(reader, loaded);
-  const corpus = await corpusOf(job, files, options);
+  const corpus = await openJobCorpus(job, files, options);
   const notices = isNew ? textNotices(job, corpus, options) : [];
   const made = existing ?? trainTokenizer(job, corpus.training);
   const tokenizer = loaded ?? tokenizerOf(made);

@@ -18,7 +18,7 @@ import { openRunExamples, openRunText } from '../../island/node/data/run-data.ts
 import type { ShardIndex } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { cutExamples, cutText, type PieceSink } from './cut-shard.ts';
@@ -66,7 +66,7 @@ const calls = {
         return;
     }
     const made = writePart(`${name}.pieces`, (sink) => cut(part, sink));
-    writeWhole(`${name}.json`, JSON.stringify({ key, ...made } satisfies PartFile));
+    writeFileAtomic(`${name}.json`, JSON.stringify({ key, ...made } satisfies PartFile));
     rmSync(path.join(options.folder, 'tokens'), { recursive: true, force: true });
   },
 };

@@ -4,7 +4,7 @@ import { examplePrivacyNotices } from '../../config/checks/example-privacy-check
 import { outerNotices } from '../../config/checks/outer-checks.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import { estimateEnergy } from '../../energy/accounting/index.ts';
-import { KEPT_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
+import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec, roundsIn } from '../../outer/settings.ts';
@@ -15,8 +15,8 @@ import { readingLines } from '../../report/column-text.ts';
 import { privacyNotices } from '../../report/run-notices.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { readRunFileAndBase } from '../folder/find-model.ts';
-import { type OwnRun, prepareRun } from '../prepare/prepare-run.ts';
-import { type RehearsalOptions, rehearse } from './trial-run.ts';
+import { type BuiltinRun, prepareRun } from '../prepare/prepare-run.ts';
+import { runTrial, type TrialOptions } from './trial-run.ts';
 
 /** The estimate that `train --dry-run` prints. */
 export interface Plan {
@@ -76,7 +76,7 @@ export function plannedSteps(stop: Job['stop'], tokensPerStep: number, timeOf: (
 export async function planRun(
   file: string,
   islands: number | undefined,
-  options: Omit<RehearsalOptions, 'threads'>,
+  options: Omit<TrialOptions, 'threads'>,
 ): Promise<Plan | undefined> {
   options.onStage?.('loading the model and preparing the data');
   const { job: read, folder } = await readRunFileAndBase(file, islands);
@@ -84,7 +84,7 @@ export async function planRun(
   const { job, model, trainedCount, parameterCount, targets } = prepared;
   const cores = availableParallelism();
   const threadsPerIsland = Math.max(1, Math.floor(cores / job.islands));
-  const measured = await rehearse(prepared, { ...options, threads: threadsPerIsland });
+  const measured = await runTrial(prepared, { ...options, threads: threadsPerIsland });
   if (measured === undefined) return undefined;
   const concurrency = Math.min(job.islands, Math.max(1, Math.floor(cores / threadsPerIsland)));
   const tokensPerStep = targets.perStep * job.islands;
@@ -131,7 +131,7 @@ export async function planRun(
     memoryPerIslandBytes,
     coordinatorMemoryBytes,
     diskBytes:
-      job.islands * KEPT_CHECKPOINTS * measured.islandCheckpointBytes +
+      job.islands * MAX_ISLAND_CHECKPOINTS * measured.islandCheckpointBytes +
       (job.checkpoints.keep + 1) * measured.coordinatorCheckpointBytes +
       measured.modelBytes,
     merges,
@@ -156,7 +156,7 @@ const mergingS = ({ outer }: Job, merges: number, mergeS: number): number =>
   outer.overlapSteps > 0 || outer.oneStepDelay ? 0 : merges * mergeS;
 
 function warningsOf(
-  { job, model, trainedCount, targets, heldOutTokens, notices }: OwnRun,
+  { job, model, trainedCount, targets, heldOutTokens, notices }: BuiltinRun,
   tokens: number,
   memoryBytes: number,
   cores: number,

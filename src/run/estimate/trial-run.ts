@@ -6,19 +6,19 @@ import type { Passages } from '../../data/text/corpus.ts';
 import type { Document } from '../../data/text/records.ts';
 import { namedData, withData } from '../../island/core/data-access.ts';
 import { isRemoteData, trustedFiles } from '../../island/node/data/data-files.ts';
-import { corpusOf } from '../../island/node/data/job-data.ts';
+import { openJobCorpus } from '../../island/node/data/job-data.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { LiveRecord } from '../../report/records.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writePieces, writeWhole } from '../../util/files.ts';
+import { writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { runLocally } from '../local/local-run.ts';
-import type { OwnRun } from '../prepare/prepare-run.ts';
+import type { BuiltinRun } from '../prepare/prepare-run.ts';
 
 /** Resources that one island and its coordinator used in a trial run of a few steps. */
-export interface Rehearsed {
+export interface TrialMeasurements {
   readonly tokensPerS: number;
   readonly islandMemoryBytes: number;
   readonly coordinatorMemoryBytes: number;
@@ -31,7 +31,7 @@ export interface Rehearsed {
   readonly modelBytes: number;
 }
 
-export interface RehearsalOptions {
+export interface TrialOptions {
   readonly threads: number;
   readonly device: string;
   readonly environment: NodeJS.ProcessEnv;
@@ -56,19 +56,19 @@ const SAMPLE_BYTES = 4 * 2 ** 20;
  *
  * @returns undefined if `options.signal` aborts
  */
-export async function rehearse(prepared: OwnRun, options: RehearsalOptions): Promise<Rehearsed | undefined> {
+export async function runTrial(prepared: BuiltinRun, options: TrialOptions): Promise<TrialMeasurements | undefined> {
   const folder = scratchFolder(stateFolder(options.environment), 'rehearsal');
   try {
     const job = await shortened(prepared, folder);
     const file = path.join(folder, 'run.yaml');
-    writeWhole(file, writeRunFile(job));
+    writeFileAtomic(file, writeRunFile(job));
     return await measure(file, job, options);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
 }
 
-async function measure(file: string, job: Job, options: RehearsalOptions): Promise<Rehearsed | undefined> {
+async function measure(file: string, job: Job, options: TrialOptions): Promise<TrialMeasurements | undefined> {
   const rates: number[] = [];
   let validated = 0;
   const { onStage = () => {} } = options;
@@ -127,7 +127,7 @@ function medianRate(rates: readonly number[]): number | undefined {
 }
 
 /** The job reduced to one island and a few steps, with the same memory use per island. */
-async function shortened(prepared: OwnRun, folder: string): Promise<Job> {
+async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
   const { job, model, preparation, dataFolder, parameterCount } = prepared;
   const operations = 6 * parameterCount * job.batch * (isLanguage(model) ? job.context : 1);
   const { fragments, overlapSteps, quorum } = job.outer;
@@ -137,7 +137,7 @@ async function shortened(prepared: OwnRun, folder: string): Promise<Job> {
   const place = (named: string): string => (isRemoteData(named) ? named : path.resolve(dataFolder, named));
   const { base } = job.model;
   if (preparation.kind === 'text' && base === undefined)
-    writeWhole(path.join(folder, 'tokenizer.json'), preparation.tokenizerJson);
+    writeFileAtomic(path.join(folder, 'tokenizer.json'), preparation.tokenizerJson);
   return {
     ...withData(job, namedData(job).map(place)),
     ...(await sampledData(prepared, folder)),
@@ -159,12 +159,12 @@ async function shortened(prepared: OwnRun, folder: string): Promise<Job> {
 }
 
 /** Replaces a large corpus, which islands would tokenize to disk, with its first few megabytes. */
-async function sampledData({ job, dataFolder }: OwnRun, folder: string): Promise<Partial<Job>> {
+async function sampledData({ job, dataFolder }: BuiltinRun, folder: string): Promise<Partial<Job>> {
   if (!('paths' in job.data)) return {};
-  const { training } = await corpusOf(job, trustedFiles(job, dataFolder));
+  const { training } = await openJobCorpus(job, trustedFiles(job, dataFolder));
   if (training.bytes <= LONG_TEXT_BYTES) return {};
   const file = path.join(folder, 'sample.jsonl');
-  writePieces(file, linesOf(training));
+  writePiecesAtomic(file, linesOf(training));
   const { field: _, ...data } = job.data;
   return { data: { ...data, paths: [file] } };
 }

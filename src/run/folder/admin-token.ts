@@ -3,7 +3,7 @@ import { existsSync, readFileSync, rmSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import { addressOfRequest } from '../../net/request-address.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { LOCAL_TOKEN_PREFIX, secretFile } from './run-secrets.ts';
 
 /**
@@ -28,7 +28,8 @@ export const readAdminToken = (folder: string): string => readFileSync(secretFil
 export function writeLocalToken(folder: string): void {
   const token = adminTokenOf(folder);
   // If the secrets could not be moved, the folder holds the real token, which must not be overwritten.
-  if (secretFile(folder, 'run.admin') !== localFile(folder)) writeWhole(localFile(folder), localTokenOf(token), 0o600);
+  if (secretFile(folder, 'run.admin') !== localFile(folder))
+    writeFileAtomic(localFile(folder), localTokenOf(token), 0o600);
 }
 
 export function removeLocalToken(folder: string): void {
@@ -66,6 +67,6 @@ function isEqual(a: string, b: string): boolean {
 /** The operator token for the run's HTTP API. It is created on first use and stored with the run's secrets. */
 export function adminTokenOf(folder: string): string {
   const file = secretFile(folder, 'run.admin');
-  if (!existsSync(file)) writeWhole(file, randomBytes(24).toString('base64url'), 0o600);
+  if (!existsSync(file)) writeFileAtomic(file, randomBytes(24).toString('base64url'), 0o600);
   return readFileSync(file, 'utf8').trim();
 }

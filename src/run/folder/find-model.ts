@@ -1,4 +1,4 @@
-import { asNamed, fetchHubModel, hubNameOf, placeOfModel } from '../../config/hub/model.ts';
+import { fetchHubModel, hubNameOf, placeOfModel, resolveModelName } from '../../config/hub/model.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { findRun } from './run-folder.ts';
@@ -11,7 +11,7 @@ export async function findModel(runs: string, named: string): Promise<string> {
     return findRun(runs, named);
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
-    const model = asNamed(named, '');
+    const model = resolveModelName(named, '');
     if (hubNameOf(model) === undefined) throw withHub(error);
     await fetchHubModel(model);
     return placeOfModel(model, '');

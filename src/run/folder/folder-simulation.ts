@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { type Simulation, simulatedHomes, simulationIn } from '../../report/api/simulation-label.ts';
 import { readJson } from '../../util/files.ts';
-import { readKeptHomes } from './stored-homes.ts';
+import { readStoredHomes } from './stored-homes.ts';
 
 /** Recognizes a simulated run by the files in its folder, whichever version wrote them. */
 
@@ -22,6 +22,6 @@ export function simulationOf(run: InFolder): Simulation | undefined {
   const known = recorded.get(run);
   if (known?.kind === 'world') return known;
   // Not cached: `train --homes` writes this file after the run has started.
-  const homes = readKeptHomes(run.folder);
+  const homes = readStoredHomes(run.folder);
   return homes === undefined ? known : simulatedHomes(homes.clock.speed);
 }

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { ERROR_CODES, type ErrorCode } from '../../util/errors.ts';
-import { readJson, writeWhole } from '../../util/files.ts';
+import { readJson, writeFileAtomic } from '../../util/files.ts';
 
 /** `hosting.json`: the stage in which a restarted host restores a run. Only multi-run hosts write this file. */
 export const hostingSchema = z.discriminatedUnion('stage', [
@@ -25,7 +25,7 @@ const fileIn = (folder: string): string => path.join(folder, 'hosting.json');
 
 /** @throws HelioError when it cannot be written */
 export const writeHosting = (folder: string, hosting: HostingFile): void =>
-  writeWhole(fileIn(folder), `${JSON.stringify(hosting)}\n`);
+  writeFileAtomic(fileIn(folder), `${JSON.stringify(hosting)}\n`);
 
 export const readHosting = (folder: string): HostingFile | undefined =>
   fileSchema.safeParse(readJson(fileIn(folder))).data;

@@ -8,7 +8,7 @@ import { secretFile } from './run-secrets.ts';
  * An issued invitation. Each is recorded so that it can be revoked before use: the coordinator knows only the
  * invitations that islands have joined with.
  */
-export interface Issued extends Pick<Invitation, 'id' | 'uses' | 'expiresAt'> {
+export interface IssuedInvitation extends Pick<Invitation, 'id' | 'uses' | 'expiresAt'> {
   /** The command that created it. */
   readonly by: 'serve' | 'invite';
   /** For paid islands, the probability that an update is verified by recomputation. */
@@ -25,7 +25,7 @@ const issuedSchema = z.object({
 });
 
 /** @throws HelioError when it cannot be written */
-export function noteIssued(folder: string, { id, uses, expiresAt, by, checked }: Issued): void {
+export function recordInvitation(folder: string, { id, uses, expiresAt, by, checked }: IssuedInvitation): void {
   const file = secretFile(folder, FILE);
   try {
     appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, checked })}\n`, { mode: 0o600 });
@@ -35,7 +35,7 @@ export function noteIssued(folder: string, { id, uses, expiresAt, by, checked }:
 }
 
 /** The issued invitations by ID. Malformed lines, as left by a killed process, are skipped. */
-export function issuedIn(folder: string): ReadonlyMap<string, Issued> {
+export function issuedIn(folder: string): ReadonlyMap<string, IssuedInvitation> {
   let text: string;
   try {
     text = readFileSync(secretFile(folder, FILE), 'utf8');
@@ -43,7 +43,7 @@ export function issuedIn(folder: string): ReadonlyMap<string, Issued> {
     return new Map();
   }
   return new Map(
-    text.split('\n').flatMap((line): [string, Issued][] => {
+    text.split('\n').flatMap((line): [string, IssuedInvitation][] => {
       try {
         const issued = issuedSchema.parse(JSON.parse(line));
         return [[issued.id, issued]];
@@ -59,17 +59,17 @@ const LIFETIME_S = 30 * 86_400;
 const RENEW_S = 10 * 86_400;
 
 /** The invitation that `serve` prints. It is reused while valid, so that a restart prints the same link. */
-export function standingInvitation(
+export function defaultInvitation(
   folder: string,
   revoked: Readonly<Record<string, true>>,
   newId: () => string,
   nowS: number,
-): Issued {
+): IssuedInvitation {
   const before = [...issuedIn(folder).values()].findLast(
     ({ id, by, expiresAt }) => by === 'serve' && !Object.hasOwn(revoked, id) && expiresAt > nowS + RENEW_S,
   );
   if (before !== undefined) return before;
   const made = { id: newId(), uses: 1_000_000, expiresAt: Math.floor(nowS) + LIFETIME_S, by: 'serve' } as const;
-  noteIssued(folder, made);
+  recordInvitation(folder, made);
   return made;
 }

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { z } from 'zod';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { secretFile } from './run-secrets.ts';
 
 /** A private file of admitted islands' addresses. They have priority when the connection limit is reached. */
@@ -22,7 +22,7 @@ export function membersWriter(folder: string, say: (sentence: string) => void): 
   let failed = false;
   return (addresses) => {
     try {
-      writeWhole(fileIn(folder), JSON.stringify(addresses), 0o600);
+      writeFileAtomic(fileIn(folder), JSON.stringify(addresses), 0o600);
       failed = false;
     } catch (error) {
       const why = error instanceof HelioError ? error.what : String(error);

@@ -9,7 +9,7 @@ const COMPANION_FILES: readonly RegExp[] = [
 ];
 const WEIGHTS = /^(adapter_)?model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
 
-export const isBesideWeights = (name: string): boolean => COMPANION_FILES.some((each) => each.test(name));
+export const isModelCompanionFile = (name: string): boolean => COMPANION_FILES.some((each) => each.test(name));
 
 /** @param name a file name in a folder with the Hugging Face layout */
-export const isOfModel = (name: string): boolean => WEIGHTS.test(name) || isBesideWeights(name);
+export const isModelFile = (name: string): boolean => WEIGHTS.test(name) || isModelCompanionFile(name);

@@ -1,12 +1,16 @@
 import path from 'node:path';
-import { type Mine, type Rental, rentalSchema } from '../../market/server/schema.ts';
-import { readJson, writeWhole } from '../../util/files.ts';
+import { type ParticipantView, type Rental, rentalSchema } from '../../market/server/schema.ts';
+import { readJson, writeFileAtomic } from '../../util/files.ts';
 
 /** `rental.json`: the islands that a run rents. The dashboard shows them without querying the market. */
 const fileOf = (folder: string): string => path.join(folder, 'rental.json');
 
 /** Saves one deployment with its bids and leases. Invitation links are not stored. */
-export function writeRental(folder: string, deployment: string, { deployments, orders, bids, leases }: Mine): void {
+export function writeRental(
+  folder: string,
+  deployment: string,
+  { deployments, orders, bids, leases }: ParticipantView,
+): void {
   const own = deployments.find(({ id }) => id === deployment);
   if (own === undefined) return;
   const orderIds = new Set(orders.filter((order) => order.deployment === deployment).map(({ id }) => id));
@@ -18,7 +22,7 @@ export function writeRental(folder: string, deployment: string, { deployments, o
       .filter((lease) => lease.deployment === deployment)
       .map((lease) => ({ ...lease, name: names.get(lease.id) ?? lease.provider })),
   };
-  writeWhole(fileOf(folder), JSON.stringify(rentalSchema.parse(rental)), 0o600);
+  writeFileAtomic(fileOf(folder), JSON.stringify(rentalSchema.parse(rental)), 0o600);
 }
 
 /** @returns null if the run rents no islands */

@@ -1,8 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { keptIdentity } from '../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import type { Identity } from '../../protocol/identity.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { findSecrets, missingSecrets, secretFile } from './run-secrets.ts';
 
 /** The public half of a run's key stays in the run folder, so that receipts can be verified without the secrets. */
@@ -22,9 +22,9 @@ export async function runKeyOf(folder: string): Promise<Identity> {
   const file = secretFile(folder, 'run.key');
   const recorded = recordedPublicKey(folder);
   if (recorded !== undefined && !existsSync(file)) throw missingSecrets(folder, 'run.key');
-  const identity = await keptIdentity(file);
+  const identity = await loadOrCreateIdentity(file);
   const isSeparate = file !== path.join(folder, 'run.key');
-  if (isSeparate && recorded !== identity.publicKey) writeWhole(publicKeyFile(folder), `${identity.publicKey}\n`);
+  if (isSeparate && recorded !== identity.publicKey) writeFileAtomic(publicKeyFile(folder), `${identity.publicKey}\n`);
   return identity;
 }
 

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 
 /**
  * Ensures that one process at a time hosts a run folder, through a lock on `run.lock.sqlite` (process IDs get reused).
@@ -57,7 +57,7 @@ function refuseIfLocked(file: string, folder: string): void {
 export function lockRun(folder: string): () => void {
   const unlock = lockFolder(folder);
   const holder: LockHolder = { pid: process.pid, host: hostname(), since: new Date().toISOString() };
-  writeWhole(holderFileIn(folder), JSON.stringify(holder));
+  writeFileAtomic(holderFileIn(folder), JSON.stringify(holder));
   return () => {
     rmSync(holderFileIn(folder), { force: true });
     unlock();

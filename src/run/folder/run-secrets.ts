@@ -13,7 +13,7 @@ import {
 import path from 'node:path';
 import { z } from 'zod';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 
 /**
  * Keeps a run's secrets out of its folder, so that sending or zipping the folder does not leak them.
@@ -147,7 +147,7 @@ export function separateSecrets(folder: string, ifMissing: 'fail' | 'recreate' =
     const isOwn = pointer !== undefined && found === secretsIn(runs, pointer.id) && !isShared(folder, pointer.id);
     const id = isOwn ? pointer.id : createSecrets(folder, found);
     if (id !== pointer?.id || runs !== pointer.runs)
-      writeWhole(path.join(folder, POINTER_FILE), `${JSON.stringify({ id, runs }, null, 2)}\n`);
+      writeFileAtomic(path.join(folder, POINTER_FILE), `${JSON.stringify({ id, runs }, null, 2)}\n`);
     const secrets = secretsIn(runs, id);
     for (const name of secretsInFolder(folder)) moveSecret(path.join(folder, name), path.join(secrets, name));
     return secrets;
@@ -163,7 +163,7 @@ function createSecrets(folder: string, copyOf: string | undefined): string {
   const secrets = secretsIn(parentOf(folder), id);
   mkdirSync(secrets, { recursive: true, mode: 0o700 });
   const ignore = path.join(path.dirname(secrets), '.gitignore');
-  if (!existsSync(ignore)) writeWhole(ignore, '*\n');
+  if (!existsSync(ignore)) writeFileAtomic(ignore, '*\n');
   if (copyOf !== undefined) cpSync(copyOf, secrets, { recursive: true });
   return id;
 }

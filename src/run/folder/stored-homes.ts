@@ -5,7 +5,7 @@ import { type EnergyInterval, readInterval } from '../../energy/accounting/index
 import { type HomeRecord, type HomeTotals, homeRecordSchema, totalsOf } from '../../simulate/home-records.ts';
 import type { HomesFile } from '../../simulate/homes-file.ts';
 import { type SiteClock, siteMs } from '../../simulate/site-clock.ts';
-import { readJson, writeWhole } from '../../util/files.ts';
+import { readJson, writeFileAtomic } from '../../util/files.ts';
 
 /** `homes.json`: the locations and the clock of a run's simulated homes, for the dashboard. */
 
@@ -15,12 +15,12 @@ const storedSchema = z.object({
     .array(z.object({ name: z.string(), latitudeDeg: z.number(), longitudeDeg: z.number(), timeZone: z.string() }))
     .max(10_000),
 });
-export type KeptHomes = z.output<typeof storedSchema>;
+export type StoredHomes = z.output<typeof storedSchema>;
 
 const FILE = 'homes.json';
 
-export function keepHomes(folder: string, clock: SiteClock, { homes }: HomesFile): void {
-  const stored: KeptHomes = {
+export function writeStoredHomes(folder: string, clock: SiteClock, { homes }: HomesFile): void {
+  const stored: StoredHomes = {
     clock,
     homes: homes.map(({ name, location: { latitudeDeg, longitudeDeg, timeZone } }) => ({
       name,
@@ -29,16 +29,16 @@ export function keepHomes(folder: string, clock: SiteClock, { homes }: HomesFile
       timeZone,
     })),
   };
-  writeWhole(path.join(folder, FILE), `${JSON.stringify(stored)}\n`);
+  writeFileAtomic(path.join(folder, FILE), `${JSON.stringify(stored)}\n`);
 }
 
 /** Undefined for a run without simulated homes. */
-export const readKeptHomes = (folder: string): KeptHomes | undefined =>
+export const readStoredHomes = (folder: string): StoredHomes | undefined =>
   storedSchema.safeParse(readJson(path.join(folder, FILE))).data;
 
 /** Maps real time to the simulated homes' clock. The identity function if the homes are real. */
 export function siteClockOf({ folder }: { readonly folder: string }): (atS: number) => number {
-  const stored = readKeptHomes(folder);
+  const stored = readStoredHomes(folder);
   return stored === undefined ? (atS) => atS : (atS) => siteMs(stored.clock, atS * 1000) / 1000;
 }
 

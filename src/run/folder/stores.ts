@@ -1,14 +1,14 @@
 import path from 'node:path';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
-import { type GivenRun, openPostgres } from '../../coordinator/store/postgres.ts';
+import { type AssignedRun, openPostgres } from '../../coordinator/store/postgres.ts';
 import type { RetryPolicy } from '../../coordinator/store/retry.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { S3Blobs, s3Options } from '../../coordinator/store/s3-blobs.ts';
 import { SqlRunStore } from '../../coordinator/store/sql-store.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson, writeWhole } from '../../util/files.ts';
+import { readJson, writeFileAtomic } from '../../util/files.ts';
 import { findSecrets, secretFile } from './run-secrets.ts';
 
 /** URLs of a run's database and blob store. Each defaults to the run's folder. */
@@ -28,7 +28,7 @@ export async function openStores(
   folder: string,
   run: string,
   retry: Partial<RetryPolicy> = {},
-  given?: GivenRun,
+  given?: AssignedRun,
 ): Promise<{ readonly store: RunStore; readonly blobs: BlobStore }> {
   const known = readJson<StorePlaces>(placesFile(folder));
   const places = { store: named.store ?? withCredentials(known?.store, folder), blobs: named.blobs ?? known?.blobs };
@@ -46,7 +46,7 @@ async function openStore(
   folder: string,
   run: string,
   retry: Partial<RetryPolicy>,
-  given: GivenRun | undefined,
+  given: AssignedRun | undefined,
 ): Promise<RunStore> {
   if (place === undefined) return SqlRunStore.open(openSqlite(path.join(folder, 'run.sqlite')), run);
   if (/^postgres(ql)?:\/\//.test(place) && URL.canParse(place))
@@ -79,7 +79,7 @@ const placesFile = (folder: string): string => path.join(folder, 'stores.json');
 function writePlaces({ store, blobs }: StorePlaces, folder: string): void {
   saveCredentials(store, folder);
   const shareable = { store: withoutCredentials(store), blobs: withoutBlobCredentials(blobs) };
-  writeWhole(placesFile(folder), `${JSON.stringify(shareable, null, 2)}\n`);
+  writeFileAtomic(placesFile(folder), `${JSON.stringify(shareable, null, 2)}\n`);
 }
 
 /** Query parameters of a database address that hold a secret (libpq: `password`, `sslpassword`). */
@@ -104,7 +104,7 @@ const withoutBlobCredentials = (place: string | undefined): string | undefined =
 function saveCredentials(place: string | undefined, folder: string): void {
   if (place === undefined || credentialsIn(place).length === 0 || findSecrets(folder) === undefined) return;
   const saved = { store: withoutCredentials(place), parameters: Object.fromEntries(credentialsIn(place)) };
-  writeWhole(secretFile(folder, 'store-credentials.json'), JSON.stringify(saved), 0o600);
+  writeFileAtomic(secretFile(folder, 'store-credentials.json'), JSON.stringify(saved), 0o600);
 }
 
 function withCredentials(place: string | undefined, folder: string): string | undefined {

@@ -4,13 +4,13 @@ import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type Answer, answerOf } from '../../privacy/federated-analytics/answer.ts';
 import { SITES } from '../../privacy/federated-analytics/measures.ts';
 import { fromPairs } from '../../privacy/secure-sum/whole-numbers.ts';
-import { type Asking, isQuestion } from '../../protocol/run-file/job.ts';
+import { type AnalyticsJob, isQuestion } from '../../protocol/run-file/job.ts';
 import { answerPage } from '../../report/answer-page.ts';
 import { modelCard } from '../../report/model-card.ts';
 import { answerCsv } from '../../report/question-text.ts';
 import type { Summary } from '../../report/summary.ts';
-import { writeWhole } from '../../util/files.ts';
-import { byProduct, byProductWarning } from '../../util/optional-output.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { optionalOutputWarning, tryOptionalOutput } from '../../util/optional-output.ts';
 import { saveTrained } from '../checkpoints/save-model.ts';
 import { simulationOf } from '../folder/folder-simulation.ts';
 import { readValidation } from '../folder/metrics-file.ts';
@@ -35,48 +35,48 @@ export async function conclude(
     const answer = concludeQuestion(folder, prepared.job, parameters, say);
     const summary = summarize(prepared, server, ending, null, costs.now(), []);
     const answered = { ...summary, ...(answer === undefined ? {} : { answer }) };
-    writeWhole(path.join(folder, 'summary.json'), `${JSON.stringify(answered, null, 2)}\n`);
+    writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(answered, null, 2)}\n`);
     return answered;
   }
   saveTrained(folder, prepared, parameters);
   // The model is saved. From here on only summary.json, which marks the run as ended, may fail it.
   const samples =
     ending.status === 'finished'
-      ? await byProduct('the text samples', say, () => sampleBoth(prepared, parameters))
+      ? await tryOptionalOutput('the text samples', say, () => sampleBoth(prepared, parameters))
       : null;
-  const validation = await byProduct('the lowest validation loss', say, () => readValidation(folder));
+  const validation = await tryOptionalOutput('the lowest validation loss', say, () => readValidation(folder));
   const simulation = simulationOf({ folder });
   const summary: Summary = {
     ...summarize(prepared, server, ending, samples ?? null, costs.now(), validation ?? []),
     ...(simulation === undefined ? {} : { simulation }),
   };
-  writeWhole(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
-  await byProduct('the model card', say, () =>
-    writeWhole(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary)),
+  writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
+  await tryOptionalOutput('the model card', say, () =>
+    writeFileAtomic(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary)),
   );
-  await byProduct('the report', say, () => writeReport(folder));
+  await tryOptionalOutput('the report', say, () => writeReport(folder));
   return summary;
 }
 
 /** Writes the answer to the run's folder as JSON, CSV and HTML. @returns undefined if no secure sum was completed */
 export function concludeQuestion(
   folder: string,
-  { name, question }: Asking,
+  { name, question }: AnalyticsJob,
   totals: ParameterArrays,
   warn: (sentence: string) => void = () => {},
 ): Answer | undefined {
   const numbers = fromPairs(totals.get(NUMBERS)!);
   if (numbers[SITES] === 0) return undefined;
   const answer = answerOf(question, numbers);
-  writeWhole(path.join(folder, 'answer.json'), `${JSON.stringify(answer, null, 2)}\n`);
+  writeFileAtomic(path.join(folder, 'answer.json'), `${JSON.stringify(answer, null, 2)}\n`);
   for (const [file, content] of [
     ['answer.csv', answerCsv(answer)],
     ['report.html', answerPage(name, answer)],
   ] as const) {
     try {
-      writeWhole(path.join(folder, file), content);
+      writeFileAtomic(path.join(folder, file), content);
     } catch (error) {
-      warn(byProductWarning(file, error));
+      warn(optionalOutputWarning(file, error));
     }
   }
   return answer;

@@ -3,8 +3,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
-import { placeSchema } from '../../protocol/place.ts';
-import { writeWhole } from '../../util/files.ts';
+import { islandLocationSchema } from '../../protocol/place.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 
 /**
  * The cost of hosting a run so far, summed over every process that hosted it. Islands count their own work, which is
@@ -45,7 +45,7 @@ const costsSchema = z.object({
           host: z.enum(['process', 'tab', 'cluster']),
           device: z.string(),
           threads: z.int(),
-          place: placeSchema.optional(),
+          place: islandLocationSchema.optional(),
           relay: z.string().optional(),
         }),
       ]),
@@ -54,14 +54,14 @@ const costsSchema = z.object({
 });
 
 /** The point from which this process counts a run's costs. */
-export interface Since {
+export interface CostOrigin {
   readonly date: Date;
   readonly ms: number;
   /** This process's CPU seconds that are attributed to the run. */
   cpuS(): number;
 }
 
-export const countFromNow = (cpuS = new SharedCpu().begin()): Since => ({
+export const countFromNow = (cpuS = new SharedCpu().begin()): CostOrigin => ({
   date: new Date(),
   ms: performance.now(),
   cpuS,
@@ -100,7 +100,7 @@ export class SharedCpu {
 
 export interface CostCounterOptions {
   readonly folder: string;
-  readonly since: Since;
+  readonly since: CostOrigin;
   /** Total traffic by island name. */
   readonly traffic: () => Iterable<readonly [string, Traffic]>;
   readonly otherTraffic: () => Traffic;
@@ -144,7 +144,10 @@ export class CostCounter {
     const costs = this.now();
     const { traffic, machines, ...rest } = costs;
     try {
-      writeWhole(path.join(folder, FILE), JSON.stringify({ ...rest, traffic: [...traffic], machines: [...machines] }));
+      writeFileAtomic(
+        path.join(folder, FILE),
+        JSON.stringify({ ...rest, traffic: [...traffic], machines: [...machines] }),
+      );
       this.#isFailing = false;
     } catch (error) {
       if (!this.#isFailing) say(`Could not save the run's costs: ${String(error)}`);

@@ -1,12 +1,12 @@
 import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
-import { checkContinued } from '../../config/checks/outer-checks.ts';
+import { checkResumedSettings } from '../../config/checks/outer-checks.ts';
 import { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { initialState } from '../../coordinator/core/phases.ts';
 import { type RunSettings, type RunState, runStepOf } from '../../coordinator/core/state.ts';
 import { type Recovery, recover } from '../../coordinator/recovery.ts';
-import { react } from '../../coordinator/state-machine.ts';
+import { transition } from '../../coordinator/state-machine.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { isEndless, stepText } from '../../protocol/run-file/endless.ts';
@@ -17,7 +17,7 @@ import { openCheckpoint } from '../checkpoints/run-checkpoint.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
-export interface Beginning {
+export interface LoadRunStateOptions {
   readonly prepared: PreparedRun;
   readonly folder: string;
   readonly store: RunStore;
@@ -27,7 +27,7 @@ export interface Beginning {
   readonly resume: boolean;
 }
 
-export interface Begun {
+export interface LoadedRunState {
   readonly state: RunState;
   /** Training time so far, for a resumed run. */
   readonly recoveredMs: number | undefined;
@@ -45,7 +45,14 @@ export class AlreadyFinished extends HelioError {}
  * @throws HelioError HELIO-1001 if the run file changed incompatibly, HELIO-1005 if the run is finished, HELIO-3001 if
  * stored data is damaged
  */
-export async function beginRun({ prepared, folder, store, blobs, settings, resume }: Beginning): Promise<Begun> {
+export async function loadRunState({
+  prepared,
+  folder,
+  store,
+  blobs,
+  settings,
+  resume,
+}: LoadRunStateOptions): Promise<LoadedRunState> {
   const history = await store.history();
   const recovery = recover(history);
   if (recovery !== undefined && isFinished(settings, recovery) && isReported(folder)) {
@@ -63,7 +70,7 @@ export async function beginRun({ prepared, folder, store, blobs, settings, resum
     );
   }
   const last = history.sessions.at(-1);
-  if (last !== undefined) checkContinued(last.settings.outer, settings.outer);
+  if (last !== undefined) checkResumedSettings(last.settings.outer, settings.outer);
   // Checked this late for a resumed run, because a finished run is served without loading its weights.
   checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
   // A checkpoint from before the first merge may predate the model description, and so have different tensors.
@@ -88,7 +95,7 @@ export async function beginRun({ prepared, folder, store, blobs, settings, resum
     await store.truncate(seq);
     await store.beginSession(settings);
     if (complete !== null) await store.commitCheckpoint(complete, prepared.job.checkpoints.keep);
-    await forgetUnreferred(store, blobs);
+    await deleteUnreferencedBlobs(store, blobs);
     return { state, recoveredMs: trainedMs, records, aggregation };
   } catch (error) {
     await aggregation.close();
@@ -98,7 +105,8 @@ export async function beginRun({ prepared, folder, store, blobs, settings, resum
 
 /** Whether a run would finish immediately if it were resumed. */
 const isFinished = (settings: RunSettings, { state, trainedMs }: Recovery): boolean =>
-  state.phase === 'finished' && react(settings, state, { kind: 'recovered', trainedMs }, 0).state.phase === 'finished';
+  state.phase === 'finished' &&
+  transition(settings, state, { kind: 'recovered', trainedMs }, 0).state.phase === 'finished';
 
 /** The run-file keys that stop the run. */
 function stopKeysOf({ steps, stop }: RunSettings): string {
@@ -117,7 +125,7 @@ const isReported = (folder: string): boolean =>
  * Deletes unreferenced blobs that a killed process left. Blobs are listed before references are read. That read is
  * fenced, so the list cannot contain blobs of a process that has since taken over the run.
  */
-export async function forgetUnreferred(
+export async function deleteUnreferencedBlobs(
   store: Pick<RunStore, 'blobs'>,
   blobs: Pick<BlobStore, 'list' | 'delete'>,
 ): Promise<void> {

@@ -9,7 +9,7 @@ import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { savePreparation } from '../checkpoints/save-model.ts';
 import { readRunFileAndBase } from '../folder/find-model.ts';
 import { createRunFolder, type NewRunFolder } from '../folder/run-folder.ts';
@@ -21,7 +21,7 @@ import {
   prepareExternal,
   reopenDescribed,
 } from '../prepare/external/prepare-external.ts';
-import { prepareAside } from '../prepare/prepare-in-thread.ts';
+import { prepareInThread } from '../prepare/prepare-in-thread.ts';
 import { prepareQuestion } from '../prepare/prepare-question.ts';
 import { folderPreparation, type PreparedRun, prepareRun } from '../prepare/prepare-run.ts';
 import { hasCosts } from './costs.ts';
@@ -81,7 +81,7 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
   try {
     const kept = movePaths(prepared?.job ?? chosen, moved);
     const tokenizer = 'path' in kept.tokenizer ? { path: 'tokenizer.json' } : kept.tokenizer;
-    writeWhole(path.join(folder, 'run.yaml'), writeRunFile({ ...kept, tokenizer }));
+    writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...kept, tokenizer }));
     if (prepared !== undefined) savePreparation(folder, prepared);
   } catch (error) {
     made.unlock();
@@ -96,7 +96,7 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
  */
 async function prepare(job: Job, dataFolder: string, inThread: boolean): Promise<PreparedRun | undefined> {
   if (isQuestion(job)) return prepareQuestion(job, dataFolder);
-  if (!isExternal(job)) return (inThread ? prepareAside : prepareRun)(job, dataFolder);
+  if (!isExternal(job)) return (inThread ? prepareInThread : prepareRun)(job, dataFolder);
   checkExternal(job);
   const { weights } = job.model;
   if (weights === undefined) return undefined;

@@ -10,11 +10,11 @@ import { allIslands } from '../../coordinator/core/roster.ts';
 import { runStepOf } from '../../coordinator/core/state.ts';
 import { type Ending, RunServer } from '../../coordinator/run-server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
-import type { GivenRun } from '../../coordinator/store/postgres.ts';
+import type { AssignedRun } from '../../coordinator/store/postgres.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { namedData } from '../../island/core/data-access.ts';
 import { isWebFile, webFileOf } from '../../island/node/data/web-files.ts';
-import type { LinkTurns } from '../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
@@ -22,7 +22,7 @@ import { unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
-import { byProduct } from '../../util/optional-output.ts';
+import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { VERSION } from '../../util/package.ts';
 import { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import { saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
@@ -31,7 +31,7 @@ import { adminTokenOf, isAdminToken, removeLocalToken, writeLocalToken } from '.
 import { runIdentity } from '../folder/run-identity.ts';
 import { runKeyOf } from '../folder/run-key.ts';
 import { openStores } from '../folder/stores.ts';
-import { brokenLinks, lastServed, type Served, standingLink } from '../network/addresses.ts';
+import { defaultInvitationLink, invalidatedLinksNotice, lastServed, type Served } from '../network/addresses.ts';
 import { lanHost } from '../network/lan-host.ts';
 import type { HostPort } from '../network/port.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
@@ -39,16 +39,16 @@ import { noticesOf } from '../prepare/notices.ts';
 import { frozenFile } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 import { writeRecipients } from '../result/recipients.ts';
-import { type BegunChecks, beginChecks } from '../verification/start-verification.ts';
+import { startVerification, type Verification } from '../verification/start-verification.ts';
 import { conclude } from './conclude.ts';
-import { CostCounter, earlierCosts, hasCosts, type Since } from './costs.ts';
+import { CostCounter, type CostOrigin, earlierCosts, hasCosts } from './costs.ts';
 import { Journal } from './journal.ts';
-import { beginRun } from './load-state.ts';
+import { loadRunState } from './load-state.ts';
 import type { OpenedRun } from './open-run.ts';
 import { recoverCosts } from './recovered-costs.ts';
 
 /** Host settings that apply to each run. */
-export interface LifeOptions {
+export interface StartRunOptions {
   readonly gatherS: number;
   readonly leaseS: number;
   /** How long to retry an unavailable database or blob store. */
@@ -56,13 +56,13 @@ export interface LifeOptions {
   /** Whether another host has capacity. If so, an unavailable store is retried for less time. */
   readonly isRoomElsewhere?: (() => boolean) | undefined;
   /** Upload bandwidth limiter shared by all of the host's runs. */
-  readonly up?: LinkTurns | undefined;
+  readonly up?: BandwidthLimiter | undefined;
   /** Database URL (postgres://…). Defaults to SQLite in the run's folder. */
   readonly store: string | undefined;
   /** Blob store URL (s3://BUCKET/PREFIX). Defaults to files in the run's folder. */
   readonly blobs: string | undefined;
   /** In a cluster, this host's ownership term for the run. */
-  readonly given?: (() => GivenRun | undefined) | undefined;
+  readonly given?: (() => AssignedRun | undefined) | undefined;
   /** Called before each checkpoint, once all earlier merges are in the run's log files. */
   readonly onWritten?: (() => Promise<void>) | undefined;
   /** Whether to advertise the run on the local network, if the host listens there. */
@@ -73,7 +73,7 @@ export interface LifeOptions {
 }
 
 /** A live run, from when islands can join until it ends or is handed over to another process. */
-export interface RunLife {
+export interface RunHandle {
   readonly opened: OpenedRun;
   readonly server: RunServer;
   readonly store: RunStore;
@@ -101,11 +101,11 @@ export interface RunLife {
 }
 
 /** Resources that outlive the coordinator or must be closed after it. */
-interface Parts extends Omit<RunLife, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause' | 'discard'> {
+interface Parts extends Omit<RunHandle, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause' | 'discard'> {
   readonly journal: Journal;
   readonly aggregation: WorkerAggregation;
   readonly shards: DeliveredShards | undefined;
-  readonly checks: BegunChecks | undefined;
+  readonly checks: Verification | undefined;
   readonly hide: (() => Promise<void>) | undefined;
   /** Emits a notice. */
   readonly say: (sentence: string) => void;
@@ -117,12 +117,12 @@ const STORE_FAILOVER_MS = 60_000;
 const SHUTDOWN_RETRY_MS = 5_000;
 
 /** Starts hosting a run on a port. The caller remains responsible for unlocking its folder. */
-export async function beginLife(
+export async function startRun(
   opened: OpenedRun,
   port: HostPort,
-  since: Since,
-  options: LifeOptions,
-): Promise<RunLife> {
+  since: CostOrigin,
+  options: StartRunOptions,
+): Promise<RunHandle> {
   const left = Promise.withResolvers<SessionEnd>();
   let leftMs = Number.POSITIVE_INFINITY;
   void left.promise.then(() => {
@@ -149,8 +149,8 @@ export async function beginLife(
 async function openParts(
   opened: OpenedRun,
   port: HostPort,
-  since: Since,
-  options: LifeOptions,
+  since: CostOrigin,
+  options: StartRunOptions,
   isWorthIt: (waitedMs: number) => boolean,
 ): Promise<Parts> {
   const { prepared, folder, isResumed } = opened;
@@ -163,7 +163,7 @@ async function openParts(
   const patience = { forMs: options.storePatienceS * 1000, say, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());
   const settings = { ...settingsOf(prepared, options), awaitedIslands: opened.awaitedIslands };
-  const loaded = await beginRun({ prepared, folder, store, blobs, settings, resume: isResumed }).catch(
+  const loaded = await loadRunState({ prepared, folder, store, blobs, settings, resume: isResumed }).catch(
     async (error: unknown) => {
       await store.close().catch(() => {});
       throw error;
@@ -187,7 +187,7 @@ async function openParts(
       : new DeliveredShards({ job, preparation, dataFolder, folder: path.join(folder, 'delivery') }, say);
   // Islands started by `train` read the data files directly.
   if (!port.isLocal) shards?.prepareAll();
-  const checks = beginChecks({ run, prepared, folder, say });
+  const checks = startVerification({ run, prepared, folder, say });
   let resultFetchers: RunServer['resultFetchers'] = [];
   // Undefined while `begin` replays a run that had already finished; no site is connected then.
   let started: RunServer | undefined;
@@ -261,11 +261,11 @@ async function openParts(
     sentBytes: [...server.traffic.values()].reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
     wallS: (earlier?.wallS ?? 0) + (performance.now() - since.ms) / 1000,
   }));
-  const broken = brokenLinks(lastServed(folder), served, prepared.job.name);
+  const broken = invalidatedLinksNotice(lastServed(folder), served, prepared.job.name);
   if (broken !== undefined) say(broken);
   if (port.isAnnounced) removeLocalToken(folder);
   else writeLocalToken(folder);
-  const invitation = await standingLink(folder, served, identity, state.revoked);
+  const invitation = await defaultInvitationLink(folder, served, identity, state.revoked);
   const hide = lan?.begin(served);
   options.emit({
     kind: 'serving',
@@ -322,7 +322,7 @@ async function runUntilEnded(parts: Parts, left: Promise<SessionEnd>): Promise<S
   const concluded = async (ending: Ending): Promise<Summary> => {
     const summary = await conclude(opened, server, await aggregation.takeResult(), ending, costs, parts.say);
     if (opened.prepared.job.data.private)
-      await byProduct('the list of sites that may download the result', parts.say, () =>
+      await tryOptionalOutput('the list of sites that may download the result', parts.say, () =>
         writeRecipients(opened.folder, server.state),
       );
     return summary;

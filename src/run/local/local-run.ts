@@ -14,7 +14,7 @@ import { ENTRY } from '../../util/cli-entry.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { LogFile } from '../../util/log-file.ts';
-import { byProduct } from '../../util/optional-output.ts';
+import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { secretFile } from '../folder/run-secrets.ts';
 
 type Serving = ServeLine & { readonly kind: 'serving' };
@@ -81,7 +81,9 @@ export async function runLocally(options: LocalRunOptions): Promise<LocalRun> {
   const traces = result.summary.islandDetails.map(({ island }) =>
     path.join(result.folder, 'islands', island, 'trace.json'),
   );
-  await byProduct('the trace', options.onNotice, () => joinTraces(traces, path.join(result.folder, 'trace.json')));
+  await tryOptionalOutput('the trace', options.onNotice, () =>
+    joinTraces(traces, path.join(result.folder, 'trace.json')),
+  );
   return result;
 }
 

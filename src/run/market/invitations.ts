@@ -2,7 +2,7 @@ import { chanceOfCheck } from '../../market/core/verification-rate.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
 import { HelioError } from '../../util/errors.ts';
-import { noteIssued } from '../folder/invitations-file.ts';
+import { recordInvitation } from '../folder/invitations-file.ts';
 import { runKeyOf } from '../folder/run-key.ts';
 import { inviteTo, newInvitationId, readServed } from '../network/addresses.ts';
 
@@ -27,7 +27,7 @@ function invitationIdOf(link: string): string | undefined {
 export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {
   const terms = { id: newInvitationId(), uses: islands, expiresAt: Math.floor(Date.now() / 1000 + INVITATION_VALID_S) };
   const link = await inviteTo(readServed(folder), await runKeyOf(folder), terms);
-  noteIssued(folder, { ...terms, by: 'invite', checked: chanceOfCheck(reliability) });
+  recordInvitation(folder, { ...terms, by: 'invite', checked: chanceOfCheck(reliability) });
   return link;
 }
 

@@ -5,7 +5,13 @@ import { formatCredits } from '../../market/core/ledger/money.ts';
 import { type Prices, usualPriceMicro } from '../../market/core/matching/pricing.ts';
 import type { OfferTerms, Window } from '../../market/core/model/terms.ts';
 import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
-import { assumedIntensity, type Rehearsal, rehearse, SLOT_MS, type Slot } from '../../provider/setup/simulate-site.ts';
+import {
+  assumedIntensity,
+  type SiteSimulation,
+  SLOT_MS,
+  type Slot,
+  simulateSite,
+} from '../../provider/setup/simulate-site.ts';
 import { BENCHMARK_PARAMETERS } from '../estimate/benchmark.ts';
 
 /**
@@ -32,7 +38,7 @@ export interface Machine {
 
 /** @returns undefined if the machine is not expected to train in the next two days */
 export function offerOf(site: Site, machine: Machine, nowMs: number): OfferTerms | undefined {
-  const ahead = rehearse(site, nowMs, nowMs + AHEAD_MS);
+  const ahead = simulateSite(site, nowMs, nowMs + AHEAD_MS);
   const { prices, accelerator, tokensPerS, speeds, region, uplinkMbitPerS, attributes } = machine;
   const { gPerKWh, perHourMicro } = termsOf(site, prices, ahead.slots);
   const isAlways = site.policy.mode === 'always' && ahead.slots.every(({ trains }) => trains > MIN_TRAINING_SHARE);
@@ -68,7 +74,7 @@ function termsOf(site: Site, prices: Prices, slots: readonly Slot[]): Terms {
 }
 
 /** Groups consecutive training slots into availability windows. */
-function windowsOf({ slots }: Rehearsal, terms: (slots: readonly Slot[]) => Terms): Window[] {
+function windowsOf({ slots }: SiteSimulation, terms: (slots: readonly Slot[]) => Terms): Window[] {
   const runs: Slot[][] = [];
   for (const slot of slots) {
     if (slot.trains < MIN_TRAINING_SHARE) continue;

@@ -1,10 +1,10 @@
 import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
-import type { Wants } from '../../market/core/model/terms.ts';
+import type { OrderRequirements } from '../../market/core/model/terms.ts';
 import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
 import { count } from '../../util/format.ts';
 import { findingsIn } from '../verification/findings-file.ts';
-import { whyUnchecked } from '../verification/verifiable.ts';
+import { whyUnverifiable } from '../verification/verifiable.ts';
 
 /** Reports the verification of rented islands' work to their tenant. */
 
@@ -13,11 +13,11 @@ import { whyUnchecked } from '../verification/verifiable.ts';
  *
  * @param folder the run's folder
  */
-export function checkNotice(folder: string, { flopPerToken }: Wants): string | undefined {
+export function verificationNotice(folder: string, { flopPerToken }: OrderRequirements): string | undefined {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   // Adapters are small regardless of the base model's size.
   const parameters = job.model.lora === undefined ? flopPerToken / flopPerTokenOf(1) : 0;
-  const why = whyUnchecked(job, parameters);
+  const why = whyUnverifiable(job, parameters);
   return why && `the work of rented islands is not verified (docs/market.md): ${why}`;
 }
 
@@ -30,7 +30,7 @@ export const refutedIn = (folder: string): ReadonlyMap<string, string> =>
   );
 
 /** Summary lines of the verification results. */
-export function* checkedLines(folder: string): Generator<string> {
+export function* verificationLines(folder: string): Generator<string> {
   const { handedInTokens, repeatedTokens, islands } = findingsIn(folder);
   if (repeatedTokens === 0) return;
   const share = ((100 * repeatedTokens) / handedInTokens).toPrecision(2);

@@ -12,7 +12,7 @@ import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readJson } from '../../util/files.ts';
 import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../estimate/benchmark.ts';
-import { folderPreparation, type OwnRun, prepareRun } from '../prepare/prepare-run.ts';
+import { type BuiltinRun, folderPreparation, prepareRun } from '../prepare/prepare-run.ts';
 
 /**
  * One FLOP count for both sides of a bid: tenants describe their runs with it, and providers measure their machines
@@ -63,7 +63,7 @@ export function flopPerStep(training: Training): number {
 /**
  * An island's cost per paid token. Only loss targets are paid, so prompts, padding, validation and merges add to it.
  */
-export function workloadOf(run: OwnRun): Workload {
+export function workloadOf(run: BuiltinRun): Workload {
   const { job, model, targets, fragments, trainedCount, heldOutTokens } = run;
   const { outer, evaluation } = job;
   const tokensPerRound = Math.max(1, targets.perStep * outer.innerSteps);

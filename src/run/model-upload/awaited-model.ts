@@ -7,13 +7,13 @@ import { adminTokenOf, removeLocalToken, writeLocalToken } from '../folder/admin
 import { runIdentity } from '../folder/run-identity.ts';
 import { runKeyOf } from '../folder/run-key.ts';
 import type { AwaitedRun } from '../lifecycle/open-run.ts';
-import { standingLink } from '../network/addresses.ts';
+import { defaultInvitationLink } from '../network/addresses.ts';
 import type { HostPort } from '../network/port.ts';
 import { Refused } from '../network/refused.ts';
-import { givenModelIn, matchedModelIn, prepareExternal } from '../prepare/external/prepare-external.ts';
+import { matchedModelIn, prepareExternal, uploadedModelIn } from '../prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { type DescriptionAnswer, partIn, requireInvited, takeDescription } from './model-description.ts';
-import { announcedOf, receiveModel } from './receive-model.ts';
+import { declaredUploadOf, receiveModel } from './receive-model.ts';
 
 /** Retry delays for islands: while no island is uploading the model, and while one is. */
 const RETRY_AFTER_S = 3;
@@ -55,7 +55,7 @@ export class AwaitedModel {
     else writeLocalToken(folder);
     // A killed process may have left a partial upload.
     rmSync(partIn(folder), { force: true });
-    const link = await standingLink(folder, port.served(run, path.basename(folder)), identity);
+    const link = await defaultInvitationLink(folder, port.served(run, path.basename(folder)), identity);
     return new AwaitedModel(opened, port, run, identity.publicKey, link, waitS);
   }
 
@@ -87,13 +87,13 @@ export class AwaitedModel {
     return this.#receive(request, async () => {
       const part = partIn(folder);
       try {
-        const announced = await announcedOf(request, folder);
+        const announced = await declaredUploadOf(request, folder);
         this.#port.listener.expectBody(request.socket);
         await receiveModel(request, announced, part);
         const prepared = prepareUploaded(awaits, folder, part);
         // Left by a host that was killed before it had accepted a description.
         rmSync(matchedModelIn(folder), { force: true });
-        renameSync(part, givenModelIn(folder));
+        renameSync(part, uploadedModelIn(folder));
         this.#begin(prepared);
       } finally {
         rmSync(part, { force: true });
@@ -125,7 +125,7 @@ export class AwaitedModel {
   /** Accepts one upload at a time. The timeout is suspended during an upload. */
   async #receive<T>(request: IncomingMessage, receive: () => Promise<T>): Promise<T> {
     await requireInvited(request, this.#hostKey, this.#run);
-    if (this.#isReceiving) throw anotherIslandSends();
+    if (this.#isReceiving) throw uploadInProgressError();
     this.#isReceiving = true;
     clearTimeout(this.#timer);
     try {
@@ -147,7 +147,7 @@ export class AwaitedModel {
   }
 }
 
-export const anotherIslandSends = (): Refused =>
+export const uploadInProgressError = (): Refused =>
   new Refused(
     409,
     MODEL_AWAITED,
@@ -170,7 +170,7 @@ function prepareUploaded(job: AwaitedRun['awaits'], folder: string, place: strin
 const DRAIN_TIMEOUT_MS = 10_000;
 
 /** Responds to a model upload: 201, 200 with the reply to a description, or a problem document (RFC 9457). */
-export async function answerGift(
+export async function handleModelUpload(
   request: IncomingMessage,
   response: ServerResponse,
   upload: Promise<DescriptionAnswer | undefined>,

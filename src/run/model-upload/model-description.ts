@@ -6,14 +6,14 @@ import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { Refused } from '../network/refused.ts';
 import { descriptionIn } from '../prepare/external/described-model.ts';
 import { matchWeights } from '../prepare/external/match-weights.ts';
 import { openWeightFiles } from '../prepare/external/open-model.ts';
-import { givenModelIn, matchedModelIn, prepareDescribed } from '../prepare/external/prepare-external.ts';
+import { matchedModelIn, prepareDescribed, uploadedModelIn } from '../prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
-import { announcedOf, receiveModel } from './receive-model.ts';
+import { declaredUploadOf, receiveModel } from './receive-model.ts';
 
 /** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/reference/protocol.md). */
 
@@ -60,7 +60,7 @@ export async function takeDescription(request: IncomingMessage, run: Describable
   const part = partIn(folder);
   const opened: { close(): void }[] = [];
   try {
-    const announced = await announcedOf(request, folder);
+    const announced = await declaredUploadOf(request, folder);
     run.expectBody();
     await receiveModel(request, announced, part);
     const uploaded = openSafetensors(part);
@@ -75,8 +75,8 @@ export async function takeDescription(request: IncomingMessage, run: Describable
     if (!run.isOpen()) return { state: 'settled' };
     const prepared = prepareDescribed(job, dataFolder, model, uploaded, weights);
     // The rename commits both files.
-    writeWhole(matchedModelIn(folder), JSON.stringify(model));
-    renameSync(part, givenModelIn(folder));
+    writeFileAtomic(matchedModelIn(folder), JSON.stringify(model));
+    renameSync(part, uploadedModelIn(folder));
     // The prepared run now owns the open files.
     opened.length = 0;
     run.begin(prepared);

@@ -16,7 +16,7 @@ const MIN_BYTES_PER_MINUTE = 2 ** 20;
 const MINUTE_MS = 60_000;
 
 /** The size and hash that an upload declares in its headers. */
-export interface Announced {
+export interface DeclaredUpload {
   readonly length: number;
   /** SHA-256 of the whole body. */
   readonly digest: Buffer;
@@ -26,7 +26,7 @@ export interface Announced {
 const DIGEST = /(?:^|,)\s*sha-256=:([A-Za-z0-9+/]{43}=):/;
 
 /** @throws Refused with 411, 413 or 400, before the body is read */
-export async function announcedOf({ headers }: IncomingMessage, folder: string): Promise<Announced> {
+export async function declaredUploadOf({ headers }: IncomingMessage, folder: string): Promise<DeclaredUpload> {
   const length = Number(headers['content-length'] ?? Number.NaN);
   if (!Number.isSafeInteger(length))
     throw new Refused(411, 'HELIO-4004', "The request does not declare the model's size.", 'Send content-length.');
@@ -54,7 +54,7 @@ export async function announcedOf({ headers }: IncomingMessage, folder: string):
  * Writes the request body to `file`, and deletes the file if the upload fails.
  * @throws Refused with 400 on a hash mismatch, or 507 if the disk is full; or the connection's error
  */
-export async function receiveModel(request: IncomingMessage, { digest }: Announced, file: string): Promise<void> {
+export async function receiveModel(request: IncomingMessage, { digest }: DeclaredUpload, file: string): Promise<void> {
   const hash = createHash('sha256');
   let [received, before] = [0, 0];
   const watch = setInterval(() => {

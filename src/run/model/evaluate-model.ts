@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { keptJobOf, parseRunFile, resolveJob } from '../../config/run-file.ts';
+import { parseRunFile, resolveJob, storedJobOf } from '../../config/run-file.ts';
 import type { Batch, BatchList } from '../../data/batches.ts';
 import { textOf } from '../../data/chat/conversation.ts';
 import { exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
@@ -15,9 +15,9 @@ import { trainingOf } from '../../island/core/layout.ts';
 import { ownFiles, trustedFiles } from '../../island/node/data/data-files.ts';
 import { classesOf } from '../../island/node/data/image-data.ts';
 import { heldOutBatches } from '../../island/node/data/island-data.ts';
-import { checkText, heldOutOf, textNotices } from '../../island/node/data/job-data.ts';
+import { checkText, openValidationText, textNotices } from '../../island/node/data/job-data.ts';
 import { type Preparation, readOptionsOf } from '../../island/node/data/preparation.ts';
-import { openOwnExamples, openRunExamples, type SomeExamples } from '../../island/node/data/run-data.ts';
+import { type ExampleSubset, openOwnExamples, openRunExamples } from '../../island/node/data/run-data.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { openWeights } from '../../ml/models/hugging-face.ts';
@@ -30,9 +30,9 @@ import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { asUsed, requireRunnableModel } from '../checkpoints/trained-model.ts';
+import { requireRunnableModel, withTrainedContext } from '../checkpoints/trained-model.ts';
 import { findModel } from '../folder/find-model.ts';
-import { keptReader } from '../prepare/prepare-run.ts';
+import { storedReaderVersion } from '../prepare/prepare-run.ts';
 import { WITHHELD } from '../prepare/shared-job.ts';
 
 export interface EvalOptions {
@@ -79,7 +79,7 @@ export async function evaluateModel(
   const folder = await findModel(runs, run);
   requireRunnableModel(folder);
   const { model: saved, parameters, close } = openWeights(folder);
-  const model = asUsed(folder, saved);
+  const model = withTrainedContext(folder, saved);
   const read = jobOf(folder, model, options.data);
   const job = { ...read, evaluation: { ...read.evaluation, tokens: options.tokens ?? read.evaluation.tokens } };
   if (options.data === undefined) requireDataHere(job, run);
@@ -157,7 +157,7 @@ function checkHostExamples(job: Job, run: string, batches: BatchList, notify: No
 /** The run's job or, for a model without a run file, a minimal job that reads the given text. */
 function jobOf(folder: string, model: ModelConfig, data: readonly string[] | undefined): Job {
   const file = path.join(folder, 'run.yaml');
-  if (existsSync(file)) return keptJobOf(folder);
+  if (existsSync(file)) return storedJobOf(folder);
   if (isLanguage(model) && data !== undefined) {
     const context = model.contextLength;
     return resolveJob(parseRunFile(JSON.stringify({ data: { paths: data }, batch: 1, context }), file), 'eval');
@@ -195,8 +195,11 @@ async function heldOutText(
   notify: Notify,
 ): Promise<HeldOut> {
   const { tokenizer } = loadFolderTokenizer(folder);
-  const reading = readOptionsOf(data === undefined ? keptReader(folder).reader : TEXT_READER_VERSION, tokenizer);
-  const passages = await heldOutOf(job, folder, data, reading);
+  const reading = readOptionsOf(
+    data === undefined ? storedReaderVersion(folder).reader : TEXT_READER_VERSION,
+    tokenizer,
+  );
+  const passages = await openValidationText(job, folder, data, reading);
   if (data !== undefined) for (const notice of textNotices(job, passages, reading)) notify(sanitized(notice));
   let characters = 0;
   const counted = function* (): Generator<Document> {
@@ -229,7 +232,7 @@ async function heldOutExamples(
     readonly kind: 'table';
   };
   const batch = job.batch / job.inner.microBatches;
-  const partOf = ({ set, rows }: SomeExamples, file?: string) => ({
+  const partOf = ({ set, rows }: ExampleSubset, file?: string) => ({
     file,
     batches: exampleEvaluationBatches(rowsOfSet(set), rows, batch, job.evaluation.tokens),
   });

@@ -1,7 +1,7 @@
 import { copyFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { hubNameOf, placeOfModel } from '../../config/hub/model.ts';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { loadAdapter, saveAdapter } from '../../ml/models/adapter.ts';
 import { encodeGguf, type GgufType } from '../../ml/models/gguf.ts';
 import { ggufDifferences } from '../../ml/models/gguf-tokenizer.ts';
@@ -12,16 +12,16 @@ import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { outputsGraph } from '../../ml/training/training-graph.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writePieces } from '../../util/files.ts';
+import { makeFolder, writePiecesAtomic } from '../../util/files.ts';
 import {
-  asUsed,
   isExternalRun,
   openLanguageModel,
   requireOwnModel,
   requireWeights,
   type TrainedLanguageModel,
+  withTrainedContext,
 } from '../checkpoints/trained-model.ts';
-import { isOfModel } from '../folder/model-files.ts';
+import { isModelFile } from '../folder/model-files.ts';
 import { findRun } from '../folder/run-folder.ts';
 
 export type ExportFormat = 'transformers' | 'onnx' | 'gguf' | 'peft';
@@ -37,7 +37,7 @@ export function copyExternal(folder: string, out: string | undefined): string {
   requireWeights(folder);
   const place = path.resolve(out ?? path.join(folder, 'transformers'));
   makeFolder(place);
-  for (const name of readdirSync(folder).filter(isOfModel))
+  for (const name of readdirSync(folder).filter(isModelFile))
     copyFileSync(path.join(folder, name), path.join(place, name));
   return place;
 }
@@ -92,7 +92,7 @@ function writeOnnx(folder: string, out: string | undefined): string {
   requireOwnModel(folder);
   const opened = openWeights(folder);
   try {
-    const model = asUsed(folder, opened.model);
+    const model = withTrainedContext(folder, opened.model);
     const file = path.resolve(out ?? path.join(folder, 'model.onnx'));
     const names = isLanguage(model) ? ONNX_NAMES : undefined;
     saveOnnx(file, outputsGraph(model, 1, names), path.basename(folder), opened.parameters);
@@ -121,7 +121,7 @@ function writeGguf(
   const { folder, model, parameters } = trained;
   const name = path.basename(folder);
   const file = path.resolve(out ?? path.join(folder, `${name}-${type}.gguf`));
-  writePieces(file, encodeGguf(model, parameters, trained, name, type));
+  writePiecesAtomic(file, encodeGguf(model, parameters, trained, name, type));
   for (const difference of ggufDifferences(trained)) notify(difference);
   return file;
 }
@@ -137,7 +137,7 @@ function writePeft(folder: string, runs: string, out: string | undefined): strin
       'Export the whole model with --format transformers.',
     );
   }
-  const job = keptJobOf(folder);
+  const job = storedJobOf(folder);
   const base = placeOfModel(job.model.base!, folder);
   const { model, close } = openLanguageModel(runs, base);
   close();

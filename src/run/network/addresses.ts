@@ -5,8 +5,8 @@ import { isLoopback } from '../../net/address.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { type Invitation, signInvitation, writeLink } from '../../protocol/invitation.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson, writeWhole } from '../../util/files.ts';
-import { standingInvitation } from '../folder/invitations-file.ts';
+import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { defaultInvitation } from '../folder/invitations-file.ts';
 
 /** The address of a served run, which `invite` reads from the run's folder. */
 export interface Served {
@@ -25,13 +25,13 @@ export interface Served {
 const fileIn = (folder: string): string => path.join(folder, 'served.json');
 
 export const writeServed = (folder: string, served: Served): void =>
-  writeWhole(fileIn(folder), `${JSON.stringify(served, null, 2)}\n`);
+  writeFileAtomic(fileIn(folder), `${JSON.stringify(served, null, 2)}\n`);
 
 /** Undefined if the run was never served. */
 export const lastServed = (folder: string): Served | undefined => readJson<Served>(fileIn(folder));
 
 /** A warning if a TLS change has invalidated existing invitations, or undefined if they still work. */
-export function brokenLinks(before: Served | undefined, now: Served, name: string): string | undefined {
+export function invalidatedLinksNotice(before: Served | undefined, now: Served, name: string): string | undefined {
   if (before === undefined) return undefined;
   const remedy = `existing invitations no longer work. Send new invitations: \`heliotrope invite ${name}\`.`;
   if (before.secure !== now.secure)
@@ -52,7 +52,7 @@ export function readServed(folder: string): Served {
 }
 
 /** Whether all addresses are loopback, so that the run's links work only on this machine. */
-export const isOnlyHere = ({ addresses }: Pick<Served, 'addresses'>): boolean =>
+export const isLoopbackOnly = ({ addresses }: Pick<Served, 'addresses'>): boolean =>
   addresses.every((address) => isLoopback(address.replace(/:\d+$/, '').replace(/^\[|\]$/g, '')));
 
 /** A random invitation ID, used for revocation. */
@@ -69,14 +69,14 @@ export async function inviteTo(
 }
 
 /** Saves the run's address for `heliotrope invite`. @returns the link that `serve` prints */
-export async function standingLink(
+export async function defaultInvitationLink(
   folder: string,
   served: Served,
   host: Identity,
   revoked: Readonly<Record<string, true>> = {},
 ): Promise<string> {
   writeServed(folder, served);
-  return inviteTo(served, host, standingInvitation(folder, revoked, newInvitationId, Date.now() / 1000));
+  return inviteTo(served, host, defaultInvitation(folder, revoked, newInvitationId, Date.now() / 1000));
 }
 
 /** The addresses at which clients reach a listener. A wildcard `host` expands to all of this machine's interfaces. */

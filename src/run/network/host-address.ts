@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { makeFolder, readJson, writeWhole } from '../../util/files.ts';
+import { makeFolder, readJson, writeFileAtomic } from '../../util/files.ts';
 import type { Served } from './addresses.ts';
 
 /** The listening address of the host of a runs directory, for local CLI commands. */
@@ -11,7 +11,7 @@ export const hostFolder = (runs: string): string => path.join(runs, '.host');
 /** @param folder the folder of the host or of its market */
 export function writeHostAddress(folder: string, { listens, secure, certificate }: HostAddress): void {
   makeFolder(folder);
-  writeWhole(path.join(folder, 'address.json'), `${JSON.stringify({ listens, secure, certificate })}\n`);
+  writeFileAtomic(path.join(folder, 'address.json'), `${JSON.stringify({ listens, secure, certificate })}\n`);
 }
 
 /** Undefined if no host has run here. */

@@ -2,7 +2,7 @@ import { X509Certificate } from 'node:crypto';
 import { createServer } from 'node:net';
 import { hostname } from 'node:os';
 import { isLoopback } from '../../net/address.ts';
-import { type Answer, Listener, type ListenerOptions } from '../../net/listener.ts';
+import { Listener, type ListenerOptions, type RequestHandler } from '../../net/listener.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { membersWriter, readMembers } from '../folder/members-file.ts';
 import { addressesOf, type Served } from './addresses.ts';
@@ -22,7 +22,7 @@ export interface PortOptions {
   readonly say: (sentence: string) => void;
   readonly onFault: (error: unknown, place: string) => void;
   /** Handles requests that are not for a coordinator. */
-  readonly front: Answer;
+  readonly front: RequestHandler;
   readonly absent: NonNullable<ListenerOptions['absent']>;
   readonly ofAll?: ListenerOptions['ofAll'];
   readonly handedOn?: ListenerOptions['handedOn'];

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { createSecureContext } from 'node:tls';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { secretFile } from '../folder/run-secrets.ts';
 
 export interface TlsOptions {
@@ -59,8 +59,8 @@ export async function tlsOf({ tls, tlsCert, tlsKey }: TlsOptions, folder: string
       notAfterDate,
       extensions: [...USES, { name: 'subjectAltName', altNames: [...OWN_NAMES] }],
     });
-    writeWhole(keyFile, made.private, 0o600);
-    writeWhole(certFile, made.cert);
+    writeFileAtomic(keyFile, made.private, 0o600);
+    writeFileAtomic(certFile, made.cert);
   }
   const pair = readPair(certFile, keyFile);
   const fingerprint = createHash('sha256').update(new X509Certificate(pair.cert).raw).digest('hex');

@@ -1,11 +1,11 @@
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
-import { type OwnRun, prepareRun } from './prepare-run.ts';
+import { type BuiltinRun, prepareRun } from './prepare-run.ts';
 
 /** Worker thread for `prepare-in-thread.ts`. */
 
-export type Prepared = Pick<OwnRun, 'preparation' | 'notices'> & Pick<Job, 'data'>;
+export type Prepared = Pick<BuiltinRun, 'preparation' | 'notices'> & Pick<Job, 'data'>;
 
 const calls = {
   async prepare(job: Job, dataFolder: string): Promise<Prepared> {

@@ -2,14 +2,14 @@ import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
 import { cutIntoFragments } from '../../outer/fragments.ts';
 import { measuresOf, numbersIn } from '../../privacy/federated-analytics/measures.ts';
-import type { Asking } from '../../protocol/run-file/job.ts';
+import type { AnalyticsJob } from '../../protocol/run-file/job.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
 /** The tensor in which the sites' statistics are summed. Each number is encoded as a pair of elements. */
 export const NUMBERS = 'numbers';
 
 /** Prepares a federated query with all sums at zero. @throws HelioError HELIO-1001 for too few or too many sites */
-export function prepareQuestion(job: Asking, folder: string): PreparedRun {
+export function prepareQuestion(job: AnalyticsJob, folder: string): PreparedRun {
   checkOuter(job);
   const count = numbersIn(measuresOf(job.question));
   const shape = [count, 2];

@@ -44,7 +44,7 @@ export interface PreparedRun {
 }
 
 /** A run with a built-in model, which this package's islands can train. */
-export interface OwnRun extends PreparedRun {
+export interface BuiltinRun extends PreparedRun {
   readonly model: ModelConfig;
   readonly preparation: Preparation;
   readonly targets: Targets;
@@ -58,7 +58,7 @@ export interface OwnRun extends PreparedRun {
  * @param dataFolder base of the job's relative paths
  * @param given the stored preparation of a resumed run
  */
-export async function prepareRun(read: Job, dataFolder: string, given?: Preparation): Promise<OwnRun> {
+export async function prepareRun(read: Job, dataFolder: string, given?: Preparation): Promise<BuiltinRun> {
   checkOuter(read);
   checkEnergyPlan(read);
   checkInner(read);
@@ -130,11 +130,11 @@ function loadBase({ model }: Job, folder: string): (OpenedModel & { readonly pre
 /** Loads the tokenizer of the model in a folder. */
 export function folderPreparation(folder: string): Preparation {
   const { tokenizer, tokenizerJson, beside } = loadFolderTokenizer(folder);
-  return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...keptReader(folder) };
+  return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...storedReaderVersion(folder) };
 }
 
 /** The text reader version that the run started with. Version 1 runs did not record it. */
-export function keptReader(folder: string): { readonly reader?: number } {
+export function storedReaderVersion(folder: string): { readonly reader?: number } {
   const file = path.join(folder, 'preparation.json');
   if (!existsSync(file)) return {};
   try {

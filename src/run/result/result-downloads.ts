@@ -5,7 +5,7 @@ import path from 'node:path';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { RESULT_FILE, resultSigner } from '../../protocol/result.ts';
 import { HelioError } from '../../util/errors.ts';
 import { runIdentity } from '../folder/run-identity.ts';
@@ -88,7 +88,7 @@ export class ResultDownloads {
   /** @returns the site's public key @throws Refused */
   async #authenticate(request: IncomingMessage, run: string): Promise<string> {
     const folder = path.join(this.#options.runs, run);
-    const job = ['run.yaml', 'run.id'].every((name) => existsSync(path.join(folder, name))) && keptJobOf(folder);
+    const job = ['run.yaml', 'run.id'].every((name) => existsSync(path.join(folder, name))) && storedJobOf(folder);
     const header = request.headers.authorization ?? '';
     const key = job && (await resultSigner(header, runIdentity(job.name, folder), Date.now() / 1000));
     if (!job || !key)

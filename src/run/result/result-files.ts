@@ -1,12 +1,12 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { keptJobOf, writeRunFile } from '../../config/run-file.ts';
+import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
-import { isOfModel } from '../folder/model-files.ts';
+import { isModelFile } from '../folder/model-files.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 
 /** Allowlist of shareable run files. Summaries, reports, logs and the database would reveal each site's scores. */
@@ -19,7 +19,7 @@ export type ResultFile = { readonly name: string; readonly bytes: number } & (
 
 /** @throws HelioError HELIO-1005 when the run has no result yet, HELIO-1006 when its model is not complete */
 export function resultFiles(folder: string): readonly ResultFile[] {
-  const job = keptJobOf(folder);
+  const job = storedJobOf(folder);
   const onDisk = (name: string): ResultFile => {
     const file = path.join(folder, name);
     return { name, file, bytes: statSync(file).size };
@@ -37,7 +37,7 @@ export function resultFiles(folder: string): readonly ResultFile[] {
       partial,
       'Each site has its own complete model, at the path that `heliotrope join` printed.',
     );
-  const names = readdirSync(folder).filter((name) => isOfModel(name) || name === 'preparation.json');
+  const names = readdirSync(folder).filter((name) => isModelFile(name) || name === 'preparation.json');
   const generated = (name: string, text: string): ResultFile => ({ name, text, bytes: Buffer.byteLength(text) });
   // The model card has the mean validation loss, from which one of two sites could compute the other's.
   const hasCard = !job.data.private && existsSync(path.join(folder, 'README.md'));

@@ -13,7 +13,7 @@ import { heldOutShare } from '../../protocol/run-file/job.ts';
 import type { Lessons } from '../../simulate/learning/learner.ts';
 import { type Dealing, deal } from '../../simulate/learning/partition.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { OwnRun } from '../prepare/prepare-run.ts';
+import type { BuiltinRun } from '../prepare/prepare-run.ts';
 
 export interface SimulatedData {
   readonly dataOf: Lessons['dataOf'];
@@ -28,7 +28,7 @@ export interface SimulatedData {
  * @throws HelioError HELIO-1011 if the scheme does not fit the data
  */
 export async function clientData(
-  { job, preparation }: OwnRun,
+  { job, preparation }: BuiltinRun,
   files: readonly string[],
   dealing: Dealing | undefined,
 ): Promise<SimulatedData> {
@@ -62,7 +62,7 @@ export async function clientData(
 
 async function partitionRows(
   dealing: Dealing,
-  run: Pick<OwnRun, 'job' | 'preparation'>,
+  run: Pick<BuiltinRun, 'job' | 'preparation'>,
   files: readonly string[],
   set: ExampleSet,
 ) {
@@ -81,7 +81,7 @@ function labelsOf({ kind }: Dealing, { targets }: ExampleSet): (row: number) => 
   );
 }
 
-async function valuesOf(column: string, preparation: OwnRun['preparation'], files: readonly string[]) {
+async function valuesOf(column: string, preparation: BuiltinRun['preparation'], files: readonly string[]) {
   if (preparation.kind !== 'table')
     throw partitionError(`there is no column ${column}, as the run trains on images`, 'Use shards.');
   const { layout } = preparation;

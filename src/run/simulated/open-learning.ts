@@ -20,7 +20,7 @@ import type { SimulatedRun } from '../../simulate/world/description.ts';
 import { HelioError } from '../../util/errors.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { frozenFile, initialParameters } from '../prepare/parameters.ts';
-import { type OwnRun, prepareRun } from '../prepare/prepare-run.ts';
+import { type BuiltinRun, prepareRun } from '../prepare/prepare-run.ts';
 import { clientData } from './client-data.ts';
 
 /** Memory for updates that wait to be merged. The rest spills to disk. */
@@ -31,7 +31,7 @@ const HOST_DATA_NOTICE =
 
 export interface OpenedLearning {
   readonly learning: Learning;
-  readonly prepared: OwnRun;
+  readonly prepared: BuiltinRun;
   readonly run: SimulatedRun;
   close(): Promise<void>;
 }
@@ -91,7 +91,7 @@ export async function openLearning(
  * round.
  */
 async function evaluatorOf(
-  { job, ...prepared }: OwnRun,
+  { job, ...prepared }: BuiltinRun,
   data: ClientData,
   heldOut: (batch: number) => BatchList,
 ): Promise<SharedTrainer> {
@@ -120,7 +120,7 @@ function simulated(job: Job, islands: number): Job {
 }
 
 /** A real island's trainer with the thread count that `heliotrope train` uses, so that both give identical results. */
-async function trainerOf(prepared: OwnRun, dataOf: Lessons['dataOf']): Promise<LocalTrainer> {
+async function trainerOf(prepared: BuiltinRun, dataOf: Lessons['dataOf']): Promise<LocalTrainer> {
   const { job, fragments, preparation } = prepared;
   const initial = initialParameters(prepared);
   const frozen = frozenFile(prepared);

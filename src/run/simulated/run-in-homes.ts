@@ -5,10 +5,10 @@ import { simulatedHomes, simulationNotice } from '../../report/api/simulation-la
 import type { Summary } from '../../report/summary.ts';
 import type { HomeTotals } from '../../simulate/home-records.ts';
 import { parseSpeed, type SiteClock, siteMs, writeClock } from '../../simulate/site-clock.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { watthours } from '../../util/format.ts';
-import { byProduct } from '../../util/optional-output.ts';
-import { keepHomes, totalsOfHomes } from '../folder/stored-homes.ts';
+import { tryOptionalOutput } from '../../util/optional-output.ts';
+import { totalsOfHomes, writeStoredHomes } from '../folder/stored-homes.ts';
 import { writeReport } from '../views/write-report.ts';
 
 /** One thread each, because only the few homes in daylight train at the same time. */
@@ -40,7 +40,7 @@ export function runInHomes(options: { readonly homes?: string; readonly speed?: 
     folder: (): string | undefined => folder,
     begins(of: string): void {
       folder = of;
-      keepHomes(of, clock, homes);
+      writeStoredHomes(of, clock, homes);
     },
     /** Adds the homes' energy and emissions to the run's summary and report. */
     async summarized(summary: Summary, of: string, warn: (sentence: string) => void): Promise<Summary> {
@@ -60,10 +60,10 @@ export function runInHomes(options: { readonly homes?: string; readonly speed?: 
         gCO2e: sum(({ attributionalG }) => attributionalG),
         carbonMethod: `each watt-hour by its source, in simulated homes; counterfactual ${sum(({ counterfactualG }) => counterfactualG).toFixed(0)} g${still} (docs/guides/follow-the-sun.md)`,
       };
-      await byProduct("the homes' totals in summary.json", warn, () =>
-        writeWhole(path.join(of, 'summary.json'), `${JSON.stringify(whole, null, 2)}\n`),
+      await tryOptionalOutput("the homes' totals in summary.json", warn, () =>
+        writeFileAtomic(path.join(of, 'summary.json'), `${JSON.stringify(whole, null, 2)}\n`),
       );
-      await byProduct('the report', warn, () => writeReport(of));
+      await tryOptionalOutput('the report', warn, () => writeReport(of));
       return whole;
     },
   };

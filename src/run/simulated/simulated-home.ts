@@ -2,14 +2,14 @@ import { appendFileSync } from 'node:fs';
 import path from 'node:path';
 import { readHomes } from '../../config/homes-file.ts';
 import { intervalLine } from '../../energy/accounting/index.ts';
-import type { EnergyBooks } from '../../island/core/platform.ts';
+import type { RunEnergyLog } from '../../island/core/platform.ts';
 import { Governor } from '../../island/features/energy/governor.ts';
-import type { Place } from '../../protocol/place.ts';
+import type { IslandLocation } from '../../protocol/place.ts';
 import { BookedHome } from '../../simulate/booked-home.ts';
 import { HomeRecorder } from '../../simulate/home-records.ts';
 import { type SiteClock, siteMs } from '../../simulate/site-clock.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 
 /** Real-time interval at which the home's simulation advances and its policy decides. */
 const TICK_MS = 100;
@@ -33,7 +33,12 @@ export function openSimulatedHome(
   argument: string,
   clock: SiteClock,
   folder: string,
-): { readonly governor: Governor; readonly books: EnergyBooks; readonly place: Place; close(): Promise<void> } {
+): {
+  readonly governor: Governor;
+  readonly books: RunEnergyLog;
+  readonly place: IslandLocation;
+  close(): Promise<void>;
+} {
   const at = argument.lastIndexOf('#');
   const [file, name] = [argument.slice(0, at), argument.slice(at + 1)];
   const site = readHomes(file).homes.find((home) => home.name === name);
@@ -85,7 +90,7 @@ export function openSimulatedHome(
       reason: governor.decision.standing.reason,
       what: governor.decision.standing.next?.what ?? '',
     };
-    writeWhole(path.join(folder, 'home.json'), JSON.stringify(now));
+    writeFileAtomic(path.join(folder, 'home.json'), JSON.stringify(now));
   };
   tick();
   const timer = setInterval(tick, TICK_MS);

@@ -15,8 +15,8 @@ import type { WorldOutcome } from '../../simulate/world/description.ts';
 import type { Witness } from '../../simulate/world/observer.ts';
 import type { WorldGroup } from '../../simulate/world-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writeWhole } from '../../util/files.ts';
-import { keepHomes } from '../folder/stored-homes.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
+import { writeStoredHomes } from '../folder/stored-homes.ts';
 import { energyOf } from '../views/with-homes.ts';
 
 /** Maximum characters to buffer before writing. */
@@ -64,13 +64,13 @@ export class WorldFolder implements Witness {
       { host: 'process', device: 'simulated', threads: 1, place: location && { ...location, withinKm: 1 } },
     ]);
     makeFolder(folder);
-    writeWhole(path.join(folder, 'run.yaml'), writeRunFile(job));
-    writeWhole(
+    writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile(job));
+    writeFileAtomic(
       path.join(folder, 'costs.json'),
       `${JSON.stringify({ startedAt: new Date(startMs).toISOString(), machines, simulation: SIMULATED_WORLD })}\n`,
     );
     if (homes.length > 0)
-      keepHomes(folder, { realStartMs: startMs, siteStartMs: startMs, speed: 1 }, { fromMs: startMs, homes });
+      writeStoredHomes(folder, { realStartMs: startMs, siteStartMs: startMs, speed: 1 }, { fromMs: startMs, homes });
   }
 
   recorded(record: RunRecord, atMs: number, bytes: Parameters<Witness['recorded']>[2]): void {
@@ -116,7 +116,7 @@ export class WorldFolder implements Witness {
   conclude(outcome: WorldOutcome): void {
     this.#write();
     const summary = summaryOf(path.basename(this.#folder), this.#world, outcome, this.#runStep);
-    writeWhole(path.join(this.#folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
+    writeFileAtomic(path.join(this.#folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
   }
 }
 

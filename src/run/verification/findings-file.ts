@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { KEY_PATTERN } from '../../protocol/identity.ts';
-import { readJson, writeWhole } from '../../util/files.ts';
+import { readJson, writeFileAtomic } from '../../util/files.ts';
 
 /** Verification results for one island. They decide its payment and are kept after the run ends. */
 
@@ -37,4 +37,4 @@ export function findingsIn(folder: string): Findings {
 
 /** @throws HelioError if the file cannot be written */
 export const writeFindings = (folder: string, findings: Findings): void =>
-  writeWhole(path.join(folder, FILE), `${JSON.stringify(findings, null, 2)}\n`);
+  writeFileAtomic(path.join(folder, FILE), `${JSON.stringify(findings, null, 2)}\n`);

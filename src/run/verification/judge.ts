@@ -1,4 +1,4 @@
-import type { HandedInWork } from '../../coordinator/server/work-checks.ts';
+import type { SubmittedWork } from '../../coordinator/server/work-checks.ts';
 import type { RepeatedRound } from '../../island/trainer/local-trainer.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { openFragment } from '../../outer/encoded-fragment.ts';
@@ -7,7 +7,7 @@ import { sketchDistance, sketchOf } from '../../outer/sketch.ts';
 import { codecParts } from '../../protocol/codec-names.ts';
 
 /** An island's claims about its round. */
-export type Claimed = Pick<HandedInWork, 'device' | 'steps' | 'tokens' | 'update' | 'work'>;
+export type Claimed = Pick<SubmittedWork, 'device' | 'steps' | 'tokens' | 'update' | 'work'>;
 
 /** The result of recomputing a round. */
 export interface Judgement {
@@ -66,7 +66,7 @@ export const shake = (parameters: Float32Array): Float32Array =>
   parameters.map((value, i) => value * (1 + (i % 2 === 0 ? 1e-6 : -1e-6)));
 
 function cosineOf(
-  update: HandedInWork['update'],
+  update: SubmittedWork['update'],
   layout: Fragment,
   global: Float32Array,
   found: Float32Array,

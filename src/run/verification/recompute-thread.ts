@@ -1,12 +1,12 @@
 import type { Assignment } from '../../island/core/trainer-interface.ts';
-import { NodeTrainerMachine } from '../../island/node/trainer/platform.ts';
+import { NodeTrainerPlatform } from '../../island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../island/trainer/local-trainer.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { type Claimed, type Judgement, judge, shake, toleranceOf, unstableTolerance } from './judge.ts';
 
 /** Worker thread that recomputes rounds with the island's own trainer code, so that it produces the same numbers. */
-const trainer = new LocalTrainer(new NodeTrainerMachine());
+const trainer = new LocalTrainer(new NodeTrainerPlatform());
 
 const calls = {
   async repeat(

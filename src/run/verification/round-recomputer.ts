@@ -1,7 +1,7 @@
 import { existsSync, rmSync } from 'node:fs';
 import { open, rename } from 'node:fs/promises';
 import path from 'node:path';
-import type { HandedInWork } from '../../coordinator/server/work-checks.ts';
+import type { SubmittedWork } from '../../coordinator/server/work-checks.ts';
 import type { Assignment } from '../../island/core/trainer-interface.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
 import { makeFolder } from '../../util/files.ts';
@@ -10,7 +10,7 @@ import { frozenFile } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import type { Claimed, Judgement } from './judge.ts';
 
-export interface RepeatedRun {
+export interface RecomputedRun {
   readonly run: string;
   readonly prepared: PreparedRun;
   /** Folder for the tokenized data and the base model, kept until verification ends. */
@@ -22,17 +22,17 @@ export interface RepeatedRun {
  * Recomputes island rounds in a worker thread, with the same data order, the coordinator's parameters and the optimizer
  * state that the island revealed.
  */
-export class RoundRepeater {
-  readonly #run: RepeatedRun;
+export class RoundRecomputer {
+  readonly #run: RecomputedRun;
   #thread: ThreadClient | undefined;
 
-  constructor(run: RepeatedRun) {
+  constructor(run: RecomputedRun) {
     this.#run = run;
   }
 
   /** @throws HelioError HELIO-4004 if no training could have produced this optimizer state */
   async repeat(
-    { island, device, shard, steps, tokens, update, work, parameters }: HandedInWork,
+    { island, device, shard, steps, tokens, update, work, parameters }: SubmittedWork,
     moments: Uint8Array,
   ): Promise<Judgement> {
     const { run, prepared, folder, threads } = this.#run;

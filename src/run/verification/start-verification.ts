@@ -7,18 +7,18 @@ import { HelioError } from '../../util/errors.ts';
 import { issuedIn } from '../folder/invitations-file.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { findingsIn, writeFindings } from './findings-file.ts';
-import { RoundRepeater } from './round-recomputer.ts';
-import { whyUnchecked } from './verifiable.ts';
+import { RoundRecomputer } from './round-recomputer.ts';
+import { whyUnverifiable } from './verifiable.ts';
 import { RunChecks } from './verifier.ts';
 
-export interface BegunChecks {
+export interface Verification {
   readonly checks: RunChecks;
   /** @param isOver whether the run has ended, so that temporary files can be deleted */
   readonly close: (isOver: boolean) => Promise<void>;
 }
 
 /** Starts verifying the work of paid islands. Undefined if the run's rounds cannot be recomputed. */
-export function beginChecks({
+export function startVerification({
   run,
   prepared,
   folder,
@@ -29,8 +29,8 @@ export function beginChecks({
   /** The run's folder. */
   readonly folder: string;
   readonly say: (sentence: string) => void;
-}): BegunChecks | undefined {
-  if (whyUnchecked(prepared.job, prepared.trainedCount) !== undefined) return undefined;
+}): Verification | undefined {
+  if (whyUnverifiable(prepared.job, prepared.trainedCount) !== undefined) return undefined;
   const findings = findingsIn(folder);
   const basis = basisOf(prepared);
   if (findings.basis !== '' && findings.basis !== basis) {
@@ -39,7 +39,7 @@ export function beginChecks({
   }
   const chances = new Map<string, number | undefined>();
   const threads = availableParallelism();
-  const recomputer = new RoundRepeater({ run, prepared, folder: path.join(folder, 'checks'), threads });
+  const recomputer = new RoundRecomputer({ run, prepared, folder: path.join(folder, 'checks'), threads });
   const checks = new RunChecks({
     job: prepared.job,
     chanceOf(invitation) {

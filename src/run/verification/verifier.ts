@@ -1,4 +1,9 @@
-import type { HandedInWork, Picked, Shown, WorkChecks } from '../../coordinator/server/work-checks.ts';
+import type {
+  OptimizerStateAnswer,
+  SubmittedWork,
+  WorkCandidate,
+  WorkChecks,
+} from '../../coordinator/server/work-checks.ts';
 import { chanceAfter } from '../../market/core/verification-rate.ts';
 import { mostInnerSteps } from '../../outer/settings.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -10,7 +15,7 @@ export interface RunChecksOptions {
   readonly job: Pick<Job, 'outer'>;
   /** Probability of verifying an update of an island with this invitation. Undefined (never) for unpaid islands. */
   readonly chanceOf: (invitation: string) => number | undefined;
-  readonly repeat: (work: HandedInWork, moments: Uint8Array) => Promise<Judgement>;
+  readonly repeat: (work: SubmittedWork, moments: Uint8Array) => Promise<Judgement>;
   /** Called when the queue is empty. */
   readonly rest: () => void;
   /** Queue limit. Each queued round holds a copy of the model, so further rounds go unverified. */
@@ -55,7 +60,7 @@ export class RunChecks implements WorkChecks {
   }
 
   /** Whether to verify an update. An island's updates are always verified until one has passed. */
-  picks({ key, tokens }: Picked, invitation: string): boolean {
+  picks({ key, tokens }: WorkCandidate, invitation: string): boolean {
     const { handedInTokens } = this.#findings;
     this.#findings = { ...this.#findings, handedInTokens: handedInTokens + tokens };
     if (this.#waiting.size >= this.#options.mostWaiting) return false;
@@ -65,7 +70,7 @@ export class RunChecks implements WorkChecks {
     return isRequired || this.#options.random() < chanceAfter(this.#options.chanceOf(invitation)!, known?.stood ?? 0);
   }
 
-  check(work: HandedInWork): void {
+  check(work: SubmittedWork): void {
     const known = this.#findings.islands[work.key]?.refuted;
     // An island whose work was already rejected has rejoined.
     if (known != null) return work.refute(known);
@@ -115,7 +120,7 @@ export class RunChecks implements WorkChecks {
     }
   }
 
-  async #verify(work: HandedInWork, moments: Shown): Promise<void> {
+  async #verify(work: SubmittedWork, moments: OptimizerStateAnswer): Promise<void> {
     const { island, key, runStep, tokens } = work;
     // This island's work was already rejected.
     if (this.#findings.islands[key]?.refuted != null) return;
@@ -149,7 +154,7 @@ export class RunChecks implements WorkChecks {
     this.#put(key, { ...known, stood: known.stood + 1, tokens: known.tokens + tokens });
   }
 
-  #onNotRevealed(work: HandedInWork): void {
+  #onNotRevealed(work: SubmittedWork): void {
     const { island, key } = work;
     if (this.#isOver) return;
     const times = (this.#unrevealed.get(key) ?? 0) + 1;
@@ -160,7 +165,7 @@ export class RunChecks implements WorkChecks {
   }
 
   /** An honest island has an inconclusive round occasionally. An island that provokes them has them every time. */
-  #onInconclusive(work: HandedInWork, why: string): void {
+  #onInconclusive(work: SubmittedWork, why: string): void {
     const { island, key } = work;
     const times = (this.#inconclusive.get(key)?.times ?? 0) + 1;
     this.#inconclusive.set(key, { island, times });
@@ -169,7 +174,7 @@ export class RunChecks implements WorkChecks {
     this.#options.say(`a round of ${island} ${why}, so its next round will be verified`);
   }
 
-  #refute(work: HandedInWork, what: string): void {
+  #refute(work: SubmittedWork, what: string): void {
     const { island, key, tokens, refute } = work;
     const reason = `False work: ${what}. ${evidenceOf(work)}`;
     const known = this.#findings.islands[key] ?? { island, stood: 0, tokens: 0 };
@@ -186,7 +191,7 @@ export class RunChecks implements WorkChecks {
 
 const percent = (share: number): string => `${(100 * share).toPrecision(2)} %`;
 
-function difference(judgement: Judgement, { steps, tokens }: HandedInWork): string {
+function difference(judgement: Judgement, { steps, tokens }: SubmittedWork): string {
   const { distance, tolerance, likeness } = judgement;
   if (tokens > judgement.tokens) return `it claims ${tokens} tokens, but its ${steps} steps have ${judgement.tokens}`;
   if (distance > tolerance)
@@ -195,5 +200,5 @@ function difference(judgement: Judgement, { steps, tokens }: HandedInWork): stri
 }
 
 /** The island's signed claim. Anyone with the run's data and that model version can reproduce the check. */
-const evidenceOf = ({ version, round, hash, work }: HandedInWork): string =>
+const evidenceOf = ({ version, round, hash, work }: SubmittedWork): string =>
   `Its round ${round}, from version ${version} of the model and step ${work.place}: contribution ${hash}, moments ${work.moments}, signature ${work.signature}.`;

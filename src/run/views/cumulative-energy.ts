@@ -27,7 +27,10 @@ const sumsOf = ({ computeWh, attributionalG, counterfactual }: EnergyInterval): 
  * @param intervals one home's energy log, oldest first
  * @param momentsMs times in ascending order
  */
-export function cumulative(intervals: readonly EnergyInterval[], momentsMs: readonly number[]): readonly EnergySums[] {
+export function cumulativeEnergy(
+  intervals: readonly EnergyInterval[],
+  momentsMs: readonly number[],
+): readonly EnergySums[] {
   const before: Record<string, number> = Object.fromEntries(ENERGY_SERIES.map((name) => [name, 0]));
   let next = 0;
   return momentsMs.map((atMs) => {

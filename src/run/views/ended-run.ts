@@ -1,6 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { keptJobOf } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import { RUN_IS_OVER } from '../../coordinator/api/island-status.ts';
 import { meanLoss } from '../../coordinator/api/run-totals.ts';
 import { totalProgress } from '../../coordinator/core/membership.ts';
@@ -11,7 +11,7 @@ import { readStore, type StoredHistory } from '../../coordinator/store/read-only
 import { NO_PROGRESS } from '../../protocol/messages.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { type Standing, standing } from '../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../protocol/standing.ts';
 import type { Checkpoint } from '../../report/api/history.ts';
 import type { IslandView, Site } from '../../report/api/islands.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -23,7 +23,7 @@ import { isHosted } from '../folder/run-lock.ts';
 import { type EndedSummary, readSummary } from '../folder/summary-file.ts';
 import { homeOf } from './home-days.ts';
 import { machineOf } from './islands.ts';
-import { type Replayed, type ReplayedIsland, replay } from './replay-metrics.ts';
+import { type Replayed, type ReplayedIsland, replayMetricsLog } from './replay-metrics.ts';
 import type { IslandHome, RunNow, RunSource } from './run-source.ts';
 
 /** The fields of `costs.json` that are needed here. */
@@ -40,7 +40,7 @@ export async function openEndedRun(
   hosted = isHosted(folder),
 ): Promise<RunSource & { close(): Promise<void> }> {
   const run = path.basename(folder);
-  const job = keptJobOf(folder);
+  const job = storedJobOf(folder);
   // If another process has resumed the run, its summary is outdated.
   const summary = hosted ? undefined : readSummary(folder);
   const costs = readJson<Costs>(path.join(folder, 'costs.json')) ?? {};
@@ -50,7 +50,7 @@ export async function openEndedRun(
   const replayed =
     stored !== undefined && summary !== undefined
       ? undefined
-      : await replay({
+      : await replayMetricsLog({
           folder,
           job,
           startedAtS,
@@ -259,7 +259,7 @@ function islandsOf(
           }
         : {
             status: 'gone' as const,
-            standing: standing('gone', 'coordinator-restarted', 'The island continues when the run is resumed.'),
+            standing: explainedStatus('gone', 'coordinator-restarted', 'The island continues when the run is resumed.'),
           }),
       ...machineOf(machines.get(name)),
       step: total.step,
@@ -293,7 +293,7 @@ function unfinished(
     job.energy,
   );
   const phase = replayed.phase?.phase ?? 'gathering';
-  const runStatus: Standing = hosted
+  const runStatus: ExplainedStatus = hosted
     ? {
         state: phase,
         reason: 'hosted-elsewhere',

@@ -1,6 +1,6 @@
 import type { RunRecord } from '../../coordinator/core/events.ts';
-import { type KeptRecord, RECORD_KINDS, type RecordKind } from '../../coordinator/store/series.ts';
-import type { Standing } from '../../protocol/standing.ts';
+import { RECORD_KINDS, type RecordKind, type StoredRecord } from '../../coordinator/store/series.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import type { Events, EventView } from '../../report/api/history.ts';
 import type { Run } from '../../report/api/runs.ts';
 import { describeRecord } from '../../report/describe-record.ts';
@@ -67,7 +67,7 @@ async function readBefore(
   kinds: readonly RecordKind[],
   toS: number,
   most: number,
-): Promise<readonly KeptRecord[]> {
+): Promise<readonly StoredRecord[]> {
   const records = await history.records({ kinds, toS, most });
   const whole = records.filter(({ atS }) => atS !== records[0]!.atS);
   return records.length < most || whole.length === 0 ? records : whole;
@@ -80,10 +80,10 @@ function concerns(record: RunRecord, { island }: EventView, asked: string | unde
   return record.kind === 'checkpoint' && record.missing.includes(asked);
 }
 
-type CurrentRun = Pick<Run, 'run' | 'state'> & Pick<Standing, 'fix'>;
+type CurrentRun = Pick<Run, 'run' | 'state'> & Pick<ExplainedStatus, 'fix'>;
 
 /** Undefined for records that only the charts use. */
-function eventOf({ atS, record }: KeptRecord, now: CurrentRun): EventView | undefined {
+function eventOf({ atS, record }: StoredRecord, now: CurrentRun): EventView | undefined {
   const sentence = describeRecord({ ...record, atS });
   if (sentence === undefined) return undefined;
   const island = 'island' in record ? record.island : null;

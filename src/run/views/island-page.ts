@@ -9,16 +9,16 @@ export interface IslandsQuery {
   readonly most: number;
 }
 
-export interface Listed {
+export interface IslandPage {
   readonly total: number;
   readonly islands: readonly IslandView[];
 }
 
 /** Filters, sorts and pages islands. Used by the host and by the offline report. */
-export function listed(
+export function islandPage(
   islands: readonly IslandView[],
   { search = '', status, sort, descending, from, most }: IslandsQuery,
-): Listed {
+): IslandPage {
   const wanted = search.toLowerCase();
   const found = islands.filter((each) => (status === undefined || each.status === status) && matches(each, wanted));
   const order = ORDERS[sort];

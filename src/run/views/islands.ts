@@ -2,11 +2,11 @@ import type { Machine } from '../../coordinator/server/peer.ts';
 import type { IslandView, Places, Replay, Site } from '../../report/api/islands.ts';
 import { worstFirst } from '../../report/site-text.ts';
 import { siteClockOf } from '../folder/stored-homes.ts';
-import { type IslandsQuery, type Listed, listed } from './island-page.ts';
+import { type IslandPage, type IslandsQuery, islandPage } from './island-page.ts';
 import type { RunSource } from './run-source.ts';
 
 /** One page of a run's islands. */
-export const islandsOf = (source: RunSource, query: IslandsQuery): Listed => listed(source.islands(), query);
+export const islandsOf = (source: RunSource, query: IslandsQuery): IslandPage => islandPage(source.islands(), query);
 
 /** Island locations for the map, where owners have published them. */
 export function placesOf(source: RunSource): Places {

@@ -12,7 +12,7 @@ const caches = new WeakMap<object, Map<string, CacheEntry>>();
 const MAX_ENTRIES = 64;
 
 /** Caches the result of `make` for `ttlMs`. @param owner the entries are garbage-collected with this object */
-export function remembered<T>(owner: object, key: string, ttlMs: number, make: () => Promise<T>): Promise<T> {
+export function memoized<T>(owner: object, key: string, ttlMs: number, make: () => Promise<T>): Promise<T> {
   const entries = caches.get(owner) ?? new Map<string, CacheEntry>();
   caches.set(owner, entries);
   const before = entries.get(key);
@@ -43,7 +43,7 @@ export async function lastKnown<T>(
 ): Promise<T> {
   const entries = last.get(owner) ?? new Map<string, unknown>();
   last.set(owner, entries);
-  const pending = remembered(owner, key, ttlMs, async () => {
+  const pending = memoized(owner, key, ttlMs, async () => {
     const answer = await make();
     entries.set(key, answer);
     return answer;

@@ -1,12 +1,12 @@
 import { runTotals } from '../../coordinator/api/run-totals.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { totalProgress } from '../../coordinator/core/membership.ts';
-import { withMeasured } from '../../coordinator/core/site-quality.ts';
+import { withSiteResult } from '../../coordinator/core/site-quality.ts';
 import type { Island } from '../../coordinator/core/state.ts';
 import { runEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { Downsampler } from '../../coordinator/store/downsample.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
-import type { KeptRecord } from '../../coordinator/store/series.ts';
+import type { StoredRecord } from '../../coordinator/store/series.ts';
 import { SqlRunStore } from '../../coordinator/store/sql-store.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { agreementPoints } from '../../coordinator/store/telemetry.ts';
@@ -56,12 +56,12 @@ const NEW: ReplayedIsland = {
 };
 
 /** Rebuilds a run's history from `metrics.jsonl`, for runs of earlier versions or with a remote or locked database. */
-export async function replay(options: ReplayOptions): Promise<Replayed> {
+export async function replayMetricsLog(options: ReplayOptions): Promise<Replayed> {
   const { folder, job, startedAtS, coordinatorCpuS, isLocal } = options;
   const store = await SqlRunStore.open(openSqlite(':memory:'), job.name);
   const downsampler = new Downsampler();
   const islands = new Map<string, ReplayedIsland>();
-  const records: KeptRecord[] = [];
+  const records: StoredRecord[] = [];
   let [runStep, merges, offsetS, wallS, sampledS] = [0, 0, 0, 0, Number.NEGATIVE_INFINITY];
   let phase: Replayed['phase'];
   let validation: Replayed['validation'];
@@ -110,7 +110,7 @@ export async function replay(options: ReplayOptions): Promise<Replayed> {
         validation = record;
         for (const site of record.sites ?? []) {
           const island = islands.get(site.island) ?? NEW;
-          islands.set(site.island, { ...island, measured: withMeasured(island.measured, site, record.label) });
+          islands.set(site.island, { ...island, measured: withSiteResult(island.measured, site, record.label) });
         }
         downsampler.add('', { validationLoss: record.loss }, atS);
       }

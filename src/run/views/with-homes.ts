@@ -4,8 +4,8 @@ import { type EnergyInterval, NO_TOTALS, sumOfTotals, totalsOfRecord } from '../
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { IslandView } from '../../report/api/islands.ts';
 import { siteMs } from '../../simulate/site-clock.ts';
-import { type KeptHomes, readHomeIntervals, readKeptHomes } from '../folder/stored-homes.ts';
-import { cumulative, ENERGY_SERIES } from './cumulative-energy.ts';
+import { readHomeIntervals, readStoredHomes, type StoredHomes } from '../folder/stored-homes.ts';
+import { cumulativeEnergy, ENERGY_SERIES } from './cumulative-energy.ts';
 import type { RunSource } from './run-source.ts';
 
 /** How often the energy logs of a live run's homes are reread. */
@@ -19,7 +19,7 @@ const known = new WeakMap<RunSource, RunSource>();
 export function withHomes<Source extends RunSource>(source: Source): Source {
   const before = known.get(source);
   if (before !== undefined) return before as Source;
-  const kept = readKeptHomes(source.folder);
+  const kept = readStoredHomes(source.folder);
   if (kept === undefined) return source;
   const own = overridesFor(source, kept);
   const whole = new Proxy(source, {
@@ -33,7 +33,7 @@ export function withHomes<Source extends RunSource>(source: Source): Source {
   return whole;
 }
 
-function overridesFor(source: RunSource, { homes, clock }: KeptHomes) {
+function overridesFor(source: RunSource, { homes, clock }: StoredHomes) {
   const places = new Map(homes.map((home) => [home.name, home]));
   let read: { readonly atMs: number; readonly logs: EnergyLogs } | undefined;
   const logs = (): EnergyLogs => {
@@ -58,7 +58,7 @@ function overridesFor(source: RunSource, { homes, clock }: KeptHomes) {
     const found = await source.history.series({ ...query, names: [...new Set([...others, 'wallS'])] });
     const rows = found.filter(({ name, island }) => name === 'wallS' && island === '');
     const momentsMs = rows.map(({ atS }) => siteMs(clock, (atS + query.resolutionS) * 1000));
-    const sums = logs().intervals.map((each) => cumulative(each, momentsMs));
+    const sums = logs().intervals.map((each) => cumulativeEnergy(each, momentsMs));
     const own = rows.flatMap(({ atS }, i) =>
       wanted.map((name) => pointOf(name, atS, total(sums.map((each) => each[i]![name])))),
     );
@@ -83,7 +83,7 @@ interface EnergyLogs {
   readonly energy: RunEnergy;
 }
 
-function readEnergyLogs(source: RunSource, homes: KeptHomes['homes']): EnergyLogs {
+function readEnergyLogs(source: RunSource, homes: StoredHomes['homes']): EnergyLogs {
   const intervals = homes.map(({ name }) => readHomeIntervals(source.folder, name));
   const totals = intervals.map((each) => each.map((one) => totalsOfRecord(one)).reduce(sumOfTotals, NO_TOTALS));
   return {

@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { writeWhole } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { readRental } from '../folder/rental-file.ts';
 import { curveOf, energyCurveOf } from './curve.ts';
@@ -50,7 +50,7 @@ export async function writeReport(folder: string, beside: readonly string[] = []
   const start = beside.length === 0 ? `/runs/${names[0]}` : `/compare?runs=${names.join(',')}`;
   const saved = JSON.stringify({ start, answers } satisfies Saved).replaceAll('<', '\\u003c');
   const page = readFileSync(file, 'utf8');
-  writeWhole(
+  writeFileAtomic(
     path.join(folder, 'report.html'),
     page.replace(PLACEHOLDER, () => `<script type="application/json" id="saved">${saved}</script>`),
   );

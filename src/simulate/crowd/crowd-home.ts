@@ -1,9 +1,9 @@
 import { NO_TOTALS, type StoredCarbon } from '../../energy/accounting/index.ts';
 import { emptyFlows, type FlowsBuffer } from '../../energy/home/index.ts';
 import { HOUR_MS } from '../../energy/series.ts';
-import { emptyBooks, type FleetBooks } from '../../energy/simulate/home-books.ts';
+import { emptyFleetTotals, type FleetTotals } from '../../energy/simulate/home-books.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
-import { type Standing, standing } from '../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../protocol/standing.ts';
 import type { IslandHome } from '../world/living-home.ts';
 import type { HomeYear } from './home-year.ts';
 
@@ -12,14 +12,14 @@ const SETTLED_WH = 1;
 /** A battery that would be fuller without training causes import after it: so long at most. */
 const AFTER_HOURS = 60 * 24;
 
-const NO_SUN = standing('away', 'no-sun', 'Its home has no energy to spare.');
-const HAD_ITS_TURN = standing('away', 'rests-between-starts', 'It has taken part; others have their turn.');
+const NO_SUN = explainedStatus('away', 'no-sun', 'Its home has no energy to spare.');
+const HAD_ITS_TURN = explainedStatus('away', 'rests-between-starts', 'It has taken part; others have their turn.');
 
 /** One home of many. Its own hours are counted from when it is asked to train until its battery holds again what it would hold anyway. */
 export class CrowdHome implements IslandHome {
   readonly #year: HomeYear;
   readonly #startMs: number;
-  readonly #books: FleetBooks = emptyBooks();
+  readonly #books: FleetTotals = emptyFleetTotals();
   /** Of its own; undefined while it is as any other of its kind. */
   #flows: FlowsBuffer | undefined;
   #stored: StoredCarbon = { energyWh: 0, grams: 0 };
@@ -76,7 +76,7 @@ export class CrowdHome implements IslandHome {
     this.#hour++;
   }
 
-  get rest(): Standing | null {
+  get rest(): ExplainedStatus | null {
     if (!this.isAsked) return HAD_ITS_TURN;
     return this.#allowedW > 0 ? null : NO_SUN;
   }

@@ -3,9 +3,14 @@ import { balanceInto, emptyFlows, emptyStep, type FlowsBuffer, householdShare } 
 import { HOUR_MS } from '../../energy/series.ts';
 import { decidedW, type Hour, type HourlyHome } from '../../energy/simulate/decided.ts';
 import { type FleetZone, YEAR_HOURS } from '../../energy/simulate/fleet.ts';
-import { book, emptyBooks, type FleetBooks, storedAtFirst } from '../../energy/simulate/home-books.ts';
+import {
+  addHomeHour,
+  emptyFleetTotals,
+  type FleetTotals,
+  initialStoredCarbon,
+} from '../../energy/simulate/home-books.ts';
 import { homeOf } from '../../energy/site/home.ts';
-import { leastTrainW } from '../../energy/site/site-file.ts';
+import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import { modelledPvW, plantOf } from '../../energy/site/solar.ts';
 import type { SimulatedSite } from '../homes-file.ts';
 import { surroundingsOf } from '../surroundings.ts';
@@ -43,7 +48,7 @@ export class HomeYear implements HourlyHome {
     const hourly = (of: (atMs: number) => number): Float64Array =>
       new Float64Array(YEAR_HOURS).map((_, hour) => of(startMs + (hour + 0.5) * HOUR_MS));
     this.home = homeOf(site);
-    this.leastW = leastTrainW(machine);
+    this.leastW = minTrainPowerW(machine);
     this.machineW = machine.trainW;
     this.pvW = hourly((atMs) => (plant === undefined ? 0 : (modelledPvW(plant, around.weatherAt, atMs) ?? 0)));
     this.loadW = wallClock(location.timeZone).map((hour) => household.averageW * householdShare(hour));
@@ -60,8 +65,8 @@ export class HomeYear implements HourlyHome {
 
   #rest(): void {
     const flows = emptyFlows(START_SHARE * this.home.battery.capacityWh);
-    const books = emptyBooks();
-    let stored = storedAtFirst(this, flows.energyWh);
+    const books = emptyFleetTotals();
+    let stored = initialStoredCarbon(this, flows.energyWh);
     let isOn = false;
     for (let hour = 0; hour < YEAR_HOURS; hour++) {
       this.#heldWh[hour] = flows.energyWh;
@@ -69,7 +74,7 @@ export class HomeYear implements HourlyHome {
       this.allowedW[hour] = this.allowedAt(hour, flows.energyWh, isOn);
       isOn = this.allowedW[hour]! > 0;
       this.pass(hour, 0, flows);
-      stored = book(books, this, hour, stored, flows, flows);
+      stored = addHomeHour(books, this, hour, stored, flows, flows);
     }
   }
 
@@ -101,9 +106,9 @@ export class HomeYear implements HourlyHome {
   }
 
   /** Books that hour beside the same in a home in which nobody trains. @returns what the battery holds */
-  book(books: FleetBooks, hour: number, stored: StoredCarbon, flows: FlowsBuffer): StoredCarbon {
+  book(books: FleetTotals, hour: number, stored: StoredCarbon, flows: FlowsBuffer): StoredCarbon {
     this.#idle.energyWh = this.restingAt(hour).energyWh;
     this.pass(hour, 0, this.#idle);
-    return book(books, this, hour % YEAR_HOURS, stored, flows, this.#idle);
+    return addHomeHour(books, this, hour % YEAR_HOURS, stored, flows, this.#idle);
   }
 }

@@ -1,8 +1,8 @@
 import type { BatchList, BatchSource } from '../../data/batches.ts';
 import { FragmentExchange } from '../../island/core/fragment-exchange.ts';
 import type { IslandEffect, Keep, Merged } from '../../island/core/state.ts';
-import type { Kept } from '../../island/core/trainer-interface.ts';
-import type { LocalTrainer, OwnState } from '../../island/trainer/local-trainer.ts';
+import type { KeptProgress } from '../../island/core/trainer-interface.ts';
+import type { LocalTrainer, SimulatedIslandState } from '../../island/trainer/local-trainer.ts';
 import type { Fragment } from '../../outer/fragments.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
@@ -23,7 +23,7 @@ export interface Lessons {
   /** What measures the model; it may be the same. */
   readonly examiner: SharedTrainer;
   /** Of an island that has trained nothing yet. */
-  readonly fresh: OwnState;
+  readonly fresh: SimulatedIslandState;
   /** Of an island's own order, by its name. */
   readonly seeds: ReadonlyMap<string, number>;
   /** @param shard as the coordinator has dealt it out @param seed of the order */
@@ -37,14 +37,14 @@ type Deed =
       readonly kind: 'take';
       readonly fragment: number;
       readonly parameters: Float32Array;
-      readonly kept: Kept | { readonly kind: 'moved'; readonly from: Promise<Float32Array> };
+      readonly kept: KeptProgress | { readonly kind: 'moved'; readonly from: Promise<Float32Array> };
       readonly place: number;
     };
 
 type Take = Deed & { readonly kind: 'take' };
 
 interface Stay {
-  readonly own: OwnState;
+  readonly own: SimulatedIslandState;
   /** The global parameters that it took last: what it measures, and what FedProx pulls it to. */
   readonly taken: readonly Float32Array[];
 }
@@ -229,7 +229,7 @@ async function resume(trainer: LocalTrainer, seed: number, data: ClientData, bef
 async function repeat(trainer: LocalTrainer, deed: Deed): Promise<void> {
   if (deed.kind === 'take') {
     const { fragment, parameters, kept, place } = deed;
-    const own: Kept = kept.kind === 'share' ? kept : { kind: 'moved', from: await kept.from };
+    const own: KeptProgress = kept.kind === 'share' ? kept : { kind: 'moved', from: await kept.from };
     return trainer.take(fragment, parameters, own, place);
   }
   for (let done = 0; done < deed.count; ) if ((await trainer.step()) !== null) done++;

@@ -1,4 +1,4 @@
-import { Aggregation, type Measured, type PayloadBuffer } from '../../coordinator/aggregation/aggregation.ts';
+import { Aggregation, type PayloadBuffer, type UpdateNorm } from '../../coordinator/aggregation/aggregation.ts';
 import type { Effect } from '../../coordinator/core/events.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Evaluation } from '../../ml/training/trainer.ts';
@@ -35,7 +35,7 @@ export class Learning {
   }
 
   /** Keeps what an island handed in until the merge, unless it is longer than it may be. */
-  keep(fragment: number, island: string, encoded: EncodedFragment, mostLength: number): Measured {
+  keep(fragment: number, island: string, encoded: EncodedFragment, mostLength: number): UpdateNorm {
     return this.#aggregation.contribute(fragment, island, encoded, mostLength);
   }
 

@@ -1,17 +1,17 @@
-import { mostLength } from '../../coordinator/core/claims.ts';
+import { maxUpdateNorm } from '../../coordinator/core/claims.ts';
 import { deliveryOver, mergeBytesOf } from '../../coordinator/core/download-time.ts';
 import type { Effect, Event, RunRecord } from '../../coordinator/core/events.ts';
 import { deadlineMs } from '../../coordinator/core/merging.ts';
 import { initialState } from '../../coordinator/core/phases.ts';
-import { waitsThatEnd } from '../../coordinator/core/pull.ts';
-import { canHandIn, islandOf } from '../../coordinator/core/roster.ts';
-import { isAwaited, placeOf } from '../../coordinator/core/schedule.ts';
+import { timedOutPulls } from '../../coordinator/core/pull.ts';
+import { canUpload, islandOf } from '../../coordinator/core/roster.ts';
+import { fragmentCursorOf, isAwaited } from '../../coordinator/core/schedule.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import { isOver, runStepOf } from '../../coordinator/core/state.ts';
-import { isNews, thriftyCodecs } from '../../coordinator/features/slow-links/adaptive-compression.ts';
-import { downlinkNews, mayBeSlow } from '../../coordinator/features/slow-links/slow-downlinks.ts';
-import { react } from '../../coordinator/state-machine.ts';
-import type { Merged, Place, Told } from '../../island/core/state.ts';
+import { bandwidthChanged, fallbackCodecs } from '../../coordinator/features/slow-links/adaptive-compression.ts';
+import { detectsSlowDownlinks, downlinkEvents } from '../../coordinator/features/slow-links/slow-downlinks.ts';
+import { transition } from '../../coordinator/state-machine.ts';
+import type { FragmentCursor, InboundMessage, Merged } from '../../island/core/state.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { type Fragment, manifestOf } from '../../outer/fragments.ts';
 import { mergedCodec, sendsWhole } from '../../outer/settings.ts';
@@ -52,7 +52,7 @@ export interface CoordinatorParts {
 
 /** What surrounds the real coordinator's machine: its clock, and its members' connections. */
 export class CoordinatorShell implements Upstream {
-  readonly greeting: readonly Told[];
+  readonly greeting: readonly InboundMessage[];
   readonly curve: CurvePoint[] = [];
   /** When it merged last. */
   mergedMs = 0;
@@ -137,7 +137,7 @@ export class CoordinatorShell implements Upstream {
     const { nowMs } = this.#parts.timeline;
     this.#measureLinks();
     this.#measureDownlinks();
-    for (const fragment of waitsThatEnd(this.#state, nowMs)) {
+    for (const fragment of timedOutPulls(this.#state, nowMs)) {
       const shares = [...this.#members.values()].flatMap(({ name, sending }) =>
         sending?.fragment === fragment && sending.passage.carriedBytes > 0
           ? [{ island: name, share: sending.passage.carriedBytes / sending.passage.bytes }]
@@ -154,28 +154,29 @@ export class CoordinatorShell implements Upstream {
     for (const { name, connection } of this.#members.values()) {
       const { upBitsPerS } = connection;
       const island = upBitsPerS === null ? undefined : islandOf(this.#state.islands, name);
-      if (canHandIn(island) && isNews(settings, island!, upBitsPerS))
+      if (canUpload(island) && bandwidthChanged(settings, island!, upBitsPerS))
         this.dispatch({ kind: 'link', island: name, upBitsPerS });
     }
     for (const known of this.#state.relays ?? []) {
       const { upBitsPerS } = this.#relays.get(known.name)!.connection;
-      if (isNews(settings, known, upBitsPerS)) this.dispatch({ kind: 'relay-link', relay: known.name, upBitsPerS });
+      if (bandwidthChanged(settings, known, upBitsPerS))
+        this.dispatch({ kind: 'relay-link', relay: known.name, upBitsPerS });
     }
   }
 
   #measureDownlinks(): void {
-    if (!mayBeSlow(this.#parts.settings.outer)) return;
+    if (!detectsSlowDownlinks(this.#parts.settings.outer)) return;
     const deliveries = [...this.#members.values()].map(({ name, connection }) =>
       deliveryOver(name, connection.hops(), this.#mergeBytes),
     );
-    for (const event of downlinkNews(this.#state.islands, deliveries)) this.dispatch(event);
+    for (const event of downlinkEvents(this.#state.islands, deliveries)) this.dispatch(event);
   }
 
   dispatch(event: Event): void {
     if (this.isOver) return;
     const { settings, timeline } = this.#parts;
     if (event.kind === 'left') this.#departures.set(event.island, (this.#departures.get(event.island) ?? 0) + 1);
-    const { state, effects } = react(settings, this.#state, event, timeline.nowMs);
+    const { state, effects } = transition(settings, this.#state, event, timeline.nowMs);
     this.#state = state;
     for (const effect of effects) this.#perform(effect);
     const nextMs = deadlineMs(settings, this.#state);
@@ -199,7 +200,7 @@ export class CoordinatorShell implements Upstream {
     const { settings, timeline } = this.#parts;
     const { paces } = islandOf(this.#state.islands, island)!;
     const claim = { claimedSteps: steps, claimedTokens: tokens };
-    return mostLength(settings, this.#state.fragments[fragment]!, paces[fragment]!, claim, timeline.nowMs);
+    return maxUpdateNorm(settings, this.#state.fragments[fragment]!, paces[fragment]!, claim, timeline.nowMs);
   }
 
   #perform(effect: Effect): void {
@@ -273,7 +274,7 @@ export class CoordinatorShell implements Upstream {
     const { island, fragments, state } = effect;
     const { settings } = this.#parts;
     const job = { outer: { ...settings.outer, strategy: 'auto' }, model: {} } as unknown as Job;
-    const manifest = { ...manifestOf(this.#parts.fragments), ...thriftyCodecs(settings) };
+    const manifest = { ...manifestOf(this.#parts.fragments), ...fallbackCodecs(settings) };
     const welcome = { kind: 'welcome', run: RUN, job, manifest, hostKey: '', data: { kind: 'private' } } as const;
     const rest = { shard: { index: 0, count: 1 }, restore: null, fragments: [...fragments], beginnings: [] };
     const shard = islandOf(state.islands, island)!.shard % settings.expectedIslands;
@@ -334,7 +335,7 @@ export class CoordinatorShell implements Upstream {
     });
   }
 
-  #placeOf(fragment: number, member: Member, state = this.#state): Place {
-    return { kind: 'place', ...placeOf(this.#parts.settings, state, fragment, member.name) };
+  #placeOf(fragment: number, member: Member, state = this.#state): FragmentCursor {
+    return { kind: 'place', ...fragmentCursorOf(this.#parts.settings, state, fragment, member.name) };
   }
 }

@@ -1,13 +1,13 @@
-import { backIn } from '../../coordinator/core/absence.ts';
-import { isNews } from '../../island/core/rounds.ts';
+import { returnDelay } from '../../coordinator/core/absence.ts';
+import { isNewerVersion } from '../../island/core/rounds.ts';
 import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../island/core/state.ts';
 import { activity, isWanted } from '../../island/core/state-machine.ts';
-import { reactIsland } from '../../island/features/table.ts';
+import { transitionIsland } from '../../island/features/table.ts';
 import { chunkCount } from '../../outer/chunks.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import type { Fragment } from '../../outer/fragments.ts';
 import { type CoordinatorMessage, NO_PROGRESS } from '../../protocol/messages.ts';
-import type { Standing } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import { computed } from '../learning/computed.ts';
 import type { Learner } from '../learning/learner.ts';
 import type { Learning } from '../learning/learning.ts';
@@ -257,7 +257,7 @@ export class IslandShell implements Member {
         this.#tell({ kind: 'told', message: place });
         this.#tell({ kind: 'received', content });
         const take = (): void => {
-          if (parameters !== undefined) this.#learner!.open(content, parameters, isNews(this.#state, content));
+          if (parameters !== undefined) this.#learner!.open(content, parameters, isNewerVersion(this.#state, content));
           this.#tell({ kind: 'opened', content });
         };
         return this.#afterWork(this.#exchange.openMs, () => this.#afterStep(take));
@@ -286,7 +286,7 @@ export class IslandShell implements Member {
 
   #tell(event: IslandEvent): void {
     this.#timePassed();
-    const { state, effects } = reactIsland(this.#state, event);
+    const { state, effects } = transitionIsland(this.#state, event);
     this.#state = state;
     for (const effect of effects) this.#act(effect);
     // Who held goes on at once if it may.
@@ -310,7 +310,7 @@ export class IslandShell implements Member {
         if (message.kind === 'standing') {
           const { kind, due, ...standing } = message;
           return this.#say(() =>
-            upstream.dispatch({ kind, island: name, standing, due, ...backIn(standing, timeline.dateMs / 1_000) }),
+            upstream.dispatch({ kind, island: name, standing, due, ...returnDelay(standing, timeline.dateMs / 1_000) }),
           );
         }
         if (message.kind !== 'due' && message.kind !== 'ready') return;
@@ -435,5 +435,5 @@ export class IslandShell implements Member {
 }
 
 /** Whether an island says it again: another reason, or another time at which it comes back. */
-const isOtherRest = (now: Standing | null, before: Standing | null): boolean =>
+const isOtherRest = (now: ExplainedStatus | null, before: ExplainedStatus | null): boolean =>
   now?.reason !== before?.reason || now?.next?.atS !== before?.next?.atS;

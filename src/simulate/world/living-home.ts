@@ -1,7 +1,7 @@
 import { NO_TOTALS, sumOfTotals, totalsOfRecord } from '../../energy/accounting/index.ts';
 import { type Decision, decide, newMemory, type PolicyMemory } from '../../energy/policy/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
-import type { Standing } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/standing.ts';
 import { BookedHome } from '../booked-home.ts';
 import { HomeRecorder } from '../home-records.ts';
 import type { SimulatedSite } from '../homes-file.ts';
@@ -12,7 +12,7 @@ export interface IslandHome {
   /** Lets the home live until now, and decides anew. @param computedMs that its island has spent in steps, ever, also in those that it lost */
   live(nowMs: number, computedMs: number): void;
   /** Why its island rests; null while it may train. */
-  readonly rest: Standing | null;
+  readonly rest: ExplainedStatus | null;
   /** Of its full speed: it may be let have less power than it could take. */
   readonly speedShare: number;
   /** What it took until now. */
@@ -65,7 +65,7 @@ export class LivingHome implements IslandHome {
     if (this.#decision.powerW > 0) this.#trainsW = this.#decision.powerW;
   }
 
-  get rest(): Standing | null {
+  get rest(): ExplainedStatus | null {
     const { powerW, standing } = this.#decision!;
     return powerW > 0 ? null : standing;
   }

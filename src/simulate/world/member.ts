@@ -1,6 +1,6 @@
 import type { Hop } from '../../coordinator/core/download-time.ts';
 import type { Event } from '../../coordinator/core/events.ts';
-import type { Global, Merged, Place, Told } from '../../island/core/state.ts';
+import type { FragmentCursor, Global, InboundMessage, Merged } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';
 import type { Passage } from './stream.ts';
@@ -46,16 +46,20 @@ export interface Sending {
 
 /** What a coordinator sends down. */
 export type Sent =
-  | { readonly kind: 'message'; readonly message: Told }
-  | { readonly kind: 'welcome'; readonly message: Told & { readonly kind: 'welcome' }; readonly shard: number }
+  | { readonly kind: 'message'; readonly message: InboundMessage }
+  | {
+      readonly kind: 'welcome';
+      readonly message: InboundMessage & { readonly kind: 'welcome' };
+      readonly shard: number;
+    }
   /** Fragments as they are now. */
   | { readonly kind: 'whole'; readonly fragments: readonly SentFragment<Omit<Global, keyof OwnPlace>>[] }
   | ({ readonly kind: 'merged' } & SentFragment<Merged>);
 
-type OwnPlace = Pick<Place, 'stepsUntilDue' | 'round'>;
+type OwnPlace = Pick<FragmentCursor, 'stepsUntilDue' | 'round'>;
 
 interface SentFragment<Content> {
-  readonly place: Place;
+  readonly place: FragmentCursor;
   readonly content: Content;
   /** Its numbers, in a run that learns. */
   readonly parameters: Float32Array | undefined;
@@ -64,7 +68,7 @@ interface SentFragment<Content> {
 /** What those who dial a coordinator may tell it, once that has arrived. */
 export interface Upstream {
   /** What the coordinator says to who connects. */
-  readonly greeting: readonly Told[];
+  readonly greeting: readonly InboundMessage[];
   dispatch(event: Event): void;
   /** @param encoded in a run that learns */
   contribute(contributed: Contributed, encoded: EncodedFragment | undefined): void;

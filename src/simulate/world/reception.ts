@@ -1,5 +1,5 @@
 import type { Hop } from '../../coordinator/core/download-time.ts';
-import { LEAST_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
+import { MIN_SAMPLE_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
 
 /** What somebody is sent, as whoever sends it learns of it (`link-meter.ts`): for how long it has been coming, and how fast. */
 export class Reception {
@@ -17,7 +17,7 @@ export class Reception {
   arrived(nowMs: number): void {
     if (--this.#open > 0) return;
     const tookMs = nowMs - this.#beganMs;
-    if (this.#bytes >= LEAST_BYTES && tookMs > 0)
+    if (this.#bytes >= MIN_SAMPLE_BYTES && tookMs > 0)
       this.#bitsPerS = smoothedRate(this.#bitsPerS, (8_000 * this.#bytes) / tookMs);
     this.#bytes = 0;
   }

@@ -1,5 +1,5 @@
 import type { Event, Region } from '../../coordinator/core/events.ts';
-import type { Told } from '../../island/core/state.ts';
+import type { InboundMessage } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';
 import { type Contributed, type Downward, MESSAGE_BYTES, type Upstream } from './member.ts';
@@ -29,7 +29,7 @@ export class RelayShell implements Upstream {
     this.#coordinator = coordinator;
   }
 
-  get greeting(): readonly Told[] {
+  get greeting(): readonly InboundMessage[] {
     return this.#coordinator.greeting;
   }
 

@@ -1,4 +1,4 @@
-import { LEAST_BYTES, LEAST_MS } from '../../protocol/stream-rate.ts';
+import { MIN_SAMPLE_BYTES, MIN_SAMPLE_MS } from '../../protocol/stream-rate.ts';
 import type { Flow, Pipe } from './pipe.ts';
 import type { Timeline } from './timeline.ts';
 
@@ -59,7 +59,7 @@ export class Stream {
   }
 
   #rateOf(transfer: Transfer | undefined, leastMs: number): number | undefined {
-    if (transfer === undefined || transfer.bytes < LEAST_BYTES) return undefined;
+    if (transfer === undefined || transfer.bytes < MIN_SAMPLE_BYTES) return undefined;
     const passedMs = this.#timeline.nowMs - transfer.beganMs!;
     return passedMs < leastMs ? undefined : (8_000 * transfer.carriedBytes) / passedMs;
   }
@@ -96,7 +96,7 @@ export class Stream {
   #end(transfer: Transfer): void {
     if (transfer !== this.#first) return;
     this.#bytes += transfer.bytes;
-    this.#bitsPerS = this.#rateOf(transfer, LEAST_MS) ?? this.#bitsPerS;
+    this.#bitsPerS = this.#rateOf(transfer, MIN_SAMPLE_MS) ?? this.#bitsPerS;
     if (transfer.next === undefined) this.#first = this.#last = undefined;
     else this.#begin(transfer.next);
     transfer.through();

@@ -5,7 +5,14 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import type { DeployedIsland } from '../../../src/cli/deploy/island.ts';
-import { asYaml, type ClusterPlace, job, jobSet, type Manifest, trainJob } from '../../../src/cli/deploy/kubernetes.ts';
+import {
+  asYaml,
+  type ClusterTarget,
+  job,
+  jobSet,
+  type Manifest,
+  trainJob,
+} from '../../../src/cli/deploy/kubernetes.ts';
 import { ISLAND, islands, names } from './islands.ts';
 import { asRank, home, started } from './started.ts';
 
@@ -13,13 +20,13 @@ import { asRank, home, started } from './started.ts';
 const SCHEMAS = path.resolve(import.meta.dirname, '../../fixtures/kubernetes/schemas.json');
 const ajv = new Ajv({ strict: false }).addSchema(JSON.parse(readFileSync(SCHEMAS, 'utf8')), 'kubernetes');
 
-const PLACE: ClusterPlace = { image: 'registry.example.org/me/island:1', namespace: undefined, claim: undefined };
+const PLACE: ClusterTarget = { image: 'registry.example.org/me/island:1', namespace: undefined, claim: undefined };
 const KINDS = [
   ['Job', job],
   ['JobSet', jobSet],
   ['TrainJob', trainJob],
 ] as const;
-const places: fc.Arbitrary<ClusterPlace> = fc.record({
+const places: fc.Arbitrary<ClusterTarget> = fc.record({
   image: fc.constant(PLACE.image),
   namespace: fc.option(fc.constantFrom('default', 'ml-team'), { nil: undefined }),
   claim: fc.option(fc.constantFrom('keys', 'a.b'), { nil: undefined }),

@@ -22,7 +22,7 @@ import { parseSite } from '../../../src/energy/site/site-file.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
 import { serviceFor } from '../../../src/provider/service.ts';
-import { rehearse } from '../../../src/provider/setup/simulate-site.ts';
+import { simulateSite } from '../../../src/provider/setup/simulate-site.ts';
 import { run } from '../../e2e/command.ts';
 import { httpDevice } from '../../services/http-device.ts';
 import { cases } from '../../soak.ts';
@@ -106,9 +106,9 @@ it('any answers give a valid site file that can be simulated', async () => {
         const { mode, ...rest } = flags;
         const answers = await askAll({ ...rest, timeZone: 'UTC', ...(mode === undefined ? {} : { mode }) }, undefined);
         const site = parseSite(siteText(answers), 'site.yaml');
-        const { trainedHours, slots } = rehearse(site, Date.UTC(2026, 5, 20), Date.UTC(2026, 5, 21));
+        const { trainedHours, slots } = simulateSite(site, Date.UTC(2026, 5, 20), Date.UTC(2026, 5, 21));
         expect(slots.length).toBe(48);
-        const odd = rehearse(site, Date.UTC(2026, 5, 20, 10, 10), Date.UTC(2026, 5, 21, 10, 10));
+        const odd = simulateSite(site, Date.UTC(2026, 5, 20, 10, 10), Date.UTC(2026, 5, 21, 10, 10));
         expect(odd.trainedHours).toBeLessThanOrEqual(24);
         expect(trainedHours).toBeLessThanOrEqual(24);
         if (site.policy.mode === 'off' || flags.quiet === '0:00-24:00') expect(trainedHours).toBe(0);
@@ -141,7 +141,7 @@ it('the day chart has 48 columns and marks solar power, training and the current
     's',
   );
   const midnight = Date.UTC(2026, 5, 19, 22);
-  const { slots } = rehearse(site, midnight, midnight + 24 * 3_600_000);
+  const { slots } = simulateSite(site, midnight, midnight + 24 * 3_600_000);
   const lines = dayChart('today', slots, 'Europe/Berlin', midnight + 12.2 * 3_600_000, false);
   expect(Math.max(...lines.map((line) => [...line].length))).toBeLessThanOrEqual(80);
   const trains = lines.find((line) => line.includes('trains'))!.slice(9);

@@ -16,7 +16,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { generate } from 'selfsigned';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
-import { asNamed, fetchHubModel, hubNameOf, placeOfModel } from '../../../src/config/hub/model.ts';
+import { fetchHubModel, hubNameOf, placeOfModel, resolveModelName } from '../../../src/config/hub/model.ts';
 
 /**
  * Names, refusals, tokens and the cache. Status codes, headers and the cache layout follow `huggingface_hub`
@@ -110,7 +110,7 @@ describe('the name of a Hub model', () => {
     ['my-folder', undefined],
     ['sun/small@refs/../../x', undefined],
   ])('%s means %s', (given, name) => {
-    expect(hubNameOf(asNamed(given, home))).toBe(name);
+    expect(hubNameOf(resolveModelName(given, home))).toBe(name);
   });
 
   it.each([
@@ -119,7 +119,7 @@ describe('the name of a Hub model', () => {
     ['datasets/sun/texts', 'not the page of a model'],
     ['sun/small/discussions/3', '@refs/pr/NUMBER'],
   ])('is not guessed from the page %s', (page, message) => {
-    expect(() => asNamed(`https://huggingface.co/${page}`, home)).toThrow(message);
+    expect(() => resolveModelName(`https://huggingface.co/${page}`, home)).toThrow(message);
   });
 
   it('keeps revisions and names without an owner in folders of their own', async () => {

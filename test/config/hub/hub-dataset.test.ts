@@ -12,7 +12,7 @@ import { trustedFiles } from '../../../src/island/node/data/data-files.ts';
 import { datasetCacheFolder } from '../../../src/island/node/data/hub-dataset-files.ts';
 import { openRunData } from '../../../src/island/node/data/island-data.ts';
 import { type OpenedRun, openRun } from '../../../src/run/lifecycle/open-run.ts';
-import type { OwnRun } from '../../../src/run/prepare/prepare-run.ts';
+import type { BuiltinRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { type DatasetHub, LAYOUTS, parquetOf, pushLayouts, startDatasetHub, textsOf } from './dataset-hub.ts';
 
@@ -226,7 +226,7 @@ describe('a run', () => {
   async function batchesOf(opening: ReturnType<typeof openRun>) {
     const { prepared, folder, unlock } = (await opening) as OpenedRun;
     unlock();
-    const { job, preparation, dataFolder } = prepared as OwnRun;
+    const { job, preparation, dataFolder } = prepared as BuiltinRun;
     const options = { cache: path.join(folder, 'tokens'), onProgress: () => {} };
     const data = await openRunData(job, preparation, trustedFiles(job, dataFolder), { index: 1, count: 2 }, 7, options);
     return { folder, job, batches: [[0, 1, 50].map(data.batches), [...data.heldOut]] };

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { generate } from 'selfsigned';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
-import { asNamed, fetchHubModel, hubNameOf, placeOfModel } from '../../../src/config/hub/model.ts';
+import { fetchHubModel, hubNameOf, placeOfModel, resolveModelName } from '../../../src/config/hub/model.ts';
 
 /** A mock of the Hugging Face Hub: it serves small files, and redirects large ones to a second server. */
 
@@ -177,12 +177,12 @@ describe('a model of the Hub', () => {
 
   it('is named OWNER/NAME, unless a local folder has that name', () => {
     mkdirSync(path.join(home, 'own/model'), { recursive: true });
-    expect(asNamed('own/model', home)).toBe('own/model');
-    expect(asNamed('Qwen/Qwen3-0.6B', home)).toBe('hf://Qwen/Qwen3-0.6B');
-    expect(asNamed('sun/small@v1.0', home)).toBe('hf://sun/small@v1.0');
-    expect(asNamed('https://huggingface.co/Qwen/Qwen3-0.6B/', home)).toBe('hf://Qwen/Qwen3-0.6B');
+    expect(resolveModelName('own/model', home)).toBe('own/model');
+    expect(resolveModelName('Qwen/Qwen3-0.6B', home)).toBe('hf://Qwen/Qwen3-0.6B');
+    expect(resolveModelName('sun/small@v1.0', home)).toBe('hf://sun/small@v1.0');
+    expect(resolveModelName('https://huggingface.co/Qwen/Qwen3-0.6B/', home)).toBe('hf://Qwen/Qwen3-0.6B');
     for (const folder of ['./own', '../a/b', '/a/b', 'a', 'a/b/c', '.a/b', 'a/..', 'a/b@../c'])
-      expect([folder, asNamed(folder, home)]).toEqual([folder, folder]);
+      expect([folder, resolveModelName(folder, home)]).toEqual([folder, folder]);
     expect(hubNameOf('hf://../../etc')).toBeUndefined();
   });
 });

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { addUpMasks, areMany } from '../../../src/coordinator/aggregation/mask-threads.ts';
+import { needsMaskThreads, sumMasksInThreads } from '../../../src/coordinator/aggregation/mask-threads.ts';
 import { addMasks, type Mask } from '../../../src/privacy/secure-sum/masks.ts';
 
 const masks = Array.from(
@@ -10,9 +10,9 @@ const masks = Array.from(
 it('summing masks in threads gives the same result as in one thread', async () => {
   const words = new Uint32Array(70_001);
   addMasks(words, masks);
-  expect(await addUpMasks(masks, words.length)).toEqual(words);
+  expect(await sumMasksInThreads(masks, words.length)).toEqual(words);
 });
 
 it('few masks are summed without extra threads', () => {
-  expect([areMany(masks, 70_001), areMany(masks, 2 ** 28)]).toEqual([false, true]);
+  expect([needsMaskThreads(masks, 70_001), needsMaskThreads(masks, 2 ** 28)]).toEqual([false, true]);
 });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { standingOf } from '../../../src/coordinator/api/island-status.ts';
+import { islandStatusOf } from '../../../src/coordinator/api/island-status.ts';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
 import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import { seededRandom } from '../../../src/util/random.ts';
@@ -37,7 +37,7 @@ describe('an island that its owner’s policy pauses in mid-round', () => {
     w.run(w.nowMs + 8_000);
     const island = islandOf(w.state.islands, 'island-2')!;
     expect([island.status, island.rest?.connected]).toEqual(['away', false]);
-    expect(standingOf(w.options.settings, w.state, island)).toMatchObject({
+    expect(islandStatusOf(w.options.settings, w.state, island)).toMatchObject({
       state: 'away',
       reason: 'policy',
       fix: null,

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { describeRecord } from '../../../src/report/describe-record.ts';
 import { settingsFor } from '../world.ts';
 
@@ -15,7 +15,7 @@ function play(state: RunState, events: readonly (Event | number)[], fromMs = 0) 
   for (const event of events) {
     if (typeof event === 'number') nowMs += event;
     else {
-      const step = react(settings, state, event, ++nowMs);
+      const step = transition(settings, state, event, ++nowMs);
       ({ state } = step);
       effects.push(...step.effects);
     }

@@ -3,14 +3,14 @@ import {
   boundedClaim,
   dueFromMs,
   isConsistent,
-  mostLength,
-  mostProgress,
+  maxProgress,
+  maxUpdateNorm,
+  medianPace,
   UNKNOWN_PACE,
-  usualPace,
 } from '../../../src/coordinator/core/claims.ts';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { LIES, type LieName } from '../liars.ts';
 import { settingsFor, World } from '../world.ts';
@@ -41,13 +41,13 @@ describe('a bounded claim', () => {
   it('limits how far claimed steps widen the norm bound', () => {
     const fragment = { pace: 0.01, lengths: ['a', 'b', 'c'].map((island) => ({ island, length: 1, steps: 10 })) };
     const claim = { claimedSteps: 1e12, claimedTokens: 1e14 };
-    expect(mostLength(settings, fragment, since(0), claim, 1_000)).toBe(64_000);
+    expect(maxUpdateNorm(settings, fragment, since(0), claim, 1_000)).toBe(64_000);
   });
 
   it('uses the median speed of at least three islands', () => {
     const vote = (island: string, stepsPerMs: number) => ({ island, length: 1, steps: 1, stepsPerMs });
-    expect(usualPace([vote('a', 1), vote('b', 2)])).toBeNull();
-    expect(usualPace([vote('a', 1), vote('b', 2), vote('liar', 1e9)])).toBe(2);
+    expect(medianPace([vote('a', 1), vote('b', 2)])).toBeNull();
+    expect(medianPace([vote('a', 1), vote('b', 2), vote('liar', 1e9)])).toBe(2);
   });
 
   it('is due no sooner than a quarter of the median round time', () => {
@@ -57,14 +57,14 @@ describe('a bounded claim', () => {
   });
 
   it('advances the run by at most four times the mean steps, without the fastest quarter', () => {
-    expect([[], [500], [500, 50]].map(mostProgress)).toEqual([0, 500, 500]);
+    expect([[], [500], [500, 50]].map(maxProgress)).toEqual([0, 500, 500]);
     expect(
       [
         [500, 500, 500],
         [500, 0, 0, 0],
         [500, 1, 0],
         [500, 500, 100, 100],
-      ].map(mostProgress),
+      ].map(maxProgress),
     ).toEqual([2_000, 0, 2, expect.closeTo(933.3, 1)]);
   });
 });
@@ -153,9 +153,9 @@ describe('the tokens of an update', () => {
       { kind: 'ready', island: 'a', restored: null },
     ] as const;
     let now = state;
-    for (const event of events) now = react({ ...settings, expectedIslands: 1 }, now, event, 0).state;
+    for (const event of events) now = transition({ ...settings, expectedIslands: 1 }, now, event, 0).state;
     for (const part of [0, 1])
-      now = react(
+      now = transition(
         { ...settings, expectedIslands: 1 },
         now,
         { kind: 'evaluated', island: 'a', evaluation: 1, part, lossSum: 3, tokens: 1 },
@@ -173,7 +173,7 @@ describe('the tokens of an update', () => {
         tokens: Number.MAX_SAFE_INTEGER,
       },
     ] as const)
-      now = react({ ...settings, expectedIslands: 1 }, now, event, 1_000).state;
+      now = transition({ ...settings, expectedIslands: 1 }, now, event, 1_000).state;
     expect([now.merges, now.mergedTokens]).toEqual([1, 1_000]);
   });
 });
@@ -183,7 +183,7 @@ it('a slow first round does not delay later rounds', () => {
   const three = settingsFor({ innerSteps: 10 }, { expectedIslands: 3, steps: 1_000, leaseMs: 1e9 });
   let [state, nowMs] = [initialState(three), 0];
   const tell = (event: Event): void => {
-    ({ state } = react(three, state, event, nowMs));
+    ({ state } = transition(three, state, event, nowMs));
   };
   const validate = (): void => {
     for (const part of state.evaluation === null ? [] : [0, 1])

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { ENDLESS_STEPS } from '../../../src/protocol/run-file/endless.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { Numbers } from '../numbers.ts';
@@ -56,6 +56,6 @@ it('a stopped open-ended run reports its validation loss, and can resume', () =>
 it('a finished run ends again at once, unless its stop rule was extended', () => {
   const { state, options } = worldOf(1, { tokens: 20_000 }, {}).run();
   const again = (tokens: number) =>
-    react({ ...options.settings, stop: { tokens } }, state, { kind: 'recovered', trainedMs: 0 }, 0).state.phase;
+    transition({ ...options.settings, stop: { tokens } }, state, { kind: 'recovered', trainedMs: 0 }, 0).state.phase;
   expect([again(20_000), again(40_000)]).toEqual(['finished', 'gathering']);
 });

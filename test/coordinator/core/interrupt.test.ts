@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { settingsFor, World } from '../world.ts';
 
@@ -42,8 +42,8 @@ describe('an interrupted run', () => {
     let state = stopping!;
     const { id, sinceMs } = state.checkpoint!;
     for (const island of ['island-1', 'island-2', 'island-3'])
-      ({ state } = react(settings, state, { kind: 'saved', island, checkpoint: id }, sinceMs + 1));
-    const phaseAfter = (ms: number) => react(settings, state, { kind: 'tick' }, sinceMs + ms).state.phase;
+      ({ state } = transition(settings, state, { kind: 'saved', island, checkpoint: id }, sinceMs + 1));
+    const phaseAfter = (ms: number) => transition(settings, state, { kind: 'tick' }, sinceMs + ms).state.phase;
     expect([phaseAfter(settings.leaseMs - 1), phaseAfter(settings.leaseMs)]).toEqual(['training', 'interrupted']);
   });
 });

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts';
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { encodeNumbers } from '../../../src/outer/codecs/numbers.ts';
 import type { OuterSettings } from '../../../src/outer/settings.ts';
 import { upCodecsOf } from '../../../src/outer/up-codecs.ts';
@@ -24,7 +24,7 @@ function run(outer: Partial<OuterSettings> = {}) {
   const effects: Effect[] = [];
   const tell = (event: Event, afterMs = 0): readonly Effect[] => {
     nowMs += afterMs;
-    const outcome = react(settings, state, event, nowMs);
+    const outcome = transition(settings, state, event, nowMs);
     state = outcome.state;
     effects.push(...outcome.effects);
     return outcome.effects;

@@ -4,7 +4,7 @@ import { entriesOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
 import { allIslands, islandOf } from '../../../src/coordinator/core/roster.ts';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { checkTallies } from '../tallies.ts';
 import { settingsFor } from '../world.ts';
 
@@ -23,7 +23,7 @@ function stateAfter(...events: readonly Event[]): { readonly state: RunState; re
   let state = initialState(settings);
   const refused: string[] = [];
   for (const [atMs, event] of events.entries()) {
-    const reaction = react(settings, state, event, atMs);
+    const reaction = transition(settings, state, event, atMs);
     state = reaction.state;
     checkTallies(state);
     for (const effect of reaction.effects)

@@ -1,32 +1,32 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type LengthVote, longestAllowed, withVotes } from '../../../src/coordinator/core/norm-outliers.ts';
+import { type NormSample, normBoundFor, withNormSamples } from '../../../src/coordinator/core/norm-outliers.ts';
 
-const vote = (island: string, length: number, steps = 10): LengthVote => ({ island, length, steps });
-const merged = (...merges: readonly (readonly LengthVote[])[]): readonly LengthVote[] =>
-  merges.reduce<readonly LengthVote[]>((votes, fresh) => withVotes(votes, fresh), []);
+const vote = (island: string, length: number, steps = 10): NormSample => ({ island, length, steps });
+const merged = (...merges: readonly (readonly NormSample[])[]): readonly NormSample[] =>
+  merges.reduce<readonly NormSample[]>((votes, fresh) => withNormSamples(votes, fresh), []);
 
 describe('the norm bound', () => {
   it('is infinite until three islands have uploaded', () => {
-    expect(longestAllowed(merged([vote('a', 1e-18)], [vote('a', 1e-18)], [vote('b', 1)]), 10)).toBe(
+    expect(normBoundFor(merged([vote('a', 1e-18)], [vote('a', 1e-18)], [vote('b', 1)]), 10)).toBe(
       Number.POSITIVE_INFINITY,
     );
   });
 
   it('is 1,000 times the median of each island’s latest norm', () => {
-    expect(longestAllowed(merged([vote('a', 7), vote('b', 1)], [vote('a', 2), vote('c', 3)]), 10)).toBe(2_000);
+    expect(normBoundFor(merged([vote('a', 7), vote('b', 1)], [vote('a', 2), vote('c', 3)]), 10)).toBe(2_000);
   });
 
   it('is widened by steps, and never tightened', () => {
     const votes = merged([vote('a', 1), vote('b', 1), vote('c', 1)]);
-    expect([1, 10, 40].map((steps) => longestAllowed(votes, steps))).toEqual([1_000, 1_000, 4_000]);
+    expect([1, 10, 40].map((steps) => normBoundFor(votes, steps))).toEqual([1_000, 1_000, 4_000]);
   });
 
   it('is not moved by one island that is merged repeatedly or overstates its steps', () => {
     const honest = merged([vote('a', 1), vote('b', 2), vote('c', 3)]);
     for (const liar of [vote('liar', 1e-18), vote('liar', 1e-18, Number.MAX_SAFE_INTEGER)]) {
       const votes = merged(honest, ...Array.from({ length: 1_000 }, () => [liar]));
-      expect(longestAllowed(votes, 10)).toBeGreaterThanOrEqual(1_000);
+      expect(normBoundFor(votes, 10)).toBeGreaterThanOrEqual(1_000);
     }
   });
 
@@ -34,8 +34,8 @@ describe('the norm bound', () => {
     let votes = merged([vote('x', 1e-18), vote('y', 1e-18), vote('a', 1)]);
     const out: string[] = [];
     for (const island of ['b', 'c', 'd', 'e']) {
-      if (1 > longestAllowed(votes, 10)) out.push(island);
-      votes = withVotes(votes, [vote(island, 1)]);
+      if (1 > normBoundFor(votes, 10)) out.push(island);
+      votes = withNormSamples(votes, [vote(island, 1)]);
     }
     expect(out).toEqual(['b']);
   });
@@ -53,7 +53,7 @@ describe('the norm bound', () => {
             ...good.map((length, i) => vote(`honest-${i}`, length)),
             ...few.map((length, i) => vote(`zzz-${i}`, length)),
           ]);
-          const most = longestAllowed(votes, 10);
+          const most = normBoundFor(votes, 10);
           expect(votes.length).toBeLessThanOrEqual(256);
           expect(most).toBeGreaterThanOrEqual(300);
           expect(most).toBeLessThanOrEqual(3_000);

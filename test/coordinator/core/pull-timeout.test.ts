@@ -2,8 +2,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { waitsThatEnd } from '../../../src/coordinator/core/pull.ts';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { timedOutPulls } from '../../../src/coordinator/core/pull.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { encodeFrames, joined } from '../../../src/protocol/frame.ts';
 import { contentHash } from '../../../src/protocol/hash.ts';
 import { updateText } from '../../../src/protocol/identity.ts';
@@ -68,7 +68,7 @@ describe('a straggler', () => {
     let state = initialState(settings);
     let nowMs = 0;
     const tell = (event: Event): void => {
-      ({ state } = react(settings, state, event, nowMs));
+      ({ state } = transition(settings, state, event, nowMs));
     };
     for (const island of names) tell({ kind: 'joined', island, key: island, invitation: null, holds: [] });
     for (const island of names) tell({ kind: 'ready', island, restored: null });
@@ -91,7 +91,7 @@ describe('a straggler', () => {
       const sinceMs = nowMs;
       while (state.merges < round) {
         nowMs += 250;
-        if (waitsThatEnd(state, nowMs).length > 0) {
+        if (timedOutPulls(state, nowMs).length > 0) {
           const share = Math.min(0.99, (nowMs - sinceMs) / (nowMs - sinceMs + 500));
           tell({ kind: 'arriving', fragment: 0, shares: [{ island: 'dawdler', share }] });
         }

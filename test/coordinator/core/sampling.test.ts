@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import type { Sampling } from '../../../src/outer/sampling.ts';
 import type { OuterSettings } from '../../../src/outer/settings.ts';
-import { standing } from '../../../src/protocol/standing.ts';
+import { explainedStatus } from '../../../src/protocol/standing.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { Numbers } from '../numbers.ts';
 import { type Chances, settingsFor, World } from '../world.ts';
@@ -112,7 +112,7 @@ describe('client sampling', () => {
     const names = ['island-1', 'island-2'];
     let state = initialState(settings);
     const tell = (event: Event) => {
-      const reaction = react(settings, state, event, 0);
+      const reaction = transition(settings, state, event, 0);
       state = reaction.state;
       return reaction.effects.flatMap((effect) =>
         effect.kind === 'send' ? [`${effect.island}: ${effect.message.kind}`] : [],
@@ -121,8 +121,8 @@ describe('client sampling', () => {
     for (const island of names) tell({ kind: 'joined', island, key: island, invitation: null, holds: [] });
     const begun = names.flatMap((island) => tell({ kind: 'ready', island, restored: null }));
     const waiting = names.find((island) => begun.includes(`${island}: wait`))!;
-    tell({ kind: 'standing', island: waiting, standing: standing('away', 'no-sun', null) });
-    const back = tell({ kind: 'standing', island: waiting, standing: standing('training', 'at-work', null) });
+    tell({ kind: 'standing', island: waiting, standing: explainedStatus('away', 'no-sun', null) });
+    const back = tell({ kind: 'standing', island: waiting, standing: explainedStatus('training', 'at-work', null) });
     expect(back).toEqual([`${waiting}: wait`]);
   });
 });

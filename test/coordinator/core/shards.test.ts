@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
 import { allIslands } from '../../../src/coordinator/core/roster.ts';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { settingsFor } from '../world.ts';
 
 const settings = settingsFor({}, { expectedIslands: 3 });
@@ -15,7 +15,7 @@ const leaves = (island: string): Event => ({ kind: 'left', island, reason: 'kill
 
 function shardsAfter(events: readonly Event[]): Record<string, number> {
   const state = events.reduce(
-    (before, event, nowMs) => react(settings, before, event, nowMs).state,
+    (before, event, nowMs) => transition(settings, before, event, nowMs).state,
     initialState(settings),
   );
   return Object.fromEntries(allIslands(state.islands).map(({ name, shard }) => [name, shard]));

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { standingOf } from '../../../src/coordinator/api/island-status.ts';
+import { islandStatusOf } from '../../../src/coordinator/api/island-status.ts';
 import { keysOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import { encodeFrames, joined } from '../../../src/protocol/frame.ts';
@@ -160,7 +160,7 @@ describe('a revoked invitation', () => {
     expect((await back.hears('refused')).what).toContain('revoked the invitation that this island joined with');
     expect(cellar.closed).toBe(false);
     const { state } = run.server;
-    const told = (name: string) => standingOf(settingsFor(), state, islandOf(state.islands, name)!);
+    const told = (name: string) => islandStatusOf(settingsFor(), state, islandOf(state.islands, name)!);
     expect(told('attic')).toMatchObject({ state: 'gone', reason: 'invitation-revoked', fix: null });
     expect(told('cellar').state).not.toBe('banned');
   });

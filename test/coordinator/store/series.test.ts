@@ -11,7 +11,7 @@ import {
 import type { RunStore } from '../../../src/coordinator/store/run-store.ts';
 import { prune } from '../../../src/coordinator/store/series.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
-import { type Lost, Telemetry } from '../../../src/coordinator/store/telemetry.ts';
+import { type DroppedTelemetry, Telemetry } from '../../../src/coordinator/store/telemetry.ts';
 import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
 import { cases } from '../../soak.ts';
 import { storePlaces } from '../places.ts';
@@ -315,7 +315,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
         return store.keep(what);
       },
     };
-    const lost: Lost[] = [];
+    const lost: DroppedTelemetry[] = [];
     const telemetry = await Telemetry.begin(
       slow,
       () => T,

@@ -5,7 +5,7 @@ import { entriesOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
 import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import { recover } from '../../../src/coordinator/recovery.ts';
-import { react } from '../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import type { SignedReceipt } from '../../../src/coordinator/store/receipts.ts';
 import type { MergeRecord } from '../../../src/coordinator/store/run-store.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
@@ -268,9 +268,9 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
         lapses: 0,
       });
       // The run can resume.
-      const back = react(settings, recovered, { kind: 'recovered', trainedMs: 1 }, 0).state;
+      const back = transition(settings, recovered, { kind: 'recovered', trainedMs: 1 }, 0).state;
       const joined = { kind: 'joined', island: 'island-1', key: 'key-1', invitation: null, holds: [] } as const;
-      const { effects } = react(settings, back, joined, 1);
+      const { effects } = transition(settings, back, joined, 1);
       expect(effects).toContainEqual(expect.objectContaining({ kind: 'send-state', island: 'island-1' }));
       await store.close();
     }

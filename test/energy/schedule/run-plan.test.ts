@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type Expected, gridPlanOf, planRun, type RunGoal } from '../../../src/energy/schedule/index.ts';
+import { gridPlanOf, type IslandEnergyOutlook, planRun, type RunGoal } from '../../../src/energy/schedule/index.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { type IslandForecast, islandForecastSchema } from '../../../src/protocol/forecast.ts';
 
@@ -21,7 +21,7 @@ function forecastOf(intensity: readonly (number | null)[], change: Partial<Islan
     ...change,
   });
 }
-const expectedOf = (island: string, forecast: IslandForecast): Expected => ({
+const expectedOf = (island: string, forecast: IslandForecast): IslandEnergyOutlook => ({
   island,
   forecast,
   tokensPerWh: forecast.tokensPerWh,

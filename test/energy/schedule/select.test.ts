@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { type PlanIsland, type PlanJob, type Planned, planGreedy } from '../../../src/energy/schedule/index.ts';
-import { kthLargest, priceThatBuys } from '../../../src/energy/schedule/select.ts';
+import { kthLargest, marginalPriceBracket } from '../../../src/energy/schedule/select.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { islandOf, randomIslands, reachOf, seeded } from './islands.ts';
 
@@ -36,7 +36,7 @@ describe.each(Object.entries(KINDS))('values: %s', (_, value) => {
           left -= amount[k]!;
           return left <= 0;
         })!;
-        const { below, upTo } = priceThatBuys(price, amount, share * all);
+        const { below, upTo } = marginalPriceBracket(price, amount, share * all);
         expect([below <= price[edge]!, price[edge]! <= upTo]).toEqual([true, true]);
       }
     }

@@ -11,7 +11,7 @@ import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
 import { hostApi } from '../../../src/host/api/api.ts';
 import type { ApiOptions } from '../../../src/host/api/context.ts';
-import { Grants, type Terms } from '../../../src/host/auth/grants.ts';
+import { Grants, type GrantTerms } from '../../../src/host/auth/grants.ts';
 import { NO_PROGRESS, type Progress } from '../../../src/protocol/messages.ts';
 import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 
@@ -144,9 +144,9 @@ export function apiOver(runs: string, change: Partial<ApiOptions> = {}) {
   });
   const ask = (at: string, init: Asked = {}) =>
     Promise.resolve(app.request(`http://localhost${at}`, { ...init, headers: { host: 'localhost', ...init.headers } }));
-  const tokenOf = (terms: Partial<Terms>): string =>
+  const tokenOf = (terms: Partial<GrantTerms>): string =>
     grants.make({ kind: 'token', name: 'a test', role: 'viewer', run: null, island: null, forS: 60, ...terms }).secret;
-  const as = (role: Terms['role'], terms: Partial<Terms> = {}) => {
+  const as = (role: GrantTerms['role'], terms: Partial<GrantTerms> = {}) => {
     const authorization = `Bearer ${tokenOf({ role, ...terms })}`;
     return (at: string, init: Asked = {}) => ask(at, { ...init, headers: { authorization, ...init.headers } });
   };

@@ -2,7 +2,7 @@ import { symlinkSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ANSWERS, CHANGES, OTHERS } from '../../../src/host/api/routes.ts';
+import { OTHER_ROUTES, READ_ROUTES, WRITE_ROUTES } from '../../../src/host/api/routes.ts';
 import type { Curve, Events, EventView, Timeline } from '../../../src/report/api/history.ts';
 import type { IslandView } from '../../../src/report/api/islands.ts';
 import type { Run } from '../../../src/report/api/runs.ts';
@@ -124,7 +124,7 @@ describe.each(KINDS)('a run %s', (_, kind) => {
 });
 
 describe('the API', () => {
-  const ROUTES = Object.values({ ...ANSWERS, ...CHANGES, ...OTHERS });
+  const ROUTES = Object.values({ ...READ_ROUTES, ...WRITE_ROUTES, ...OTHER_ROUTES });
 
   it('lists every route in /v1/openapi.json, and each response matches its schema', async () => {
     const runs = newRuns();
@@ -141,7 +141,7 @@ describe('the API', () => {
         method.toLowerCase(),
       );
     expect(await (await as('viewer')('/v1/runs/sun/file')).text()).toContain('data:');
-    for (const { path, responses } of Object.values(ANSWERS)) {
+    for (const { path, responses } of Object.values(READ_ROUTES)) {
       const at = path.replace('{run}', 'sun').replace('{island}', 'attic');
       const answer = await as('viewer')(at);
       expect(answer.status, at).toBe(200);

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { misfits } from '../../../src/host/failover/config-mismatch.ts';
+import { configMismatches } from '../../../src/host/failover/config-mismatch.ts';
 
 const host = (name: string, address: string, fingerprint: string | null = null) => ({
   host: name,
@@ -32,9 +32,9 @@ it.each([
     /in s3:\/\/one, but .* b stores them in s3:\/\/two, so neither can take over/,
   ],
 ])('warns when a peer %s', (_, own, peer, what) => {
-  expect(misfits(own, [host('c', 'c:1', own.fingerprint), peer])).toEqual([expect.stringMatching(what)]);
+  expect(configMismatches(own, [host('c', 'c:1', own.fingerprint), peer])).toEqual([expect.stringMatching(what)]);
 });
 
 it('does not warn about matching peers or a standby without an address', () => {
-  expect(misfits(host('a', 'a:1', 'ff'), [host('b', 'b:1', '00'), host('c', '')])).toEqual([]);
+  expect(configMismatches(host('a', 'a:1', 'ff'), [host('b', 'b:1', '00'), host('c', '')])).toEqual([]);
 });

@@ -1,17 +1,20 @@
 import { describe, expect, it } from 'vitest';
 import {
-  AloneWatch,
-  BEAT_MS,
   DISCONNECTED_MS,
-  type Heard,
-  SILENT_MS,
-  SilenceWatch,
+  HOST_HEARTBEAT_MS,
+  HOST_TIMEOUT_MS,
+  HostFailureDetector,
+  type HostHeartbeat,
+  PartitionDetector,
 } from '../../../src/host/failover/failure-detector.ts';
 
 /** Polls once per heartbeat. @returns when the host was first declared down, or undefined if never */
-function goneAtMs(heardAt: (ms: number) => Omit<Heard, 'host'> | 'no answer', forMs = 60_000): number | undefined {
-  const watch = new SilenceWatch();
-  for (let ms = 0; ms <= forMs; ms += BEAT_MS) {
+function goneAtMs(
+  heardAt: (ms: number) => Omit<HostHeartbeat, 'host'> | 'no answer',
+  forMs = 60_000,
+): number | undefined {
+  const watch = new HostFailureDetector();
+  for (let ms = 0; ms <= forMs; ms += HOST_HEARTBEAT_MS) {
     const heard = heardAt(ms);
     if (heard !== 'no answer' && watch.look([{ host: 'b', ...heard }], ms).has('b')) return ms;
   }
@@ -29,7 +32,7 @@ describe('a host', () => {
   });
 
   it('is down after the longer timeout if it hangs with its connection open', () => {
-    expect(goneAtMs((ms) => ({ beat: Math.min(ms, 20_000), isConnected: true }))).toBe(20_000 + SILENT_MS);
+    expect(goneAtMs((ms) => ({ beat: Math.min(ms, 20_000), isConnected: true }))).toBe(20_000 + HOST_TIMEOUT_MS);
   });
 
   it('stays up if it reconnects in time', () => {
@@ -50,16 +53,17 @@ describe('a host', () => {
 describe('a host that cannot reach the database', () => {
   /** @returns when the host detects a partition, polling its peers once per heartbeat */
   const aloneAtMs = (answersOthers: (ms: number) => boolean): number | undefined => {
-    const watch = new AloneWatch();
-    for (let ms = SILENT_MS; ms <= 60_000; ms += BEAT_MS) if (watch.look(answersOthers(ms), ms)) return ms;
+    const watch = new PartitionDetector();
+    for (let ms = HOST_TIMEOUT_MS; ms <= 60_000; ms += HOST_HEARTBEAT_MS)
+      if (watch.look(answersOthers(ms), ms)) return ms;
     return undefined;
   };
 
   it('detects a partition if its peers stay ready', () => {
-    expect(aloneAtMs(() => true)).toBeLessThan(2 * SILENT_MS);
+    expect(aloneAtMs(() => true)).toBeLessThan(2 * HOST_TIMEOUT_MS);
   });
 
   it('detects none if its peers only notice the outage later or reconnect sooner', () => {
-    expect(aloneAtMs((ms) => ms < SILENT_MS + 2_000 || (ms > 40_000 && ms < 44_000))).toBeUndefined();
+    expect(aloneAtMs((ms) => ms < HOST_TIMEOUT_MS + 2_000 || (ms > 40_000 && ms < 44_000))).toBeUndefined();
   });
 });

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
-import { FolderCopy, requireKnown, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
+import { FolderCopy, requireParsableRunFile, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
 import { writeHosting } from '../../../src/run/folder/hosting-file.ts';
 import { secretFile, secretsInFolder, separateSecrets } from '../../../src/run/folder/run-secrets.ts';
 import { readSecret } from '../../run/folder/secrets.ts';
@@ -91,9 +91,9 @@ describe('the replica of a run folder', () => {
   it('is recognized as from a newer version by its run file', () => {
     const { folder } = begun();
     const file = path.join(folder, 'run.yaml');
-    requireKnown(file);
+    requireParsableRunFile(file);
     appendFileSync(file, 'inner: { ofNextYear: 1 }\n');
-    expect(() => requireKnown(file)).toThrow(
+    expect(() => requireParsableRunFile(file)).toThrow(
       /Another version of Heliotrope started this run: .*unknown key inner.ofNextYear/,
     );
   });

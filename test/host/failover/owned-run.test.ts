@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, expect, it, vi } from 'vitest';
 import type { BlobStore } from '../../../src/coordinator/store/blobs.ts';
-import { Held } from '../../../src/host/failover/owned-run.ts';
+import { OwnedRun } from '../../../src/host/failover/owned-run.ts';
 
 afterEach(() => vi.useRealTimers());
 
@@ -20,7 +20,7 @@ it('releases a run even if its latest logs cannot be copied', async () => {
   const blobs = { put: () => new Promise(() => {}), list: () => new Promise(() => {}) } as unknown as BlobStore;
   const run = { name: 'flower', copy: 'c', host: 'own', term: 1, hosting: { stage: 'live' } } as const;
   vi.useFakeTimers();
-  const free = new Held(run, { ask, runs, blobs }).free();
+  const free = new OwnedRun(run, { ask, runs, blobs }).free();
   await vi.advanceTimersByTimeAsync(20_000);
   await free;
   expect(asked.at(-1)).toMatch(/^UPDATE helio_runs SET host = ''/);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { HANDED_ON, readWord, signWord } from '../../../src/host/failover/proxied-request.ts';
+import { PROXY_HEADER, readProxyClaims, signProxyClaims } from '../../../src/host/failover/proxied-request.ts';
 
 const KEY = 'of all hosts';
 const asked = { method: 'GET', url: '/v1/runs/flower' };
@@ -7,21 +7,21 @@ const word = {
   address: '192.0.2.7',
   visitor: { role: 'operator', run: null, island: null, name: 'a browser' },
 } as const;
-const said = signWord(KEY, asked, word);
+const said = signProxyClaims(KEY, asked, word);
 
 describe('the signed header of a proxied request', () => {
   it('is accepted with the shared key', () => {
-    expect(readWord(KEY, { ...asked, headers: { [HANDED_ON]: said } })).toEqual(word);
+    expect(readProxyClaims(KEY, { ...asked, headers: { [PROXY_HEADER]: said } })).toEqual(word);
   });
 
   it.each([
     ['of another request', { ...asked, url: '/v1/runs/other' }, said],
     ['of another kind of request', { ...asked, method: 'POST' }, said],
-    ['signed with another key', asked, signWord('of a stranger', asked, word)],
+    ['signed with another key', asked, signProxyClaims('of a stranger', asked, word)],
     ['changed on its way', asked, said.replace(/^./, 'A')],
     ['without a signature', asked, said.split('.')[0]!],
     ['empty', asked, ''],
   ])('is ignored when it is %s', (_, request, given) => {
-    expect(readWord(KEY, { ...request, headers: { [HANDED_ON]: given } })).toBeUndefined();
+    expect(readProxyClaims(KEY, { ...request, headers: { [PROXY_HEADER]: given } })).toBeUndefined();
   });
 });

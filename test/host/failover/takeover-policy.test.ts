@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import type { Look } from '../../../src/host/failover/presence.ts';
+import type { ClusterSnapshot } from '../../../src/host/failover/presence.ts';
 import {
-  AT_ONCE,
+  type FailoverState,
   lostRuns,
-  runsToLeave,
+  MAX_CONCURRENT_TAKEOVERS,
+  runsToRelease,
   runsToTake,
-  type Standpoint,
 } from '../../../src/host/failover/takeover-policy.ts';
 
 const run = (copy: string, host: string, term = 1) =>
@@ -19,7 +19,7 @@ const peer = (host: string, runs: number, mostRuns = 1_000) => ({
   runs,
   mostRuns,
 });
-const at: Standpoint = {
+const at: FailoverState = {
   host: 'me',
   held: new Map(),
   load: 0,
@@ -28,8 +28,8 @@ const at: Standpoint = {
   seen: new Map(),
   avoided: new Set(),
 };
-type Seen = Omit<Look, 'isOutdated'>;
-const taken = (seen: Seen, change: Partial<Standpoint> = {}) =>
+type Seen = Omit<ClusterSnapshot, 'isOutdated'>;
+const taken = (seen: Seen, change: Partial<FailoverState> = {}) =>
   runsToTake({ ...seen, isOutdated: false }, { ...at, ...change }).map(({ copy }) => copy);
 
 describe('a host', () => {
@@ -40,8 +40,8 @@ describe('a host', () => {
 
   it('takes over a few runs at a time, within its capacity', () => {
     const look = { peers: [], gone: ['gone'], runs: Array.from({ length: 100 }, (_, i) => run(`r${i}`, 'gone')) };
-    expect(taken(look)).toHaveLength(AT_ONCE);
-    expect(taken(look, { taking: AT_ONCE })).toEqual([]);
+    expect(taken(look)).toHaveLength(MAX_CONCURRENT_TAKEOVERS);
+    expect(taken(look, { taking: MAX_CONCURRENT_TAKEOVERS })).toEqual([]);
     expect(taken(look, { load: 9, mostRuns: 11 })).toHaveLength(2);
   });
 
@@ -60,9 +60,9 @@ describe('a host', () => {
 
   it('with a full disk releases its runs if a peer has capacity', () => {
     const held = [run('a', 'me'), { ...run('b', 'me'), hosting: { stage: 'paused' } as const }];
-    expect(runsToLeave(held, [peer('there', 1)], true)).toEqual([held[0]]);
-    expect(runsToLeave(held, [peer('full as well', 1, 0)], true)).toEqual([]);
-    expect(runsToLeave(held, [peer('there', 1)], false)).toEqual([]);
+    expect(runsToRelease(held, [peer('there', 1)], true)).toEqual([held[0]]);
+    expect(runsToRelease(held, [peer('full as well', 1, 0)], true)).toEqual([]);
+    expect(runsToRelease(held, [peer('there', 1)], false)).toEqual([]);
   });
 
   it('loses a run only to a higher term, and ignores stale snapshots', () => {

@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { OwnHome } from '../../../src/host/live/own-home.ts';
-import { standing } from '../../../src/protocol/standing.ts';
+import { explainedStatus } from '../../../src/protocol/standing.ts';
 import { readOverride } from '../../../src/provider/inputs/manual-override.ts';
-import { type HomeStanding, readStanding } from '../../../src/provider/status-file.ts';
+import { readSiteStatus, type SiteStatus } from '../../../src/provider/status-file.ts';
 
 /** Controlling the host machine's own island from the dashboard. */
 
@@ -17,14 +17,14 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-function living(change: Partial<HomeStanding> = {}): OwnHome {
-  const shown: HomeStanding = {
+function living(change: Partial<SiteStatus> = {}): OwnHome {
+  const shown: SiteStatus = {
     ...{ site: 'home', siteFile: path.join(folder, 'site.yaml'), part: { run: 'novel-1a2b', island: 'attic' } },
-    ...{ atMs: Date.now(), standing: standing('training', 'at-work', null), powerW: 200, meters: 0 },
+    ...{ atMs: Date.now(), standing: explainedStatus('training', 'at-work', null), powerW: 200, meters: 0 },
     ...change,
   };
   writeFileSync(path.join(folder, 'standing.json'), JSON.stringify(shown));
-  expect(readStanding(folder)).toEqual(shown);
+  expect(readSiteStatus(folder)).toEqual(shown);
   return new OwnHome(folder, 'novel-1a2b');
 }
 
@@ -52,7 +52,7 @@ describe('the island of this machine’s home', () => {
   });
 });
 
-it.each<[string, Partial<HomeStanding>]>([
+it.each<[string, Partial<SiteStatus>]>([
   ['of another name', { part: { run: 'novel-1a2b', island: 'cellar' } }],
   ['of another run', { part: { run: 'novel-ffff', island: 'attic' } }],
   ['that takes part in none', { part: null }],

@@ -1,5 +1,12 @@
 import { describe, expect, it } from 'vitest';
-import { emptyView, fold, leftS, speedOf, stepsDone, type View } from '../../../src/host/live/progress.ts';
+import {
+  emptyView,
+  fold,
+  islandThroughput,
+  remainingS,
+  stepsDone,
+  type View,
+} from '../../../src/host/live/progress.ts';
 import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
 import type { LiveRecord } from '../../../src/report/records.ts';
 
@@ -19,12 +26,12 @@ const seen = (records: readonly LiveRecord[], at: Partial<View> = {}): View =>
 describe('the remaining time', () => {
   it('follows the step rate of the training islands', () => {
     const view = seen([progress('a', 20, 19), progress('b', 30, 20)]);
-    expect([stepsDone(view), leftS(view)]).toEqual([25, 30]);
+    expect([stepsDone(view), remainingS(view)]).toEqual([25, 30]);
     expect(stepsDone(fold(view, island('a', 'gone', 21)))).toBe(30);
   });
 
   it('counts only steps since the resume', () => {
-    expect(leftS(seen([progress('a', 20, 19), progress('b', 30, 20)], { runStep: 20 }))).toBeCloseTo(150);
+    expect(remainingS(seen([progress('a', 20, 19), progress('b', 30, 20)], { runStep: 20 }))).toBeCloseTo(150);
   });
 
   it('follows the last minutes and ignores pauses', () => {
@@ -32,31 +39,31 @@ describe('the remaining time', () => {
       ...[progress('a', 20, 20), progress('b', 20, 20), phase('paused', 21), phase('training', 10_000)],
       ...[progress('a', 30, 10_010), progress('b', 30, 10_010)],
     ]);
-    expect(leftS(view)).toBeCloseTo(70);
+    expect(remainingS(view)).toBeCloseTo(70);
     // Ten steps in ten seconds, and then ten minutes for each.
     const slow = Array.from({ length: 10 }, (_, i) => progress('a', 11 + i, 620 + 600 * i));
-    expect(leftS(seen([island('b', 'gone', 11), progress('a', 10, 20), ...slow]))).toBeCloseTo(80 * 600);
+    expect(remainingS(seen([island('b', 'gone', 11), progress('a', 10, 20), ...slow]))).toBeCloseTo(80 * 600);
   });
 
   it('is unknown while no island trains', () => {
-    expect(leftS(emptyView(100))).toBeNull();
-    expect(leftS(seen([progress('a', 20, 20), phase('paused', 21)]))).toBeNull();
+    expect(remainingS(emptyView(100))).toBeNull();
+    expect(remainingS(seen([progress('a', 20, 20), phase('paused', 21)]))).toBeNull();
   });
 });
 
 describe('the throughput of an island', () => {
   it('is its recent token rate, including waiting time', () => {
     const steady = Array.from({ length: 100 }, (_, i) => progress('a', i, 10 + i));
-    expect(speedOf(seen(steady), 'a')).toBeCloseTo(100);
+    expect(islandThroughput(seen(steady), 'a')).toBeCloseTo(100);
     // Its counters restart after a crash.
-    expect(speedOf(seen([...steady, progress('a', 0, 111), progress('a', 4, 113)]), 'a')).toBeCloseTo(200);
+    expect(islandThroughput(seen([...steady, progress('a', 0, 111), progress('a', 4, 113)]), 'a')).toBeCloseTo(200);
   });
 
   it('is unknown for an island that has left or is silent', () => {
     const view = seen([progress('a', 1, 11), progress('a', 2, 12)]);
-    expect(speedOf(view, 'a')).toBeCloseTo(100);
-    expect(speedOf(view, 'a', 100)).toBeNull();
-    expect(speedOf(fold(view, island('a', 'gone', 13)), 'a')).toBeNull();
-    expect(speedOf(view, 'b')).toBeNull();
+    expect(islandThroughput(view, 'a')).toBeCloseTo(100);
+    expect(islandThroughput(view, 'a', 100)).toBeNull();
+    expect(islandThroughput(fold(view, island('a', 'gone', 13)), 'a')).toBeNull();
+    expect(islandThroughput(view, 'b')).toBeNull();
   });
 });

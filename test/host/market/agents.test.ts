@@ -1,17 +1,17 @@
 import { appendFileSync, mkdirSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { keptIdentity } from '../../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../../src/config/identity-file.ts';
 import type { SignedReceipt } from '../../../src/coordinator/store/receipts.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import type { StartIsland } from '../../../src/market/agents/provider/leased-island.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
-import { type Rented, Tenant } from '../../../src/market/agents/tenant/tenant.ts';
+import { type RentalSummary, Tenant } from '../../../src/market/agents/tenant/tenant.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
-import type { Mine } from '../../../src/market/server/schema.ts';
-import { addressOfUrl, ask } from '../../../src/net/http-client.ts';
+import type { ParticipantView } from '../../../src/market/server/schema.ts';
+import { addressOfUrl, requestJson } from '../../../src/net/http-client.ts';
 import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';
 import { receiptText } from '../../../src/protocol/receipts.ts';
 import { HelioError } from '../../../src/util/errors.ts';
@@ -31,7 +31,7 @@ async function opened() {
   const token = new Grants(runs).make({ ...OPERATOR, forS: 60 }).secret;
   const address = await addressOfUrl(market.marketUrl, '');
   const command = { kind: 'top-up', account: tenantKey.publicKey, amountMicro: 5e6, reference: 'a test' };
-  await ask(address, {
+  await requestJson(address, {
     method: 'POST',
     at: '/v1/market/operator/commands',
     body: { id: 'first', command },
@@ -47,7 +47,7 @@ async function opened() {
     const ended = Promise.withResolvers<number>();
     let isOver = false;
     mkdirSync(folder, { recursive: true });
-    const key = keptIdentity(path.join(folder, 'island.key'));
+    const key = loadOrCreateIdentity(path.join(folder, 'island.key'));
     const work = setInterval(async () => {
       const signed = await merged(host, await key, name, receipts.length + 1);
       if (isOver) return;
@@ -83,7 +83,7 @@ async function opened() {
     onTestFinished(() => leaving.abort());
     return { client: own, leave: () => leaving.abort(), done, mine: () => own.mine() };
   };
-  const rent = (islands: number): Promise<Rented> =>
+  const rent = (islands: number): Promise<RentalSummary> =>
     new Tenant({
       client,
       run: { id: 'a-run', host: host.publicKey },
@@ -110,7 +110,7 @@ async function merged(host: Identity, island: Identity, name: string, number: nu
   return { receipt, signature: await host.sign(receiptText(receipt)) };
 }
 
-const leaseOf = ({ leases }: Mine) => leases[0];
+const leaseOf = ({ leases }: ParticipantView) => leases[0];
 
 it('a provider that leaves gives notice, is paid, and is replaced during the run', async () => {
   const { provide, rent, over, client } = await opened();

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { isAffordable, isPaidByWork, takenHow } from '../../../src/market/agents/bid-text.ts';
+import { acceptanceNote, isAffordable, isPaidByWork } from '../../../src/market/agents/bid-text.ts';
 
 it('a bid that would exhaust the budget within five minutes is not affordable', () => {
   const bid = { islands: 2, perMTokensMicro: 1e6, tokensPerS: 1_000 };
@@ -9,8 +9,8 @@ it('a bid that would exhaust the budget within five minutes is not affordable', 
 it('a bid with a fixed hourly price is only accepted manually', () => {
   const bid = { id: 'b', price: { perMTokensMicro: 0, perHourMicro: 2_000_000 } };
   expect(isPaidByWork(bid)).toBe(false);
-  expect(takenHow(bid, true, false)).toBe(
+  expect(acceptanceNote(bid, true, false)).toBe(
     '; it also charges 2 credits per island-hour, even when idle, so it is not accepted',
   );
-  expect(takenHow(bid, false, false)).toMatch(/even when idle; to accept it: heliotrope market accept b$/);
+  expect(acceptanceNote(bid, false, false)).toMatch(/even when idle; to accept it: heliotrope market accept b$/);
 });

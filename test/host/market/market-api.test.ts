@@ -3,7 +3,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { type Message, signMessage, signReading } from '../../../src/market/core/message.ts';
 import { type Command, islandText } from '../../../src/market/core/model/commands.ts';
 import { MarketHost, marketFolder } from '../../../src/market/server/market-host.ts';
-import type { Mine } from '../../../src/market/server/schema.ts';
+import type { ParticipantView } from '../../../src/market/server/schema.ts';
 import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';
 import { type Receipt, receiptText } from '../../../src/protocol/receipts.ts';
 import { BEGIN_S, bidTerms, OFFER, receiptOf, WANTS } from '../../market/world.ts';
@@ -42,10 +42,10 @@ async function opened(runs = newRuns()) {
     if (answer.status !== 200) throw new Error(said.detail);
     return said.id;
   };
-  const mine = async (who: Identity, query = ''): Promise<Mine> => {
+  const mine = async (who: Identity, query = ''): Promise<ParticipantView> => {
     const at = `/v1/market/mine${query}`;
     const authorization = await signReading(who, market.key, at, nowS);
-    return (await api.ask(at, { headers: { authorization } })).json() as Promise<Mine>;
+    return (await api.ask(at, { headers: { authorization } })).json() as Promise<ParticipantView>;
   };
   const operator = { authorization: `Bearer ${api.tokenOf({ role: 'operator' })}` };
   const fund = async (who: Identity, credits: number): Promise<void> => {

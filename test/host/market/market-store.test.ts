@@ -5,7 +5,7 @@ import { fundsOf } from '../../../src/market/core/ledger/accounts.ts';
 import { JournalCheck } from '../../../src/market/core/ledger/journal.ts';
 import { imbalanceOf } from '../../../src/market/core/ledger/ledger.ts';
 import { statementOf } from '../../../src/market/core/ledger/statement.ts';
-import type { Done } from '../../../src/market/core/market.ts';
+import type { CommandResult } from '../../../src/market/core/market.ts';
 import { type Market, newMarket, restore, TABLES } from '../../../src/market/core/model/state.ts';
 import { MarketStore } from '../../../src/market/server/market-store.ts';
 import { storePlaces } from '../../coordinator/places.ts';
@@ -95,7 +95,7 @@ describe.each(here)('a market in %s', (_, newPlace) => {
           );
           let acknowledged = world.market.head.number;
           const writes: Promise<void>[] = [];
-          world.onDone = (done: Done) => {
+          world.onDone = (done: CommandResult) => {
             const written = mortal?.write(done) ?? Promise.reject(new Error('dead at once'));
             const noted = written.then(() => {
               acknowledged = Math.max(acknowledged, done.record?.number ?? 0);

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { newestOf } from '../../../src/market/agents/tenant/merged-tokens.ts';
+import { newestReceipts } from '../../../src/market/agents/tenant/merged-tokens.ts';
 import { receiptOf } from '../../market/world.ts';
 
 it('selects the receipts that the market lacks, oldest first', () => {
@@ -8,7 +8,7 @@ it('selects the receipts that the market lacks, oldest first', () => {
     signature: 's',
   });
   const all = [4, 3, 2, 1].flatMap((merged) => [signed('a', merged), signed('a', merged, 1), signed('b', merged)]);
-  const handed = newestOf(all, ['a'], 150).map(({ receipt }) => [receipt.merged, receipt.fragment]);
+  const handed = newestReceipts(all, ['a'], 150).map(({ receipt }) => [receipt.merged, receipt.fragment]);
   expect(handed).toEqual([
     [3, 0],
     [3, 1],

@@ -2,7 +2,7 @@ import { appendFileSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { keptIdentity } from '../../../src/config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../../src/config/identity-file.ts';
 import type { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { LeasedIsland } from '../../../src/market/agents/provider/leased-island.ts';
 import type { Command } from '../../../src/market/core/model/commands.ts';
@@ -41,7 +41,7 @@ it('a provider reports the time before the first step, and pauses, as idle', asy
   const market = new VirtualMarket();
   const lease = await leaseOn(market);
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-idle-'));
-  const { publicKey } = await keptIdentity(path.join(folder, 'island.key'));
+  const { publicKey } = await loadOrCreateIdentity(path.join(folder, 'island.key'));
   const sent: Command[] = [];
   const client = { send: async (command: Command) => void sent.push(command) } as unknown as MarketClient;
   const trains = Promise.withResolvers<void>();

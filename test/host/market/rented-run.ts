@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { mineOf } from '../../../src/market/server/views.ts';
+import { participantViewOf } from '../../../src/market/server/views.ts';
 import { writeRental } from '../../../src/run/folder/rental-file.ts';
 import { bidTerms, keyOf, OFFER, World } from '../../market/world.ts';
 
@@ -13,6 +13,9 @@ export function rentFor(runs: string, run: string): Readonly<Record<'deployment'
   world.pass(100);
   world.work('P', lease, 50_000);
   const bid = world.do('Q', { kind: 'bid', bid: bidTerms(order) });
-  writeRental(path.join(runs, run), deployment, { version: '1', ...mineOf(world.market, keyOf('T'), world.nowS) });
+  writeRental(path.join(runs, run), deployment, {
+    version: '1',
+    ...participantViewOf(world.market, keyOf('T'), world.nowS),
+  });
   return { deployment, lease, bid };
 }

@@ -2,17 +2,17 @@ import { expect, it } from 'vitest';
 import type { SeenIsland } from '../../../src/market/agents/tenant/lease-monitor.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
-import { standing } from '../../../src/protocol/standing.ts';
+import { explainedStatus } from '../../../src/protocol/standing.ts';
 import { islandsOfLease } from '../../../src/run/market/invitations.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { BEGIN_S, keyOf, World } from '../../market/world.ts';
 import { type Script, VirtualMarket } from './virtual-market.ts';
 
-const JOINING: SeenIsland = { standing: standing('joining', 'new', null), tokens: 0 };
-const FIRST_STEP: SeenIsland = { standing: standing('training', 'at-work', null), tokens: 0 };
+const JOINING: SeenIsland = { standing: explainedStatus('joining', 'new', null), tokens: 0 };
+const FIRST_STEP: SeenIsland = { standing: explainedStatus('training', 'at-work', null), tokens: 0 };
 const TRAINING: SeenIsland = { ...FIRST_STEP, tokens: 1_000 };
-const BUSY: SeenIsland = { standing: standing('away', 'owner-active', 'The machine is in use.'), tokens: 0 };
-const GONE: SeenIsland = { standing: standing('gone', 'connection-lost', null), tokens: 1_000 };
+const BUSY: SeenIsland = { standing: explainedStatus('away', 'owner-active', 'The machine is in use.'), tokens: 0 };
+const GONE: SeenIsland = { standing: explainedStatus('gone', 'connection-lost', null), tokens: 1_000 };
 
 /** Connects after 3 s, and has the model after 6 s. */
 const then =
@@ -73,14 +73,14 @@ it('an island that resumes keeps its lease, and the order stops taking bids', as
 });
 
 const sunSoon: SeenIsland = {
-  standing: { ...standing('away', 'starts-soon', null), next: { what: 'Starts soon.', atS: BEGIN_S + 70 } },
+  standing: { ...explainedStatus('away', 'starts-soon', null), next: { what: 'Starts soon.', atS: BEGIN_S + 70 } },
   tokens: 0,
 };
 it.each([
   ['downloads a model of 540 MB for 20 minutes', 1_200, JOINING],
   ['takes 20 minutes for its first step', 1_200, FIRST_STEP],
-  ['waits for the other islands', 1_000, { standing: standing('holding', 'run-gathers', null), tokens: 0 }],
-  ["follows the run's energy plan", 200, { standing: standing('away', 'planned-later', null), tokens: 0 }],
+  ['waits for the other islands', 1_000, { standing: explainedStatus('holding', 'run-gathers', null), tokens: 0 }],
+  ["follows the run's energy plan", 200, { standing: explainedStatus('away', 'planned-later', null), tokens: 0 }],
   ['has the default start delay of a solar home', 66, sunSoon],
   ['reconnects within ten seconds', 16, GONE],
 ])('an island that %s is kept', async (_, untilS, meanwhile) => {

@@ -7,10 +7,10 @@ import { Provider, type ProviderOptions } from '../../../src/market/agents/provi
 import type { SeenIsland } from '../../../src/market/agents/tenant/lease-monitor.ts';
 import { Tenant } from '../../../src/market/agents/tenant/tenant.ts';
 import { type Command, commandSchema } from '../../../src/market/core/model/commands.ts';
-import type { OfferTerms, Wants } from '../../../src/market/core/model/terms.ts';
+import type { OfferTerms, OrderRequirements } from '../../../src/market/core/model/terms.ts';
 import { Watchers } from '../../../src/market/server/long-polls.ts';
-import type { About, Mine } from '../../../src/market/server/schema.ts';
-import { mineOf, planOf } from '../../../src/market/server/views.ts';
+import type { MarketSummary, ParticipantView } from '../../../src/market/server/schema.ts';
+import { participantViewOf, planOf } from '../../../src/market/server/views.ts';
 import { BEGIN_S, HOST, keyOf, OFFER, WANTS, World } from '../../market/world.ts';
 import { useVirtualTime } from './virtual-timers.ts';
 
@@ -45,8 +45,8 @@ export class VirtualMarket {
     await vi.advanceTimersByTimeAsync(1000 * seconds);
   }
 
-  mine(name: string): Omit<Mine, 'version'> {
-    return mineOf(this.world.market, keyOf(name), this.world.nowS);
+  mine(name: string): Omit<ParticipantView, 'version'> {
+    return participantViewOf(this.world.market, keyOf(name), this.world.nowS);
   }
 
   /** The tenant's leases, oldest first, as `A replaced`. */
@@ -81,7 +81,7 @@ export class VirtualMarket {
     this.world.silent.add(keyOf(name));
   }
 
-  rent(wants: Partial<Wants> = {}): void {
+  rent(wants: Partial<OrderRequirements> = {}): void {
     void new Tenant({
       client: this.#clientOf('T'),
       run: { id: 'a-run', host: HOST },
@@ -107,13 +107,13 @@ export class VirtualMarket {
   #clientOf(name: string): MarketClient {
     const key = keyOf(name);
     const alive = async (): Promise<void> => (this.#killed.has(name) ? new Promise(() => {}) : undefined);
-    const mine = async (after?: string): Promise<Mine> => {
+    const mine = async (after?: string): Promise<ParticipantView> => {
       if (after !== undefined) await this.#watchers.wait(key, after, name, 8_000);
       await alive();
       return { version: this.#watchers.versionOf(key), ...this.mine(name) };
     };
     const client: Partial<MarketClient> = {
-      about: { features: this.features } as About,
+      about: { features: this.features } as MarketSummary,
       mine,
       news: mine,
       plan: async (wants) => planOf(this.world.market, wants, this.world.nowS),

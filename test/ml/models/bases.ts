@@ -23,7 +23,7 @@ import { elementsOf, type ParameterArrays, trainable } from '../../../src/ml/ten
 import { Generator } from '../../../src/ml/training/generate.ts';
 import { outputsGraph } from '../../../src/ml/training/training-graph.ts';
 import { HelioError } from '../../../src/util/errors.ts';
-import { writePieces } from '../../../src/util/files.ts';
+import { writePiecesAtomic } from '../../../src/util/files.ts';
 import { compute, FIXTURES, ids } from './reference.ts';
 
 /** What is measured of a tiny base that transformers made: test/fixtures/make_bases.py says how. */
@@ -179,7 +179,7 @@ function writeGguf(model: LanguageConfig, parameters: ParameterArrays, file: str
   });
   const tokenizerJson = JSON.stringify(trainBpe(['to be'], GGUF_TOKENS));
   const tokenizer = { tokenizer: loadTokenizer(tokenizerJson, 'test'), tokenizerJson, beside: {} };
-  writePieces(file, encodeGguf(grown, new Map(all), tokenizer, 'tiny', 'f32'));
+  writePiecesAtomic(file, encodeGguf(grown, new Map(all), tokenizer, 'tiny', 'f32'));
 }
 
 /** Writes NAME.gguf for `check_gguf.mjs`, and NAME.json: tokens, and the logits that follow the last one. */

@@ -10,7 +10,7 @@ import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
-import { writePieces } from '../../../src/util/files.ts';
+import { writePiecesAtomic } from '../../../src/util/files.ts';
 import { FIXTURES } from './reference.ts';
 
 const folderOf = (kind: string): FolderTokenizer => loadFolderTokenizer(`${FIXTURES}/tokenizers/${kind}`);
@@ -135,7 +135,7 @@ describe.skipIf(!existsSync(library))('llama.cpp', { timeout: 120_000 }, () => {
         ...{ ropeTheta: 10_000, normEpsilon: 1e-5 },
       };
       const weights = initializeParameters(parametersOf(model), 1);
-      writePieces(path.join(folder, `${kind}.gguf`), encodeGguf(model, weights, tokenizer, kind, 'f32'));
+      writePiecesAtomic(path.join(folder, `${kind}.gguf`), encodeGguf(model, weights, tokenizer, kind, 'f32'));
     }
     const script = path.join(FIXTURES, 'check_gguf_tokens.mjs');
     const lines = execFileSync(process.execPath, [script, library, folder], { encoding: 'utf8' }).trim().split('\n');

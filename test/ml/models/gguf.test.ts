@@ -9,7 +9,7 @@ import { encodeGguf, type GgufType, quantize } from '../../../src/ml/models/gguf
 import { loadWeights } from '../../../src/ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
-import { writePieces } from '../../../src/util/files.ts';
+import { writePiecesAtomic } from '../../../src/util/files.ts';
 import { FIXTURES } from './reference.ts';
 
 const tokenizerJson = JSON.stringify(trainBpe(['to be or not to be'], 258));
@@ -29,7 +29,7 @@ async function roundTrip(architecture: 'llama' | 'gpt2', type: GgufType) {
       );
   }
   const file = path.join(folder, `${architecture}-${type}.gguf`);
-  writePieces(file, encodeGguf(language, grown, tokenizer, 'tiny', type));
+  writePiecesAtomic(file, encodeGguf(language, grown, tokenizer, 'tiny', type));
   const parsed = await gguf(file, { allowLocalFile: true });
   const bytes = readFileSync(file);
   const floats = (name: string): Float32Array => {

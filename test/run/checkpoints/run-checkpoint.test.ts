@@ -6,9 +6,9 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { Aggregation, type AggregationSettings } from '../../../src/coordinator/aggregation/aggregation.ts';
 import {
   type AggregationState,
-  PlacedPieces,
   piecesOf,
   STATE_PARTS,
+  StateLoader,
   type StatePieces,
 } from '../../../src/coordinator/aggregation/state-pieces.ts';
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
@@ -69,7 +69,7 @@ const faceOf = (aggregation: Aggregation): Checkpointed => ({
 
 async function begun(fragments: readonly Fragment[], settings: AggregationSettings, { steps, pieces }: StatePieces) {
   const aggregation = new Aggregation(fragments, settings, { steps });
-  const placed = new PlacedPieces(fragments, (part, fragment) => aggregation.array(part, fragment));
+  const placed = new StateLoader(fragments, (part, fragment) => aggregation.array(part, fragment));
   for await (const piece of pieces) placed.put(piece);
   placed.requireAll();
   return aggregation;

@@ -9,11 +9,11 @@ import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
 import { decodeTokens, isMasked } from '../../../src/data/token-stream.ts';
 import { namedData } from '../../../src/island/core/data-access.ts';
-import { heldOutOf } from '../../../src/island/node/data/job-data.ts';
+import { openValidationText } from '../../../src/island/node/data/job-data.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { type Cursor, type Window, WindowReader } from '../../../src/run/data/stream-windows.ts';
-import { type OwnRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
-import { whyUnchecked } from '../../../src/run/verification/verifiable.ts';
+import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
+import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
 import { type DatasetHub, parquetOf, startDatasetHub, textsOf } from '../../config/hub/dataset-hub.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-stream-'));
@@ -42,8 +42,8 @@ beforeEach(() => {
 
 const jobOf = (data = `paths: "${NAME}"`, more = '') =>
   resolveRunFile(`data: { ${data} }\ncontext: 63\ntokenizer: { vocabularySize: 270 }\n${more}`, 'run.yaml', home);
-const prepare = (data?: string, more?: string): Promise<OwnRun> => prepareRun(jobOf(data, more), home);
-const readerOf = ({ job, preparation }: OwnRun, onOutage: (cause?: string) => void = () => {}) =>
+const prepare = (data?: string, more?: string): Promise<BuiltinRun> => prepareRun(jobOf(data, more), home);
+const readerOf = ({ job, preparation }: BuiltinRun, onOutage: (cause?: string) => void = () => {}) =>
   new WindowReader(job, preparation, { say: () => {}, onOutage });
 
 async function windowsOf(reader: WindowReader, count: number): Promise<readonly Window[]> {
@@ -53,7 +53,7 @@ async function windowsOf(reader: WindowReader, count: number): Promise<readonly 
 }
 
 /** With a context of 63, each block is one row. */
-const textsIn = ({ tokenizer }: OwnRun, windows: readonly Window[]): readonly string[] =>
+const textsIn = ({ tokenizer }: BuiltinRun, windows: readonly Window[]): readonly string[] =>
   windows
     .flatMap(({ blocks }) => blocks)
     .map((block) => decodeTokens(new Uint16Array(new Uint8Array(gunzipSync(block)).buffer)))
@@ -62,7 +62,7 @@ const textsIn = ({ tokenizer }: OwnRun, windows: readonly Window[]): readonly st
 describe('the order of streamed text', () => {
   it('has each row that is not held out once in every epoch', async () => {
     const run = await prepare(`paths: "${NAME}", packing: false`);
-    const heldOut = Array.from((await heldOutOf(run.job, home, undefined)).documents(), ({ text }) => text);
+    const heldOut = Array.from((await openValidationText(run.job, home, undefined)).documents(), ({ text }) => text);
     const training = PARTS.flat().filter((text) => !heldOut.includes(text));
     // Three row groups of 25 are the sample, and every tenth row of it is held out.
     expect([heldOut.length, training.length]).toEqual([7, 593]);
@@ -161,7 +161,7 @@ describe('which runs stream', () => {
     const run = { job, preparation: JSON.stringify(preparation), data };
     expect(() => requireTextReader(run, ['text'])).toThrow('The run streams its text');
     expect(() => requireTextReader(run, ['stream'])).not.toThrow();
-    expect(whyUnchecked(job, 1_000)).toContain('its text is streamed');
+    expect(whyUnverifiable(job, 1_000)).toContain('its text is streamed');
     expect(await data.stream!.block(0, 1e9, 0)).toBe('this island is too far ahead of the run');
     await data.close(true);
   });

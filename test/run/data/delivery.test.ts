@@ -6,7 +6,7 @@ import path from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../src/config/run-file.ts';
 import type { ServerOptions } from '../../../src/coordinator/server/options.ts';
-import type { DataSurroundings, PieceStore } from '../../../src/island/data/data-port.ts';
+import type { DataPlatform, PieceStore } from '../../../src/island/data/data-port.ts';
 import { openDelivered } from '../../../src/island/data/delivered-data.ts';
 import { trustedFiles } from '../../../src/island/node/data/data-files.ts';
 import { openIslandData, openRunData } from '../../../src/island/node/data/island-data.ts';
@@ -93,7 +93,7 @@ const memory = (): PieceStore & { readonly pieces: Map<string, Uint8Array> } => 
 };
 
 /** An island's environment. `asked` records the requested paths. */
-function around(port: number, change: Partial<DataSurroundings> = {}): DataSurroundings & { readonly asked: string[] } {
+function around(port: number, change: Partial<DataPlatform> = {}): DataPlatform & { readonly asked: string[] } {
   const requests = new DataRequests([
     { url: `ws://127.0.0.1:${port}/v1/run`, fingerprint: undefined, localAddress: undefined },
   ]);

@@ -17,7 +17,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { exportRun, importRun } from '../../../src/cli/commands/archive.ts';
 import { runSecrets } from '../../../src/cli/commands/run-secrets.ts';
 import { type HostRunOptions, hostRun } from '../../../src/host/serve-one.ts';
-import { ask } from '../../../src/net/http-client.ts';
+import { requestJson } from '../../../src/net/http-client.ts';
 import { readLink } from '../../../src/protocol/invitation.ts';
 import { isAdminToken } from '../../../src/run/folder/admin-token.ts';
 import { runKeyOf, runPublicKeyOf } from '../../../src/run/folder/run-key.ts';
@@ -213,7 +213,7 @@ describe('run.admin in the folder of a served run', () => {
       const { listens, certificate } = readServed(live);
       const address = { ...listens, secure: true, certificate: certificate! };
       const get = (at: string, bearer: string) =>
-        ask(address, { method: 'GET', at, authorization: `Bearer ${bearer}`, remedy: '', alone: true });
+        requestJson(address, { method: 'GET', at, authorization: `Bearer ${bearer}`, remedy: '', alone: true });
       for (const at of ['/metrics', '/v1/status', '/v1/runs/iris']) {
         await get(at, token);
         await expect(get(at, `${token}x`)).rejects.toThrow();

@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest';
-import { forgetUnreferred } from '../../../src/run/lifecycle/load-state.ts';
+import { deleteUnreferencedBlobs } from '../../../src/run/lifecycle/load-state.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 
 describe('blob cleanup on resume', () => {
   it('deletes unreferenced blobs', async () => {
     const there = new Set(['merged', 'left']);
     const blobs = { list: async () => [...there], delete: async (blob: string) => void there.delete(blob) };
-    await forgetUnreferred({ blobs: async () => ['merged'] }, blobs);
+    await deleteUnreferencedBlobs({ blobs: async () => ['merged'] }, blobs);
     expect([...there]).toEqual(['merged']);
   });
 
@@ -27,7 +27,7 @@ describe('blob cleanup on resume', () => {
       },
       delete: async (blob: string) => void there.delete(blob),
     };
-    await forgetUnreferred(store, blobs).catch(() => {});
+    await deleteUnreferencedBlobs(store, blobs).catch(() => {});
     expect([...there]).toEqual(['merged', 'of the other']);
   });
 });

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { brokenLinks, isOnlyHere, type Served } from '../../../src/run/network/addresses.ts';
+import { invalidatedLinksNotice, isLoopbackOnly, type Served } from '../../../src/run/network/addresses.ts';
 
 const served = (secure: boolean, fingerprint: string | null = null): Served => ({
   run: 'r-0',
@@ -16,8 +16,10 @@ it.each<[string, Served, Served, RegExp]>([
   ["of an authority's certificate after one of its own", served(true, 'aa'), served(true), /certificate has changed/],
   ["of a certificate of its own after an authority's", served(true), served(true, 'aa'), /certificate has changed/],
 ])('warns that existing invitations no longer work when the coordinator is %s', (_, before, now, what) => {
-  expect(brokenLinks(before, now, 'novels')).toMatch(what);
-  expect(brokenLinks(before, now, 'novels')).toMatch(/existing invitations no longer work.*heliotrope invite novels/);
+  expect(invalidatedLinksNotice(before, now, 'novels')).toMatch(what);
+  expect(invalidatedLinksNotice(before, now, 'novels')).toMatch(
+    /existing invitations no longer work.*heliotrope invite novels/,
+  );
 });
 
 it.each<[string, Served | undefined, Served]>([
@@ -26,7 +28,7 @@ it.each<[string, Served | undefined, Served]>([
   ["has an authority's certificate, renewed or not", served(true), served(true)],
   ['was never encrypted', served(false), { ...served(false), listens: { host: '127.0.0.1', port: 1 } }],
 ])('does not warn about invitations when the coordinator %s', (_, before, now) => {
-  expect(brokenLinks(before, now, 'novels')).toBeUndefined();
+  expect(invalidatedLinksNotice(before, now, 'novels')).toBeUndefined();
 });
 
 it.each<[readonly string[], boolean]>([
@@ -35,5 +37,5 @@ it.each<[readonly string[], boolean]>([
   [['127.0.0.1:7420', 'runs.example:443'], false],
   [['192.168.1.2:7420'], false],
 ])('a link to %j is loopback-only: %s', (addresses, isSo) => {
-  expect(isOnlyHere({ addresses })).toBe(isSo);
+  expect(isLoopbackOnly({ addresses })).toBe(isSo);
 });

@@ -4,7 +4,7 @@ import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
 import { encodeSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
 import { cutIntoFragments, fragmentsIn, manifestOf, pack, shapeOf, unpack } from '../../../src/outer/fragments.ts';
-import { faultOf, manifestSchema } from '../../../src/protocol/manifest.ts';
+import { manifestProblem, manifestSchema } from '../../../src/protocol/manifest.ts';
 import { exchangedTensors, type Origin } from '../../../src/run/prepare/external/exchanged-tensors.ts';
 
 interface Stored {
@@ -130,7 +130,7 @@ it('round-trips any valid tensors through the manifest, for any fragmentation', 
       const { tensors, sources } = exchangedTensors([file], 'm.safetensors', 'parameters');
       const fragments = cutIntoFragments(tensors, 1 + (seed % tensors.length), 'balanced');
       const manifest = manifestSchema.parse(JSON.parse(JSON.stringify(manifestOf(fragments))));
-      expect(faultOf(manifest, fragments.length)).toBeUndefined();
+      expect(manifestProblem(manifest, fragments.length)).toBeUndefined();
       const told = fragmentsIn(manifest);
       const back = new Map<string, unknown>();
       for (const [i, fragment] of told.entries()) {

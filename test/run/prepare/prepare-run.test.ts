@@ -2,7 +2,7 @@ import { cpSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { shownPlace } from '../../../src/cli/commands/export.ts';
+import { displayPath } from '../../../src/cli/commands/export.ts';
 import { readRunFile } from '../../../src/config/run-file.ts';
 import { trainBpe } from '../../../src/data/bpe-training.ts';
 import { saveWeights } from '../../../src/ml/models/hugging-face.ts';
@@ -156,6 +156,6 @@ describe('a run without a model', () => {
 });
 
 it('shows an export path as the user gave it', () => {
-  expect(shownPlace('/elsewhere/model.gguf', '/elsewhere/model.gguf')).toBe('/elsewhere/model.gguf');
-  expect(shownPlace(path.resolve('runs/a.gguf'), undefined)).toBe(path.join('runs', 'a.gguf'));
+  expect(displayPath('/elsewhere/model.gguf', '/elsewhere/model.gguf')).toBe('/elsewhere/model.gguf');
+  expect(displayPath(path.resolve('runs/a.gguf'), undefined)).toBe(path.join('runs', 'a.gguf'));
 });

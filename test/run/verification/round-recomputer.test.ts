@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
-import type { HandedInWork } from '../../../src/coordinator/server/work-checks.ts';
+import type { SubmittedWork } from '../../../src/coordinator/server/work-checks.ts';
 import { trainBpe } from '../../../src/data/bpe-training.ts';
 import { received } from '../../../src/island/core/fragment-clock.ts';
 import type { Assignment } from '../../../src/island/core/trainer-interface.ts';
-import { NodeTrainerMachine } from '../../../src/island/node/trainer/platform.ts';
+import { NodeTrainerPlatform } from '../../../src/island/node/trainer/platform.ts';
 import { LocalTrainer } from '../../../src/island/trainer/local-trainer.ts';
 import { saveWeights } from '../../../src/ml/models/hugging-face.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
@@ -17,8 +17,8 @@ import { pack } from '../../../src/outer/fragments.ts';
 import { frozenFile, initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { type PreparedRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import type { Judgement } from '../../../src/run/verification/judge.ts';
-import { RoundRepeater } from '../../../src/run/verification/round-recomputer.ts';
-import { whyUnchecked } from '../../../src/run/verification/verifiable.ts';
+import { RoundRecomputer } from '../../../src/run/verification/round-recomputer.ts';
+import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../../..');
 const STEPS = 5;
@@ -51,9 +51,9 @@ it.each([
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-repeat-'));
     onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
     const prepared = await prepareRun(resolveRunFile(JSON.stringify({ ...common, ...file }), 'run.yaml', ROOT), ROOT);
-    expect(whyUnchecked(prepared.job, prepared.trainedCount)).toBeUndefined();
+    expect(whyUnverifiable(prepared.job, prepared.trainedCount)).toBeUndefined();
     const global = pack(prepared.fragments[0]!, initialParameters(prepared));
-    const repeater = new RoundRepeater({ run: 'run', prepared, folder: path.join(folder, 'checks'), threads: 1 });
+    const repeater = new RoundRecomputer({ run: 'run', prepared, folder: path.join(folder, 'checks'), threads: 1 });
     onTestFinished(() => repeater.rest(true));
     const shard = { index: 1, count: 2 };
     /** Trains `steps` steps, claims a full round, and returns the verdict. */
@@ -63,10 +63,10 @@ it.each([
       const update = packWhole(await trainer.snapshot(0));
       const parameters = Promise.resolve(packWhole(global));
       const handedIn = { island: 'attic', device: 'cpu', shard, steps: STEPS, tokens: 1, parameters, update, work };
-      return repeater.repeat(handedIn as unknown as HandedInWork, (await trainer.moments(work.moments))!);
+      return repeater.repeat(handedIn as unknown as SubmittedWork, (await trainer.moments(work.moments))!);
     };
     const open = async (): Promise<LocalTrainer> => {
-      const trainer = new LocalTrainer(new NodeTrainerMachine());
+      const trainer = new LocalTrainer(new NodeTrainerPlatform());
       await trainer.prepare(assignmentOf(prepared, shard, path.join(folder, 'island')), [global]);
       return trainer;
     };

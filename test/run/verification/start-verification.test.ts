@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { beforeEach, expect, it, onTestFinished } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
-import { noteIssued } from '../../../src/run/folder/invitations-file.ts';
+import { recordInvitation } from '../../../src/run/folder/invitations-file.ts';
 import type { PreparedRun } from '../../../src/run/prepare/prepare-run.ts';
 import { findingsIn, writeFindings } from '../../../src/run/verification/findings-file.ts';
-import { basisOf, beginChecks } from '../../../src/run/verification/start-verification.ts';
-import { whyUnchecked } from '../../../src/run/verification/verifiable.ts';
+import { basisOf, startVerification } from '../../../src/run/verification/start-verification.ts';
+import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
 
 let folder: string;
 const said: string[] = [];
@@ -21,16 +21,16 @@ beforeEach(() => {
 const jobOf = (more: object = {}) => resolveRunFile(JSON.stringify({ data: 'text.txt', ...more }), 'run.yaml', folder);
 const begin = (more: object = {}) => {
   const prepared = { job: jobOf(more), dataFolder: folder, trainedCount: 1_000 } as unknown as PreparedRun;
-  const begun = beginChecks({ run: 'run', prepared, folder, say: (sentence) => said.push(sentence) });
+  const begun = startVerification({ run: 'run', prepared, folder, say: (sentence) => said.push(sentence) });
   return { prepared, checks: begun?.checks };
 };
 
 it('verifies islands whose invitation requires it, including invitations created later', () => {
   const { checks } = begin();
   const terms = { uses: 1, expiresAt: 2e9, by: 'invite' } as const;
-  noteIssued(folder, { ...terms, id: 'friend' });
+  recordInvitation(folder, { ...terms, id: 'friend' });
   expect(checks!.isChecked('friend')).toBe(false);
-  noteIssued(folder, { ...terms, id: 'rented', checked: 0.1 });
+  recordInvitation(folder, { ...terms, id: 'rented', checked: 0.1 });
   expect([checks!.isChecked('friend'), checks!.isChecked('rented')]).toEqual([false, true]);
 });
 
@@ -49,11 +49,11 @@ it.each([
   [{ inner: { precision: 'float16' } }, 'inner.precision is float16'],
   [{ data: { paths: ['text.txt'], private: true } }, 'its data is private'],
 ])('explains why a run cannot be verified: %j', (more, why) => {
-  expect(whyUnchecked(jobOf(more), 1_000)).toBe(why);
+  expect(whyUnverifiable(jobOf(more), 1_000)).toBe(why);
 });
 
 it('can verify the common strategies, up to a size limit', () => {
   for (const strategy of ['auto', 'fedavg', 'diloco', 'muloco', 'sparseloco'])
-    expect(whyUnchecked(jobOf({ outer: { strategy } }), 1_000)).toBeUndefined();
-  expect(whyUnchecked(jobOf(), 1e9)).toMatch(/more than 150 million/);
+    expect(whyUnverifiable(jobOf({ outer: { strategy } }), 1_000)).toBeUndefined();
+  expect(whyUnverifiable(jobOf(), 1e9)).toMatch(/more than 150 million/);
 });

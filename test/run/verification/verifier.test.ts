@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import type { HandedInWork } from '../../../src/coordinator/server/work-checks.ts';
+import type { SubmittedWork } from '../../../src/coordinator/server/work-checks.ts';
 import type { Findings } from '../../../src/run/verification/findings-file.ts';
 import type { Judgement } from '../../../src/run/verification/judge.ts';
 import { RunChecks } from '../../../src/run/verification/verifier.ts';
@@ -30,7 +30,7 @@ function opened(change: { readonly judgement?: () => Judgement; readonly finding
     say: () => {},
     rest: () => void world.rests++,
   });
-  const handIn = (work: Partial<HandedInWork> = {}): boolean => {
+  const handIn = (work: Partial<SubmittedWork> = {}): boolean => {
     const handedIn = {
       island: 'attic',
       key: 'k',
@@ -41,7 +41,7 @@ function opened(change: { readonly judgement?: () => Judgement; readonly finding
       moments: async () => new Uint8Array(4),
       refute: (reason: string) => refuted.push(reason),
       ...work,
-    } as unknown as HandedInWork;
+    } as unknown as SubmittedWork;
     const isPicked = checks.picks(handedIn, 'rented');
     if (isPicked) checks.check(handedIn);
     return isPicked;

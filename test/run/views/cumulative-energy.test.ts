@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { type EnergyInterval, readInterval } from '../../../src/energy/accounting/index.ts';
-import { cumulative } from '../../../src/run/views/cumulative-energy.ts';
+import { cumulativeEnergy } from '../../../src/run/views/cumulative-energy.ts';
 
 /** A 15-minute interval of a home's energy log. */
 function quarter(startMs: number, computeWh: EnergyInterval['computeWh']): EnergyInterval {
@@ -55,7 +55,7 @@ describe("a simulated home's cumulative energy", () => {
   ];
 
   it('grows linearly within an interval and is exact at its end', () => {
-    const sums = cumulative(books, [0, 450_000, 900_000, 1_350_000, 1_800_000, 9_000_000]);
+    const sums = cumulativeEnergy(books, [0, 450_000, 900_000, 1_350_000, 1_800_000, 9_000_000]);
     expect(sums.map(({ energyWh }) => energyWh)).toEqual([0, 40, 80, 110, 140, 140]);
     expect(sums.at(-1)).toMatchObject({ sunWh: 80, batteryWh: 20, gridWh: 40 });
     expect(sums.at(-1)!.attributionalG).toBeCloseTo(80 * 0.041 + 40 * 0.25);

@@ -1,5 +1,5 @@
 import type { IslandView } from '../../../src/report/api/islands.ts';
-import { type IslandsQuery, listed } from '../../../src/run/views/island-page.ts';
+import { type IslandsQuery, islandPage } from '../../../src/run/views/island-page.ts';
 import type { Saved } from '../../../src/run/views/write-report.ts';
 
 /** In a report the answers stand in the page itself: there is no host, and nothing changes any more. */
@@ -12,7 +12,7 @@ export function savedAnswer({ answers }: Saved, path: string): unknown {
   const answer = Object.hasOwn(answers, path) ? answers[path] : answers[pathname];
   if (!pathname.endsWith('/islands') || answer === undefined) return answer;
   const query = Object.fromEntries(searchParams);
-  return listed(answer as readonly IslandView[], {
+  return islandPage(answer as readonly IslandView[], {
     search: query.search,
     status: query.status as IslandsQuery['status'],
     sort: (query.sort ?? 'island') as IslandsQuery['sort'],

@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { Offer } from '../../../src/report/api/access.ts';
-  import type { VisitorWishes } from '../../../src/island/browser/visitor-rules.ts';
+  import type { VisitorSettings } from '../../../src/island/browser/visitor-rules.ts';
   import { bytes, compact, integer, percent } from '../../../src/util/format.ts';
   import { ApiError, type Problem } from '../data/api.ts';
   import Choice from '../design/Choice.svelte';
@@ -28,9 +28,9 @@
   let offer = $state.raw<Offer>();
   let engine = $state.raw<Engine | null>();
   let problem = $state.raw<Problem>();
-  let wishes = $state<VisitorWishes>({
+  let wishes = $state<VisitorSettings>({
     ...{ isPaused: false, onBattery: false, inBackground: true, sunAt: null, dutyShare: 0.7 },
-    ...browserKeeps.read<VisitorWishes>(WISHES),
+    ...browserKeeps.read<VisitorSettings>(WISHES),
     isPaused: false,
   });
   let isGuessed = $state(false);
@@ -74,7 +74,7 @@
     };
   });
 
-  function wish(change: Partial<VisitorWishes>): void {
+  function wish(change: Partial<VisitorSettings>): void {
     wishes = { ...wishes, ...change };
     browserKeeps.write(WISHES, wishes);
     island.wish($state.snapshot(wishes));

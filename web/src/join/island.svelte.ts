@@ -1,5 +1,10 @@
-import type { FromIsland, IslandNews, IslandStart, ToIsland } from '../../../src/island/browser/page-messages.ts';
-import type { DeviceNow, VisitorWishes } from '../../../src/island/browser/visitor-rules.ts';
+import type {
+  BrowserIslandStatus,
+  FromIsland,
+  IslandStart,
+  ToIsland,
+} from '../../../src/island/browser/page-messages.ts';
+import type { DeviceNow, VisitorSettings } from '../../../src/island/browser/visitor-rules.ts';
 import { type Engine, watchDevice } from './device.ts';
 import { browserKeeps, type JoinLink } from './link.ts';
 
@@ -16,7 +21,7 @@ const LEAVE_MS = 3_000;
 
 /** The island of this page: what it is told, and what it says of itself. */
 export class PageIsland {
-  news = $state.raw<IslandNews | undefined>();
+  news = $state.raw<BrowserIslandStatus | undefined>();
   said = $state.raw<readonly string[]>([]);
   ended = $state.raw<Ended | undefined>();
   isRunning = $state(false);
@@ -28,7 +33,7 @@ export class PageIsland {
     this.#tell({ kind: 'device', now });
   });
 
-  start(link: JoinLink, engine: Engine, wishes: VisitorWishes, version: string): void {
+  start(link: JoinLink, engine: Engine, wishes: VisitorSettings, version: string): void {
     this.ended = undefined;
     this.news = undefined;
     this.#isLeaving = false;
@@ -57,7 +62,7 @@ export class PageIsland {
     this.#tell(start);
   }
 
-  wish(wishes: VisitorWishes): void {
+  wish(wishes: VisitorSettings): void {
     this.#tell({ kind: 'wishes', wishes });
   }
 

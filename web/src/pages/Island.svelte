@@ -2,7 +2,7 @@
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
   import type { IslandDetail } from '../../../src/report/api/islands.ts';
   import type { Timeline as Spans } from '../../../src/report/api/history.ts';
-  import { linkWords } from '../../../src/report/link-text.ts';
+  import { describeLinkQuality } from '../../../src/report/link-text.ts';
   import { bytes, compact, duration, gramsCO2e, integer, watthours } from '../charts/curves.ts';
   import DayCurve from '../charts/DayCurve.svelte';
   import Timeline from '../charts/Timeline.svelte';
@@ -33,7 +33,7 @@
     const speed = speedOf(island);
     const all = timeS.compute + timeS.exchange + timeS.wait + timeS.evaluate;
     const known = energy.totalWh > 0;
-    const link = island.link === undefined ? '' : linkWords(island.link);
+    const link = island.link === undefined ? '' : describeLinkQuality(island.link);
     return [
       { name: 'Share of the work', value: `${(100 * island.share).toFixed(1)} %`, note: `${compact(island.tokens)} ${unit} in ${integer(island.step)} steps` },
       { name: 'Speed', value: speed === null ? '–' : compact(speed), note: `${unit} a second${island.tokensPerS === null ? ', on average' : ''}` },

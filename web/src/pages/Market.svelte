@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { About, Desk, OfferLine, Windows } from '../../../src/market/server/schema.ts';
+  import type { MarketSummary, OperatorQueue, OfferLine, Windows } from '../../../src/market/server/schema.ts';
   import { formatCredits } from '../../../src/market/core/ledger/money.ts';
   import { flopPerTokenOf } from '../../../src/market/core/model/throughput.ts';
   import { integer } from '../charts/curves.ts';
@@ -18,10 +18,10 @@
   type Size = keyof typeof SIZES;
   const AGAIN_MS = 5_000;
 
-  const about = new Resource<About>();
+  const about = new Resource<MarketSummary>();
   const offers = new Resource<readonly OfferLine[]>();
   const windows = new Resource<Windows>();
-  let desk = $state.raw<Desk>();
+  let desk = $state.raw<OperatorQueue>();
   let refused = $state('');
   let size = $state<Size>('100000000');
 
@@ -32,7 +32,7 @@
       windows.load('/v1/market/windows'),
     ]);
     // Whoever only looks has no desk.
-    desk = await get<Desk>('/v1/market/operator/desk').catch(() => undefined);
+    desk = await get<OperatorQueue>('/v1/market/operator/desk').catch(() => undefined);
   }
   $effect(() => {
     void live.returns;

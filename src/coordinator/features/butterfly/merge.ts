@@ -4,10 +4,10 @@ import type { Event } from '../../core/events.ts';
 import { lateOf } from '../../core/late-updates.ts';
 import { merge } from '../../core/merging.ts';
 import { entriesOf, entryOf, has, keysOf, mapFrom, valuesOf } from '../../core/persistent-map.ts';
-import { canHandIn } from '../../core/roster.ts';
-import type { Island, Merged, Pulling } from '../../core/state.ts';
+import { canUpload } from '../../core/roster.ts';
+import type { Island, MergedUpdate, Pulling } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { addedUp, nameInSum, weighed, without } from '../../core/weights.ts';
+import { mergeInputs, nameInSum, withMergeWeights, withoutLost } from '../../core/weights.ts';
 
 /**
  * Merge decisions for `outer.topology: butterfly`. Islands that can reach each other keep their updates and sum them
@@ -20,7 +20,7 @@ export const butterflyHooks: MergeHooks = {
   },
   aggregate(tx, index, stage) {
     if (!valuesOf(stage.arrived).some(({ isOffered }) => isOffered)) return false;
-    reduce(tx, index, stage);
+    startReduction(tx, index, stage);
     return true;
   },
   advance(tx, index, stage) {
@@ -46,22 +46,26 @@ export function directIslands(
 
 export const hasUsualLink = ({ thin, downlink }: Island): boolean => thin === undefined && downlink === undefined;
 
-export function reachable(tx: Transition, { island, reach }: Event & { readonly kind: 'reachable' }): void {
+export function handleReachability(tx: Transition, { island, reach }: Event & { readonly kind: 'reachable' }): void {
   const { reach: _, ...before } = tx.islandOf(island);
   tx.put(reach === null ? before : { ...before, reach });
   tx.record({ kind: 'reach', island, reach });
 }
 
 /** Starts the reduction, once all updates have been uploaded or offered. */
-export function reduce(tx: Transition, index: number, { asked, arrived }: Pick<Pulling, 'asked' | 'arrived'>): void {
+export function startReduction(
+  tx: Transition,
+  index: number,
+  { asked, arrived }: Pick<Pulling, 'asked' | 'arrived'>,
+): void {
   const { version } = tx.state.fragments[index]!;
   tx.fragment(index, { stage: { kind: 'reducing', asked, arrived, isReduced: false } });
-  const all = weighed(tx, arrived);
-  const isOffered = ({ island }: Merged): boolean => entryOf(arrived, island)?.isOffered === true;
+  const all = withMergeWeights(tx, arrived);
+  const isOffered = ({ island }: MergedUpdate): boolean => entryOf(arrived, island)?.isOffered === true;
   const lengthOf = (name: string): number =>
     all.reduce((max, { length = 0, ...each }) => (nameInSum(each) === name ? Math.max(max, length) : max), 0);
-  const offered = addedUp(all.filter(isOffered));
-  const others = addedUp(all.filter((each) => !isOffered(each)));
+  const offered = mergeInputs(all.filter(isOffered));
+  const others = mergeInputs(all.filter((each) => !isOffered(each)));
   tx.effect({
     kind: 'reduce',
     fragment: index,
@@ -77,18 +81,18 @@ export function reduce(tx: Transition, index: number, { asked, arrived }: Pick<P
  * Handles the end of a reduction. If it failed, the offered updates are pulled to the coordinator, so that no work is
  * lost.
  */
-export function reduced(
+export function handleReduced(
   tx: Transition,
   { fragment: index, version, lost }: Event & { readonly kind: 'reduced' },
 ): void {
   const { stage, version: now } = tx.state.fragments[index]!;
   if (stage.kind !== 'reducing' || version !== now) return;
   if (lost !== null)
-    return tx.fragment(index, { stage: { ...stage, arrived: without(stage.arrived, lost), isReduced: true } });
+    return tx.fragment(index, { stage: { ...stage, arrived: withoutLost(stage.arrived, lost), isReduced: true } });
   const late = lateOf(tx.state.fragments[index]!);
   const asked = mapFrom(entriesOf(stage.asked).filter(([name]) => !has(late, name)));
   const arrived = mapFrom(entriesOf(stage.arrived).filter(([, { isOffered }]) => isOffered !== true));
-  const lacking = keysOf(asked).filter((name) => !has(arrived, name) && canHandIn(tx.islandOf(name)));
+  const lacking = keysOf(asked).filter((name) => !has(arrived, name) && canUpload(tx.islandOf(name)));
   const { nowMs, settings } = tx;
   tx.fragment(index, {
     stage: { kind: 'pulling', sinceMs: nowMs, untilMs: nowMs + settings.leaseMs, asked, arrived, open: lacking.length },

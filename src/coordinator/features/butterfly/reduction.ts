@@ -1,6 +1,6 @@
 import { chunkBounds } from '../../../outer/chunks.ts';
 import { encodedBytes } from '../../../outer/codecs/numbers.ts';
-import { type Holder, type Offer, type Reduce, sumCodecOf } from '../../../protocol/butterfly.ts';
+import { type Offer, type PeerAddress, type Reduce, sumCodecOf } from '../../../protocol/butterfly.ts';
 
 /**
  * Schedules the reduce-scatter of one merge: each chunk is summed by one island. An island that leaves or straggles is
@@ -10,10 +10,10 @@ import { type Holder, type Offer, type Reduce, sumCodecOf } from '../../../proto
  */
 
 /** An island's offered update, and its scale factor in the sum. */
-export interface Part {
+export interface ReductionPart {
   readonly island: string;
   readonly offer: Offer;
-  readonly holder: Holder;
+  readonly holder: PeerAddress;
   readonly scale: number;
 }
 
@@ -24,10 +24,10 @@ interface Task {
   readonly sinceMs: number;
 }
 
-export type Outcome = 'open' | 'whole' | 'failed';
+export type ReductionOutcome = 'open' | 'whole' | 'failed';
 
 /** The delay before an unreachable island is probed again. */
-export const AGAIN_MS = 600_000;
+export const REPROBE_MS = 600_000;
 
 /** Maximum islands assigned to one chunk. */
 const MAX_TRIES = 3;
@@ -45,7 +45,7 @@ const ROUNDING = 1.02;
 
 export class Reduction {
   readonly version: number;
-  readonly parts: readonly Part[];
+  readonly parts: readonly ReductionPart[];
   readonly #elements: number;
   readonly #count: number;
   readonly #open = new Map<number, Task[]>();
@@ -60,7 +60,7 @@ export class Reduction {
   readonly #missing = new Map<string, number>();
 
   /** @param elements the size of the fragment */
-  constructor(version: number, elements: number, parts: readonly Part[]) {
+  constructor(version: number, elements: number, parts: readonly ReductionPart[]) {
     this.version = version;
     this.parts = parts;
     this.#elements = elements;
@@ -73,7 +73,7 @@ export class Reduction {
     nowMs: number,
     isConnected: (island: string) => boolean,
   ): {
-    readonly outcome: Outcome;
+    readonly outcome: ReductionOutcome;
     readonly questions: readonly { readonly island: string; readonly question: Reduce }[];
   } {
     const questions: { island: string; question: Reduce }[] = [];

@@ -1,28 +1,32 @@
-import type { Gather, Holder } from '../../../protocol/butterfly.ts';
+import type { Gather, PeerAddress } from '../../../protocol/butterfly.ts';
 import type { Packed } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import type { Peer } from '../../server/peer.ts';
 
 /** An island that takes part in an all-gather. */
-export interface Gatherer {
+export interface AllGatherMember {
   readonly peer: Peer;
-  readonly holder: Holder;
+  readonly holder: PeerAddress;
 }
 
 /** Maximum number of peers from which a joining island downloads a fragment. */
-export const MOST_HOLDERS = 15;
+export const MAX_HOLDERS = 15;
 
 /**
  * Distributes one payload peer to peer. For a merge result, each island gets one piece from the coordinator and the
  * rest from its peers (all-gather), so the coordinator sends the payload only once. A joining island gets one piece
  * from the coordinator and the rest from islands that have the fragment.
  */
-export class Gathering {
+export class AllGather {
   readonly #request: Omit<Gather, 'pieces'>;
   readonly #pieces: readonly Packed[];
-  readonly #gatherers: readonly Gatherer[];
+  readonly #gatherers: readonly AllGatherMember[];
 
-  private constructor(request: Omit<Gather, 'pieces'>, pieces: readonly Packed[], gatherers: readonly Gatherer[]) {
+  private constructor(
+    request: Omit<Gather, 'pieces'>,
+    pieces: readonly Packed[],
+    gatherers: readonly AllGatherMember[],
+  ) {
     this.#request = request;
     this.#pieces = pieces;
     this.#gatherers = gatherers;
@@ -31,9 +35,9 @@ export class Gathering {
   /** @param gatherers the receivers or, if `held` is set, the islands that already have the payload */
   static async of(
     { content, payload, hash }: Packed,
-    gatherers: readonly Gatherer[],
+    gatherers: readonly AllGatherMember[],
     held?: Gather['held'],
-  ): Promise<Gathering> {
+  ): Promise<AllGather> {
     const parts = gatherers.length + (held === undefined ? 0 : 1);
     const pieceBytes = Math.max(1, Math.ceil(payload.length / parts));
     const cut = Array.from({ length: Math.ceil(payload.length / pieceBytes) }, (_, i) =>
@@ -47,7 +51,7 @@ export class Gathering {
       })),
     );
     const request = { kind: 'gather', content, bytes: payload.length, hash, pieceBytes } as const;
-    return new Gathering(held === undefined ? request : { ...request, held }, pieces, gatherers);
+    return new AllGather(held === undefined ? request : { ...request, held }, pieces, gatherers);
   }
 
   /** @returns false if the peer is not part of the all-gather, and needs the whole payload */

@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto';
 import { chunkCount } from '../../../outer/chunks.ts';
 import { scalesOf } from '../../../outer/merge.ts';
-import type { Gather, Holder, Listens, Offer } from '../../../protocol/butterfly.ts';
+import type { Gather, Listens, Offer, PeerAddress } from '../../../protocol/butterfly.ts';
 import type { Content, Packed, Transfer } from '../../../protocol/frame.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Effect, Event } from '../../core/events.ts';
@@ -10,10 +10,10 @@ import type { RunState } from '../../core/state.ts';
 import type { ServerOptions } from '../../server/options.ts';
 import type { Peer } from '../../server/peer.ts';
 import { directIslands, hasUsualLink } from './merge.ts';
-import { AGAIN_MS, type Part, Reduction, Stragglers } from './reduction.ts';
-import { Gathering, MOST_HOLDERS } from './server-all-gather.ts';
-import { isNearby, reachOf } from './server-reachability.ts';
-import { type Asked, type Sum, SumChecks } from './sum-checks.ts';
+import { REPROBE_MS, Reduction, type ReductionPart, Stragglers } from './reduction.ts';
+import { AllGather, MAX_HOLDERS } from './server-all-gather.ts';
+import { isNearby, probeReachability } from './server-reachability.ts';
+import { type ChunkSumReport, type RecomputeRequest, SumChecks } from './sum-checks.ts';
 
 export interface ButterflyContext {
   state(): RunState;
@@ -28,7 +28,7 @@ type Reducing = Effect & { readonly kind: 'reduce' };
 interface Endpoint {
   readonly peer: Peer;
   readonly listens: Omit<Listens, 'kind'>;
-  readonly holder: Holder | undefined;
+  readonly holder: PeerAddress | undefined;
   readonly againMs: number;
 }
 
@@ -38,7 +38,7 @@ interface ActiveReduction {
   /** Islands whose offered update can no longer be fetched. */
   readonly lost: readonly string[];
   /** By chunk. */
-  readonly sums: Map<number, Sum>;
+  readonly sums: Map<number, ChunkSumReport>;
   isWhole: boolean;
 }
 
@@ -57,7 +57,7 @@ export class Butterfly {
   /** The current reduction of each fragment. */
   readonly #reductions = new Map<number, ActiveReduction>();
   /** The latest all-gathers, kept for islands that fail to get a piece from a peer. */
-  readonly #gatherings = new Map<string, Gathering>();
+  readonly #gatherings = new Map<string, AllGather>();
   readonly #checks: SumChecks;
   readonly #stragglers = new Stragglers();
   /** Rotates which islands serve joining islands. */
@@ -78,12 +78,12 @@ export class Butterfly {
     if (settings.outer.topology !== 'butterfly' || peer.relay !== undefined || before?.peer === peer) return;
     // An island under verification must upload its updates for recomputation, and is not trusted to sum for others.
     if (checks?.isChecked(islandOf(this.#context.state().islands, island)?.invitation ?? null) === true) return;
-    await this.#probe(island, { peer, listens: { port, key }, holder: undefined, againMs: nowMs() + AGAIN_MS });
+    await this.#probe(island, { peer, listens: { port, key }, holder: undefined, againMs: nowMs() + REPROBE_MS });
   }
 
   async #probe(island: string, endpoint: Endpoint): Promise<void> {
     this.#endpoints.set(island, endpoint);
-    const reached = await reachOf(endpoint.peer.address, endpoint.listens);
+    const reached = await probeReachability(endpoint.peer.address, endpoint.listens);
     if (reached === undefined || this.#context.peer(island) !== endpoint.peer) return;
     this.#endpoints.set(island, { ...endpoint, holder: reached.holder });
     this.#context.take({ kind: 'reachable', island, reach: reached.reach });
@@ -108,7 +108,7 @@ export class Butterfly {
     this.#offers.delete(fragment);
     await aggregation.dropChunks(fragment);
     const scales = scalesOf(contributions, settings.outer.normBound);
-    const parts = contributions.flatMap(({ island, isOffered }, i): readonly Part[] => {
+    const parts = contributions.flatMap(({ island, isOffered }, i): readonly ReductionPart[] => {
       const offer = offers?.get(island);
       // An island that has disconnected from the coordinator may still serve its peers.
       const holder = this.#endpoints.get(island)?.holder;
@@ -170,7 +170,7 @@ export class Butterfly {
     });
   }
 
-  #ask(asked: Asked | undefined): void {
+  #ask(asked: RecomputeRequest | undefined): void {
     if (asked !== undefined) this.#context.peer(asked.island)?.channel.send(asked.question);
   }
 
@@ -211,7 +211,7 @@ export class Butterfly {
   }
 
   /** Compares a recomputed chunk sum with the original. */
-  #compare(fragment: number, sum: Sum): void {
+  #compare(fragment: number, sum: ChunkSumReport): void {
     const { ask, liars } = this.#checks.take(fragment, sum);
     this.#ask(ask);
     const reason = `other islands found that it summed a chunk of fragment ${fragment} incorrectly`;
@@ -227,7 +227,7 @@ export class Butterfly {
   }
 
   /** Prepares an all-gather of a merge result; undefined if fewer than two receivers can reach each other. */
-  async gather(fragment: number, packed: Packed, receivers: readonly string[]): Promise<Gathering | undefined> {
+  async gather(fragment: number, packed: Packed, receivers: readonly string[]): Promise<AllGather | undefined> {
     const { islands } = this.#context.state();
     const known = receivers.flatMap((name) => islandOf(islands, name) ?? []);
     const gatherers = directIslands(this.#options.settings.outer, known).flatMap((island) => {
@@ -237,7 +237,7 @@ export class Butterfly {
         : [];
     });
     if (gatherers.length < 2) return void this.#gatherings.delete(`merged ${fragment}`);
-    const gathering = await Gathering.of(packed, gatherers);
+    const gathering = await AllGather.of(packed, gatherers);
     this.#gatherings.set(`merged ${fragment}`, gathering);
     return gathering;
   }
@@ -246,7 +246,7 @@ export class Butterfly {
    * Prepares a peer-to-peer download for a joining island; undefined if fewer than two reachable islands have the
    * fragment.
    */
-  async gatherWhole(peer: Peer, packed: Packed, held: NonNullable<Gather['held']>): Promise<Gathering | undefined> {
+  async gatherWhole(peer: Peer, packed: Packed, held: NonNullable<Gather['held']>): Promise<AllGather | undefined> {
     if (!peer.capabilities.includes('gather') || peer.relay !== undefined) return undefined;
     const { fragment, version } = held;
     const isNear = isNearby(peer.address);
@@ -262,8 +262,8 @@ export class Butterfly {
       });
     if (holders.length < 2) return undefined;
     const first = this.#turn++ % holders.length;
-    const some = [...holders.slice(first), ...holders.slice(0, first)].slice(0, MOST_HOLDERS);
-    const gathering = await Gathering.of(packed, some, held);
+    const some = [...holders.slice(first), ...holders.slice(0, first)].slice(0, MAX_HOLDERS);
+    const gathering = await AllGather.of(packed, some, held);
     this.#gatherings.set(`whole ${fragment}`, gathering);
     return gathering;
   }
@@ -287,7 +287,7 @@ export class Butterfly {
     for (const [island, endpoint] of this.#endpoints) {
       if (this.#context.peer(island) !== endpoint.peer) this.#endpoints.delete(island);
       else if (endpoint.holder === undefined && nowMs > endpoint.againMs)
-        void this.#probe(island, { ...endpoint, againMs: nowMs + AGAIN_MS });
+        void this.#probe(island, { ...endpoint, againMs: nowMs + REPROBE_MS });
     }
   }
 
@@ -295,7 +295,7 @@ export class Butterfly {
   #markUnreachable(island: string): void {
     const endpoint = this.#endpoints.get(island);
     if (endpoint?.holder === undefined) return;
-    this.#endpoints.set(island, { ...endpoint, holder: undefined, againMs: this.#options.nowMs() + AGAIN_MS });
+    this.#endpoints.set(island, { ...endpoint, holder: undefined, againMs: this.#options.nowMs() + REPROBE_MS });
     this.#context.take({ kind: 'reachable', island, reach: null });
   }
 }

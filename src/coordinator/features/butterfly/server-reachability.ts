@@ -1,5 +1,12 @@
 import { BlockList, isIPv4, isIPv6 } from 'node:net';
-import { askingToken, crypted, type Holder, type Listens, PROBE, piecePath } from '../../../protocol/butterfly.ts';
+import {
+  cryptPiece,
+  type Listens,
+  type PeerAddress,
+  PROBE,
+  peerToken,
+  piecePath,
+} from '../../../protocol/butterfly.ts';
 import type { Island } from '../../core/state.ts';
 
 /**
@@ -7,8 +14,8 @@ import type { Island } from '../../core/state.ts';
  * direct its peers at a third party.
  */
 
-export interface Reached {
-  readonly holder: Holder;
+export interface Reachability {
+  readonly holder: PeerAddress;
   readonly reach: NonNullable<Island['reach']>;
 }
 
@@ -45,7 +52,10 @@ export function isNearby(address: string): boolean {
  * @param address the remote address of its coordinator connection
  * @returns undefined if it is unreachable
  */
-export async function reachOf(address: string, { port, key }: Omit<Listens, 'kind'>): Promise<Reached | undefined> {
+export async function probeReachability(
+  address: string,
+  { port, key }: Omit<Listens, 'kind'>,
+): Promise<Reachability | undefined> {
   const plain = unmapped(address);
   // An address with a zone ID is valid only on this machine.
   if (!isIPv4(plain) && (!isIPv6(plain) || plain.includes('%'))) return undefined;
@@ -63,7 +73,7 @@ export async function reachOf(address: string, { port, key }: Omit<Listens, 'kin
 async function isAnswering(address: string, { port, key }: Omit<Listens, 'kind'>): Promise<boolean> {
   try {
     const answer = await fetch(`http://${isIPv6(address) ? `[${address}]` : address}:${port}${piecePath(PROBE.name)}`, {
-      headers: { authorization: `Bearer ${await askingToken(key)}` },
+      headers: { authorization: `Bearer ${await peerToken(key)}` },
       redirect: 'error',
       signal: AbortSignal.timeout(PROBE_TIMEOUT_MS),
     });
@@ -71,7 +81,7 @@ async function isAnswering(address: string, { port, key }: Omit<Listens, 'kind'>
       await answer.body?.cancel();
       return false;
     }
-    const zeros = await crypted(key, PROBE.name, await answer.bytes());
+    const zeros = await cryptPiece(key, PROBE.name, await answer.bytes());
     return zeros.every((byte) => byte === 0);
   } catch {
     return false;

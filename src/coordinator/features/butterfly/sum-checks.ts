@@ -3,7 +3,7 @@ import type { Content } from '../../../protocol/frame.ts';
 import type { Reduction } from './reduction.ts';
 
 /** A chunk sum, and the island that computed it. */
-export interface Sum {
+export interface ChunkSumReport {
   readonly island: string;
   readonly hash: string;
   /** Indexes of the parts that the sum lacks. */
@@ -13,7 +13,7 @@ export interface Sum {
 interface Check {
   readonly question: Reduce;
   /** The merged sum, followed by the recomputed ones. */
-  readonly sums: readonly Sum[];
+  readonly sums: readonly ChunkSumReport[];
   readonly asked: string;
   /** Islands that can still be asked. */
   readonly others: readonly string[];
@@ -21,7 +21,7 @@ interface Check {
   readonly needed: number;
 }
 
-export interface Asked {
+export interface RecomputeRequest {
   readonly island: string;
   readonly question: Reduce;
 }
@@ -35,7 +35,7 @@ const MIN_ISLANDS = 3;
 const MAX_NEEDED = 3;
 
 /** At least one in this many chunks is checked. With fewer chunks, only some merges are. */
-export const CHECKED_OF = 16;
+export const CHECK_ONE_IN = 16;
 
 /**
  * Spot-checks chunk sums by having another island recompute one. The chunk and the island are drawn after all sums have
@@ -54,10 +54,14 @@ export class SumChecks {
    * @param there the connected islands
    * @returns the recomputation request; undefined if no chunk was drawn, or there are too few islands
    */
-  begin(reduction: Reduction, sums: ReadonlyMap<number, Sum>, there: readonly string[]): Asked | undefined {
+  begin(
+    reduction: Reduction,
+    sums: ReadonlyMap<number, ChunkSumReport>,
+    there: readonly string[],
+  ): RecomputeRequest | undefined {
     const { fragment } = reduction.parts[0]!.offer;
     this.#checks.delete(fragment);
-    const chunk = this.#randomInt(Math.max(CHECKED_OF, sums.size));
+    const chunk = this.#randomInt(Math.max(CHECK_ONE_IN, sums.size));
     const first = sums.get(chunk);
     if (first === undefined) return undefined;
     const others = there.filter((island) => island !== first.island);
@@ -70,7 +74,7 @@ export class SumChecks {
   }
 
   /** Asks a randomly drawn island. */
-  #ask({ question, sums, others, needed }: Omit<Check, 'asked'>): Asked | undefined {
+  #ask({ question, sums, others, needed }: Omit<Check, 'asked'>): RecomputeRequest | undefined {
     if (others.length === 0) return undefined;
     const at = this.#randomInt(others.length);
     const asked = others[at]!;
@@ -84,7 +88,10 @@ export class SumChecks {
   }
 
   /** Compares a recomputed sum. @returns the next request, and the islands that the majority contradicts */
-  take(fragment: number, sum: Sum): { readonly ask?: Asked | undefined; readonly liars: readonly string[] } {
+  take(
+    fragment: number,
+    sum: ChunkSumReport,
+  ): { readonly ask?: RecomputeRequest | undefined; readonly liars: readonly string[] } {
     const check = this.#checks.get(fragment)!;
     this.#checks.delete(fragment);
     // A sum of fewer parts cannot be compared.

@@ -1,7 +1,7 @@
 import { drawnWh, NO_TOTALS } from '../../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../../protocol/energy.ts';
-import { standing } from '../../../protocol/standing.ts';
-import type { EnergyAccount, EnergyClaim, Refusal } from '../../core/energy-state.ts';
+import { explainedStatus } from '../../../protocol/standing.ts';
+import type { EnergyAccount, EnergyClaim, EnergyRejection } from '../../core/energy-state.ts';
 import { type IslandEnergy, islandTotals } from '../../core/energy-state.ts';
 import type { Event } from '../../core/events.ts';
 import type { Transition } from '../../core/transition.ts';
@@ -36,12 +36,12 @@ interface PreviousReports {
 }
 
 /** Applies the rules in order. @returns the first violation, or null */
-export function refusalOf(
+export function checkEnergyReport(
   { before = NO_TOTALS, accounts, sinceS }: PreviousReports,
   claim: EnergyClaim,
-): Refusal | null {
+): EnergyRejection | null {
   const { account, totals, host, atS } = claim;
-  const refused = (rule: Refusal['rule'], reason: string): Refusal => ({ rule, reason });
+  const refused = (rule: EnergyRejection['rule'], reason: string): EnergyRejection => ({ rule, reason });
   if (accounts.length >= MAX_ACCOUNTS && !accounts.some((each) => each.account === account))
     return refused('accounts', `it has started more than ${MAX_ACCOUNTS} energy logs.`);
   const less = firstDecreased(before, totals);
@@ -67,7 +67,7 @@ export function refusalOf(
 const near = (a: number, b: number): boolean => Math.abs(a - b) <= 1e-3 * Math.max(1, Math.abs(a), Math.abs(b));
 
 /** Checks that each breakdown adds up to the total energy. */
-function checkBreakdowns(totals: EnergyTotals): Refusal | null {
+function checkBreakdowns(totals: EnergyTotals): EnergyRejection | null {
   const { qualityWh, counterfactual: c, cost, market } = totals;
   const wh = drawnWh(totals);
   const parts = [
@@ -90,8 +90,13 @@ function checkBreakdowns(totals: EnergyTotals): Refusal | null {
 }
 
 /** Checks that emissions and costs are plausible for the energy used. */
-function checkEmissions(before: EnergyTotals, totals: EnergyTotals, wh: number, mostChangeWh: number): Refusal | null {
-  const refused = (what: string): Refusal => ({
+function checkEmissions(
+  before: EnergyTotals,
+  totals: EnergyTotals,
+  wh: number,
+  mostChangeWh: number,
+): EnergyRejection | null {
+  const refused = (what: string): EnergyRejection => ({
     rule: 'emissions',
     reason: `${what} is too high for the reported energy.`,
   });
@@ -136,12 +141,12 @@ function firstDecreased(before: EnergyTotals, after: EnergyTotals): string | und
  * Accepts or rejects an island's energy report. Reports are cumulative, so duplicates and lost reports are harmless.
  * After a rejection the previous totals stay, and the next plausible report is accepted.
  */
-export function islandClaimsEnergy(tx: Transition, claim: Event & { readonly kind: 'energy' }): void {
+export function handleEnergyReport(tx: Transition, claim: Event & { readonly kind: 'energy' }): void {
   const { island: name, account, totals } = claim;
   const { energy, sinceS } = tx.islandOf(name);
   const accounts = energy?.accounts ?? [];
   const before = accounts.find((each) => each.account === account)?.totals;
-  const refusal = refusalOf({ before, accounts, sinceS }, claim);
+  const refusal = checkEnergyReport({ before, accounts, sinceS }, claim);
   if (refusal !== null) return refuse(tx, name, accounts, energy?.refused, refusal);
   if (before !== undefined && energy?.refused === undefined && isSame(before, totals)) return;
   const others = accounts.filter((each) => each.account !== account);
@@ -155,15 +160,15 @@ function refuse(
   tx: Transition,
   name: string,
   accounts: IslandEnergy['accounts'],
-  before: Refusal | undefined,
-  refused: Refusal,
+  before: EnergyRejection | undefined,
+  refused: EnergyRejection,
 ): void {
   tx.island(name, { energy: { accounts, refused } });
   if (before?.rule === refused.rule) return;
   tx.record({ kind: 'energy-refused', island: name, rule: refused.rule, reason: refused.reason });
   tx.send(name, {
     kind: 'standing',
-    ...standing('training', 'energy-refused', `This island's energy report is not counted: ${refused.reason}`),
+    ...explainedStatus('training', 'energy-refused', `This island's energy report is not counted: ${refused.reason}`),
   });
 }
 

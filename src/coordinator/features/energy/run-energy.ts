@@ -69,12 +69,12 @@ export const runEnergySchema = z.object({
 export type RunEnergy = z.output<typeof runEnergySchema>;
 
 /** Fallback factors from the run file's `energy` section. */
-export interface Factors {
+export interface EnergyFactors {
   readonly wattsPerCore: number;
   readonly intensityGPerKWh: number;
 }
 
-export interface Used {
+export interface RunUsage {
   readonly islands: Iterable<Worker>;
   readonly coordinatorCpuS: number;
   /** Excludes traffic between processes on one machine. */
@@ -84,7 +84,7 @@ export interface Used {
 type Worker = Pick<Island, 'progress' | 'past' | 'energy'>;
 
 /** An island's energy use: its energy log, plus an estimate from CPU seconds for work that the log does not cover. */
-export function islandShare(island: Worker, factors: Factors): IslandShare {
+export function islandShare(island: Worker, factors: EnergyFactors): IslandShare {
   const books = island.energy === undefined ? NO_TOTALS : islandTotals(island.energy);
   const estimated = estimateOf(unloggedCpuS(totalProgress(island), books), factors);
   return {
@@ -105,7 +105,7 @@ function unloggedCpuS(progress: Progress | null, books: EnergyTotals): number {
 }
 
 /** Estimates energy from CPU seconds, and assumes that all of it came from the grid. */
-function estimateOf(cpuS: number, { wattsPerCore, intensityGPerKWh }: Factors): EnergyTotals {
+function estimateOf(cpuS: number, { wattsPerCore, intensityGPerKWh }: EnergyFactors): EnergyTotals {
   const { energyWh, gCO2e } = estimateEnergy(cpuS, wattsPerCore, intensityGPerKWh);
   return assumedFromGrid(energyWh, gCO2e);
 }
@@ -121,7 +121,7 @@ const assumed = (wh: number, g: number, counterfactual: EnergyTotals['counterfac
   counterfactual,
 });
 
-export function runEnergy(used: Used, factors: Factors): RunEnergy {
+export function runEnergy(used: RunUsage, factors: EnergyFactors): RunEnergy {
   return withHost(islandsEnergy(used.islands), used, factors);
 }
 
@@ -158,8 +158,8 @@ export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
 
 export function withHost(
   { books, outsideCpuS, storedDebtWh, ...counts }: IslandsEnergy,
-  { coordinatorCpuS, networkBytes }: Omit<Used, 'islands'>,
-  factors: Factors,
+  { coordinatorCpuS, networkBytes }: Omit<RunUsage, 'islands'>,
+  factors: EnergyFactors,
 ): RunEnergy {
   const estimated = estimateOf(outsideCpuS, factors);
   const coordinator = estimateOf(coordinatorCpuS, factors);

@@ -1,10 +1,16 @@
-import { type Expected, gridPlanOf, planRun, type RunGoal, type RunPlan } from '../../../energy/schedule/index.ts';
+import {
+  gridPlanOf,
+  type IslandEnergyOutlook,
+  planRun,
+  type RunGoal,
+  type RunPlan,
+} from '../../../energy/schedule/index.ts';
 import { HOUR_MS } from '../../../energy/series.ts';
 import { isMomentum } from '../../../outer/shared-momentum.ts';
 import type { GridPlan, IslandForecast } from '../../../protocol/forecast.ts';
 import type { CoordinatorMessage } from '../../../protocol/messages.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { standing } from '../../../protocol/standing.ts';
+import { explainedStatus } from '../../../protocol/standing.ts';
 import type { RunRecord } from '../../core/events.ts';
 import { has } from '../../core/persistent-map.ts';
 import { islandOf } from '../../core/roster.ts';
@@ -112,7 +118,7 @@ export class EnergyPlanner {
         handlers.record({ kind: 'energy-refused', island, rule: 'clock', reason });
         send(island, {
           kind: 'standing',
-          ...standing('training', 'energy-refused', `This island is excluded from the energy plan: ${reason}`),
+          ...explainedStatus('training', 'energy-refused', `This island is excluded from the energy plan: ${reason}`),
         });
       },
       goal: { tokens, objective, trust, deadlineMs: Date.parse(deadline) },
@@ -196,7 +202,7 @@ export class EnergyPlanner {
    * The planner's input per island. For unmeasured islands, tokens per Wh and per hour are capped at a multiple of the
    * median.
    */
-  #expected(nowMs: number): readonly Expected[] {
+  #expected(nowMs: number): readonly IslandEnergyOutlook[] {
     const state = this.#options.state();
     const active = [...this.#islands].filter(
       ([island, { forecast }]) => forecast.mostW >= MIN_W && !hasLeft(state, island),

@@ -18,13 +18,13 @@ export interface EnergyFeature extends ServerFeature {
 
 /** Collects islands' energy reports and forecasts, and plans their use of grid power. */
 export function energyFeature({ options, peers, state, take, record, peer }: FeatureContext): EnergyFeature {
-  const totals = new EnergyNow(options);
+  const totals = new EnergyTotalsCache(options);
   const planner = EnergyPlanner.of(options, { state, record, peer });
   const hasEnergyLog = (name: string): boolean => islandOf(state().islands, name)?.energy !== undefined;
   return {
     totals: () => totals.of(state(), peers.traffic.all()),
     plan: () => planner?.view,
-    awaitFinalReports: () => lastWords(() => [...peers.islands].some(hasEnergyLog)),
+    awaitFinalReports: () => awaitFinalReports(() => [...peers.islands].some(hasEnergyLog)),
     messages: {
       energy: ({ machine }, island, report) =>
         take({ ...report, island, host: machine?.host ?? 'process', atS: options.nowS() }),
@@ -42,7 +42,7 @@ const ownCpuS = (): number => (process.cpuUsage().user + process.cpuUsage().syst
 /**
  * Computes the run's energy use and emissions, including the coordinator's. The sum over islands is cached per state.
  */
-export class EnergyNow {
+export class EnergyTotalsCache {
   readonly #options: Options;
   #summed: { readonly of: RunState['islands']; readonly energy: IslandsEnergy } | undefined;
 
@@ -63,7 +63,7 @@ const FINAL_REPORT_TIMEOUT_MS = 5_000;
 const POLL_MS = 20;
 
 /** Resolves when no island with a final report is connected any more, or after a few seconds. */
-export async function lastWords(isAnyPending: () => boolean): Promise<void> {
+export async function awaitFinalReports(isAnyPending: () => boolean): Promise<void> {
   const untilMs = performance.now() + FINAL_REPORT_TIMEOUT_MS;
   while (isAnyPending() && performance.now() < untilMs) await sleep(POLL_MS);
 }

@@ -4,11 +4,11 @@ import type { Event, Region } from '../../core/events.ts';
 import { reopenLate } from '../../core/late-updates.ts';
 import { aggregateUpdates } from '../../core/merging.ts';
 import { entryOf, valuesOf, withoutEntry } from '../../core/persistent-map.ts';
-import { canHandIn } from '../../core/roster.ts';
-import type { Merged, Pulling } from '../../core/state.ts';
+import { canUpload } from '../../core/roster.ts';
+import type { MergedUpdate, Pulling } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { weighed, without } from '../../core/weights.ts';
-import { followRelays } from '../slow-links/adaptive-compression.ts';
+import { withMergeWeights, withoutLost } from '../../core/weights.ts';
+import { adaptRelayCodecs } from '../slow-links/adaptive-compression.ts';
 
 /**
  * Merge decisions for islands behind relays (`protocol/relay.ts`), which hold their islands' updates. The coordinator
@@ -16,29 +16,29 @@ import { followRelays } from '../slow-links/adaptive-compression.ts';
  * total weight.
  */
 export const relayHooks: MergeHooks = {
-  rejoined: askAgain,
+  rejoined: dropRelayedUpdate,
   aggregate: (tx, index, stage) =>
     stage.kind === 'pulling' &&
     valuesOf(stage.arrived).some(({ relay }) => relay !== undefined) &&
-    askForSums(tx, index, stage, weighed(tx, stage.arrived)),
+    requestRelaySums(tx, index, stage, withMergeWeights(tx, stage.arrived)),
   advance(tx, index, stage) {
     if (stage.kind === 'summing' && stage.isDone && tx.mayMerge) aggregateUpdates(tx, index, stage);
   },
 };
 
 /** Requests the relays' sums. @returns whether any relay holds updates of this merge */
-export function askForSums(
+export function requestRelaySums(
   tx: Transition,
   index: number,
   { asked, arrived }: Pulling,
-  contributions: readonly Merged[],
+  contributions: readonly MergedUpdate[],
 ): boolean {
   const regions = Map.groupBy(
     contributions.filter(({ relay, weight }) => relay !== undefined && weight > 0),
     ({ relay }) => relay!,
   );
   if (regions.size === 0) return false;
-  const codecs = followRelays(tx, index, contributions);
+  const codecs = adaptRelayCodecs(tx, index, contributions);
   const session = `${tx.state.fragments[index]!.version}-${Math.floor(tx.nowMs)}`;
   tx.fragment(index, { stage: { kind: 'summing', session, isDone: false, asked, arrived } });
   tx.effect({
@@ -57,18 +57,21 @@ export function askForSums(
 }
 
 /** Handles the arrival of the relays' sums. Islands whose relay failed are dropped from this merge. */
-export function summed(tx: Transition, { fragment, session, lost }: Event & { readonly kind: 'summed' }): void {
+export function handleRelaySums(
+  tx: Transition,
+  { fragment, session, lost }: Event & { readonly kind: 'summed' },
+): void {
   const stage = tx.state.fragments[fragment]?.stage;
   if (stage?.kind !== 'summing' || stage.session !== session) return;
   reopenLate(tx, fragment, lost);
-  tx.fragment(fragment, { stage: { ...stage, arrived: without(stage.arrived, lost), isDone: true } });
+  tx.fragment(fragment, { stage: { ...stage, arrived: withoutLost(stage.arrived, lost), isDone: true } });
 }
 
 /** Drops the relayed update of a reconnected island, so that it is pulled again: its relay may have lost it. */
-export function askAgain(tx: Transition, index: number, name: string): void {
+export function dropRelayedUpdate(tx: Transition, index: number, name: string): void {
   const { stage } = tx.state.fragments[index]!;
   if (stage.kind !== 'pulling' || entryOf(stage.arrived, name)?.relay === undefined) return;
-  const open = stage.open + (canHandIn(tx.islandOf(name)) ? 1 : 0);
+  const open = stage.open + (canUpload(tx.islandOf(name)) ? 1 : 0);
   tx.fragment(index, { stage: { ...stage, arrived: withoutEntry(stage.arrived, name), open } });
 }
 
@@ -78,7 +81,7 @@ export function askAgain(tx: Transition, index: number, name: string): void {
  *
  * @throws HelioError HELIO-4003 if the run cannot use relays
  */
-export function requireMean({ averaging, secureAggregation }: OuterSettings): void {
+export function requireRelayCompatible({ averaging, secureAggregation }: OuterSettings): void {
   if (secureAggregation !== undefined)
     throw new HelioError(
       'HELIO-4003',

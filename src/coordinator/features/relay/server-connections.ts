@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { LinkMeter } from '../../../net/bandwidth-meter.ts';
+import { BandwidthMeter } from '../../../net/bandwidth-meter.ts';
 import { messageLimit } from '../../../net/limits.ts';
 import { manifestOf } from '../../../outer/fragments.ts';
 import type { Packed } from '../../../protocol/frame.ts';
@@ -12,18 +12,18 @@ import { RefusedForNow } from '../../../protocol/refusal.ts';
 import { RELAY_IS_BACK } from '../../../protocol/relay.ts';
 import { agreedVersion } from '../../../protocol/versions.ts';
 import { HelioError } from '../../../util/errors.ts';
-import type { Event, Word } from '../../core/events.ts';
+import type { ControlMessage, Event } from '../../core/events.ts';
 import { entryOf } from '../../core/persistent-map.ts';
 import { islandOf } from '../../core/roster.ts';
 import type { KnownRelay, RunState } from '../../core/state.ts';
-import { regionName } from '../../core/weights.ts';
+import { relaySumName } from '../../core/weights.ts';
 import type { EffectExecutor } from '../../server/effect-executor.ts';
 import { OWN_VERSIONS } from '../../server/handshake.ts';
 import type { ServerOptions } from '../../server/options.ts';
 import type { Peer } from '../../server/peer.ts';
 import type { Receipts } from '../../server/receipts.ts';
-import { isNews } from '../slow-links/adaptive-compression.ts';
-import { requireMean } from './merge.ts';
+import { bandwidthChanged } from '../slow-links/adaptive-compression.ts';
+import { requireRelayCompatible } from './merge.ts';
 import { RelaySums } from './server-sums.ts';
 
 type Effects = Pick<EffectExecutor, 'inTurn' | 'fetch' | 'mostBehind'>;
@@ -104,7 +104,7 @@ export class Relays {
 
   /** Relay connections, keyed by the names of their sums. */
   get connections(): ReadonlyMap<string, Peer> {
-    return new Map([...this.#links.values()].map(({ name, peer }) => [regionName(name), peer]));
+    return new Map([...this.#links.values()].map(({ name, peer }) => [relaySumName(name), peer]));
   }
 
   /** Connected relays, with the number of islands behind each. */
@@ -130,7 +130,7 @@ export class Relays {
       throw new HelioError('HELIO-4004', 'A relay sent its greeting twice.', 'Open one connection per relay.');
     peer.stage = 'checking';
     agreedVersion(OWN_VERSIONS, greeting, 'relay');
-    requireMean(this.#options.settings.outer);
+    requireRelayCompatible(this.#options.settings.outer);
     const hasStatistics = this.#options.aggregation.fragments.some(({ tensors }) => tensors.at(-1)?.statistic);
     if (hasStatistics && greeting.statistics === undefined)
       throw new HelioError(
@@ -193,7 +193,7 @@ export class Relays {
     peer.name = name;
     peer.limit = messageLimit(nowMs());
     const token = randomBytes(32).toString('base64url');
-    peer.link = new LinkMeter(peer.socket, peer.wire, nowMs);
+    peer.link = new BandwidthMeter(peer.socket, peer.wire, nowMs);
     peer.link.look(true);
     this.#links.set(name, {
       name,
@@ -328,7 +328,7 @@ export class Relays {
   }
 
   /** Sends a message to every relay. */
-  tell(message: Word): void {
+  tell(message: ControlMessage): void {
     for (const { peer } of this.#links.values()) peer.channel.send(message);
   }
 
@@ -346,7 +346,7 @@ export class Relays {
       }
       const known = relays?.find(({ name }) => name === link.name);
       const upBitsPerS = link.peer.link!.inBitsPerS;
-      if (known !== undefined && isNews(this.#options.settings, known, upBitsPerS))
+      if (known !== undefined && bandwidthChanged(this.#options.settings, known, upBitsPerS))
         this.#context.take({ kind: 'relay-link', relay: link.name, upBitsPerS });
       const { bytesRead } = link.peer.wire;
       if (bytesRead !== link.heardBytes) [link.heardBytes, link.heardMs] = [bytesRead, nowMs];
@@ -362,7 +362,7 @@ export class Relays {
   forget(peer: Peer): void {
     const link = this.#linkOf(peer);
     if (link === undefined) return;
-    this.#context.ended(regionName(link.name));
+    this.#context.ended(relaySumName(link.name));
     this.#links.delete(link.name);
     for (const island of link.islands) island.socket.terminate();
     this.sums.lose(link.name);

@@ -2,8 +2,8 @@ import type { Content, Transfer } from '../../../protocol/frame.ts';
 import { RefusedForNow } from '../../../protocol/refusal.ts';
 import type { Effect, Event, Region } from '../../core/events.ts';
 import { entryOf, type PersistentMap } from '../../core/persistent-map.ts';
-import type { Arrived } from '../../core/state.ts';
-import { regionName } from '../../core/weights.ts';
+import type { ArrivedUpdate } from '../../core/state.ts';
+import { relaySumName } from '../../core/weights.ts';
 import type { ServerOptions } from '../../server/options.ts';
 import type { Peer } from '../../server/peer.ts';
 import type { Receipts } from '../../server/receipts.ts';
@@ -22,7 +22,7 @@ const SUSPENSION_S = 600;
 
 export interface RelaySumsContext {
   /** The updates of the merge that relays are summing. */
-  arrived(fragment: number): PersistentMap<Arrived> | undefined;
+  arrived(fragment: number): PersistentMap<ArrivedUpdate> | undefined;
   take(event: Event): void;
   /** A relay's open connection. */
   relay(name: string): Peer | undefined;
@@ -122,7 +122,7 @@ export class RelaySums {
     const name = peer.name!;
     const { mostLength: maxNorm } = this.#sessions.get(keyOf(content))!.asked.get(name)!;
     const update = { form: 'update', codec, payload } as const;
-    const { length, kept } = await this.#options.aggregation.contribute(fragment, regionName(name), update, maxNorm);
+    const { length, kept } = await this.#options.aggregation.contribute(fragment, relaySumName(name), update, maxNorm);
     if (kept) return this.#end(name, keyOf(content), true);
     this.#options.onFault?.(new Error(`the norm ${length} exceeds the limit of ${maxNorm}`), `relay ${name}`);
     this.without(name, content);

@@ -15,7 +15,7 @@ import { discardRound } from '../../core/updates.ts';
  */
 export const secaggHooks: MergeHooks = {
   planPull(tx, index, plan) {
-    const sum = sumOf(tx, index, plan.islands);
+    const sum = planSecureSum(tx, index, plan.islands);
     if (sum === undefined) return plan;
     // Islands refuse a sum with too few participants. This happens if one disconnects after the first is due.
     if (sum.sites.length < tx.settings.outer.secureAggregation!.minSites) return undefined;
@@ -33,7 +33,7 @@ export const secaggHooks: MergeHooks = {
 };
 
 /** The participants and session ID of a new secure sum; undefined without secure aggregation. */
-export function sumOf(tx: Transition, index: number, islands: readonly Island[]): Sum | undefined {
+export function planSecureSum(tx: Transition, index: number, islands: readonly Island[]): Sum | undefined {
   const { outer, tokensPerStep = 1 } = tx.settings;
   if (outer.secureAggregation === undefined) return undefined;
   const { version, nextStep, runStep } = tx.state.fragments[index]!;
@@ -58,7 +58,7 @@ export function clipMeasured(tx: Transition, { within }: Event & { readonly kind
 }
 
 /** Asks the committee for the remaining masks. The deadline is one heartbeat timeout, or several for a large sum. */
-export function askForMasks(tx: Transition, index: number, sum: Sum, { asked, arrived }: Pulling): void {
+export function requestUnmasking(tx: Transition, index: number, sum: Sum, { asked, arrived }: Pulling): void {
   const { version } = tx.state.fragments[index]!;
   const untilMs = tx.nowMs + tx.settings.leaseMs * Math.ceil(sum.sites.length / MAX_COMPLETE_SITES);
   tx.fragment(index, { stage: { kind: 'unmasking', sum, asked, arrived, untilMs } });
@@ -86,7 +86,7 @@ const contributorsOf = ({ sites }: Sum, arrived: Pulling['arrived']) =>
  * Marks the rounds of an interrupted unmasking as merged. The sum may have been revealed, and no round may be in two
  * sums.
  */
-export function withoutOpened(state: RunState, name: string, merged: readonly number[]): readonly number[] {
+export function withInterruptedSums(state: RunState, name: string, merged: readonly number[]): readonly number[] {
   return merged.map((round, index) => {
     const { stage } = state.fragments[index]!;
     return stage.kind === 'unmasking' ? Math.max(round, entryOf(stage.arrived, name)?.round ?? 0) : round;
@@ -108,11 +108,14 @@ function endSecurePull(tx: Transition, index: number, sum: Sum, stage: Pulling):
       ...(round === undefined || sampling?.deadlineS === undefined ? {} : { round: { ...round, untilMs } }),
     });
   }
-  askForMasks(tx, index, sum, stage);
+  requestUnmasking(tx, index, sum, stage);
 }
 
 /** Merges a secure sum whose masks were recovered, or drops it. */
-export function unmasked(tx: Transition, { fragment, session, masks }: Event & { readonly kind: 'unmasked' }): void {
+export function handleUnmasked(
+  tx: Transition,
+  { fragment, session, masks }: Event & { readonly kind: 'unmasked' },
+): void {
   const { stage } = tx.state.fragments[fragment]!;
   if (stage.kind !== 'unmasking' || stage.sum.session !== session) return;
   if (masks) merge(tx, fragment, stage);

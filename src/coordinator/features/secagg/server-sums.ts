@@ -15,7 +15,7 @@ import {
   witnessText,
 } from '../../../protocol/secure-sum.ts';
 import { HelioError } from '../../../util/errors.ts';
-import type { OpenedSum } from '../../aggregation/aggregation.ts';
+import type { UnmaskedSum } from '../../aggregation/aggregation.ts';
 import type { Effect, Event } from '../../core/events.ts';
 import { has } from '../../core/persistent-map.ts';
 import type { RunState } from '../../core/state.ts';
@@ -258,7 +258,7 @@ export class SecureSums {
   }
 
   /** Consumes a fragment's unmasked sum for the merge; undefined if there is none. */
-  take(fragment: number): OpenedSum | undefined {
+  take(fragment: number): UnmaskedSum | undefined {
     const asked = this.#asked.get(fragment);
     this.#asked.delete(fragment);
     if (asked?.masks === undefined) return undefined;

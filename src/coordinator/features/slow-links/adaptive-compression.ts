@@ -2,10 +2,10 @@ import { innerStepsAt } from '../../../outer/settings.ts';
 import { bytesOf, type UpCodec } from '../../../outer/up-codecs.ts';
 import type { NumberCodecName } from '../../../protocol/codec-names.ts';
 import type { Manifest } from '../../../protocol/manifest.ts';
-import { MOST_MERGES } from '../../../protocol/thin-link.ts';
+import { MAX_UPLOAD_MERGES } from '../../../protocol/thin-link.ts';
 import type { Event } from '../../core/events.ts';
-import { mayBeLate } from '../../core/late-updates.ts';
-import type { Island, Merged, RunSettings } from '../../core/state.ts';
+import { allowsLateUpdates } from '../../core/late-updates.ts';
+import type { Island, MergedUpdate, RunSettings } from '../../core/state.ts';
 import type { Transition } from '../../core/transition.ts';
 
 /**
@@ -42,7 +42,7 @@ const ROUNDS_MARGIN = 0.1;
 const MAX_MISSED = 3;
 
 /** The manifest entry for the smaller codecs that islands may be asked to use. */
-export const thriftyCodecs = ({ upCodecs = [] }: RunSettings): Pick<Manifest, 'thriftyCodecs'> =>
+export const fallbackCodecs = ({ upCodecs = [] }: RunSettings): Pick<Manifest, 'thriftyCodecs'> =>
   upCodecs.length < 2 ? {} : { thriftyCodecs: upCodecs.slice(1).map(({ codec }) => codec as NumberCodecName) };
 
 /**
@@ -52,11 +52,11 @@ export function linkMeasured(
   tx: Transition,
   { island: name, upBitsPerS, isCap }: Event & { readonly kind: 'link' },
 ): void {
-  if (isNews(tx.settings, tx.islandOf(name), upBitsPerS))
+  if (bandwidthChanged(tx.settings, tx.islandOf(name), upBitsPerS))
     tx.island(name, { upBitsPerS: upBitsPerS ?? undefined, ...(isCap ? { seemsThin: true } : {}) });
 }
 
-export function isNews(
+export function bandwidthChanged(
   { upCodecs = [] }: Pick<RunSettings, 'upCodecs'>,
   { upBitsPerS: before }: Pick<Island, 'upBitsPerS'>,
   upBitsPerS: number | null,
@@ -70,7 +70,7 @@ export function isNews(
 }
 
 /** Chooses each island's codec and upload schedule, once per merge, and records the changes. */
-export function followLinks(tx: Transition, index: number, islands: readonly Island[]): readonly Island[] {
+export function adaptUploads(tx: Transition, index: number, islands: readonly Island[]): readonly Island[] {
   const { upCodecs = [] } = tx.settings;
   if (upCodecs.length === 0 || islands.every(({ upBitsPerS, thin }) => upBitsPerS === undefined && thin === undefined))
     return islands;
@@ -109,10 +109,10 @@ export function relayMeasured(tx: Transition, { relay, upBitsPerS }: Event & { r
  *
  * @returns the codec by relay; undefined for the run's own
  */
-export function followRelays(
+export function adaptRelayCodecs(
   tx: Transition,
   index: number,
-  contributions: readonly Merged[],
+  contributions: readonly MergedUpdate[],
 ): ReadonlyMap<string, NumberCodecName | undefined> {
   const { upCodecs = [] } = tx.settings;
   const { relays: before = [] } = tx.state;
@@ -186,14 +186,14 @@ function planUpload(settings: RunSettings, { upBitsPerS, thin: before, earlyShar
   const chosen = at < 0 ? upCodecs.at(-1)! : upCodecs[at]!;
   // The run's own codec is not named as a fallback.
   const codec = chosen === upCodecs[0] ? {} : { codec: chosen.codec as NumberCodecName };
-  if (at > 0 || !mayBeLate(outer)) return { thin: { ...codec, merges: 1, upBitsPerS }, earlyShare: undefined };
+  if (at > 0 || !allowsLateUpdates(outer)) return { thin: { ...codec, merges: 1, upBitsPerS }, earlyShare: undefined };
   const { roundMs } = times;
   // All fragments share one link within a round.
   const allMs = sendMs(chosen, upBitsPerS) * chosen.bytes.length;
   const rounds = (SAFETY_FACTOR * (allMs > roundMs ? allMs : sendMs(chosen, upBitsPerS))) / Math.max(1, roundMs);
   const spare = earlyShare === undefined ? 0 : before!.merges - rounds;
   const isAsBefore = spare >= MIN_ROUND - ROUNDS_MARGIN && spare <= 1 + MIN_ROUND + ROUNDS_MARGIN;
-  const merges = isAsBefore ? before!.merges : Math.min(MOST_MERGES, Math.ceil(rounds + MIN_ROUND));
+  const merges = isAsBefore ? before!.merges : Math.min(MAX_UPLOAD_MERGES, Math.ceil(rounds + MIN_ROUND));
   return { thin: { ...codec, merges, upBitsPerS }, earlyShare: Math.min(1, Math.max(MIN_ROUND, merges - rounds)) };
 }
 

@@ -1,5 +1,5 @@
 import { type OuterSettings, sendsWhole } from '../../../outer/settings.ts';
-import { standing } from '../../../protocol/standing.ts';
+import { explainedStatus } from '../../../protocol/standing.ts';
 import { releaseEvaluation } from '../../core/evaluation.ts';
 import { leave } from '../../core/membership.ts';
 import { keysOf } from '../../core/persistent-map.ts';
@@ -21,7 +21,11 @@ const MAX_BACKOFF_MS = 12 * 3_600_000;
 
 const WHY = 'Merges arrive faster than this island can download them';
 const HELP = 'Use a faster link, or raise outer.innerSteps or choose a smaller outer.downCodec in the run file.';
-export const CATCHES_UP = standing('holding', 'thin-downlink', `${WHY}. Training resumes once it has caught up.`);
+export const CATCHING_UP = explainedStatus(
+  'holding',
+  'thin-downlink',
+  `${WHY}. Training resumes once it has caught up.`,
+);
 
 /** Whether an island's backlog is short enough to send it the current merge. */
 export const keepsUp = ({ settings, state }: Transition, { downlink }: Island): boolean =>
@@ -40,11 +44,11 @@ export function holdIfBehind(tx: Transition, { name, downlink }: Island): void {
   if (behind < mergesUntilHold(tx.settings.outer)) return;
   tx.island(name, { downlink: { ...downlink, holds: true } });
   tx.send(name, { kind: 'wait' });
-  tx.send(name, { kind: 'standing', ...CATCHES_UP });
+  tx.send(name, { kind: 'standing', ...CATCHING_UP });
 }
 
 /** Handles an island that has finished downloading its backlog. @param island its state while it was downloading */
-export function hasReceived(tx: Transition, { name, sent, downlink, fellBehind = 0 }: Island): void {
+export function handleDownloadFinished(tx: Transition, { name, sent, downlink, fellBehind = 0 }: Island): void {
   if (tx.state.fragments.every(({ version }, index) => version === sent[index])) {
     if (downlink!.holds === true) tx.send(name, { kind: 'start' });
     return;
@@ -57,7 +61,7 @@ export function hasReceived(tx: Transition, { name, sent, downlink, fellBehind =
   const triedMs = nowMs - downlink!.sinceMs;
   const backoffMs = Math.min(MAX_BACKOFF_MS, 2 ** (fellBehind - 1) * Math.max(MIN_BACKOFF_MS, 4 * triedMs));
   const what = `${WHY}. It pauses for ${Math.round(backoffMs / 60_000)} min and then retries. ${HELP}`;
-  const told = standing('away', 'thin-downlink', what);
+  const told = explainedStatus('away', 'thin-downlink', what);
   const rest = { sinceMs: nowMs, untilMs: nowMs + backoffMs, connected: true, isOrdered: true } as const;
   // Keeping `downlink` excludes the island from broadcasts and pulls.
   tx.island(name, { status: 'away', told, rest, downlink });
@@ -68,7 +72,7 @@ export function hasReceived(tx: Transition, { name, sent, downlink, fellBehind =
 }
 
 /** Ends backoff pauses that have expired, or all of them if the run is below quorum. */
-export function endRests(tx: Transition): void {
+export function endBackoffPauses(tx: Transition): void {
   for (const name of keysOf(tx.state.islands.away)) {
     const { isOrdered, connected, untilMs } = tx.islandOf(name).rest!;
     if (isOrdered && connected && (tx.nowMs >= untilMs || tx.state.phase === 'paused')) forceReconnect(tx, name);

@@ -1,13 +1,13 @@
-import { askLate, lateOf, mayBeLate, mayComeLate } from '../../core/late-updates.ts';
+import { allowsLateAfterTimeout, allowsLateUpdates, lateOf, requestLateUpdates } from '../../core/late-updates.ts';
 import { entriesOf, has, mapFrom } from '../../core/persistent-map.ts';
-import { isHopeful } from '../../core/pull.ts';
-import { training } from '../../core/schedule.ts';
+import { isRetryDue } from '../../core/pull.ts';
+import { trainingIslands } from '../../core/schedule.ts';
 import type { Island, LateUpdate } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { weighed } from '../../core/weights.ts';
-import { followLinks } from './adaptive-compression.ts';
+import { withMergeWeights } from '../../core/weights.ts';
+import { adaptUploads } from './adaptive-compression.ts';
 import { keepsUp } from './backpressure.ts';
-import { askSlow, downlinkOf, mayBeSlow } from './slow-downlinks.ts';
+import { detectsSlowDownlinks, downlinkOf, handleSlowDownlinks } from './slow-downlinks.ts';
 
 /** Keeps islands with slow links from delaying merges: they upload less, upload late, or skip broadcasts. */
 export const slowLinkHooks: MergeHooks = {
@@ -16,7 +16,7 @@ export const slowLinkHooks: MergeHooks = {
     const { stage } = tx.state.fragments[index]!;
     if ('asked' in stage && has(stage.asked, island)) return false;
     // Its upload starts now, so that it has arrived when the others are due.
-    askLate(tx, index, [island]);
+    requestLateUpdates(tx, index, [island]);
     return true;
   },
   // A secure sum needs all its participants in the same merge.
@@ -24,15 +24,15 @@ export const slowLinkHooks: MergeHooks = {
     plan.sum === undefined ? { ...plan, islands: islandsToAwait(tx, index, plan.islands) } : plan,
   pullTimedOut(tx, index, { sum, direct, arrived, sinceMs }, missing) {
     // If nothing is merged, all islands are pulled again.
-    if (sum !== undefined || !weighed(tx, arrived).some(({ weight }) => weight > 0)) return;
+    if (sum !== undefined || !withMergeWeights(tx, arrived).some(({ weight }) => weight > 0)) return;
     // A butterfly offer is valid for this merge only, so only uploads can be late.
     const uploading = missing.filter((name) => direct?.includes(name) !== true);
-    turnOutLate(tx, index, uploading, sinceMs);
+    markLate(tx, index, uploading, sinceMs);
   },
   beforeMerge(tx, index, asked, merged) {
-    if (!mayBeSlow(tx.settings.outer)) return;
-    askSlow(tx, index, new Set(asked));
-    for (const { island, steps } of merged) countEmpty(tx, island, steps);
+    if (!detectsSlowDownlinks(tx.settings.outer)) return;
+    handleSlowDownlinks(tx, index, new Set(asked));
+    for (const { island, steps } of merged) countEmptyUpdate(tx, island, steps);
   },
   receivesResult: keepsUp,
 };
@@ -43,11 +43,11 @@ export const slowLinkHooks: MergeHooks = {
  *
  * @param missing islands that were asked for an update and have not delivered it
  */
-export function turnOutLate(tx: Transition, index: number, missing: readonly string[], sinceMs: number): void {
-  if (missing.length === 0 || !mayBeLate(tx.settings.outer)) return;
+export function markLate(tx: Transition, index: number, missing: readonly string[], sinceMs: number): void {
+  if (missing.length === 0 || !allowsLateUpdates(tx.settings.outer)) return;
   const fragment = tx.state.fragments[index]!;
   const asked = { sinceMs, version: fragment.version };
-  const late = mayComeLate(tx.settings)
+  const late = allowsLateAfterTimeout(tx.settings)
     ? missing.map((name) => [name, asked] as const)
     : lateOnSlowLinks(tx, index, missing, asked);
   if (late.length > 0) tx.fragment(index, { late: mapFrom([...entriesOf(lateOf(fragment)), ...late]) });
@@ -61,7 +61,7 @@ function lateOnSlowLinks(
   asked: LateUpdate,
 ): readonly (readonly [string, LateUpdate])[] {
   const wereThin = new Set(missing.filter((name) => tx.islandOf(name).thin !== undefined));
-  return followLinks(tx, index, training(tx.state)).flatMap(({ name, thin }) =>
+  return adaptUploads(tx, index, trainingIslands(tx.state)).flatMap(({ name, thin }) =>
     thin === undefined || !missing.includes(name)
       ? []
       : [[name, { ...asked, ...(wereThin.has(name) ? {} : { isWhole: true }) }] as const],
@@ -77,7 +77,7 @@ const MAX_EMPTY = 2;
  *
  * @param steps the island's steps in this merge
  */
-export function countEmpty(tx: Transition, name: string, steps: number): void {
+export function countEmptyUpdate(tx: Transition, name: string, steps: number): void {
   const { empty: before = 0 } = tx.islandOf(name);
   const empty = steps === 0 ? before + 1 : 0;
   const rounds = Math.floor(empty / tx.settings.outer.fragments);
@@ -89,7 +89,7 @@ export function countEmpty(tx: Transition, name: string, steps: number): void {
  * instead.
  */
 function islandsToAwait(tx: Transition, index: number, islands: readonly Island[]): readonly Island[] {
-  const followed = followLinks(
+  const followed = adaptUploads(
     tx,
     index,
     islands.filter((island) => downlinkOf(island) !== 'receiving'),
@@ -98,10 +98,11 @@ function islandsToAwait(tx: Transition, index: number, islands: readonly Island[
   const free = late.size === 0 ? followed : followed.filter(({ name }) => !has(late, name));
   const { version } = tx.state.fragments[index]!;
   const slow = free.filter(
-    (island) => island.earlyShare !== undefined || (mayComeLate(tx.settings) && !isHopeful(island, version)),
+    (island) =>
+      island.earlyShare !== undefined || (allowsLateAfterTimeout(tx.settings) && !isRetryDue(island, version)),
   );
   if (slow.length === 0) return free;
-  askLate(
+  requestLateUpdates(
     tx,
     index,
     slow.map(({ name }) => name),

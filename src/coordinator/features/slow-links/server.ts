@@ -2,8 +2,8 @@ import { islandOf } from '../../core/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';
-import { isNews, thriftyCodecs } from './adaptive-compression.ts';
-import { downlinkNews, mayBeSlow } from './slow-downlinks.ts';
+import { bandwidthChanged, fallbackCodecs } from './adaptive-compression.ts';
+import { detectsSlowDownlinks, downlinkEvents } from './slow-downlinks.ts';
 
 /** Reports measured bandwidth to the state machine, and announces the fallback codecs to islands. */
 export function slowLinksFeature({ options, peers, state, take }: FeatureContext): ServerFeature {
@@ -17,7 +17,7 @@ export function slowLinksFeature({ options, peers, state, take }: FeatureContext
     if (island === undefined || (relay !== undefined && relayed === undefined) || !capabilities.includes('thin-link'))
       return;
     // Verified work must use the run's own codec.
-    if (checks?.isChecked(island.invitation) !== true && isNews(settings, island, upBitsPerS))
+    if (checks?.isChecked(island.invitation) !== true && bandwidthChanged(settings, island, upBitsPerS))
       take({ kind: 'link', island: name, upBitsPerS, isCap: upBitsPerS === cap });
   }
 
@@ -32,11 +32,12 @@ export function slowLinksFeature({ options, peers, state, take }: FeatureContext
     },
     welcome: (message, { capabilities }) =>
       capabilities.includes('thin-link')
-        ? { ...message, manifest: { ...message.manifest, ...thriftyCodecs(settings) } }
+        ? { ...message, manifest: { ...message.manifest, ...fallbackCodecs(settings) } }
         : message,
     tick() {
       for (const [name, peer] of peers.sending) reportUplink(peer, name);
-      if (mayBeSlow(settings.outer)) for (const event of downlinkNews(state().islands, peers.deliveries)) take(event);
+      if (detectsSlowDownlinks(settings.outer))
+        for (const event of downlinkEvents(state().islands, peers.deliveries)) take(event);
     },
   };
 }

@@ -1,14 +1,14 @@
 import type { OuterSettings } from '../../../outer/settings.ts';
 import type { Delivery } from '../../core/download-time.ts';
 import type { Downlink, Event } from '../../core/events.ts';
-import { askLate, lateOf, mayBeLate, mayComeLate } from '../../core/late-updates.ts';
+import { allowsLateAfterTimeout, allowsLateUpdates, lateOf, requestLateUpdates } from '../../core/late-updates.ts';
 import { has } from '../../core/persistent-map.ts';
 import { islandOf } from '../../core/roster.ts';
-import { training } from '../../core/schedule.ts';
+import { trainingIslands } from '../../core/schedule.ts';
 import type { Island, Roster } from '../../core/state.ts';
 import type { Transition } from '../../core/transition.ts';
-import { thriftyCodecs } from './adaptive-compression.ts';
-import { hasReceived, holdIfBehind } from './backpressure.ts';
+import { fallbackCodecs } from './adaptive-compression.ts';
+import { handleDownloadFinished, holdIfBehind } from './backpressure.ts';
 
 /**
  * Detects islands that download merges much more slowly than the others, so that merges do not wait for them. Any
@@ -32,7 +32,7 @@ const RECOVERY_SHARE = 0.5;
  * Whether to detect slow downlinks. Asynchronous and sampled merges never wait for them, and secure aggregation needs
  * every participant.
  */
-export const mayBeSlow = ({ pull, sampling, secureAggregation }: OuterSettings): boolean =>
+export const detectsSlowDownlinks = ({ pull, sampling, secureAggregation }: OuterSettings): boolean =>
   pull === 'present' && sampling === undefined && secureAggregation === undefined;
 
 /**
@@ -40,7 +40,7 @@ export const mayBeSlow = ({ pull, sampling, secureAggregation }: OuterSettings):
  *
  * @param areDue whether most islands have finished their round; by then, every normal download is complete
  */
-export function downlinksOf(
+export function classifyDownlinks(
   deliveries: readonly Delivery[],
   wasSlow: (island: string) => boolean = () => false,
   areDue = false,
@@ -57,24 +57,24 @@ export function downlinksOf(
 }
 
 /** Events for the training islands whose downlink class has changed. */
-export function downlinkNews(islands: Roster, deliveries: readonly Delivery[]): readonly Event[] {
+export function downlinkEvents(islands: Roster, deliveries: readonly Delivery[]): readonly Event[] {
   const before = (island: string): Downlink => downlinkOf(islandOf(islands, island) ?? {});
   const areDue = islands.tallies.some(({ due }) => 2 * due.size > islands.training.size);
-  return [...downlinksOf(deliveries, (island) => before(island) !== 'usual', areDue)].flatMap(([island, is]) =>
+  return [...classifyDownlinks(deliveries, (island) => before(island) !== 'usual', areDue)].flatMap(([island, is]) =>
     islandOf(islands, island)?.status === 'training' && before(island) !== is ? [{ kind: 'downlink', island, is }] : [],
   );
 }
 
 export const downlinkOf = ({ downlink }: Pick<Island, 'downlink'>): Downlink => downlink?.is ?? 'usual';
 
-export function downlinkIs(tx: Transition, { island: name, is }: Event & { readonly kind: 'downlink' }): void {
+export function handleDownlink(tx: Transition, { island: name, is }: Event & { readonly kind: 'downlink' }): void {
   const island = tx.islandOf(name);
   const was = downlinkOf(island);
   if (is === was || island.status !== 'training') return;
   tx.island(name, {
     downlink: is === 'usual' ? undefined : { is, sinceMerges: tx.state.merges, sinceMs: tx.nowMs },
   });
-  if (was === 'receiving') hasReceived(tx, island);
+  if (was === 'receiving') handleDownloadFinished(tx, island);
   const hasChanged = (was === 'usual' || is === 'usual') && tx.islandOf(name).status === 'training';
   if (hasChanged) tx.record({ kind: 'downlink', island: name, isSlow: is !== 'usual' });
 }
@@ -85,19 +85,19 @@ export function downlinkIs(tx: Transition, { island: name, is }: Event & { reado
  *
  * @param asked the islands that were pulled for this merge
  */
-export function askSlow(tx: Transition, index: number, asked: ReadonlySet<string>): void {
-  if (!mayBeSlow(tx.settings.outer)) return;
-  const islands = training(tx.state);
+export function handleSlowDownlinks(tx: Transition, index: number, asked: ReadonlySet<string>): void {
+  if (!detectsSlowDownlinks(tx.settings.outer)) return;
+  const islands = trainingIslands(tx.state);
   for (const island of islands) holdIfBehind(tx, island);
-  if (!mayBeLate(tx.settings.outer)) return;
+  if (!allowsLateUpdates(tx.settings.outer)) return;
   const late = lateOf(tx.state.fragments[index]!);
-  const [codec] = thriftyCodecs(tx.settings).thriftyCodecs ?? [];
+  const [codec] = fallbackCodecs(tx.settings).thriftyCodecs ?? [];
   for (const { name, downlink, thin, upBitsPerS } of islands) {
     if (downlink?.is !== 'slow' || has(late, name) || asked.has(name)) continue;
-    if (mayComeLate(tx.settings) || thin?.codec !== undefined) askLate(tx, index, [name]);
+    if (allowsLateAfterTimeout(tx.settings) || thin?.codec !== undefined) requestLateUpdates(tx, index, [name]);
     // Only a difference can be merged late, not full parameters. An island with a measured uplink supports such a
     // codec.
     else if (codec !== undefined && upBitsPerS !== undefined)
-      askLate(tx, index, [name], { codec, merges: 1, upBitsPerS });
+      requestLateUpdates(tx, index, [name], { codec, merges: 1, upBitsPerS });
   }
 }

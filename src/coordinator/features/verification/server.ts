@@ -4,15 +4,15 @@ import { islandOf } from '../../core/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';
-import type { Shown } from '../../server/work-checks.ts';
+import type { OptimizerStateAnswer } from '../../server/work-checks.ts';
 
 /** Maximum size of a verified round, as a multiple of the inner steps. Matches the maximum speedup in `claims.ts`. */
-export const MOST_ROUNDS = 64;
+export const MAX_VERIFIED_ROUNDS = 64;
 
 /** Passes a sample of untrusted islands' updates to the host's `WorkChecks`, which recomputes them. */
 export function verificationFeature({ options, state, take }: FeatureContext): ServerFeature {
   const { checks, aggregation, job, settings } = options;
-  const requests = new AskedMoments(aggregation.fragments.reduce((sum, { elements }) => sum + elements, 0));
+  const requests = new OptimizerStateRequests(aggregation.fragments.reduce((sum, { elements }) => sum + elements, 0));
   return {
     uploads: {
       moments: {
@@ -33,7 +33,7 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
       // A coarser codec could hide false work.
       if (codec !== settings.outer.upCodec)
         return `its work is verified, which requires the codec ${settings.outer.upCodec}, not ${codec}`;
-      const maxSteps = MOST_ROUNDS * mostInnerSteps(settings.outer);
+      const maxSteps = MAX_VERIFIED_ROUNDS * mostInnerSteps(settings.outer);
       if (steps > maxSteps)
         return `its work is verified, which allows at most ${maxSteps} steps per round, not ${steps}`;
       if (!checks.picks({ key: peer.key, tokens }, invitation) || form === 'masked') return undefined;
@@ -74,24 +74,24 @@ const BYTES_PER_ELEMENT = 8;
 const METADATA_BYTES = 4_096;
 
 /** Pending requests for islands' optimizer state. Unrequested uploads are ignored. */
-export class AskedMoments {
+export class OptimizerStateRequests {
   readonly #maxBytes: number;
   /** By island and hash: on a slow link, a new request can precede the previous answer. */
-  readonly #asked = new Map<string, Map<string, (shown: Shown) => void>>();
+  readonly #asked = new Map<string, Map<string, (shown: OptimizerStateAnswer) => void>>();
 
   /** @param elements the number of trained parameters */
   constructor(elements: number) {
     this.#maxBytes = BYTES_PER_ELEMENT * elements + METADATA_BYTES;
   }
 
-  ask(peer: Peer, island: string, hash: string): Promise<Shown> {
+  ask(peer: Peer, island: string, hash: string): Promise<OptimizerStateAnswer> {
     if (peer.socket.readyState !== peer.socket.OPEN) return Promise.resolve('cut-off');
-    const { promise, resolve } = Promise.withResolvers<Shown>();
-    const asked = this.#asked.get(island) ?? new Map<string, (shown: Shown) => void>();
+    const { promise, resolve } = Promise.withResolvers<OptimizerStateAnswer>();
+    const asked = this.#asked.get(island) ?? new Map<string, (shown: OptimizerStateAnswer) => void>();
     this.#asked.set(island, asked);
     const maxMs = ANSWER_TIMEOUT_MS + (8_000 * this.#maxBytes) / BITS_PER_S;
     const timer = setTimeout(() => answer('not-shown'), maxMs).unref();
-    const answer = (shown: Shown): void => {
+    const answer = (shown: OptimizerStateAnswer): void => {
       clearTimeout(timer);
       asked.delete(hash);
       resolve(shown);

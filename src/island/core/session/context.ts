@@ -1,11 +1,11 @@
 import type { IslandMessage } from '../../../protocol/messages.ts';
-import type { CoordinatorConnection, IslandHost, Span } from '../platform.ts';
+import type { CoordinatorConnection, IslandPlatform, Span } from '../platform.ts';
 import { type IslandEvent, type IslandState, newIsland } from '../state.ts';
 import type { IslandExchange, IslandTrainer } from '../trainer-interface.ts';
 import { Counters } from './counters.ts';
 
 export interface SessionResources {
-  readonly platform: IslandHost;
+  readonly platform: IslandPlatform;
   readonly connection: CoordinatorConnection;
   readonly trainer: IslandTrainer;
   readonly exchange: IslandExchange;
@@ -17,7 +17,7 @@ export interface SessionResources {
 
 /** The state and services that the parts of a session and its features share. */
 export class SessionContext implements SessionResources {
-  readonly platform: IslandHost;
+  readonly platform: IslandPlatform;
   readonly connection: CoordinatorConnection;
   readonly trainer: IslandTrainer;
   readonly exchange: IslandExchange;

@@ -1,6 +1,6 @@
 import { NO_PROGRESS, type Progress } from '../../../protocol/messages.ts';
 import type { Unit } from '../../../protocol/run-file/job.ts';
-import type { IslandHost } from '../platform.ts';
+import type { IslandPlatform } from '../platform.ts';
 import type { IslandTrainer } from '../trainer-interface.ts';
 
 /** Minimum interval between periodic progress reports to the coordinator. */
@@ -11,14 +11,14 @@ const LOG_INTERVAL_MS = 60_000;
 type Counted = 'computeS' | 'waitS' | 'exchangeS' | 'evaluateS';
 
 /** Progress shown to the island's owner. */
-export interface Work extends Pick<Progress, 'tokens' | 'computeS' | 'tokensPerS' | 'loss'> {
+export interface IslandProgress extends Pick<Progress, 'tokens' | 'computeS' | 'tokensPerS' | 'loss'> {
   readonly steps: number;
   readonly unit: Unit;
 }
 
 /** Progress counters since the island started, reported to the coordinator and logged. */
 export class Counters {
-  readonly #platform: IslandHost;
+  readonly #platform: IslandPlatform;
   readonly #cpuBeforeS: number;
   #counters = { ...NO_PROGRESS };
   #steps = 0;
@@ -27,12 +27,12 @@ export class Counters {
   #epsilon: number | undefined;
   unit: Unit = 'tokens';
 
-  constructor(platform: IslandHost) {
+  constructor(platform: IslandPlatform) {
     this.#platform = platform;
     this.#cpuBeforeS = platform.cpuS();
   }
 
-  get work(): Work {
+  get work(): IslandProgress {
     const { tokens, computeS, tokensPerS, loss } = this.#counters;
     return { steps: this.#steps, tokens, unit: this.unit, computeS, tokensPerS, loss };
   }

@@ -1,10 +1,10 @@
 import type { Content, EncodedFragment } from '../../../protocol/frame.ts';
-import { isNews } from '../rounds.ts';
+import { isNewerVersion } from '../rounds.ts';
 import type { IslandEffect, Merged, Welcome } from '../state.ts';
-import type { Kept } from '../trainer-interface.ts';
+import type { KeptProgress } from '../trainer-interface.ts';
 import type { SessionContext } from './context.ts';
 import type { SessionHooks, UploadPlan } from './feature.ts';
-import { Outbox, type Outgoing, type Round } from './outbox.ts';
+import { Outbox, type Outgoing, type UpdateId } from './outbox.ts';
 
 const keyOf = ({ fragment, version }: Pick<Merged, 'fragment' | 'version'>): string => `${fragment}:${version}`;
 
@@ -49,7 +49,7 @@ export class FragmentSync {
     const { content, stepsSinceRead, thrifty } = effect;
     const { fragment, round } = content;
     const { run, outer } = context.state.work!;
-    const id: Round = { fragment, round, session: effect.masked?.sum.session };
+    const id: UpdateId = { fragment, round, session: effect.masked?.sum.session };
     // With carry-over, a repeated pull needs a new snapshot, because the carried steps are counted from it.
     if (!outer.carryOver && this.#outbox.isLeaving(id)) return;
     const partial = this.#outbox.underWay(content, id.session);
@@ -71,7 +71,7 @@ export class FragmentSync {
     context.reportProgress();
   }
 
-  #enqueue(id: Round, send: () => Promise<void>): void {
+  #enqueue(id: UpdateId, send: () => Promise<void>): void {
     this.#context.inBackground(() => this.#outbox.leave(id, send));
   }
 
@@ -105,7 +105,7 @@ export class FragmentSync {
   async applyDecoded(): Promise<void> {
     for (let next = this.#decoded.shift(); next !== undefined; next = this.#decoded.shift()) {
       const { content, parameters } = next;
-      if (isNews(this.#context.state, content)) {
+      if (isNewerVersion(this.#context.state, content)) {
         this.#context.newest[content.fragment] = parameters;
         this.#outbox.merged(content.fragment);
       }
@@ -116,7 +116,7 @@ export class FragmentSync {
   /** Loads a fragment's latest global parameters into the trainer. */
   async take({ fragment, keep, place }: IslandEffect & { readonly kind: 'take' }): Promise<void> {
     const { trainer, newest, counters } = this.#context;
-    const kept: Kept =
+    const kept: KeptProgress =
       keep.kind === 'share'
         ? keep
         : { kind: 'moved', from: (keep.from === 'receipt' ? this.#applied : this.#snapshots)[fragment]! };

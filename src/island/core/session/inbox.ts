@@ -12,7 +12,7 @@ const isHandshake = (item: Incoming): boolean =>
   (item.kind === 'told' && ['challenge', 'admitted', 'standing', 'alive'].includes(item.message.kind));
 
 /** Thrown when the island leaves during a task. The task's result is discarded. */
-export class LeftAtWork extends Error {}
+export class TaskAbandoned extends Error {}
 
 /**
  * Delivers incoming messages in order, including during long tasks. A step, data loading or validation can take
@@ -45,7 +45,7 @@ export class ConnectionInbox {
 
   /**
    * Awaits `work`, passing handshake messages to `handle` in the meantime.
-   * @throws LeftAtWork if the island leaves first; otherwise whatever `work` or `handle` throws
+   * @throws TaskAbandoned if the island leaves first; otherwise whatever `work` or `handle` throws
    */
   async during<T>(work: Promise<T>, handle: (item: Incoming) => Promise<void>): Promise<T> {
     let isDone = false;
@@ -66,7 +66,7 @@ export class ConnectionInbox {
       else this.#deferred = { item };
     }
     if (!isDone && !this.#isLeaving) await waiting;
-    if (!isDone) throw new LeftAtWork();
+    if (!isDone) throw new TaskAbandoned();
     return work;
   }
 }

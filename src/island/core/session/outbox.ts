@@ -13,7 +13,7 @@ export type Outgoing = Packed & {
 type Contribution = Content & { readonly kind: 'contribution' };
 
 /** Identifies an update, which is uploaded once even if requested repeatedly. */
-export interface Round extends Pick<Contribution, 'fragment' | 'round'> {
+export interface UpdateId extends Pick<Contribution, 'fragment' | 'round'> {
   /** The secure aggregation session, if any. */
   readonly session: string | undefined;
 }
@@ -27,7 +27,7 @@ export class Outbox {
   /** Partial uploads that the coordinator listed in its welcome message. */
   #partialUploads: Welcome['beginnings'] = [];
   /** Per fragment, the round whose update is queued or being uploaded. */
-  readonly #inFlight = new Map<number, Round>();
+  readonly #inFlight = new Map<number, UpdateId>();
 
   constructor(identity: Identity) {
     this.#identity = identity;
@@ -42,7 +42,7 @@ export class Outbox {
    * Marks an update as in flight while `send` runs. On a slow link the coordinator may repeat its request while the
    * update is queued; callers check {@link isLeaving} to avoid a duplicate upload that would delay the next ones.
    */
-  async leave(round: Round, send: () => Promise<void>): Promise<void> {
+  async leave(round: UpdateId, send: () => Promise<void>): Promise<void> {
     this.#inFlight.set(round.fragment, round);
     try {
       await send();
@@ -51,7 +51,7 @@ export class Outbox {
     }
   }
 
-  isLeaving({ fragment, round, session }: Round): boolean {
+  isLeaving({ fragment, round, session }: UpdateId): boolean {
     const leaving = this.#inFlight.get(fragment);
     return leaving?.round === round && leaving.session === session;
   }

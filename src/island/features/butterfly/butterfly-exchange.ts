@@ -1,4 +1,4 @@
-import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import { addPayload, chunkCount, cutIntoChunks, squaresIn } from '../../../outer/chunks.ts';
 import { encodedBytes, encodeNumbers } from '../../../outer/codecs/numbers.ts';
 import {
@@ -14,9 +14,9 @@ import type { Content, Packed, Transfer } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { type Identity, updateText } from '../../../protocol/identity.ts';
 import type { DirectExchange } from './direct-link.ts';
-import { type Asked, askForPiece, mostOf } from './piece-client.ts';
+import { downloadPiece, type PieceRequest, withStragglerTimeout } from './piece-client.ts';
 import { PieceServer } from './piece-server.ts';
-import { longestMs } from './timeouts.ts';
+import { pieceTimeoutMs } from './timeouts.ts';
 
 /** Timeout for a piece from the coordinator, in addition to the transfer time at the minimum bandwidth. */
 const MIN_WAIT_MS = 120_000;
@@ -34,7 +34,7 @@ export interface ButterflyOptions {
   /** The float32 bytes of a merged fragment; undefined if this island has a different version. */
   readonly globalOf: (fragment: number, version: number) => Uint8Array | undefined;
   /** Bandwidth limiters, if the link has a cap. */
-  readonly link?: { readonly up: LinkTurns; readonly down: LinkTurns } | undefined;
+  readonly link?: { readonly up: BandwidthLimiter; readonly down: BandwidthLimiter } | undefined;
 }
 
 /** Butterfly all-reduce between islands: reduce-scatter of the updates, then all-gather of the merged fragment. */
@@ -183,11 +183,11 @@ export class ButterflyExchange implements DirectExchange {
       own[i] === undefined && from !== null ? [{ i, piece: { ...piece, from } }] : [],
     );
     const atOnce = others.reduce((sum, { piece }) => sum + piece.bytes, 0);
-    const downloaded = await mostOf(
+    const downloaded = await withStragglerTimeout(
       others.map(
         ({ piece }) =>
           (signal) =>
-            askForPiece({ ...piece, atOnce }, host, signal, this.#options.link?.down),
+            downloadPiece({ ...piece, atOnce }, host, signal, this.#options.link?.down),
       ),
       (error) => this.#logFailure(error),
     );
@@ -209,7 +209,7 @@ export class ButterflyExchange implements DirectExchange {
     bytes: number,
     fetch: ((hash: string) => void) | undefined,
   ): Promise<Uint8Array> {
-    const waitMs = MIN_WAIT_MS + longestMs(bytes);
+    const waitMs = MIN_WAIT_MS + pieceTimeoutMs(bytes);
     const receive = async (): Promise<Uint8Array> => {
       fetch?.(hash);
       const piece = await this.#server?.awaited(hash, waitMs);
@@ -224,4 +224,4 @@ export class ButterflyExchange implements DirectExchange {
   }
 }
 type Contribution = Content & { readonly kind: 'contribution' };
-type WantedPiece = Omit<Asked, 'from' | 'atOnce'> & { readonly from: Asked['from'] | null };
+type WantedPiece = Omit<PieceRequest, 'from' | 'atOnce'> & { readonly from: PieceRequest['from'] | null };

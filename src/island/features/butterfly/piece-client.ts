@@ -1,17 +1,17 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
-import { askingToken, crypted, type HeldPart, type Holder, piecePath } from '../../../protocol/butterfly.ts';
+import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
+import { cryptPiece, type HeldPart, type PeerAddress, peerToken, piecePath } from '../../../protocol/butterfly.ts';
 import { contentHash } from '../../../protocol/hash.ts';
-import { longestMs, restMs, SILENCE_MS } from './timeouts.ts';
+import { PEER_STALL_MS, pieceTimeoutMs, stragglerTimeoutMs } from './timeouts.ts';
 
 /** Consecutive attempts without progress before giving up on a peer. */
 const MAX_ATTEMPTS = 3;
 const RETRY_MS = 200;
 
-export interface Asked {
+export interface PieceRequest {
   readonly hash: string;
   readonly bytes: number;
-  readonly from: Holder;
+  readonly from: PeerAddress;
   readonly held?: HeldPart | undefined;
   /** Total size of all concurrently requested pieces, including this one. */
   readonly atOnce: number;
@@ -28,19 +28,19 @@ const NOT_YET = 503;
  * @param down download bandwidth limiter, if there is a cap
  * @throws if the download fails or its hash does not match
  */
-export async function askForPiece(
-  { hash, bytes, from: { host: own, port, key }, held, atOnce, mayBeLate = () => false }: Asked,
+export async function downloadPiece(
+  { hash, bytes, from: { host: own, port, key }, held, atOnce, mayBeLate = () => false }: PieceRequest,
   host: string,
   signal: AbortSignal,
-  down?: LinkTurns,
+  down?: BandwidthLimiter,
 ): Promise<Uint8Array<ArrayBuffer>> {
   const piece = new Uint8Array(bytes);
   const hostname = own ?? host;
   const url = `http://${hostname.includes(':') && !hostname.startsWith('[') ? `[${hostname}]` : hostname}:${port}${piecePath(hash, held)}`;
   // AbortSignal.any holds its sources weakly: without this variable, the timeout can be garbage collected between retries.
-  const deadline = AbortSignal.timeout(longestMs(atOnce));
+  const deadline = AbortSignal.timeout(pieceTimeoutMs(atOnce));
   const limit = AbortSignal.any([signal, deadline]);
-  const authorization = `Bearer ${await askingToken(key)}`;
+  const authorization = `Bearer ${await peerToken(key)}`;
   let received = 0;
   for (let tries = 1; ; tries++) {
     // Resume only at a cipher block boundary.
@@ -63,7 +63,7 @@ export async function askForPiece(
       await sleep(RETRY_MS * tries);
     }
   }
-  const opened = await crypted(key, hash, piece);
+  const opened = await cryptPiece(key, hash, piece);
   if ((await contentHash(opened)) !== hash) throw new Error('the piece does not match its hash');
   return opened;
 }
@@ -84,13 +84,13 @@ async function* read(
 ): AsyncGenerator<Uint8Array> {
   const silence = new AbortController();
   // The peer may have to wait for the piece before it responds.
-  let timer = setTimeout(() => silence.abort(new Error('no answer')), 3 * SILENCE_MS);
+  let timer = setTimeout(() => silence.abort(new Error('no answer')), 3 * PEER_STALL_MS);
   try {
     const answer = await fetch(url, { headers, redirect: 'error', signal: AbortSignal.any([limit, silence.signal]) });
     if (!answer.ok || answer.body === null) throw new Refused(answer.status);
     for await (const part of answer.body) {
       clearTimeout(timer);
-      timer = setTimeout(() => silence.abort(new Error('silent')), SILENCE_MS);
+      timer = setTimeout(() => silence.abort(new Error('silent')), PEER_STALL_MS);
       yield part;
     }
   } finally {
@@ -104,7 +104,7 @@ async function* read(
  * @param failed called with each error
  * @returns each request's result, or undefined if it failed
  */
-export async function mostOf<T>(
+export async function withStragglerTimeout<T>(
   requests: readonly ((signal: AbortSignal) => Promise<T>)[],
   failed: (error: unknown) => void,
 ): Promise<readonly (T | undefined)[]> {
@@ -118,7 +118,7 @@ export async function mostOf<T>(
         const result = await work(late.signal);
         done++;
         if (2 * done >= requests.length && timer === undefined) {
-          const leftMs = restMs(performance.now() - sinceMs);
+          const leftMs = stragglerTimeoutMs(performance.now() - sinceMs);
           timer = setTimeout(() => late.abort(new Error('timed out as a straggler')), leftMs);
         }
         return result;

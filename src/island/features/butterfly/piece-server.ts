@@ -1,13 +1,13 @@
 import { randomBytes } from 'node:crypto';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import {
-  askingToken,
-  crypted,
+  cryptPiece,
   type HeldPart,
   type Listens,
   PROBE,
+  peerToken,
   readPiecePath,
 } from '../../../protocol/butterfly.ts';
 
@@ -29,7 +29,7 @@ interface Serving {
   /** Looks up a byte range of a merged fragment. */
   readonly held?: (part: HeldPart) => Uint8Array | undefined;
   /** Upload bandwidth limiter, if there is a cap. */
-  readonly up?: LinkTurns | undefined;
+  readonly up?: BandwidthLimiter | undefined;
 }
 
 /** HTTP server from which peers download pieces by hash. Requests without its key get only 401. */
@@ -43,7 +43,7 @@ export class PieceServer {
   #waiters = 0;
   readonly #onBytes: (bytes: number) => void;
   readonly #held: (part: HeldPart) => Uint8Array | undefined;
-  readonly #up: LinkTurns | undefined;
+  readonly #up: BandwidthLimiter | undefined;
 
   /** @param port 0 for any free port */
   constructor(port: number, { onBytes = () => {}, held = () => undefined, up }: Serving = {}) {
@@ -119,7 +119,7 @@ export class PieceServer {
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const end = (status: number): void => void response.writeHead(status).end();
-    if (request.headers.authorization !== `Bearer ${await askingToken(this.#key)}`) return end(401);
+    if (request.headers.authorization !== `Bearer ${await peerToken(this.#key)}`) return end(401);
     const asked = readPiecePath(request.url ?? '');
     if (request.method !== 'GET' || asked === undefined) return end(404);
     const { name, held } = asked;
@@ -136,7 +136,7 @@ export class PieceServer {
     response.writeHead(from === 0 ? 200 : 206, { 'content-length': piece.length - from });
     for (let at = from; at < piece.length && !response.destroyed; ) {
       const window = 16 * Math.ceil(Math.min(WINDOW_BYTES, this.#up?.pieceBytes ?? WINDOW_BYTES) / 16);
-      const part = await crypted(this.#key, name, piece.subarray(at, at + window), at);
+      const part = await cryptPiece(this.#key, name, piece.subarray(at, at + window), at);
       await this.#up?.turn(part.length);
       this.#onBytes(part.length);
       if (!response.write(part)) await drained(response);

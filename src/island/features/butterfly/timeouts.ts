@@ -1,7 +1,7 @@
 /** Timeouts for downloading pieces from peers. The simulator uses the same values. */
 
 /** A download that stalls for this long is retried from where it stopped. */
-export const SILENCE_MS = 10_000;
+export const PEER_STALL_MS = 10_000;
 /** Minimum bandwidth, so that a peer that trickles data eventually times out. */
 const MIN_BYTES_PER_S = 16 * 1024;
 
@@ -9,11 +9,11 @@ const MIN_BYTES_PER_S = 16 * 1024;
  * Timeout for one piece.
  * @param atOnce total size of the concurrently requested pieces; the peer uploads about as much to other islands
  */
-export const longestMs = (atOnce: number): number => SILENCE_MS + Math.ceil((1000 * atOnce) / MIN_BYTES_PER_S);
+export const pieceTimeoutMs = (atOnce: number): number => PEER_STALL_MS + Math.ceil((1000 * atOnce) / MIN_BYTES_PER_S);
 
 /** Stragglers may take this multiple of the time that the first half took. */
 const STRAGGLER_FACTOR = 4;
 const MIN_STRAGGLER_MS = 2_000;
 
 /** Timeout for the remaining pieces once half have arrived. @param tookMs duration of the first half */
-export const restMs = (tookMs: number): number => Math.max(MIN_STRAGGLER_MS, STRAGGLER_FACTOR * tookMs);
+export const stragglerTimeoutMs = (tookMs: number): number => Math.max(MIN_STRAGGLER_MS, STRAGGLER_FACTOR * tookMs);

@@ -1,17 +1,17 @@
 import type { IslandMessage } from '../../../protocol/messages.ts';
-import type { Standing } from '../../../protocol/standing.ts';
-import type { EnergyBooks } from '../../core/platform.ts';
+import type { ExplainedStatus } from '../../../protocol/standing.ts';
+import type { RunEnergyLog } from '../../core/platform.ts';
 
 /**
  * Reports the run's energy totals from the owner's energy log: at a merge if they changed, and on every new connection.
  * Totals are cumulative, so the next report makes up for a lost one.
  */
-export class BooksReporter {
-  readonly #log: EnergyBooks;
+export class EnergyReporter {
+  readonly #log: RunEnergyLog;
   readonly #send: (message: IslandMessage & { readonly kind: 'energy' }) => void;
-  #sent: EnergyBooks['handIn'];
+  #sent: RunEnergyLog['handIn'];
 
-  constructor(books: EnergyBooks, send: (message: IslandMessage & { readonly kind: 'energy' }) => void) {
+  constructor(books: RunEnergyLog, send: (message: IslandMessage & { readonly kind: 'energy' }) => void) {
     this.#log = books;
     this.#send = send;
   }
@@ -39,7 +39,7 @@ export class BooksReporter {
   }
 
   /** Records and reports the energy used before a pause. */
-  rests(rest: Standing): void {
+  rests(rest: ExplainedStatus): void {
     this.#log.settle(rest);
     this.news();
   }

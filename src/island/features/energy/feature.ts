@@ -1,8 +1,8 @@
 import type { SessionContext } from '../../core/session/context.ts';
 import type { IslandFeature, SessionHooks } from '../../core/session/feature.ts';
-import { BooksReporter } from './energy-reporter.ts';
-import { RuleKeeper } from './owner-rules.ts';
-import { ruled, sayAway } from './pause.ts';
+import { EnergyReporter } from './energy-reporter.ts';
+import { OwnerRulesEnforcer } from './owner-rules.ts';
+import { applyPause, reportPause } from './pause.ts';
 
 /**
  * Energy-aware training. `governor.ts` decides when to pause, `owner-rules.ts` applies that decision between steps,
@@ -10,17 +10,17 @@ import { ruled, sayAway } from './pause.ts';
  */
 export const energyFeature: IslandFeature = {
   messages: { plan: (turn, { plan }) => turn.effect({ kind: 'planned', plan }) },
-  events: { ruled: (turn, { rest }) => ruled(turn, rest) },
+  events: { ruled: (turn, { rest }) => applyPause(turn, rest) },
   onReady(turn) {
-    if (turn.state.rest !== null) sayAway(turn, turn.state.rest);
+    if (turn.state.rest !== null) reportPause(turn, turn.state.rest);
   },
   session: energySession,
 };
 
 function energySession(context: SessionContext): SessionHooks {
   const { platform, connection, counters } = context;
-  const rules = platform.rules && new RuleKeeper(platform.rules, connection, () => platform.nowMs());
-  const reporter = platform.books && new BooksReporter(platform.books, (message) => context.send(message));
+  const rules = platform.rules && new OwnerRulesEnforcer(platform.rules, connection, () => platform.nowMs());
+  const reporter = platform.books && new EnergyReporter(platform.books, (message) => context.send(message));
   // Only a run that schedules grid power receives the site's forecast.
   let sharesForecast = false;
   return {

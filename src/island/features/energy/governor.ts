@@ -10,7 +10,7 @@ import {
 } from '../../../energy/policy/index.ts';
 import { HOUR_MS } from '../../../energy/series.ts';
 import type { GridPlan, SiteShare } from '../../../protocol/forecast.ts';
-import type { Standing } from '../../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../../protocol/standing.ts';
 import type { OwnerRules } from '../../core/platform.ts';
 
 /** Source of a site's power readings and forecast: measured, modelled or simulated. */
@@ -62,7 +62,7 @@ export class Governor implements OwnerRules {
   readonly #watchers: (() => void)[] = [];
   #memory: PolicyMemory;
   #decision: Decision | undefined;
-  #pause: Standing | null = null;
+  #pause: ExplainedStatus | null = null;
   #decidedMs: number | undefined;
   #plan: { readonly plan: GridPlan; readonly toldMs: number } | undefined;
   #share: { readonly forecast: SiteForecast; readonly hour: number; readonly share: SiteShare } | undefined;
@@ -84,7 +84,7 @@ export class Governor implements OwnerRules {
     this.tick();
   }
 
-  get rest(): Standing | null {
+  get rest(): ExplainedStatus | null {
     return this.#pause;
   }
 
@@ -175,13 +175,13 @@ const PLAN_TTL_MS = 6 * HOUR_MS;
 /** Resume times that differ by less than this are treated as equal. */
 const SAME_S = 600;
 
-const isSamePause = (a: Standing, b: Standing): boolean =>
+const isSamePause = (a: ExplainedStatus, b: ExplainedStatus): boolean =>
   a.reason === b.reason &&
   ((a.next?.atS ?? null) !== null) === ((b.next?.atS ?? null) !== null) &&
   Math.abs((a.next?.atS ?? 0) - (b.next?.atS ?? 0)) < SAME_S;
 
 /** Converts a simulated home's resume time to wall-clock time for the coordinator. */
-function inRealTime(standing: Standing, nowMs: number, speed: number): Standing {
+function inRealTime(standing: ExplainedStatus, nowMs: number, speed: number): ExplainedStatus {
   const { next } = standing;
   if (speed === 1 || next === null || next.atS === null) return standing;
   return { ...standing, next: { ...next, atS: Date.now() / 1000 + (next.atS - nowMs / 1000) / speed } };

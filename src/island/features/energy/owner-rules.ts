@@ -1,11 +1,11 @@
 import type { GridPlan, IslandForecast, SiteShare } from '../../../protocol/forecast.ts';
-import type { Standing } from '../../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../../protocol/standing.ts';
 import type { CoordinatorConnection, OwnerRules } from '../../core/platform.ts';
 import type { IslandState } from '../../core/state.ts';
 import { maySleep } from './pause.ts';
 
 /** Enforces the owner's rules on an island. They take effect between steps, so no step is left incomplete. */
-export class RuleKeeper {
+export class OwnerRulesEnforcer {
   readonly #rules: OwnerRules;
   readonly #connection: CoordinatorConnection;
   readonly #nowMs: () => number;
@@ -22,7 +22,7 @@ export class RuleKeeper {
   }
 
   /** The new pause status if it differs from the state machine's; otherwise undefined. */
-  news({ rest }: IslandState): Standing | null | undefined {
+  news({ rest }: IslandState): ExplainedStatus | null | undefined {
     return this.#rules.rest === rest ? undefined : this.#rules.rest;
   }
 

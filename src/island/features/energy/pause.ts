@@ -1,8 +1,8 @@
-import { type Standing, standing } from '../../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../../protocol/standing.ts';
 import type { FragmentClock } from '../../core/fragment-clock.ts';
 import { reportDue } from '../../core/rounds.ts';
 import type { IslandState } from '../../core/state.ts';
-import type { Turn } from '../../core/transition.ts';
+import type { IslandTransition } from '../../core/transition.ts';
 
 /** State transitions for an island that its owner's rules pause: what it reports, and when it may disconnect. */
 
@@ -10,11 +10,11 @@ import type { Turn } from '../../core/transition.ts';
  * Pauses or resumes training. A paused island takes no more steps, reports the reason and expected end, and uploads its
  * pending work at each fragment's next merge. It later resumes where it stopped.
  */
-export function ruled(turn: Turn, rest: Standing | null): void {
+export function applyPause(turn: IslandTransition, rest: ExplainedStatus | null): void {
   const { rest: before, link } = turn.state;
   turn.update({ rest });
   if (link !== 'joined') return;
-  if (rest !== null) return sayAway(turn, rest);
+  if (rest !== null) return reportPause(turn, rest);
   if (before === null) return;
   turn.effect({ kind: 'send', message: { kind: 'standing', ...RESUMED } });
   // Due reports from before the pause are void, so send them again.
@@ -22,9 +22,9 @@ export function ruled(turn: Turn, rest: Standing | null): void {
   reportDue(turn);
 }
 
-const RESUMED = standing('training', 'at-work', "The owner's rules allow training again.");
+const RESUMED = explainedStatus('training', 'at-work', "The owner's rules allow training again.");
 
-export function sayAway(turn: Turn, rest: Standing): void {
+export function reportPause(turn: IslandTransition, rest: ExplainedStatus): void {
   const due = turn.state.clocks.flatMap((clock, fragment) =>
     hasWork(clock) ? [{ fragment, version: clock.version }] : [],
   );

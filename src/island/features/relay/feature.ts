@@ -1,5 +1,5 @@
 import type { IslandFeature } from '../../core/session/feature.ts';
-import { meetRegion, met, RegionAverages } from './regional-averaging.ts';
+import { applyRegionAverage, RegionAverages, syncWithRelay } from './regional-averaging.ts';
 
 const ignore = (): void => {};
 
@@ -12,9 +12,9 @@ export const relayFeature: IslandFeature = {
     payload: ignore,
     sum: ignore,
   },
-  events: { met: (turn, { fragment, version }) => met(turn, fragment, version) },
+  events: { met: (turn, { fragment, version }) => applyRegionAverage(turn, fragment, version) },
   onConnected: (turn) => turn.update({ regionMerges: 1 }),
-  onStep: meetRegion,
+  onStep: syncWithRelay,
 
   session(context) {
     const { connection, trainer, exchange, newest } = context;

@@ -9,7 +9,7 @@ import { contentHash } from '../../../protocol/hash.ts';
 import type { FragmentClock } from '../../core/fragment-clock.ts';
 import type { IslandEffect } from '../../core/state.ts';
 import type { IslandExchange, IslandTrainer } from '../../core/trainer-interface.ts';
-import type { Turn } from '../../core/transition.ts';
+import type { IslandTransition } from '../../core/transition.ts';
 
 type Regional = Content & { readonly kind: 'regional' };
 
@@ -71,18 +71,18 @@ export class RegionAverages {
  * The index of the regional merge due at this step, if any. The `merges` are evenly spaced, and the last is the
  * coordinator's.
  */
-export function partAt({ steps, stepsUntilDue }: FragmentClock, merges: number): number | undefined {
+export function regionalMergeAt({ steps, stepsUntilDue }: FragmentClock, merges: number): number | undefined {
   for (let part = 1; part < merges; part++)
     if (steps === Math.round((part * stepsUntilDue) / merges)) return steps === 0 ? undefined : part;
   return undefined;
 }
 
 /** After a step, sends the parameters to the relay if a regional merge is due. Training continues. */
-export function meetRegion(turn: Turn): void {
+export function syncWithRelay(turn: IslandTransition): void {
   const { link, regionMerges, clocks } = turn.state;
   if (link !== 'joined' || regionMerges < 2) return;
   for (const [fragment, clock] of clocks.entries()) {
-    const part = partAt(clock, regionMerges);
+    const part = regionalMergeAt(clock, regionMerges);
     if (part === undefined || clock.handedIn !== null) continue;
     const { version, tokens } = clock;
     turn.effect({ kind: 'meet', content: { kind: 'regional', fragment, version, part, tokens } });
@@ -90,7 +90,7 @@ export function meetRegion(turn: Turn): void {
 }
 
 /** Applies a regional average if its round is still in progress. Steps taken meanwhile are kept on top of it. */
-export function met(turn: Turn, fragment: number, version: number): void {
+export function applyRegionAverage(turn: IslandTransition, fragment: number, version: number): void {
   const clock = turn.state.clocks[fragment];
   if (clock?.version === version && clock.handedIn === null)
     turn.effect({ kind: 'average', fragment, place: turn.state.place });

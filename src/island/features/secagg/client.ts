@@ -74,7 +74,7 @@ const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Ar
  * unmask sums. It does not trust the coordinator: it verifies the participants, and never helps to unmask two sums that
  * include the same round of a site, because their difference would reveal an update.
  */
-export class SecureSite {
+export class SecAggClient {
   readonly #name: string;
   readonly #identity: Identity;
   #keys: MaskingKeys = newMaskingKeys(random);
@@ -338,7 +338,7 @@ interface MaskInputs {
  * digest. It covers the run file and step, because a zero learning rate, or one that saturates `range`, would make an
  * update predictable, so that it hides no other.
  */
-export async function modelText({ job, runStep, preparation, base, fragment }: MaskInputs): Promise<string> {
+export async function maskContext({ job, runStep, preparation, base, fragment }: MaskInputs): Promise<string> {
   const how = new TextEncoder().encode(`${preparation}\n${runStep}\n${job}`);
   return [await contentHash(how), base, await contentHash(fragment)].join(' ');
 }

@@ -4,7 +4,7 @@ import type { SessionContext } from '../../core/session/context.ts';
 import type { IslandFeature, SessionHooks } from '../../core/session/feature.ts';
 import type { IslandState } from '../../core/state.ts';
 import { malformedMessage } from '../../core/transition.ts';
-import { modelText, SecureSite } from './client.ts';
+import { maskContext, SecAggClient } from './client.ts';
 
 /** Secure aggregation: the island masks its updates and helps to unmask their sum. The protocol is in `client.ts`. */
 export const secaggFeature: IslandFeature = {
@@ -25,7 +25,7 @@ export const secaggFeature: IslandFeature = {
 
 function secaggSession(context: SessionContext): SessionHooks {
   const { platform, exchange } = context;
-  const client = new SecureSite(platform.name, platform.identity);
+  const client = new SecAggClient(platform.name, platform.identity);
   /** The run's settings with the current round length, which determines whose work is enough to hide another's. */
   const runAt = (fragment: number) => {
     const { work, newest } = context.state;
@@ -39,7 +39,7 @@ function secaggSession(context: SessionContext): SessionHooks {
       const { fragment } = content;
       const { run, outer } = runAt(fragment);
       const { runStep } = context.state.newest[fragment]!;
-      const model = await modelText({ ...context.given, runStep, fragment: context.globalBytes(fragment) });
+      const model = await maskContext({ ...context.given, runStep, fragment: context.globalBytes(fragment) });
       const { hiding, shares } = await client.mask(run, outer, masked.version, masked.sum, { ...content, model });
       return {
         encoded: context.traced('exchange', 'mask', async () => {

@@ -3,11 +3,11 @@ import { fragmentsIn } from '../../../outer/fragments.ts';
 import { mergedCodec } from '../../../outer/settings.ts';
 import { bytesPerRound } from '../../../outer/shared-momentum.ts';
 import { bitRate } from '../../../protocol/link-quality.ts';
-import { type ThinLink, thinWords } from '../../../protocol/thin-link.ts';
+import { describeSlowLink, type SlowLinkSettings } from '../../../protocol/thin-link.ts';
 import type { ExchangeBytes } from '../../core/platform.ts';
 import type { IslandFeature } from '../../core/session/feature.ts';
 import type { Welcome } from '../../core/state.ts';
-import { malformedMessage, type Turn } from '../../core/transition.ts';
+import { type IslandTransition, malformedMessage } from '../../core/transition.ts';
 
 /** Adaptive compression: on a slow link, the coordinator asks for updates in a fallback codec, or less often. */
 export const slowLinksFeature: IslandFeature = {
@@ -29,7 +29,7 @@ export function exchangeBytesOf({ manifest, job: { outer } }: Pick<Welcome, 'man
 /**
  * Logs changes in how updates are sent. @throws HelioError HELIO-4004 for a codec not in the manifest
  */
-function followLink(turn: Turn, thin: ThinLink | undefined): void {
+function followLink(turn: IslandTransition, thin: SlowLinkSettings | undefined): void {
   const { thin: before, work } = turn.state;
   const { codec, merges = 1 } = thin ?? {};
   if (codec !== undefined && work!.thriftyCodecs?.includes(codec) !== true)
@@ -39,6 +39,6 @@ function followLink(turn: Turn, thin: ThinLink | undefined): void {
   const sentence =
     thin === undefined
       ? 'upload bandwidth has recovered: updates are sent as usual'
-      : `upload bandwidth is ${bitRate(thin.upBitsPerS)}: ${thinWords(thin)}`;
+      : `upload bandwidth is ${bitRate(thin.upBitsPerS)}: ${describeSlowLink(thin)}`;
   turn.effect({ kind: 'say', sentence });
 }

@@ -1,7 +1,7 @@
 import { isSignedBy } from '../../../protocol/identity.ts';
 import type { CoordinatorMessage } from '../../../protocol/messages.ts';
 import { receiptText } from '../../../protocol/receipts.ts';
-import type { IslandHost } from '../../core/platform.ts';
+import type { IslandPlatform } from '../../core/platform.ts';
 
 import type { IslandFeature } from '../../core/session/feature.ts';
 
@@ -33,7 +33,7 @@ export const verificationFeature: IslandFeature = {
 
 /** Stores a receipt if it names this island and has a valid host signature. */
 export async function keepReceipt(
-  platform: Pick<IslandHost, 'name' | 'identity' | 'keepReceipt' | 'say'>,
+  platform: Pick<IslandPlatform, 'name' | 'identity' | 'keepReceipt' | 'say'>,
   hostKey: string,
   { receipt, signature }: CoordinatorMessage & { readonly kind: 'receipt' },
 ): Promise<void> {

@@ -14,7 +14,7 @@ const HEAD_BYTES = 8 * HEAD.length;
 
 const byName = (moments: ParameterArrays): readonly string[] => [...moments.keys()].sort();
 
-export function packMoments(state: OptimizerState): Uint8Array<ArrayBuffer> {
+export function packOptimizerState(state: OptimizerState): Uint8Array<ArrayBuffer> {
   const names = byName(state.moments);
   const elements = names.reduce((sum, name) => sum + state.moments.get(name)!.length, 0);
   const buffer = new ArrayBuffer(HEAD_BYTES + 4 * elements);
@@ -33,7 +33,7 @@ export function packMoments(state: OptimizerState): Uint8Array<ArrayBuffer> {
  * @param like optimizer state of the same model and optimizer, which gives the tensor sizes
  * @throws HelioError HELIO-4004 if the size is wrong or the values cannot result from training
  */
-export function unpackMoments(bytes: Uint8Array, like: ParameterArrays, inner: Job['inner']): OptimizerState {
+export function unpackOptimizerState(bytes: Uint8Array, like: ParameterArrays, inner: Job['inner']): OptimizerState {
   const own = bytes.slice().buffer;
   const names = byName(like);
   const elements = names.reduce((sum, name) => sum + like.get(name)!.length, 0);

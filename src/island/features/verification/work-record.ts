@@ -2,7 +2,7 @@ import type { Trainer } from '../../../ml/training/trainer.ts';
 import { sketchOf } from '../../../outer/sketch.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import type { Work } from '../../../protocol/work.ts';
-import { packMoments } from './optimizer-state.ts';
+import { packOptimizerState } from './optimizer-state.ts';
 
 interface RoundStart {
   readonly place: number;
@@ -33,7 +33,7 @@ export class WorkRecord {
   async steps(trainer: Trainer): Promise<void> {
     if (this.#open !== undefined) return;
     const state = await trainer.save();
-    const moments = packMoments(state);
+    const moments = packOptimizerState(state);
     const hash = contentHash(moments);
     // A failure surfaces when the hash is awaited.
     hash.catch(() => {});

@@ -3,7 +3,7 @@ import { filesOf } from '../../../data/text/corpus-files.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { type DataAccess, namedData, withOwnData } from '../../core/data-access.ts';
 import { datasetFiles, isHubDataset } from './hub-dataset-files.ts';
-import { fetchWebFiles, isWebFile, ownDownloads, placeOf, webFileOf } from './web-files.ts';
+import { downloadPathOf, fetchWebFiles, isWebFile, ownDownloads, webFileOf } from './web-files.ts';
 
 /**
  * Resolves the data files of a job from a trusted, local source. Expands globs and folders of text. Images come before
@@ -12,7 +12,7 @@ import { fetchWebFiles, isWebFile, ownDownloads, placeOf, webFileOf } from './we
 export const trustedFiles = (job: Pick<Job, 'data'>, folder: string): readonly string[] =>
   namedData(job).flatMap((named) => {
     if (isHubDataset(named)) return datasetFiles(named, 'paths' in job.data ? job.data.field : undefined);
-    if (isWebFile(named)) return [placeOf(webFileOf(named), ownDownloads())];
+    if (isWebFile(named)) return [downloadPathOf(webFileOf(named), ownDownloads())];
     return 'paths' in job.data ? filesOf(named, folder) : [path.resolve(folder, named)];
   });
 
@@ -20,7 +20,7 @@ export const trustedFiles = (job: Pick<Job, 'data'>, folder: string): readonly s
 export const isRemoteData = (named: string): boolean => isWebFile(named) || isHubDataset(named);
 
 /** Downloads the files that a job names by URL, unless they are cached. @throws HelioError HELIO-4009 on failure */
-export async function fetchNamed(job: Pick<Job, 'data'>, say: (sentence: string) => void): Promise<void> {
+export async function downloadJobFiles(job: Pick<Job, 'data'>, say: (sentence: string) => void): Promise<void> {
   const files = namedData(job).filter(isWebFile).map(webFileOf);
   if (files.length > 0) await fetchWebFiles(files, { folder: ownDownloads(), mostBytes: MAX_BYTES, say });
 }

@@ -16,19 +16,19 @@ import { holdsOutOwn } from '../../../protocol/run-file/job.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { type DataAccess, dataArePrivate } from '../../core/data-access.ts';
-import type { DataSurroundings } from '../../data/data-port.ts';
+import type { DataPlatform } from '../../data/data-port.ts';
 import { type LoadedData, openDelivered, openDeliveredHeldOut } from '../../data/delivered-data.ts';
 import { ownFiles, trustedFiles } from './data-files.ts';
 import { streamedDatasetOf } from './hub-dataset-files.ts';
 import { isPacked } from './job-data.ts';
 import type { Preparation } from './preparation.ts';
 import {
+  type ExampleSubset,
   openOwnExamples,
   openOwnText,
   openRunExamples,
   openRunText,
   type Shard,
-  type SomeExamples,
   type TextOptions,
 } from './run-data.ts';
 import { fetchWebFiles } from './web-files.ts';
@@ -65,7 +65,7 @@ export async function openIslandData(
   preparation: Preparation,
   { access, offer, shard, seed, evaluates }: DataRequest,
   options: TextOptions,
-  environment: DataSurroundings,
+  environment: DataPlatform,
 ): Promise<LoadedData> {
   switch (access.kind) {
     case 'shared': {
@@ -104,7 +104,7 @@ export async function openIslandData(
 async function downloadPublicFiles(
   files: readonly WebFile[],
   { downloads }: TextOptions,
-  { say }: DataSurroundings,
+  { say }: DataPlatform,
 ): Promise<readonly string[] | undefined> {
   if (downloads === undefined) return undefined;
   try {
@@ -128,7 +128,7 @@ export async function openRunData(
   shard: Shard,
   seed: number,
   options: TextOptions,
-  say?: DataSurroundings['say'],
+  say?: DataPlatform['say'],
 ): Promise<IslandData> {
   if (preparation.kind === 'text') {
     const text = await openRunText(job, preparation, files, options);
@@ -152,7 +152,7 @@ async function openOwn(
   files: readonly string[],
   seed: number,
   options: TextOptions,
-  say: DataSurroundings['say'],
+  say: DataPlatform['say'],
 ): Promise<TrainingData> {
   if (preparation.kind === 'text')
     return textBatches(job, await openOwnText(job, preparation, files, options, say), seed);
@@ -169,7 +169,7 @@ export const textBatches = (job: Job, { tokens, documents }: TokenizedText, seed
         examples: documentsByNumber(tokens, documents, job.context),
       };
 
-export const exampleBatches = (job: Job, { set, rows }: SomeExamples, seed: number): TrainingData => ({
+export const exampleBatches = (job: Job, { set, rows }: ExampleSubset, seed: number): TrainingData => ({
   batches: exampleBatchesOf(rowsOfSet(set), rows, rowsOf(job), seed),
   examples: rowsByNumber(rowsOfSet(set), rows),
 });

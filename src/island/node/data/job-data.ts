@@ -34,26 +34,29 @@ export const textNotices = (
 ): readonly string[] => (options.version === 1 ? [] : readingNotices(files, fieldOf(data), options));
 
 /** The job's validation text, or all text of the `other` files. */
-export const heldOutOf = async (
+export const openValidationText = async (
   job: Job,
   folder: string,
   other: readonly string[] | undefined,
   options: ReadOptions = {},
 ): Promise<Passages> =>
   other === undefined
-    ? (await corpusOf(job, trustedFiles(job, folder), options)).validation
-    : wholeOf(
+    ? (await openJobCorpus(job, trustedFiles(job, folder), options)).validation
+    : openOwnPassages(
         job,
         other.flatMap((named) => filesOf(named, process.cwd())),
         options,
       );
 
-export const corpusOf = async (job: Job, files: readonly string[], options: ReadOptions = {}): Promise<Corpus> =>
+export const openJobCorpus = async (job: Job, files: readonly string[], options: ReadOptions = {}): Promise<Corpus> =>
   openFiles(await unpacked(job.data, files, options), heldOutShare(job), fieldOf(job.data), cached(options));
 
 /** Opens an island owner's files without a validation split. They must have the same fields as the run's data. */
-export const wholeOf = async ({ data }: Job, files: readonly string[], options: ReadOptions = {}): Promise<Passages> =>
-  openWhole(await unpacked(data, files, options), fieldOf(data), cached(options));
+export const openOwnPassages = async (
+  { data }: Job,
+  files: readonly string[],
+  options: ReadOptions = {},
+): Promise<Passages> => openWhole(await unpacked(data, files, options), fieldOf(data), cached(options));
 
 const cached = (options: ReadOptions) => ({ folder: path.join(stateFolder(process.env), 'unpacked'), ...options });
 

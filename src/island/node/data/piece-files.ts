@@ -10,7 +10,7 @@ const NAME = /^[0-9a-f]{64}$/;
 export const piecesIn = (stateFolder: string): string => path.join(stateFolder, 'pieces');
 
 /** Deletes the piece cache after the run has ended. */
-export function forgetPieces(stateFolder: string): void {
+export function deletePieceCache(stateFolder: string): void {
   try {
     rmSync(piecesIn(stateFolder), { recursive: true, force: true });
   } catch {

@@ -14,7 +14,7 @@ import { type TokenizedText, tokenizePassages } from '../../../data/text/tokeniz
 import type { Tokenizer } from '../../../data/tokenizer.ts';
 import { heldOutShare } from '../../../protocol/run-file/job.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { checkText, corpusOf, readExamples, textNotices, tokensNeeded, wholeOf } from './job-data.ts';
+import { checkText, openJobCorpus, openOwnPassages, readExamples, textNotices, tokensNeeded } from './job-data.ts';
 import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } from './preparation.ts';
 import type { DownloadOptions } from './web-files.ts';
 
@@ -55,7 +55,7 @@ export async function openRunText(
   options: TextOptions,
 ): Promise<RunText> {
   const tokenizer = tokenizerOf(preparation);
-  const corpus = await corpusOf(job, files, readOptionsOf(preparation.reader, tokenizer));
+  const corpus = await openJobCorpus(job, files, readOptionsOf(preparation.reader, tokenizer));
   const tokensOf = tokenizing(job, preparation, tokenizer, options);
   return {
     training(shard) {
@@ -83,7 +83,7 @@ export async function openOwnText(
 ): Promise<TokenizedText> {
   const tokenizer = tokenizerOf(preparation);
   const reading = readOptionsOf(preparation.reader, tokenizer);
-  const passages = await wholeOf(job, files, reading);
+  const passages = await openOwnPassages(job, files, reading);
   if (say !== undefined) for (const notice of textNotices(job, passages, reading)) say(notice);
   const own = tokenizing(job, preparation, tokenizer, options)(passages, 'training', 'own');
   checkText(own.tokens.length, job, 'The text of --data');
@@ -104,7 +104,7 @@ function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer
 }
 
 /** A subset of the rows of a scaled example set. */
-export interface SomeExamples {
+export interface ExampleSubset {
   readonly set: ExampleSet;
   readonly rows: Uint32Array;
   /** What was skipped, imputed or guessed in an owner's files. */
@@ -113,8 +113,8 @@ export interface SomeExamples {
 
 export interface RunExamples {
   /** Falls back to all training rows if the shard is empty. */
-  training(shard: Shard): SomeExamples;
-  heldOut(): SomeExamples;
+  training(shard: Shard): ExampleSubset;
+  heldOut(): ExampleSubset;
   /** What was skipped, imputed or guessed. */
   readonly notices?: readonly string[];
 }
@@ -149,7 +149,7 @@ export async function openOwnExamples(
   job: Job,
   preparation: ExamplePreparation,
   files: readonly string[],
-): Promise<SomeExamples> {
+): Promise<ExampleSubset> {
   const own = preparation.kind === 'images' ? { ...preparation, listing: undefined } : preparation;
   const { set, notices } = await scaledExamples(job, own, files);
   const { training } = splitExamples(set.count, 0);

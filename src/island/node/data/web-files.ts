@@ -7,7 +7,7 @@ import { isIP, type LookupFunction } from 'node:net';
 import path from 'node:path';
 import { HttpsProxyAgent } from 'https-proxy-agent';
 import { getProxyForUrl } from 'proxy-from-env';
-import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../../protocol/delivery.ts';
 import { backoffMs } from '../../../util/backoff.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
@@ -47,7 +47,7 @@ export function webFileOf(named: string): WebFile {
 export const ownDownloads = (): string => path.join(stateFolder(process.env), 'downloads');
 
 /** The cache path of a file. It retains the file name, which determines the format. */
-export const placeOf = ({ url, sha256 }: WebFile, folder: string): string =>
+export const downloadPathOf = ({ url, sha256 }: WebFile, folder: string): string =>
   path.join(folder, sha256, path.posix.basename(new URL(url).pathname).replace(/[^A-Za-z0-9._-]/g, '_') || 'data');
 
 export interface DownloadOptions {
@@ -55,7 +55,7 @@ export interface DownloadOptions {
   readonly mostBytes: number;
   readonly say: (sentence: string) => void;
   /** Download bandwidth limiter, if there is a cap. */
-  readonly down?: LinkTurns | undefined;
+  readonly down?: BandwidthLimiter | undefined;
   /** For tests: overrides the allowed addresses and the trusted CA. */
   readonly mayReach?: (address: string) => boolean;
   readonly ca?: string;
@@ -78,7 +78,7 @@ export async function fetchWebFiles(files: readonly WebFile[], options: Download
   const places: string[] = [];
   let left = options.mostBytes;
   for (const file of files) {
-    const place = placeOf(file, options.folder);
+    const place = downloadPathOf(file, options.folder);
     const isRight = async (part: string): Promise<boolean> => (await hashOf(part)) === file.sha256;
     if (!existsSync(place)) await fetchFile(file.url, place, isRight, { ...options, mostBytes: left });
     left -= bytesOf(place);

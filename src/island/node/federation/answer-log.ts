@@ -68,7 +68,7 @@ export function addAnswered(file: string, answered: Answered): void {
 }
 
 /** A summary for the site's owner. */
-export function answeredWords(answered: readonly Answered[]): string {
+export function describeAnswered(answered: readonly Answered[]): string {
   if (answered.length === 0) return 'this site has not answered any question yet';
   const plain = answered.filter(({ epsilon }) => epsilon === null).length;
   const last = new Date(1000 * answered.at(-1)!.atS).toISOString().slice(0, 10);

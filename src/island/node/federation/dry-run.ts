@@ -6,10 +6,10 @@ import { newIdentity } from '../../../protocol/identity.ts';
 import type { IslandMessage } from '../../../protocol/messages.ts';
 import type { Site } from '../../../protocol/secure-sum.ts';
 import { FragmentExchange } from '../../core/fragment-exchange.ts';
-import { type Masked, SecureSite } from '../../features/secagg/client.ts';
+import { type Masked, SecAggClient } from '../../features/secagg/client.ts';
 import { LocalTrainer } from '../../trainer/local-trainer.ts';
-import { NodeTrainerMachine } from '../trainer/platform.ts';
-import type { WholeOffer } from './read-terms.ts';
+import { NodeTrainerPlatform } from '../trainer/platform.ts';
+import type { RunOfferWithModel } from './read-terms.ts';
 
 /** What a federation site would upload for its first round. */
 export interface FirstRound {
@@ -34,13 +34,13 @@ export interface FirstRound {
  * @param folder scratch folder for training
  */
 export async function trainFirstRound(
-  { terms, job, preparation, model }: WholeOffer,
+  { terms, job, preparation, model }: RunOfferWithModel,
   island: string,
   files: readonly string[],
   folder: string,
   threads: number,
 ): Promise<FirstRound> {
-  const trainer = new LocalTrainer(new NodeTrainerMachine());
+  const trainer = new LocalTrainer(new NodeTrainerPlatform());
   const { fragments, parameters, base } = model;
   try {
     await trainer.prepare(
@@ -115,12 +115,12 @@ async function simulatedSum(
   count: number,
   run: string,
   island: string,
-): Promise<{ readonly site: SecureSite; readonly sites: Site[] }> {
+): Promise<{ readonly site: SecAggClient; readonly sites: Site[] }> {
   const members = await Promise.all(
     Array.from({ length: count }, async (_, i) => {
       const identity = await newIdentity();
       const name = i === 0 ? island : `made-up-${i}`;
-      const site = new SecureSite(name, identity);
+      const site = new SecAggClient(name, identity);
       return { site, entry: { island: name, key: identity.publicKey, ...(await site.maskingKey(run)) } };
     }),
   );

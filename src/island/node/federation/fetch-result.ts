@@ -4,7 +4,7 @@ import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
-import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { Identity } from '../../../protocol/identity.ts';
 import { type ResultList, resultAuthorization, resultListSchema, resultPath } from '../../../protocol/result.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
@@ -24,7 +24,7 @@ export interface FetchResultOptions {
   readonly patienceS: number;
   readonly signal: AbortSignal;
   /** Download bandwidth limiter, if there is a cap. */
-  readonly down?: LinkTurns | undefined;
+  readonly down?: BandwidthLimiter | undefined;
   /** Called before each request is sent, for the audit log. */
   readonly onRequest?: ((path: string, authorization: string) => void) | undefined;
 }

@@ -4,7 +4,7 @@ import { openTable, type TablePart } from '../../../data/tables/table-parts.ts';
 import { parseNumbers } from '../../../formats/numbers.ts';
 import { MOST_ROWS } from '../../../privacy/federated-analytics/measures.ts';
 import { tally, type Values } from '../../../privacy/federated-analytics/tally.ts';
-import { isNumbers, type Question } from '../../../protocol/run-file/question.ts';
+import { isNumericColumn, type Question } from '../../../protocol/run-file/question.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /** A site's local statistics for a federated analytics query, before noise and masking. */
@@ -40,7 +40,7 @@ export async function ownNumbers(
     notes.push(...part.notices);
     for (const [name, values] of columns) {
       const column = question.columns[name]!;
-      const read = isNumbers(column) ? numbersOf(part, name, notes) : categoriesOf(part, name, column.categories);
+      const read = isNumericColumn(column) ? numbersOf(part, name, notes) : categoriesOf(part, name, column.categories);
       for (const value of read) values.push(value);
     }
   }
@@ -71,7 +71,7 @@ function categoriesOf(part: TablePart, name: string, categories: readonly string
 function noteOn({ columns }: Question, name: string, values: Values): readonly string[] {
   const column = columns[name]!;
   const given = values.filter((value) => value !== null);
-  if (isNumbers(column)) {
+  if (isNumericColumn(column)) {
     const unreadable = given.filter((value) => !Number.isFinite(value)).length;
     if (unreadable > given.length / 2)
       throw new HelioError(

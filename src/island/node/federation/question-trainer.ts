@@ -6,7 +6,7 @@ import { isQuestion } from '../../../protocol/run-file/job.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { dataArePrivate } from '../../core/data-access.ts';
 import type { Assignment, IslandTrainer } from '../../core/trainer-interface.ts';
-import { addAnswered, answeredWords, readAnswered, requireEpsilon } from './answer-log.ts';
+import { addAnswered, describeAnswered, readAnswered, requireEpsilon } from './answer-log.ts';
 import { ownNumbers } from './question-data.ts';
 
 const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
@@ -32,7 +32,7 @@ export class QuestionTrainer implements IslandTrainer {
     const epsilon = noiseOf(question, measuresOf(question))?.epsilon ?? null;
     if (answers !== undefined) {
       const answered = readAnswered(answers.file);
-      this.#say(answeredWords(answered));
+      this.#say(describeAnswered(answered));
       requireEpsilon(answered, epsilon, answers.mostEpsilon);
       const columns = Object.keys(question.columns);
       this.#recordAnswer = () => {

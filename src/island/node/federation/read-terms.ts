@@ -6,16 +6,16 @@ import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { LEFT_AFTER_REVIEW } from '../../../protocol/standing.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Terms } from '../../core/contract.ts';
-import { helloOf, type Introduced, readWelcome } from '../../core/handshake.ts';
+import { type HelloFields, helloOf, readWelcome } from '../../core/handshake.ts';
 import { islandMemoryNeed } from '../../core/memory-need.ts';
-import type { IslandHost } from '../../core/platform.ts';
+import type { IslandPlatform } from '../../core/platform.ts';
 import type { Welcome } from '../../core/state.ts';
-import { SecureSite } from '../../features/secagg/client.ts';
+import { SecAggClient } from '../../features/secagg/client.ts';
 import { ReconnectingConnection, type ReconnectingConnectionOptions } from '../../transport/reconnecting-connection.ts';
 import { openWebSocket } from '../transport/web-socket-wire.ts';
 
 /** A run as offered to a site: the terms to approve, and the data preprocessing. */
-export interface Offer {
+export interface RunOffer {
   readonly terms: Terms;
   readonly job: Job;
   /** JSON; see `job-data.ts`. */
@@ -23,7 +23,7 @@ export interface Offer {
 }
 
 /** An offer that includes the initial model. */
-export interface WholeOffer extends Offer {
+export interface RunOfferWithModel extends RunOffer {
   readonly model: {
     readonly fragments: readonly Fragment[];
     /** One flat array per fragment. */
@@ -45,19 +45,19 @@ interface Table {
  * @throws HelioError HELIO-4002 if the coordinator is unreachable, HELIO-4003 if it refuses
  */
 export async function readTerms(
-  host: Introduced & Pick<IslandHost, 'say'>,
+  host: HelloFields & Pick<IslandPlatform, 'say'>,
   options: Omit<ReconnectingConnectionOptions, 'openWire'>,
   signal: AbortSignal,
-): Promise<Offer | undefined> {
+): Promise<RunOffer | undefined> {
   return read(host, options, signal, ({ preparation }) => preparation !== undefined);
 }
 
 /** Like {@link readTerms}, but also downloads the model. */
 export async function readModel(
-  host: Introduced & Pick<IslandHost, 'say'>,
+  host: HelloFields & Pick<IslandPlatform, 'say'>,
   options: Omit<ReconnectingConnectionOptions, 'openWire'>,
   signal: AbortSignal,
-): Promise<WholeOffer | undefined> {
+): Promise<RunOfferWithModel | undefined> {
   const offer = await read(host, options, signal, ({ welcome, preparation, base, parameters }) => {
     const { fragments, job, manifest } = welcome!;
     // First called when the preparation has arrived, which is before the weights.
@@ -66,7 +66,7 @@ export async function readModel(
     const hasBase = job.model.lora === undefined || base !== null;
     return preparation !== undefined && hasBase && fragments.every((fragment) => parameters[fragment] !== undefined);
   });
-  return offer as WholeOffer | undefined;
+  return offer as RunOfferWithModel | undefined;
 }
 
 /** The downloads received so far. */
@@ -78,11 +78,11 @@ interface Received {
 }
 
 async function read(
-  host: Introduced & Pick<IslandHost, 'say'>,
+  host: HelloFields & Pick<IslandPlatform, 'say'>,
   options: Omit<ReconnectingConnectionOptions, 'openWire'>,
   signal: AbortSignal,
   isEnough: (received: Received) => boolean,
-): Promise<Offer | undefined> {
+): Promise<RunOffer | undefined> {
   let hasRead = false;
   // The disconnect after reading is expected, so do not log it.
   const log = (sentence: string): void => (hasRead ? undefined : options.log(sentence));
@@ -112,7 +112,7 @@ async function read(
       if (message.kind === 'challenge') {
         const run = message.run ?? '';
         const hello = await helloOf(host, message.nonce, run);
-        const masking = message.secure && (await new SecureSite(host.name, host.identity).maskingKey(run));
+        const masking = message.secure && (await new SecAggClient(host.name, host.identity).maskingKey(run));
         connection.send(masking ? { ...hello, masking } : hello);
       } else if (message.kind === 'admitted') connection.send({ kind: 'resume', run: null, holds: [], beginnings: [] });
       else if (message.kind === 'welcome') received.welcome = readWelcome(message).welcome;
@@ -124,7 +124,7 @@ async function read(
   }
 }
 
-async function offerOf({ run, hostKey, job, manifest }: Welcome, payload: Uint8Array): Promise<Offer> {
+async function offerOf({ run, hostKey, job, manifest }: Welcome, payload: Uint8Array): Promise<RunOffer> {
   const preparation = new TextDecoder().decode(payload);
   const { layout } = JSON.parse(preparation) as Table;
   const names = (of: 'features' | 'targets'): string[] => layout![of].map(({ name }) => name);

@@ -1,6 +1,6 @@
 import { appendFileSync, closeSync, existsSync, openSync, readSync, statSync } from 'node:fs';
 import { explainSystemError } from '../../../util/errors.ts';
-import { writePieces, writeWhole } from '../../../util/files.ts';
+import { writeFileAtomic, writePiecesAtomic } from '../../../util/files.ts';
 import type { Span } from '../../core/platform.ts';
 
 /**
@@ -29,7 +29,7 @@ export class TraceFile {
     const named = (name: string, tid: number, label: string): string =>
       JSON.stringify({ ph: 'M', pid: this.#pid, tid, name, args: { name: label } });
     this.#lines = [named('process_name', 0, island), ...LANES.map((lane, i) => named('thread_name', i + 1, lane))];
-    if (!existsSync(file)) writeWhole(file, OPENING);
+    if (!existsSync(file)) writeFileAtomic(file, OPENING);
     if (statSync(file).size >= MAX_BYTES) this.#spans = MAX_SPANS;
     this.flush();
   }
@@ -59,7 +59,7 @@ const OPENING = '[\n';
 /** Concatenates the islands' traces into one file, streaming. */
 export function joinTraces(files: readonly string[], into: string): void {
   const there = files.filter((file) => existsSync(file));
-  if (there.length > 0) writePieces(into, joined(there));
+  if (there.length > 0) writePiecesAtomic(into, joined(there));
 }
 
 function* joined(files: readonly string[]): Generator<Uint8Array> {

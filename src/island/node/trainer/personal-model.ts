@@ -5,7 +5,7 @@ import type { ModelConfig } from '../../../ml/models/model.ts';
 import { inOwnUnits } from '../../../ml/models/own-units.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { writeWhole } from '../../../util/files.ts';
+import { writeFileAtomic } from '../../../util/files.ts';
 import { namedData, withData, withOwnData } from '../../core/data-access.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';
 import type { Preparation } from '../data/preparation.ts';
@@ -26,9 +26,9 @@ export function saveOwnModel(
   const scaling = preparation.kind === 'table' ? preparation.targetScaling : undefined;
   const inUnits = scaling !== undefined && model.architecture === 'mlp';
   saveWeights(folder, { model, parameters: inUnits ? inOwnUnits(model, parameters, scaling) : parameters });
-  writeWhole(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
+  writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
   const { personal: _, ...whole } = job.model;
-  writeWhole(path.join(folder, 'run.yaml'), stringify({ ...withFiles(job, data.access), model: whole }));
+  writeFileAtomic(path.join(folder, 'run.yaml'), stringify({ ...withFiles(job, data.access), model: whole }));
   return folder;
 }
 

@@ -5,12 +5,12 @@ import type { ModelConfig } from '../../../ml/models/model.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { readSafetensors, type Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
-import { LinkTurns } from '../../../net/bandwidth-limiter.ts';
+import { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { DataSizes } from '../../core/layout.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';
 import type { LoadedData } from '../../data/delivered-data.ts';
-import type { CheckpointPlace } from '../../trainer/checkpoint.ts';
-import type { TrainerMachine } from '../../trainer/local-trainer.ts';
+import type { IslandCheckpointStore } from '../../trainer/checkpoint.ts';
+import type { TrainerPlatform } from '../../trainer/local-trainer.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { openIslandData } from '../data/island-data.ts';
 import { PieceFiles, piecesIn } from '../data/piece-files.ts';
@@ -29,7 +29,7 @@ export interface Delivery {
 }
 
 /** Trainer platform for Node: the file system and native ONNX Runtime. */
-export class NodeTrainerMachine implements TrainerMachine {
+export class NodeTrainerPlatform implements TrainerPlatform {
   readonly #onProgress: (share: number) => void;
   readonly #say: (sentence: string) => void;
   #delivery: Delivery = { routes: [], patienceMs: 0, cacheBytes: 0 };
@@ -55,7 +55,7 @@ export class NodeTrainerMachine implements TrainerMachine {
     seed: number,
   ): Promise<{ readonly sizes: DataSizes; readonly data: LoadedData }> {
     const { routes, patienceMs, cacheBytes, down } = this.#delivery;
-    const turns = down === undefined ? undefined : new LinkTurns(down);
+    const turns = down === undefined ? undefined : new BandwidthLimiter(down);
     this.#requests?.close();
     const requests = new DataRequests(routes, turns);
     this.#requests = requests;
@@ -85,7 +85,7 @@ export class NodeTrainerMachine implements TrainerMachine {
       : readSafetensors(base, 'the base model sent by the coordinator');
   }
 
-  async checkpoints({ stateFolder }: Assignment): Promise<CheckpointPlace> {
+  async checkpoints({ stateFolder }: Assignment): Promise<IslandCheckpointStore> {
     return checkpointFolder(stateFolder);
   }
 

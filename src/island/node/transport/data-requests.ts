@@ -4,7 +4,7 @@ import type { Socket } from 'node:net';
 import { Readable } from 'node:stream';
 import { HttpsProxyAgent } from 'https-proxy-agent';
 import { getProxyForUrl } from 'proxy-from-env';
-import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
+import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { certificateOf, OTHER_CERTIFICATE } from './route-errors.ts';
 
@@ -19,12 +19,12 @@ const IDLE_TIMEOUT_MS = 30_000;
  */
 export class DataRequests {
   readonly #routes: readonly Route[];
-  readonly #down: LinkTurns | undefined;
+  readonly #down: BandwidthLimiter | undefined;
   readonly #agents = new Map<Route, HttpAgent>();
   #index = 0;
 
   /** @param down download bandwidth limit, if any */
-  constructor(routes: readonly Route[], down?: LinkTurns) {
+  constructor(routes: readonly Route[], down?: BandwidthLimiter) {
     this.#routes = routes;
     this.#down = down;
   }
@@ -95,14 +95,14 @@ function sendIfPinned(request: ClientRequest, fingerprint: string): void {
 }
 
 /** Limits download bandwidth by reading slowly, so that TCP backpressure slows the sender. */
-async function* throttled(answer: IncomingMessage, down: LinkTurns): AsyncGenerator<Buffer> {
+async function* throttled(answer: IncomingMessage, down: BandwidthLimiter): AsyncGenerator<Buffer> {
   for await (const part of answer as AsyncIterable<Buffer>) {
     await down.turn(part.length);
     yield part;
   }
 }
 
-const responseOf = (answer: IncomingMessage, down: LinkTurns | undefined): Response => {
+const responseOf = (answer: IncomingMessage, down: BandwidthLimiter | undefined): Response => {
   const headers = Object.entries(answer.headers).map(([name, value]) => [name, String(value)] as [string, string]);
   // Some proxies return status codes outside 200 to 599, which `Response` rejects.
   const { statusCode = 502 } = answer;

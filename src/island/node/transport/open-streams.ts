@@ -3,7 +3,7 @@ import { type IncomingMessage, request as plainRequest } from 'node:http';
 import { type RequestOptions, request as secureRequest } from 'node:https';
 import type { Socket } from 'node:net';
 import { StreamBundle } from '../../../net/stream-bundle.ts';
-import { STREAMS, writeStreamPlace } from '../../../protocol/streams.ts';
+import { STREAMS, writeStreamHeader } from '../../../protocol/streams.ts';
 
 /** The server responded, but did not accept the upgrade. */
 export class StreamsRefused extends Error {
@@ -33,7 +33,7 @@ export async function openStreams(
       const headers = {
         connection: 'Upgrade',
         upgrade: STREAMS,
-        [STREAMS]: writeStreamPlace({ bundle, index, count }),
+        [STREAMS]: writeStreamHeader({ bundle, index, count }),
       };
       // Use no shared agent: a resumed TLS session presents no certificate.
       const asking = request(url.replace(/^ws/, 'http'), { agent: false, ...options, headers });

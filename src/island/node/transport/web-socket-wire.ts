@@ -3,8 +3,8 @@ import type { Socket } from 'node:net';
 import { HttpsProxyAgent } from 'https-proxy-agent';
 import { getProxyForUrl } from 'proxy-from-env';
 import { WebSocket } from 'ws';
-import type { LinkTurns } from '../../../net/bandwidth-limiter.ts';
-import { LinkMeter } from '../../../net/bandwidth-meter.ts';
+import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
+import { BandwidthMeter } from '../../../net/bandwidth-meter.ts';
 import { type StreamBundle, streamsOf } from '../../../net/stream-bundle.ts';
 import { overWebSocket } from '../../../protocol/channel.ts';
 import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
@@ -18,7 +18,7 @@ import { certificateOf, OTHER_CERTIFICATE, routeErrorOf } from './route-errors.t
  * Opens a Node WebSocket, with optional local address, proxy and certificate pinned by the invitation.
  * @param down download bandwidth limiter. It pauses reading, so TCP backpressure slows the sender.
  */
-export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkTurns): Wire => {
+export const openWebSocket = (route: Route, handlers: WireHandlers, down?: BandwidthLimiter): Wire => {
   const { url, fingerprint, localAddress, streams = 1 } = route;
   /** Aborts the wait for an unresponsive proxy. */
   const abort = new AbortController();
@@ -38,7 +38,7 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkT
     ...(streams === 1 ? connectOptions : ({ createConnection } as object)),
   });
   let opened: Socket | undefined;
-  let meter: LinkMeter | undefined;
+  let meter: BandwidthMeter | undefined;
   let loss: PacketLoss | undefined;
   let isAnswered = false;
   socket.once('upgrade', (answer) => {
@@ -77,7 +77,7 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: LinkT
   };
   socket.once('open', () => {
     if (down !== undefined) opened?.on('data', onData);
-    if (opened !== undefined) meter = new LinkMeter(socket, opened, () => performance.now());
+    if (opened !== undefined) meter = new BandwidthMeter(socket, opened, () => performance.now());
     handlers.opened();
   });
   socket.on('message', (data: Buffer, isBinary) => {

@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { keptIdentity } from '../../../config/identity-file.ts';
+import { loadOrCreateIdentity } from '../../../config/identity-file.ts';
 import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import { islandText } from '../../core/model/commands.ts';
 import type { LeaseView } from '../../server/schema.ts';
 import type { MarketClient } from '../market-client.ts';
-import { MOST_RECEIPTS } from '../market-client.ts';
+import { MAX_RECEIPTS_PER_MESSAGE } from '../market-client.ts';
 import { NewReceipts } from './new-receipts.ts';
 
 /** The child process of an island that was started for a lease. */
@@ -19,14 +19,14 @@ export interface StartedIsland {
   stop(): void;
 }
 
-export interface IslandPlace {
+export interface LeasedIslandSpec {
   readonly name: string;
   /** Holds the island's key, checkpoints and receipts. */
   readonly folder: string;
   /** The tenant's invitation link. Untrusted. */
   readonly invitation: string;
 }
-export type StartIsland = (spec: IslandPlace) => StartedIsland;
+export type StartIsland = (spec: LeasedIslandSpec) => StartedIsland;
 /** Interval between receipt submissions. Each submission creates a payment. */
 const PAYMENT_INTERVAL_MS = 60_000;
 /** Restart limit for an island that keeps crashing. */
@@ -35,7 +35,7 @@ const MAX_STARTS = 20;
 /** Supervises one island of a lease: restarts it after a crash, and submits its receipts to the market. */
 export class LeasedIsland {
   readonly #lease: LeaseView;
-  readonly #spec: IslandPlace;
+  readonly #spec: LeasedIslandSpec;
   readonly #client: MarketClient;
   readonly #startIsland: StartIsland;
   readonly #receipts: NewReceipts;
@@ -56,7 +56,7 @@ export class LeasedIsland {
   #idleMs = 0;
   #countedMs = performance.now();
 
-  constructor(lease: LeaseView, spec: IslandPlace, client: MarketClient, startIsland: StartIsland) {
+  constructor(lease: LeaseView, spec: LeasedIslandSpec, client: MarketClient, startIsland: StartIsland) {
     this.#lease = lease;
     this.#spec = spec;
     this.#client = client;
@@ -109,19 +109,19 @@ export class LeasedIsland {
     }
     if (!this.#isRegistered && !this.#isTraining) return false;
     if (!this.#isRegistered) {
-      const identity = await keptIdentity(this.#keyFile);
+      const identity = await loadOrCreateIdentity(this.#keyFile);
       const island = { key: identity.publicKey, signature: await identity.sign(islandText(lease, provider)) };
       await this.#client.send({ kind: 'islands', lease, islands: [island] });
       this.#isRegistered = true;
     }
     const isEarly = this.#started !== undefined && performance.now() - this.#paidMs < PAYMENT_INTERVAL_MS;
-    if (this.#unsent.length === 0 && !isEarly) this.#unsent = this.#receipts.next(MOST_RECEIPTS);
+    if (this.#unsent.length === 0 && !isEarly) this.#unsent = this.#receipts.next(MAX_RECEIPTS_PER_MESSAGE);
     if (this.#unsent.length === 0) return false;
     const idleMs = this.#idleMs;
     await this.#client.send({ kind: 'work', lease, receipts: [...this.#unsent], idleS: Math.round(idleMs) / 1000 });
     this.#idleMs -= idleMs;
     // Skip the interval after a full batch, and for the first new work after a restart.
-    if (this.#unsent.length < MOST_RECEIPTS) {
+    if (this.#unsent.length < MAX_RECEIPTS_PER_MESSAGE) {
       if (!this.#isBehind) this.#paidMs = performance.now();
       this.#isBehind = false;
     }
@@ -137,7 +137,7 @@ export class LeasedIsland {
   async #wasRegistered(): Promise<boolean> {
     const { keys } = this.#lease;
     if (keys.length === 0 || !existsSync(this.#keyFile)) return false;
-    return keys.includes((await keptIdentity(this.#keyFile)).publicKey);
+    return keys.includes((await loadOrCreateIdentity(this.#keyFile)).publicKey);
   }
 
   /** Resolves when the process has exited. */

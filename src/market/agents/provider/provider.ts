@@ -6,8 +6,8 @@ import { integer } from '../../../util/format.ts';
 import { formatCredits } from '../../core/ledger/money.ts';
 import { type BiddingRules, bidsOn, HEADROOMS, perHourMicroOf, priceOfWork } from '../../core/matching/bidding.ts';
 import type { BidTerms, OfferTerms } from '../../core/model/terms.ts';
-import type { LeaseView, Mine, OrderView } from '../../server/schema.ts';
-import { rateOf } from '../bid-text.ts';
+import type { LeaseView, OrderView, ParticipantView } from '../../server/schema.ts';
+import { describeBidRate } from '../bid-text.ts';
 import type { MarketClient } from '../market-client.ts';
 import { LeasedIsland, type StartIsland } from './leased-island.ts';
 
@@ -66,7 +66,7 @@ export class Provider {
   async run(): Promise<void> {
     const { client, signal, say, rules } = this.#options;
     let version: string | undefined;
-    let poll: Promise<Mine | undefined> | undefined;
+    let poll: Promise<ParticipantView | undefined> | undefined;
     let isUnreachable = false;
     const noteLeaving = (): void => {
       this.#leavesAtS = Date.now() / 1000 + rules.noticeS;
@@ -115,7 +115,7 @@ export class Provider {
     this.#offeredMs = performance.now();
   }
 
-  async #leave(mine: Mine): Promise<void> {
+  async #leave(mine: ParticipantView): Promise<void> {
     const { say, rules } = this.#options;
     if ((await this.#withdraw(mine)) > 0)
       say(
@@ -125,7 +125,7 @@ export class Provider {
   }
 
   /** Withdraws the offer and gives notice on all open leases. Returns the number of those leases. */
-  async #withdraw({ leases, key }: Mine): Promise<number> {
+  async #withdraw({ leases, key }: ParticipantView): Promise<number> {
     const { client } = this.#options;
     await client.send({ kind: 'offer', offer: null });
     const own = leases.filter(
@@ -149,7 +149,7 @@ export class Provider {
   }
 
   /** Applies the market's state. Returns true if it should be polled again immediately. */
-  async #follow(mine: Mine): Promise<boolean> {
+  async #follow(mine: ParticipantView): Promise<boolean> {
     const own = mine.leases.filter(({ provider }) => provider === mine.key);
     // The market removed the offer after a heartbeat timeout.
     if (mine.offer === null && this.#options.offer() !== undefined) this.#offeredMs = Number.NEGATIVE_INFINITY;
@@ -219,7 +219,7 @@ export class Provider {
 
   readonly #folderOf = (lease: string): string => path.join(this.#options.folder, lease);
 
-  async #bid({ asked, bids, key }: Mine, leases: readonly LeaseView[]): Promise<void> {
+  async #bid({ asked, bids, key }: ParticipantView, leases: readonly LeaseView[]): Promise<void> {
     const { client, offer, say } = this.#options;
     // An older market would drop the cap, and bill the tenant for the headroom.
     const headroom = client.about.features?.includes('hourly-cap') ? HEADROOMS[0] : undefined;
@@ -242,7 +242,7 @@ export class Provider {
         const bid = priced && (await this.#submit(priced));
         if (bid === undefined) continue;
         taken.push({ islands: bid.islands, hours: bid.hours ?? order.wants.hours });
-        const rate = rateOf({ perMTokensMicro: bid.price.perMTokensMicro, price: bid.price });
+        const rate = describeBidRate({ perMTokensMicro: bid.price.perMTokensMicro, price: bid.price });
         say(`bid on an order of ${order.run.id}: ${rate} (estimated ${integer(bid.tokensPerS)} tokens/s)`);
       }
     }

@@ -1,7 +1,7 @@
 import { type Chosen, choose } from '../../core/matching/choose.ts';
 import { isStalled } from '../../core/model/health.ts';
 import type { BidView, LeaseView, OrderView } from '../../server/schema.ts';
-import { isAffordable, isPaidByWork, priceOf, takenHow } from '../bid-text.ts';
+import { acceptanceNote, describeBid, isAffordable, isPaidByWork } from '../bid-text.ts';
 import type { LeaseMonitor } from './lease-monitor.ts';
 import type { TenantOptions } from './options.ts';
 
@@ -42,7 +42,7 @@ export class BidSelector {
     for (const bid of open) {
       if (this.#loggedBids.has(bid.id)) continue;
       this.#loggedBids.add(bid.id);
-      say(`bid ${bid.id} of ${bid.name}: ${priceOf(bid)}${takenHow(bid, accepts, bids.includes(bid))}`);
+      say(`bid ${bid.id} of ${bid.name}: ${describeBid(bid)}${acceptanceNote(bid, accepts, bids.includes(bid))}`);
     }
     const chosen = this.#choose(order, bids, leases);
     if (!accepts || chosen.length === 0) return void this.#firstBidMs.delete(order.id);

@@ -1,4 +1,4 @@
-import type { Standing } from '../../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../../protocol/standing.ts';
 import type { HealthState, LeaseHealth } from '../../core/model/health.ts';
 import type { LeaseView } from '../../server/schema.ts';
 
@@ -11,7 +11,7 @@ import type { LeaseView } from '../../server/schema.ts';
 
 /** An island as the coordinator's status lists it. */
 export interface SeenIsland {
-  readonly standing: Standing;
+  readonly standing: ExplainedStatus;
   /** Tokens trained so far, merged or not. */
   readonly tokens: number;
 }

@@ -32,7 +32,11 @@ export class MergedTokens {
  * The newest receipts that cover `tokens` tokens of each fragment, oldest first: the market ignores a receipt that is
  * older than one it has.
  */
-export function newestOf(all: readonly SignedReceipt[], keys: readonly string[], tokens: number): SignedReceipt[] {
+export function newestReceipts(
+  all: readonly SignedReceipt[],
+  keys: readonly string[],
+  tokens: number,
+): SignedReceipt[] {
   const own = all.filter(({ receipt }) => keys.includes(receipt.key));
   const parts = Map.groupBy(own, ({ receipt }) => `${receipt.key} ${receipt.fragment}`);
   const newest = [...parts.values()].flatMap((part) => {

@@ -1,14 +1,14 @@
 import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import type { Preference } from '../../../protocol/run-file/market.ts';
-import type { LeaseEnergy, RunOfLease, Wants } from '../../core/model/terms.ts';
-import type { LeaseView, Mine } from '../../server/schema.ts';
+import type { LeaseEnergy, OrderRequirements, RunOfLease } from '../../core/model/terms.ts';
+import type { LeaseView, ParticipantView } from '../../server/schema.ts';
 import type { MarketClient } from '../market-client.ts';
 import type { SeenIsland } from './lease-monitor.ts';
 
 export interface TenantOptions {
   readonly client: MarketClient;
   readonly run: RunOfLease;
-  readonly wants: Wants;
+  readonly wants: OrderRequirements;
   /** Held in escrow for the run; the unused part is refunded. */
   readonly budgetMicro: number;
   /** Whether bids are accepted automatically. */
@@ -34,7 +34,7 @@ export interface TenantOptions {
   readonly islands?: () => Promise<((lease: LeaseView) => readonly SeenIsland[]) | undefined>;
   readonly say: (sentence: string) => void;
   /** Called with each new state from the market. */
-  readonly onNews?: (deployment: string, mine: Mine) => void;
+  readonly onNews?: (deployment: string, mine: ParticipantView) => void;
   /** Aborted when the run is over. */
   readonly signal: AbortSignal;
 }

@@ -3,7 +3,7 @@ import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { nextTime } from '../../../util/time-of-day.ts';
 import { parseCredits } from '../../core/ledger/money.ts';
-import type { Hours, Wants } from '../../core/model/terms.ts';
+import type { Hours, OrderRequirements } from '../../core/model/terms.ts';
 import { flopPerTokenOf } from '../../core/model/throughput.ts';
 import type { SdlGroup } from '../../core/sdl.ts';
 
@@ -33,7 +33,10 @@ export interface Conditions {
 }
 
 /** Merges the run file's `market` section with the options, which take precedence. */
-export function withWishes<T extends Conditions>({ market }: Pick<Job, 'market'>, options: T): T & Conditions {
+export function withRunFileRequirements<T extends Conditions>(
+  { market }: Pick<Job, 'market'>,
+  options: T,
+): T & Conditions {
   const { maxPrice, ...requirements } = market ?? {};
   const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as T;
   return { ...requirements, ...(maxPrice === undefined ? {} : { maxPrice: maxPrice.toFixed(6) }), ...given };
@@ -98,9 +101,9 @@ export function wantsFor(
   parameters: number,
   options: Conditions,
   progress = BEGINNING,
-): Wants {
+): OrderRequirements {
   const needs = needsOf(job, islands, parameters, progress, Date.now());
-  const wants = wantsOf(islands, parameters, withWishes(job, options));
+  const wants = wantsOf(islands, parameters, withRunFileRequirements(job, options));
   // An SDL may request less memory than the model needs.
   return { ...needs, ...wants, memoryGB: Math.max(needs.memoryGB, wants.memoryGB ?? 0) };
 }
@@ -120,7 +123,7 @@ export const wantsOf = (
     hours,
     machines,
   }: Conditions,
-): Wants => ({
+): OrderRequirements => ({
   ...machines,
   islands,
   flopPerToken: flopPerTokenOf(parameters),

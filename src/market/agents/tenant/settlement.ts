@@ -1,11 +1,11 @@
 import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { CommandOf } from '../../core/model/commands.ts';
-import { HELD } from '../../core/verification-rate.ts';
+import { PAYMENT_HOLD } from '../../core/verification-rate.ts';
 import type { LeaseView } from '../../server/schema.ts';
 import { sumOfEnergy } from '../lease-energy.ts';
-import { MOST_RECEIPTS } from '../market-client.ts';
-import { MergedTokens, newestOf } from './merged-tokens.ts';
+import { MAX_RECEIPTS_PER_MESSAGE } from '../market-client.ts';
+import { MergedTokens, newestReceipts } from './merged-tokens.ts';
 import type { TenantOptions } from './options.ts';
 
 /** The tenant's side of payment: checks each lease against the host's receipts, then confirms or rejects its work. */
@@ -72,7 +72,9 @@ export class Settlement {
     for (const { id, keys, tokens } of open) {
       const known = this.#unchecked.get(id) ?? { tokens, atMs: performance.now(), merged: this.#newest };
       this.#unchecked.set(id, known);
-      const isHeld = this.#newest < known.merged + HELD.rounds || performance.now() < known.atMs + 1000 * HELD.seconds;
+      const isHeld =
+        this.#newest < known.merged + PAYMENT_HOLD.rounds ||
+        performance.now() < known.atMs + 1000 * PAYMENT_HOLD.seconds;
       if (isHeld && !isOver) continue;
       this.#unchecked.delete(id);
       const checked = isOver ? tokens : known.tokens;
@@ -132,9 +134,9 @@ export class Settlement {
         keys.some((key) => bannedNames.has(this.#names.get(key) ?? ''))
       )
         continue;
-      const receipts = newestOf(this.#receipts, keys, missing);
-      for (let from = 0; from < receipts.length; from += MOST_RECEIPTS)
-        await client.send({ kind: 'work', lease: id, receipts: receipts.slice(from, from + MOST_RECEIPTS) });
+      const receipts = newestReceipts(this.#receipts, keys, missing);
+      for (let from = 0; from < receipts.length; from += MAX_RECEIPTS_PER_MESSAGE)
+        await client.send({ kind: 'work', lease: id, receipts: receipts.slice(from, from + MAX_RECEIPTS_PER_MESSAGE) });
     }
     const after = await client.mine();
     await this.confirm(

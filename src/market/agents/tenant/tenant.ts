@@ -4,7 +4,7 @@ import { duration } from '../../../util/format.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
 import { formatCredits } from '../../core/ledger/money.ts';
 import { flopPerTokenOf } from '../../core/model/throughput.ts';
-import type { LeaseView, Mine } from '../../server/schema.ts';
+import type { LeaseView, ParticipantView } from '../../server/schema.ts';
 import { BidSelector } from './bid-selector.ts';
 import { HealthReporter } from './health-reporter.ts';
 import { LeaseMonitor } from './lease-monitor.ts';
@@ -12,7 +12,7 @@ import type { TenantOptions } from './options.ts';
 import { Settlement } from './settlement.ts';
 
 /** A summary of a run's leases and their cost. */
-export interface Rented {
+export interface RentalSummary {
   readonly deployment: string;
   readonly leases: readonly Pick<
     LeaseView,
@@ -61,7 +61,7 @@ export class Tenant {
    *
    * @throws HelioError HELIO-7003 if the account has insufficient funds, HELIO-7006 if no offer matches the order
    */
-  async run(): Promise<Rented> {
+  async run(): Promise<RentalSummary> {
     const { client, wants, budgetMicro, signal, say } = this.#options;
     const deployment = (await this.#resumeDeployment()) ?? (await this.#deploy());
     const { sentences } = await client.plan(wants);
@@ -128,7 +128,7 @@ export class Tenant {
     this.#version = mine.version;
   }
 
-  async #follow(deployment: string, mine: Mine): Promise<void> {
+  async #follow(deployment: string, mine: ParticipantView): Promise<void> {
     this.#options.onNews?.(deployment, mine);
     const leases = mine.leases.filter((lease) => lease.deployment === deployment);
     this.#leases = leases;
@@ -195,7 +195,7 @@ export class Tenant {
     if (!isSettled) await this.#tolerateErrors(() => this.#settlement.submitMissingReceipts(deployment));
   }
 
-  async #close(deployment: string): Promise<Rented> {
+  async #close(deployment: string): Promise<RentalSummary> {
     const { client } = this.#options;
     if (!this.#isClosed) await client.send({ kind: 'close-deployment', deployment, because: 'run-is-over' });
     const mine = await client.mine();

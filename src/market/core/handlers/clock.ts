@@ -1,13 +1,13 @@
 /** Timeouts, periodic billing and pruning. */
 
-import { forgetTransfers } from '../ledger/ledger.ts';
+import { pruneTransfers } from '../ledger/ledger.ts';
 import type { Table } from '../ledger/table.ts';
 import { openLeases } from '../matching/capacity.ts';
-import { AUDITED_S } from '../matching/reputation.ts';
+import { AUDIT_VALID_S } from '../matching/reputation.ts';
 import { isStalled } from '../model/health.ts';
 import type { Lease, Market } from '../model/state.ts';
 import { closeBid, closeDeployment, closeLease, closeOrder, settleOrder } from './closing.ts';
-import { type Desk, note } from './context.ts';
+import { type MarketContext, recordEvent } from './context.ts';
 import { payHours } from './escrow.ts';
 import { end } from './payments.ts';
 
@@ -21,13 +21,13 @@ const BILLING_INTERVAL_S = 600;
 const RETENTION_S = 86_400;
 
 /** Applies all timeouts and payments that are due. */
-export function passTime(context: Desk): void {
+export function passTime(context: MarketContext): void {
   const { market, nowS, heardS } = context;
   // Remove the offers of unresponsive providers. A provider that returns publishes its offer again.
   for (const [provider] of [...market.offers.entries()])
     if (heardS(provider) < nowS - market.rules.silentS) {
       market.offers.delete(provider);
-      note(context, 'offer-gone', provider, 'silent');
+      recordEvent(context, 'offer-gone', provider, 'silent');
     }
   for (const bid of market.bids.of('open')) if (bid.validUntilS <= nowS) closeBid(context, bid, 'expired');
   for (const order of [...market.orders.of('open'), ...market.orders.of('active')]) {
@@ -53,7 +53,7 @@ export function passTime(context: Desk): void {
     else if (heardS(deployment.tenant) < nowS - TENANT_TIMEOUT_S) closeDeployment(context, deployment, 'tenant-silent');
 }
 
-function advanceLease(context: Desk, id: string): void {
+function advanceLease(context: MarketContext, id: string): void {
   const { market, nowS, heardS } = context;
   const lease = market.leases.get(id)!;
   if (lease.life.state === 'closed') return;
@@ -75,8 +75,8 @@ const isLate = ({ beganS, life, health }: Lease, nowS: number): boolean =>
   Math.max(beganS, life.sinceS) + JOIN_TIMEOUT_S <= nowS;
 
 /** Prunes objects that were closed long ago, and their dependents. */
-export function tidy({ market, nowS }: Desk): void {
-  forgetTransfers(market, nowS);
+export function pruneClosed({ market, nowS }: MarketContext): void {
+  pruneTransfers(market, nowS);
   const isOld = ({ life }: { readonly life: { readonly state: string; readonly sinceS: number } }): boolean =>
     (life.state === 'closed' || life.state === 'lost') && life.sinceS < nowS - RETENTION_S;
   const prune = <Row extends { readonly life: { readonly state: string; readonly sinceS: number } }>(
@@ -89,7 +89,7 @@ export function tidy({ market, nowS }: Desk): void {
   prune(market.payments, (_, { owedMicro }) => owedMicro > 0);
   prune(market.leases, (id) => has(market.payments.of(id)));
   prune(market.bids);
-  for (const [id, { atS }] of [...market.audits.entries()]) if (atS < nowS - AUDITED_S) market.audits.delete(id);
+  for (const [id, { atS }] of [...market.audits.entries()]) if (atS < nowS - AUDIT_VALID_S) market.audits.delete(id);
   prune(market.orders, (id) => has(market.leases.of(id)));
   prune(market.deployments, (id) => has(market.leases.of(id)) || isNeededByPayment(market, id));
   for (const [id, group] of [...market.groups.entries()])

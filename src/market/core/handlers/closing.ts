@@ -1,6 +1,6 @@
 import { coverage, workingLeases } from '../matching/capacity.ts';
-import { count } from '../matching/reputation.ts';
-import { whoFits } from '../matching/screen.ts';
+import { updateReputation } from '../matching/reputation.ts';
+import { matchingProviders } from '../matching/screen.ts';
 import {
   BID,
   type BidEnd,
@@ -17,14 +17,14 @@ import {
 } from '../model/lifecycles.ts';
 import type { Bid, Deployment, Group, Lease, Order } from '../model/state.ts';
 import { closed, moved } from '../model/transitions.ts';
-import { type Desk, note } from './context.ts';
-import { payHours, returnRest } from './escrow.ts';
+import { type MarketContext, recordEvent } from './context.ts';
+import { payHours, refundEscrow } from './escrow.ts';
 
 /** Cascading closure: a deployment closes its groups, a group its order, and an order its bids and leases. */
 
-export function closeBid(context: Desk, bid: Bid, end: BidEnd): void {
+export function closeBid(context: MarketContext, bid: Bid, end: BidEnd): void {
   context.market.bids.set(bid.id, { ...bid, life: closed(BID, bid.id, bid.life, end, context.nowS) });
-  note(context, 'bid-closed', bid.id, end);
+  recordEvent(context, 'bid-closed', bid.id, end);
 }
 
 /** Close reasons after which the order reopens for a replacement. */
@@ -40,27 +40,27 @@ const MISSED_HEARTBEATS_S = 18;
  * A replacement is based on the tenant's report. It counts against the provider only if the market has also lost
  * contact.
  */
-const hasVanished = ({ heardS, nowS }: Desk, provider: string, end: LeaseEnd): boolean =>
+const hasVanished = ({ heardS, nowS }: MarketContext, provider: string, end: LeaseEnd): boolean =>
   end === 'replaced' && heardS(provider) < nowS - MISSED_HEARTBEATS_S;
 
 /**
  * Whether the closure counts against the provider. If no island of the run ever joined, the run is assumed unreachable.
  */
-const isBroken = (context: Desk, { deployment, provider, life, noticeS }: Lease, end: LeaseEnd): boolean =>
+const isBroken = (context: MarketContext, { deployment, provider, life, noticeS }: Lease, end: LeaseEnd): boolean =>
   (BROKEN.has(end) || hasVanished(context, provider, end) || (end === 'reclaimed' && noticeS < MIN_NOTICE_S)) &&
   // A provider has no obligation while the tenant is overdrawn.
   (life.state === 'active' || end === 'false-work') &&
   (end !== 'never-joined' || context.market.leases.of(deployment).some(({ paidUntilS }) => paidUntilS !== null));
 
-export function closeLease(context: Desk, { id }: Lease, end: LeaseEnd): void {
+export function closeLease(context: MarketContext, { id }: Lease, end: LeaseEnd): void {
   const { market, nowS } = context;
   // Reload the lease: closing another one may have overdrawn the escrow.
   const before = market.leases.get(id)!;
   const lease = payHours(context, before);
   market.leases.set(lease.id, { ...lease, premiumMicro: null, life: closed(LEASE, lease.id, lease.life, end, nowS) });
-  note(context, 'lease-closed', lease.id, end);
+  recordEvent(context, 'lease-closed', lease.id, end);
   const workedS = lease.paidUntilS === null ? 0 : nowS - lease.beganS;
-  count(context, lease.provider, {
+  updateReputation(context, lease.provider, {
     ...(isBroken(context, before, end) ? { broken: 1 } : lease.tokens > 0 ? { kept: 1 } : {}),
     tokens: lease.tokens,
     promisedTokens: lease.tokens > 0 ? workedS * lease.tokensPerS * lease.islands : 0,
@@ -73,35 +73,35 @@ export function closeLease(context: Desk, { id }: Lease, end: LeaseEnd): void {
   else if (order.life.state === 'active' && !hasLeases(context, order)) closeOrder(context, order, 'leases-over');
 }
 
-const hasLeases = ({ market }: Desk, { id }: Order): boolean =>
+const hasLeases = ({ market }: MarketContext, { id }: Order): boolean =>
   market.leases.of(id).some(({ life }) => life.state !== 'closed');
 
 /** Reopens an order for bids, including from providers that appeared while it was full. */
-export function reopen(context: Desk, order: Order): void {
+export function reopen(context: MarketContext, order: Order): void {
   const { market, nowS } = context;
   const group = market.groups.get(order.group)!;
   const bidsUntilS = group.stands ? null : nowS + group.biddingS;
-  const asked = whoFits(market, order.wants, nowS);
+  const asked = matchingProviders(market, order.wants, nowS);
   const life = moved(ORDER, order.id, order.life, 'open', nowS);
   market.orders.set(order.id, { ...order, asked, bidsUntilS, reopenings: (order.reopenings ?? 0) + 1, life });
-  note(context, 'order-open', order.id);
+  recordEvent(context, 'order-open', order.id);
 }
 
 /** Ends bidding if the order has all its islands. */
-export function fill(context: Desk, order: Order): void {
+export function fill(context: MarketContext, order: Order): void {
   if (coverage(workingLeases(context.market, order.id), order.wants.hours).least < order.wants.islands) return;
   settleOrder(context, order);
 }
 
 /** Ends bidding with the current leases, and releases the islands of the losing bids. */
-export function settleOrder(context: Desk, order: Order): void {
+export function settleOrder(context: MarketContext, order: Order): void {
   const { market, nowS } = context;
   market.orders.set(order.id, { ...order, bidsUntilS: null, life: moved(ORDER, order.id, order.life, 'active', nowS) });
-  note(context, 'order-active', order.id);
+  recordEvent(context, 'order-active', order.id);
   for (const bid of market.bids.of(order.id))
     if (bid.life.state === 'open') {
       market.bids.set(bid.id, { ...bid, life: moved(BID, bid.id, bid.life, 'lost', nowS) });
-      note(context, 'bid-lost', bid.id);
+      recordEvent(context, 'bid-lost', bid.id);
     }
 }
 
@@ -114,11 +114,16 @@ const LEASE_END_BY_ORDER_END: Readonly<Record<OrderEnd, LeaseEnd>> = {
 };
 
 /** @param leaseEnd the close reason for the order's leases, if it differs from the default */
-export function closeOrder(context: Desk, order: Order, end: OrderEnd, leaseEnd = LEASE_END_BY_ORDER_END[end]): void {
+export function closeOrder(
+  context: MarketContext,
+  order: Order,
+  end: OrderEnd,
+  leaseEnd = LEASE_END_BY_ORDER_END[end],
+): void {
   const { market, nowS } = context;
   // Close the order first, so that closing its leases does not reopen it.
   market.orders.set(order.id, { ...order, bidsUntilS: null, life: closed(ORDER, order.id, order.life, end, nowS) });
-  note(context, 'order-closed', order.id, end);
+  recordEvent(context, 'order-closed', order.id, end);
   for (const bid of market.bids.of(order.id)) if (bid.life.state === 'open') closeBid(context, bid, 'order-closed');
   for (const lease of market.leases.of(order.id))
     if (lease.life.state !== 'closed') closeLease(context, lease, leaseEnd);
@@ -127,13 +132,13 @@ export function closeOrder(context: Desk, order: Order, end: OrderEnd, leaseEnd 
   if (end === 'not-filled' || end === 'hours-over' || end === 'leases-over') closeGroup(context, group, end);
 }
 
-export const orderOf = ({ market }: Desk, { id }: Group): Order | undefined =>
+export const orderOf = ({ market }: MarketContext, { id }: Group): Order | undefined =>
   market.orders.of(id).find(({ life }) => life.state !== 'closed');
 
-export function closeGroup(context: Desk, group: Group, end: GroupEnd, leaseEnd?: LeaseEnd): void {
+export function closeGroup(context: MarketContext, group: Group, end: GroupEnd, leaseEnd?: LeaseEnd): void {
   const { market, nowS } = context;
   market.groups.set(group.id, { ...group, life: closed(GROUP, group.id, group.life, end, nowS) });
-  note(context, 'group-closed', group.id, end);
+  recordEvent(context, 'group-closed', group.id, end);
   const order = orderOf(context, group);
   if (order !== undefined) closeOrder(context, order, 'group-closed', leaseEnd);
   const deployment = market.deployments.get(group.deployment)!;
@@ -150,11 +155,11 @@ const LEASE_END_BY_DEPLOYMENT_END: Readonly<Record<DeploymentEnd, LeaseEnd>> = {
   'tenant-silent': 'tenant-silent',
 };
 
-export function closeDeployment(context: Desk, { id }: Deployment, end: DeploymentEnd): void {
+export function closeDeployment(context: MarketContext, { id }: Deployment, end: DeploymentEnd): void {
   const { market, nowS } = context;
   const now = (): Deployment => market.deployments.get(id)!;
   market.deployments.set(id, { ...now(), life: closed(DEPLOYMENT, id, now().life, end, nowS) });
-  note(context, 'deployment-closed', id, end);
+  recordEvent(context, 'deployment-closed', id, end);
   for (const group of market.groups.of(id))
     if (group.life.state !== 'closed')
       closeGroup(context, group, 'deployment-closed', LEASE_END_BY_DEPLOYMENT_END[end]);
@@ -163,6 +168,6 @@ export function closeDeployment(context: Desk, { id }: Deployment, end: Deployme
     closesAtS: null,
     escrow: closed(ESCROW, id, now().escrow, 'deployment-closed', nowS),
   });
-  if (end === 'overdrawn') count(context, now().tenant, { wronged: 1 });
-  returnRest(context, now(), 'closed');
+  if (end === 'overdrawn') updateReputation(context, now().tenant, { wronged: 1 });
+  refundEscrow(context, now(), 'closed');
 }

@@ -1,11 +1,11 @@
 import { HelioError } from '../../../util/errors.ts';
 import type { JournalEvent } from '../ledger/journal.ts';
-import { type Entered, type Entry, enter } from '../ledger/ledger.ts';
+import { type Entry, enter, type JournaledEntry } from '../ledger/ledger.ts';
 import type { Table } from '../ledger/table.ts';
 import type { Market } from '../model/state.ts';
 
 /** The state and outputs of one command while it executes. */
-export interface Desk {
+export interface MarketContext {
   readonly market: Market;
   /** The command's id. Created objects are named after it, which makes commands idempotent. */
   readonly id: string;
@@ -15,7 +15,7 @@ export interface Desk {
   /** The time of a participant's last heartbeat. */
   readonly heardS: (provider: string) => number;
   readonly events: JournalEvent[];
-  readonly entries: Entered[];
+  readonly entries: JournaledEntry[];
 }
 
 /**
@@ -23,12 +23,12 @@ export interface Desk {
  *
  * @throws HelioError like {@link enter}
  */
-export function book(context: Desk, entry: Entry): void {
+export function recordEntry(context: MarketContext, entry: Entry): void {
   const entered = enter(context.market, entry, context.nowS);
   if (entered !== undefined) context.entries.push(entered);
 }
 
-export function note(context: Desk, kind: string, id: string, reason?: string): void {
+export function recordEvent(context: MarketContext, kind: string, id: string, reason?: string): void {
   context.events.push(reason === undefined ? { kind, id } : { kind, id, reason });
 }
 
@@ -38,7 +38,7 @@ export function note(context: Desk, kind: string, id: string, reason?: string): 
  * @throws HelioError HELIO-7005 if it is missing or belongs to someone else; the error does not reveal which
  */
 export function ownRow<Row extends object>(
-  context: Desk,
+  context: MarketContext,
   table: Table<Row>,
   name: string,
   id: string,

@@ -6,7 +6,7 @@ import { costMicro } from '../ledger/money.ts';
 import { ESCROW, GROUP, LEASE } from '../model/lifecycles.ts';
 import { type Deployment, type Lease, owedBy, type Payment } from '../model/state.ts';
 import { moved } from '../model/transitions.ts';
-import { book, type Desk, note } from './context.ts';
+import { type MarketContext, recordEntry, recordEvent } from './context.ts';
 
 /** How long an overdrawn deployment waits for credits, if its tenant chose to pause. */
 const PAUSE_S = 3_600;
@@ -15,7 +15,7 @@ const PAUSE_S = 3_600;
  * Applies incoming funds: pays the recipient's debts, and resumes overdrawn deployments. The loop also visits the
  * entries that it appends, since their recipients may have debts too.
  */
-export function useWhatCameIn(context: Desk): void {
+export function settleIncomingFunds(context: MarketContext): void {
   for (const { kind, from, to } of context.entries) {
     if (kind === 'pend') continue;
     const [, what, whose = ''] = /^(funds|escrow|claim):(.+)$/.exec(kind === 'void' ? from : to) ?? [];
@@ -26,7 +26,7 @@ export function useWhatCameIn(context: Desk): void {
 }
 
 /** Pays a tenant's debts to providers, oldest first, as far as its funds allow. */
-function settleDebts(context: Desk, tenant: string): void {
+function settleDebts(context: MarketContext, tenant: string): void {
   const { market } = context;
   if (accountOf(market, debtOf(tenant)).balanceMicro === 0) return;
   const owed = market.payments.of(owedBy(tenant)).toSorted((a, b) => a.life.sinceS - b.life.sinceS);
@@ -37,15 +37,29 @@ function settleDebts(context: Desk, tenant: string): void {
     const id = `${payment.id}:${payment.owedMicro}`;
     const { provider } = payment;
     const what = `what ${payment.lease} still had to get`;
-    book(context, { kind: 'pay', id: `settle:${id}`, from: fundsOf(tenant), to: fundsOf(provider), amountMicro, what });
-    book(context, { kind: 'pay', id: `settled:${id}`, from: claimOf(provider), to: debtOf(tenant), amountMicro, what });
+    recordEntry(context, {
+      kind: 'pay',
+      id: `settle:${id}`,
+      from: fundsOf(tenant),
+      to: fundsOf(provider),
+      amountMicro,
+      what,
+    });
+    recordEntry(context, {
+      kind: 'pay',
+      id: `settled:${id}`,
+      from: claimOf(provider),
+      to: debtOf(tenant),
+      amountMicro,
+      what,
+    });
     takeFee(context, payment, amountMicro, id);
     market.payments.set(payment.id, { ...payment, owedMicro: payment.owedMicro - amountMicro });
   }
 }
 
 /** Marks a deployment as overdrawn. Its leases pause until credits are added or it times out. */
-export function overdraw(context: Desk, id: string): void {
+export function overdraw(context: MarketContext, id: string): void {
   const { market, nowS } = context;
   const deployment = market.deployments.get(id)!;
   if (deployment.escrow.state !== 'open') return;
@@ -56,11 +70,11 @@ export function overdraw(context: Desk, id: string): void {
     closesAtS,
   });
   moveLeases(context, deployment, 'active', 'insufficient-funds');
-  note(context, 'deployment-overdrawn', id);
+  recordEvent(context, 'deployment-overdrawn', id);
 }
 
 /** Resumes an overdrawn deployment after a deposit. */
-function refill(context: Desk, id: string): void {
+function refill(context: MarketContext, id: string): void {
   const { market, nowS } = context;
   const deployment = market.deployments.get(id);
   if (deployment?.escrow.state !== 'overdrawn') return;
@@ -70,11 +84,11 @@ function refill(context: Desk, id: string): void {
     closesAtS: null,
   });
   moveLeases(context, deployment, 'insufficient-funds', 'active');
-  note(context, 'deployment-refilled', id);
+  recordEvent(context, 'deployment-refilled', id);
 }
 
 function moveLeases(
-  context: Desk,
+  context: MarketContext,
   { id }: Deployment,
   from: Lease['life']['state'],
   to: 'active' | 'insufficient-funds',
@@ -99,11 +113,11 @@ function moveLeases(
  *
  * @param because makes the id of each refund unique
  */
-export function returnRest(context: Desk, { id, tenant, life }: Deployment, because: string): void {
+export function refundEscrow(context: MarketContext, { id, tenant, life }: Deployment, because: string): void {
   const amountMicro = availableMicro(context.market, escrowOf(id));
   if (life.state !== 'closed' || amountMicro === 0) return;
   const what = 'what was left of a deployment';
-  book(context, {
+  recordEntry(context, {
     kind: 'pay',
     id: `rest:${id}:${because}`,
     from: escrowOf(id),
@@ -120,7 +134,7 @@ export function returnRest(context: Desk, { id, tenant, life }: Deployment, beca
 const MAX_BILLED_S = 86_400;
 
 /** Bills a lease's fixed hourly price up to its provider's last heartbeat. */
-export function payHours(context: Desk, lease: Lease): Lease {
+export function payHours(context: MarketContext, lease: Lease): Lease {
   const { market, nowS, heardS } = context;
   const longestS = (lease.paidUntilS ?? nowS) + MAX_BILLED_S;
   const untilS = Math.min(nowS, heardS(lease.provider), lease.hours?.untilS ?? nowS, longestS);
@@ -132,7 +146,7 @@ export function payHours(context: Desk, lease: Lease): Lease {
   if (amountMicro > 0) {
     const to = fundsOf(lease.provider);
     const what = `hours of ${lease.id}`;
-    book(context, {
+    recordEntry(context, {
       kind: 'pay',
       id: `hours:${lease.id}:${untilS}`,
       from: escrowOf(lease.deployment),
@@ -151,14 +165,14 @@ export function payHours(context: Desk, lease: Lease): Lease {
 }
 
 /** Hourly charges cannot be disputed, so a shortfall becomes a debt immediately. */
-function oweHours(context: Desk, lease: Lease, shortMicro: number): void {
+function oweHours(context: MarketContext, lease: Lease, shortMicro: number): void {
   const { market, nowS } = context;
   const { tenant, provider } = lease;
   const id = `${lease.id}.${lease.payments + 1}`;
   const owedMicro = cappedDebt(context, lease, shortMicro);
   if (owedMicro === 0) return;
   const what = `hours of ${lease.id}`;
-  book(context, {
+  recordEntry(context, {
     kind: 'pay',
     id: `owed:${id}`,
     from: debtOf(tenant),
@@ -172,14 +186,18 @@ function oweHours(context: Desk, lease: Lease, shortMicro: number): void {
 }
 
 /** Caps a new debt to the safe integer range. At extreme prices an overflow would keep every payment from closing. */
-function cappedDebt({ market }: Desk, { tenant, provider }: Lease, amountMicro: number): number {
+function cappedDebt({ market }: MarketContext, { tenant, provider }: Lease, amountMicro: number): number {
   const known = [tenant, provider].map((key) =>
     market.payments.of(key).reduce((sum, { owedMicro }) => sum + owedMicro, 0),
   );
   return Math.max(0, Math.min(amountMicro, Number.MAX_SAFE_INTEGER - Math.max(...known)));
 }
 
-const paymentOf = ({ market, nowS }: Desk, { id: lease, deployment, tenant, provider }: Lease, id: string) => ({
+const paymentOf = (
+  { market, nowS }: MarketContext,
+  { id: lease, deployment, tenant, provider }: Lease,
+  id: string,
+) => ({
   id,
   lease,
   deployment,
@@ -192,7 +210,7 @@ const paymentOf = ({ market, nowS }: Desk, { id: lease, deployment, tenant, prov
 });
 
 /** Creates a pending payment, which holds the cost of work until it is confirmed. */
-export function hold(context: Desk, lease: Lease, dueMicro: number, upToTokens: number): void {
+export function hold(context: MarketContext, lease: Lease, dueMicro: number, upToTokens: number): void {
   const { market, nowS } = context;
   const { id: leaseId, deployment, tenant, provider } = lease;
   const id = `${leaseId}.${lease.payments + 1}`;
@@ -201,7 +219,7 @@ export function hold(context: Desk, lease: Lease, dueMicro: number, upToTokens: 
   const owedMicro = shortMicro === 0 ? 0 : cappedDebt(context, lease, shortMicro);
   const what = `work of ${leaseId}`;
   if (coveredMicro > 0)
-    book(context, {
+    recordEntry(context, {
       kind: 'pend',
       id: `work:${id}`,
       from: escrowOf(deployment),
@@ -210,7 +228,7 @@ export function hold(context: Desk, lease: Lease, dueMicro: number, upToTokens: 
       what,
     });
   if (owedMicro > 0)
-    book(context, {
+    recordEntry(context, {
       kind: 'pend',
       id: `owed:${id}`,
       from: debtOf(tenant),
@@ -226,23 +244,23 @@ export function hold(context: Desk, lease: Lease, dueMicro: number, upToTokens: 
     life: { state: 'pending', sinceS: nowS },
   });
   market.leases.set(leaseId, { ...lease, payments: lease.payments + 1, billedMicro: lease.billedMicro + dueMicro });
-  note(context, 'payment-held', id);
+  recordEvent(context, 'payment-held', id);
   if (shortMicro > 0) overdraw(context, deployment);
 }
 
 /** Posts or voids the pending transfers of a payment. */
-export function release(context: Desk, payment: Payment, isPaid: boolean): void {
+export function release(context: MarketContext, payment: Payment, isPaid: boolean): void {
   const { id, coveredMicro, owedMicro } = payment;
   const kind = isPaid ? 'post' : 'void';
-  if (coveredMicro > 0) book(context, { kind, id: `work:${id}`, amountMicro: coveredMicro });
-  if (owedMicro > 0) book(context, { kind, id: `owed:${id}`, amountMicro: owedMicro });
+  if (coveredMicro > 0) recordEntry(context, { kind, id: `work:${id}`, amountMicro: coveredMicro });
+  if (owedMicro > 0) recordEntry(context, { kind, id: `owed:${id}`, amountMicro: owedMicro });
   if (isPaid) takeFee(context, payment, coveredMicro, id);
 }
 
 /** @param part makes the transfer id unique within a payment */
-function takeFee(context: Desk, { id, provider }: Payment, paidMicro: number, part: string): void {
+function takeFee(context: MarketContext, { id, provider }: Payment, paidMicro: number, part: string): void {
   const amountMicro = costMicro(paidMicro, context.market.rules.feePermille, 1_000);
   if (amountMicro === 0) return;
   const what = `the market's share of ${id}`;
-  book(context, { kind: 'pay', id: `fee:${part}`, from: fundsOf(provider), to: FEES, amountMicro, what });
+  recordEntry(context, { kind: 'pay', id: `fee:${part}`, from: fundsOf(provider), to: FEES, amountMicro, what });
 }

@@ -3,21 +3,28 @@ import { fundsOf, OUTSIDE } from '../ledger/accounts.ts';
 import { availableMicro } from '../ledger/ledger.ts';
 import { formatCredits } from '../ledger/money.ts';
 import type { CommandOf } from '../model/commands.ts';
-import { impossible } from '../model/transitions.ts';
-import { book, type Desk, note } from './context.ts';
-import { AFTERWARDS_S } from './payments.ts';
+import { invalidState } from '../model/transitions.ts';
+import { type MarketContext, recordEntry, recordEvent } from './context.ts';
+import { LATE_RECEIPTS_S } from './payments.ts';
 
 /** Top-ups and payouts. The operator confirms each one after the real payment. */
 
-export function topUp(context: Desk, { account, amountMicro, reference }: CommandOf<'top-up'>): string {
+export function topUp(context: MarketContext, { account, amountMicro, reference }: CommandOf<'top-up'>): string {
   // The reference makes a top-up idempotent.
   const id = `top-up:${reference}`;
-  book(context, { kind: 'pay', id, from: OUTSIDE, to: fundsOf(account), amountMicro, what: `paid in: ${reference}` });
+  recordEntry(context, {
+    kind: 'pay',
+    id,
+    from: OUTSIDE,
+    to: fundsOf(account),
+    amountMicro,
+    what: `paid in: ${reference}`,
+  });
   return id;
 }
 
 /** Holds the amount until the operator confirms the payout. */
-export function payout(context: Desk, { amountMicro, to }: CommandOf<'payout'>): string {
+export function payout(context: MarketContext, { amountMicro, to }: CommandOf<'payout'>): string {
   const { market, id, nowS } = context;
   const key = context.by!;
   // Idempotent, even after the payout has completed.
@@ -31,23 +38,30 @@ export function payout(context: Desk, { amountMicro, to }: CommandOf<'payout'>):
     );
   const last = market.leases
     .of(key)
-    .find(({ tenant, life }) => tenant === key && life.state === 'closed' && life.sinceS + AFTERWARDS_S > nowS);
+    .find(({ tenant, life }) => tenant === key && life.state === 'closed' && life.sinceS + LATE_RECEIPTS_S > nowS);
   if (last !== undefined)
-    throw impossible(
-      `Your lease ${last.id} ended less than ${AFTERWARDS_S / 60} minutes ago, and its provider may still submit work.`,
-      `Ask again in ${Math.ceil((last.life.sinceS + AFTERWARDS_S - nowS) / 60)} minutes.`,
+    throw invalidState(
+      `Your lease ${last.id} ended less than ${LATE_RECEIPTS_S / 60} minutes ago, and its provider may still submit work.`,
+      `Ask again in ${Math.ceil((last.life.sinceS + LATE_RECEIPTS_S - nowS) / 60)} minutes.`,
     );
-  book(context, { kind: 'pend', id: `payout:${id}`, from: fundsOf(key), to: OUTSIDE, amountMicro, what: 'paid out' });
+  recordEntry(context, {
+    kind: 'pend',
+    id: `payout:${id}`,
+    from: fundsOf(key),
+    to: OUTSIDE,
+    amountMicro,
+    what: 'paid out',
+  });
   market.payouts.set(id, { id, key, amountMicro, to, askedS: nowS });
-  note(context, 'payout-asked', id);
+  recordEvent(context, 'payout-asked', id);
   return id;
 }
 
-export function endPayout(context: Desk, { payout: id, paid }: CommandOf<'end-payout'>): string {
+export function endPayout(context: MarketContext, { payout: id, paid }: CommandOf<'end-payout'>): string {
   const asked = context.market.payouts.get(id);
-  if (asked === undefined) throw impossible(`There is no pending payout ${id}.`, 'See `heliotrope ledger payouts`.');
-  book(context, { kind: paid ? 'post' : 'void', id: `payout:${id}`, amountMicro: asked.amountMicro });
+  if (asked === undefined) throw invalidState(`There is no pending payout ${id}.`, 'See `heliotrope ledger payouts`.');
+  recordEntry(context, { kind: paid ? 'post' : 'void', id: `payout:${id}`, amountMicro: asked.amountMicro });
   context.market.payouts.delete(id);
-  note(context, 'payout-ended', id, paid ? 'paid' : 'refused');
+  recordEvent(context, 'payout-ended', id, paid ? 'paid' : 'refused');
   return id;
 }

@@ -1,40 +1,40 @@
-import { count } from '../matching/reputation.ts';
+import { updateReputation } from '../matching/reputation.ts';
 import type { CommandOf } from '../model/commands.ts';
 import { PAYMENT, type PaymentEnd } from '../model/lifecycles.ts';
 import type { GenuineReceipt, LeasedIsland, Market, Objection, Payment } from '../model/state.ts';
-import { closed, impossible, moved } from '../model/transitions.ts';
+import { closed, invalidState, moved } from '../model/transitions.ts';
 import { countedTokens, totalCostMicro } from './billing.ts';
-import { type Desk, note, ownRow } from './context.ts';
-import { hold, release, returnRest } from './escrow.ts';
+import { type MarketContext, ownRow, recordEvent } from './context.ts';
+import { hold, refundEscrow, release } from './escrow.ts';
 
 /** How long after a lease closes its receipts are still accepted, for updates that were in flight. */
-export const AFTERWARDS_S = 1_800;
+export const LATE_RECEIPTS_S = 1_800;
 /** Allowed clock skew between tenant, provider and market. */
 export const SKEW_S = 300;
 
 /** Counts the tokens in receipts from either party, and holds their cost. Duplicate receipts are ignored. */
 export function work(
-  context: Desk,
+  context: MarketContext,
   { lease: id, idleS }: CommandOf<'work'>,
   receipts: readonly GenuineReceipt[],
 ): string {
   const { market, nowS } = context;
   const lease = ownRow(context, market.leases, 'lease', id, ({ provider, tenant }) => [provider, tenant]);
-  if (lease.life.state === 'closed' && lease.life.sinceS + AFTERWARDS_S < nowS)
-    throw impossible(
-      `The lease ${id} was closed more than ${AFTERWARDS_S / 60} minutes ago.`,
+  if (lease.life.state === 'closed' && lease.life.sinceS + LATE_RECEIPTS_S < nowS)
+    throw invalidState(
+      `The lease ${id} was closed more than ${LATE_RECEIPTS_S / 60} minutes ago.`,
       'Receipts must be submitted within that time.',
     );
   // Count in merge order: a fragment's older receipts are ignored after a newer one.
   for (const receipt of receipts.toSorted((a, b) => a.merged - b.merged)) {
     const island = market.islands.get(islandId(id, receipt.key));
     if (island === undefined)
-      throw impossible(
+      throw invalidState(
         `The island ${receipt.key} is not registered for the lease ${id}.`,
         'Register it with the `islands` command first.',
       );
     if (receipt.run !== lease.run.id)
-      throw impossible(
+      throw invalidState(
         `A receipt is for run ${receipt.run}, but the lease is for run ${lease.run.id}.`,
         "Submit only receipts of the lease's run.",
       );
@@ -84,47 +84,47 @@ function withReceipt(island: LeasedIsland, { fragment, merged, tokens }: Genuine
 const tokensOf = ({ fragments }: LeasedIsland): number =>
   fragments.reduce((most, { tokens }) => Math.max(most, tokens), 0);
 
-export const pay = (context: Desk, payment: Payment): void => end(context, payment, 'paid');
+export const pay = (context: MarketContext, payment: Payment): void => end(context, payment, 'paid');
 
-export function end(context: Desk, payment: Payment, how: PaymentEnd): void {
+export function end(context: MarketContext, payment: Payment, how: PaymentEnd): void {
   const { market, nowS } = context;
   release(context, payment, how === 'paid');
   const life = closed(PAYMENT, payment.id, payment.life, how, nowS);
   market.payments.set(payment.id, { ...payment, life, owedMicro: how === 'paid' ? payment.owedMicro : 0 });
-  note(context, 'payment-closed', payment.id, how);
+  recordEvent(context, 'payment-closed', payment.id, how);
   const deployment = market.deployments.get(payment.deployment);
-  if (deployment !== undefined) returnRest(context, deployment, payment.id);
+  if (deployment !== undefined) refundEscrow(context, deployment, payment.id);
 }
 
 /** Marks a payment as objected. It is voided unless the provider disputes it and the operator agrees. */
-export function objectTo(context: Desk, payment: Payment, objection: Objection): void {
+export function objectTo(context: MarketContext, payment: Payment, objection: Objection): void {
   const { market, nowS } = context;
   const life = moved(PAYMENT, payment.id, payment.life, 'objected', nowS);
   const dueAtS = nowS + market.rules.disputeS;
   market.payments.set(payment.id, { ...payment, life, dueAtS, objection });
-  note(context, 'payment-objected', payment.id, objection.check);
+  recordEvent(context, 'payment-objected', payment.id, objection.check);
 }
 
-export function dispute(context: Desk, { payment: id, answer }: CommandOf<'dispute'>): string {
+export function dispute(context: MarketContext, { payment: id, answer }: CommandOf<'dispute'>): string {
   const { market, nowS } = context;
   const payment = ownRow(context, market.payments, 'payment', id, ({ provider }) => [provider]);
   market.payments.set(id, { ...payment, answer, life: moved(PAYMENT, id, payment.life, 'disputed', nowS) });
-  note(context, 'payment-disputed', id);
+  recordEvent(context, 'payment-disputed', id);
   return id;
 }
 
 /** Applies the operator's decision on a dispute, and updates both reputations. */
-export function decide(context: Desk, { payment: id, paid }: CommandOf<'decide'>): string {
+export function decide(context: MarketContext, { payment: id, paid }: CommandOf<'decide'>): string {
   const payment = context.market.payments.get(id);
   if (payment?.life.state !== 'disputed' && payment?.life.state !== 'objected')
-    throw impossible(`There is no dispute about a payment ${id}.`, 'See `heliotrope ledger disputes`.');
+    throw invalidState(`There is no dispute about a payment ${id}.`, 'See `heliotrope ledger disputes`.');
   end(context, payment, paid ? 'paid' : 'decided-against');
   // The rejection counted as one broken lease, however many payments it had. Undo that once.
   const lease = context.market.leases.get(payment.lease);
   if (paid && lease?.rejected !== undefined) {
     context.market.leases.set(lease.id, { ...lease, rejected: undefined });
-    count(context, payment.tenant, { wronged: 1 });
-    count(context, payment.provider, { broken: -1, kept: 1 });
+    updateReputation(context, payment.tenant, { wronged: 1 });
+    updateReputation(context, payment.provider, { broken: -1, kept: 1 });
   }
   return id;
 }

@@ -2,16 +2,16 @@
 
 import { HelioError } from '../../../util/errors.ts';
 import { formatCredits } from '../ledger/money.ts';
-import { MOST_OWN_BIDS, perHourMicroOf } from '../matching/bidding.ts';
+import { MAX_BIDS_PER_PROVIDER, perHourMicroOf } from '../matching/bidding.ts';
 import { freeIslandsOf } from '../matching/capacity.ts';
 import { isCheap, screen } from '../matching/screen.ts';
 import type { CommandOf } from '../model/commands.ts';
 import { LEASE } from '../model/lifecycles.ts';
 import type { Order } from '../model/state.ts';
 import { type Hours, isWithin, perMTokensMicro } from '../model/terms.ts';
-import { impossible, moved } from '../model/transitions.ts';
+import { invalidState, moved } from '../model/transitions.ts';
 import { closeBid, closeLease } from './closing.ts';
-import { type Desk, note, ownRow } from './context.ts';
+import { type MarketContext, ownRow, recordEvent } from './context.ts';
 import { islandId } from './payments.ts';
 
 /** Maximum open bids per order. */
@@ -19,17 +19,17 @@ const MAX_BIDS = 1_000;
 
 const providerOf = ({ provider }: { readonly provider: string }): readonly string[] => [provider];
 
-export function offer(context: Desk, { offer: terms }: CommandOf<'offer'>): string {
+export function offer(context: MarketContext, { offer: terms }: CommandOf<'offer'>): string {
   const { market, nowS } = context;
   const provider = context.by!;
   if (terms === null) {
     for (const bid of market.bids.of(provider)) if (bid.life.state === 'open') closeBid(context, bid, 'withdrawn');
     market.offers.delete(provider);
-    note(context, 'offer-gone', provider);
+    recordEvent(context, 'offer-gone', provider);
     return provider;
   }
   const made = { provider, terms, updatedS: nowS };
-  if (market.offers.get(provider) === undefined) note(context, 'offer-made', provider);
+  if (market.offers.get(provider) === undefined) recordEvent(context, 'offer-made', provider);
   market.offers.set(provider, made);
   // Invite the provider to all open orders that its offer matches.
   for (const order of market.orders.of('open'))
@@ -38,36 +38,36 @@ export function offer(context: Desk, { offer: terms }: CommandOf<'offer'>): stri
   return provider;
 }
 
-export function bid(context: Desk, { bid: terms }: CommandOf<'bid'>): string {
+export function bid(context: MarketContext, { bid: terms }: CommandOf<'bid'>): string {
   const { market, id, nowS } = context;
   const provider = context.by!;
   if (market.bids.get(id) !== undefined) return id;
   const order = market.orders.get(terms.order);
   if (order?.life.state !== 'open')
-    throw impossible(
+    throw invalidState(
       `The order ${terms.order} takes no bids${order === undefined ? '' : `: it is ${order.life.state}`}.`,
       'List open orders with `heliotrope market orders`.',
     );
   if (order.tenant === provider)
-    throw impossible('You cannot bid on your own order.', 'Join the run directly with `heliotrope join`.');
+    throw invalidState('You cannot bid on your own order.', 'Join the run directly with `heliotrope join`.');
   const hours = hoursOf(order, terms.hours);
   requireFit(context, order, terms);
   const free = freeIslandsOf(context, provider, hours);
   if (terms.islands > free)
-    throw impossible(
+    throw invalidState(
       `The bid is for ${terms.islands} islands, but you have ${Math.max(0, free)} free in these hours.`,
       'Withdraw another bid, or offer more islands.',
     );
   // Count only open bids: an order may stay open for weeks.
   const others = market.bids.of(order.id).filter(({ life }) => life.state === 'open');
-  if (others.length >= MAX_BIDS || others.filter((each) => each.provider === provider).length >= MOST_OWN_BIDS)
-    throw impossible(
-      `The order ${order.id} has ${others.length} bids; the limit is ${MAX_BIDS} in total and ${MOST_OWN_BIDS} per provider.`,
+  if (others.length >= MAX_BIDS || others.filter((each) => each.provider === provider).length >= MAX_BIDS_PER_PROVIDER)
+    throw invalidState(
+      `The order ${order.id} has ${others.length} bids; the limit is ${MAX_BIDS} in total and ${MAX_BIDS_PER_PROVIDER} per provider.`,
       'Wait until some have expired.',
     );
   const life = { state: 'open', sinceS: nowS } as const;
   market.bids.set(id, { id, provider, tenant: order.tenant, terms, hours, validUntilS: nowS + terms.validS, life });
-  note(context, 'bid-made', id);
+  recordEvent(context, 'bid-made', id);
   return id;
 }
 
@@ -75,16 +75,16 @@ export function bid(context: Desk, { bid: terms }: CommandOf<'bid'>): string {
 function hoursOf({ id, wants }: Order, hours: Hours | undefined): Hours | undefined {
   if (hours === undefined) return wants.hours;
   if (wants.hours === undefined || isWithin(hours, wants.hours)) return hours;
-  throw impossible(
+  throw invalidState(
     `The hours of the bid are not within those of the order ${id}.`,
     'Bid only for the requested hours.',
   );
 }
 
-function requireFit(context: Desk, { id, wants }: Order, terms: CommandOf<'bid'>['bid']): void {
+function requireFit(context: MarketContext, { id, wants }: Order, terms: CommandOf<'bid'>['bid']): void {
   const made = context.market.offers.get(context.by!);
   if (made === undefined)
-    throw impossible('You have no offer on this market.', 'Make one: `heliotrope provide --market URL`.');
+    throw invalidState('You have no offer on this market.', 'Make one: `heliotrope provide --market URL`.');
   // Price, carbon and hours are checked against the bid instead.
   const fails = screen(context.market, made, wants, context.nowS).fails.filter(
     (each) => !['price', 'carbon', 'hours'].includes(each),
@@ -115,18 +115,18 @@ function requireFit(context: Desk, { id, wants }: Order, terms: CommandOf<'bid'>
     );
 }
 
-export function withdraw(context: Desk, { bid: id }: CommandOf<'withdraw'>): string {
+export function withdraw(context: MarketContext, { bid: id }: CommandOf<'withdraw'>): string {
   const made = ownRow(context, context.market.bids, 'bid', id, providerOf);
-  if (made.life.state !== 'open') throw impossible(`The bid ${id} is ${made.life.state}.`, 'Nothing was changed.');
+  if (made.life.state !== 'open') throw invalidState(`The bid ${id} is ${made.life.state}.`, 'Nothing was changed.');
   closeBid(context, made, 'withdrawn');
   return id;
 }
 
 /** Registers a lease's islands. The server has already verified their signatures. */
-export function islands(context: Desk, { lease: id, islands: named }: CommandOf<'islands'>): string {
+export function islands(context: MarketContext, { lease: id, islands: named }: CommandOf<'islands'>): string {
   const { market, nowS } = context;
   const lease = ownRow(context, market.leases, 'lease', id, providerOf);
-  if (lease.life.state === 'closed') throw impossible(`The lease ${id} is closed.`, 'Nothing was changed.');
+  if (lease.life.state === 'closed') throw invalidState(`The lease ${id} is closed.`, 'Nothing was changed.');
   const known = new Set(market.islands.of(id).map(({ key }) => key));
   for (const { key } of named) {
     if (known.has(key)) continue;
@@ -134,7 +134,7 @@ export function islands(context: Desk, { lease: id, islands: named }: CommandOf<
     const elsewhere = market.islands.of(key);
     const other = elsewhere.find(({ lease: where }) => (market.leases.get(where)?.life.state ?? 'closed') !== 'closed');
     if (other !== undefined)
-      throw impossible(
+      throw invalidState(
         `The island ${key} is already registered for the lease ${other.lease}.`,
         'Use a separate island key for each lease.',
       );
@@ -148,28 +148,28 @@ export function islands(context: Desk, { lease: id, islands: named }: CommandOf<
     market.islands.set(islandId(id, key), { key, lease: id, run: lease.run.id, fragments: newest });
   }
   if (known.size > 4 * lease.islands)
-    throw impossible(
+    throw invalidState(
       `The lease ${id} is for ${lease.islands} islands, but ${known.size} keys were registered.`,
       "Reuse each island's key across restarts.",
     );
   market.leases.set(id, { ...lease, paidUntilS: lease.paidUntilS ?? Math.max(nowS, lease.beganS) });
-  note(context, 'lease-joined', id);
+  recordEvent(context, 'lease-joined', id);
   return id;
 }
 
 /** Gives notice on a lease. Its islands train, and are paid, until the notice period ends. */
-export function reclaim(context: Desk, { lease: id }: CommandOf<'reclaim'>): string {
+export function reclaim(context: MarketContext, { lease: id }: CommandOf<'reclaim'>): string {
   const lease = ownRow(context, context.market.leases, 'lease', id, providerOf);
   if (lease.life.state === 'closed') moved(LEASE, id, lease.life, 'active', context.nowS);
   if (lease.reclaimedAtS !== null) return id;
   // A lease that is about to end is no longer for sale.
   context.market.leases.set(id, { ...lease, reclaimedAtS: context.nowS + lease.noticeS, premiumMicro: null });
-  note(context, 'lease-reclaimed', id);
+  recordEvent(context, 'lease-reclaimed', id);
   return id;
 }
 
 /** Closes a lease on behalf of its tenant or its provider. */
-export function endLease(context: Desk, { lease: id }: CommandOf<'close-lease'>): string {
+export function endLease(context: MarketContext, { lease: id }: CommandOf<'close-lease'>): string {
   const lease = ownRow(context, context.market.leases, 'lease', id, ({ tenant, provider }) => [tenant, provider]);
   closeLease(context, lease, context.by === lease.tenant ? 'closed-by-tenant' : 'closed-by-provider');
   return id;

@@ -3,21 +3,24 @@
 import { escrowOf, fundsOf } from '../ledger/accounts.ts';
 import { availableMicro } from '../ledger/ledger.ts';
 import { formatCredits } from '../ledger/money.ts';
-import { roomOf } from '../matching/capacity.ts';
-import { whoFits } from '../matching/screen.ts';
+import { orderCapacity } from '../matching/capacity.ts';
+import { matchingProviders } from '../matching/screen.ts';
 import type { CommandOf } from '../model/commands.ts';
 import { BID, GROUP, LEASE } from '../model/lifecycles.ts';
 import type { Group, Lease } from '../model/state.ts';
 import { isWithin, overlap } from '../model/terms.ts';
-import { hoursOver, impossible, moved } from '../model/transitions.ts';
+import { hoursOver, invalidState, moved } from '../model/transitions.ts';
 import { closeDeployment, closeGroup, closeLease, closeOrder, fill, orderOf, settleOrder } from './closing.ts';
-import { book, type Desk, note, ownRow } from './context.ts';
+import { type MarketContext, ownRow, recordEntry, recordEvent } from './context.ts';
 import { pay } from './payments.ts';
 import { replaceStalled } from './replacement.ts';
 
 const tenantOf = ({ tenant }: { readonly tenant: string }): readonly string[] => [tenant];
 
-export function deploy(context: Desk, { run, depositMicro, whenOverdrawn, groups }: CommandOf<'deploy'>): string {
+export function deploy(
+  context: MarketContext,
+  { run, depositMicro, whenOverdrawn, groups }: CommandOf<'deploy'>,
+): string {
   const { market, id, nowS } = context;
   const tenant = context.by!;
   if (market.deployments.get(id) !== undefined) return id;
@@ -32,7 +35,7 @@ export function deploy(context: Desk, { run, depositMicro, whenOverdrawn, groups
     escrow: { state: 'open', sinceS: nowS },
     closesAtS: null,
   });
-  note(context, 'deployment-made', id);
+  recordEvent(context, 'deployment-made', id);
   moveToEscrow(context, id, depositMicro);
   for (const [i, terms] of groups.entries()) {
     const group: Group = {
@@ -49,22 +52,22 @@ export function deploy(context: Desk, { run, depositMicro, whenOverdrawn, groups
 }
 
 /** Opens a new order for a group, and invites the providers whose offers match. */
-function order(context: Desk, before: Group): void {
+function order(context: MarketContext, before: Group): void {
   const { market, nowS } = context;
   const group = { ...before, orders: before.orders + 1 };
   const { wants, deployment, tenant, stands, biddingS } = group;
   const id = `${group.id}.${group.orders}`;
-  const asked = whoFits(market, wants, nowS);
+  const asked = matchingProviders(market, wants, nowS);
   market.groups.set(group.id, group);
   const bidsUntilS = stands ? null : nowS + biddingS;
   const life = { state: 'open', sinceS: nowS } as const;
   market.orders.set(id, { id, group: group.id, deployment, tenant, wants, asked, bidsUntilS, life });
-  note(context, 'order-open', id);
+  recordEvent(context, 'order-open', id);
 }
 
-function moveToEscrow(context: Desk, deployment: string, amountMicro: number): void {
+function moveToEscrow(context: MarketContext, deployment: string, amountMicro: number): void {
   const what = 'credits for a deployment';
-  book(context, {
+  recordEntry(context, {
     kind: 'pay',
     id: `deposit:${context.id}`,
     from: fundsOf(context.by!),
@@ -74,10 +77,10 @@ function moveToEscrow(context: Desk, deployment: string, amountMicro: number): v
   });
 }
 
-export function deposit(context: Desk, { deployment: id, amountMicro }: CommandOf<'deposit'>): string {
+export function deposit(context: MarketContext, { deployment: id, amountMicro }: CommandOf<'deposit'>): string {
   const deployment = ownRow(context, context.market.deployments, 'deployment', id, tenantOf);
   if (deployment.life.state === 'closed')
-    throw impossible(
+    throw invalidState(
       `The deployment ${id} is closed.`,
       'Start a new one: `heliotrope train RUN.yaml --on market --budget CREDITS`.',
     );
@@ -86,29 +89,32 @@ export function deposit(context: Desk, { deployment: id, amountMicro }: CommandO
 }
 
 /** Turns a bid into a lease. */
-export function accept(context: Desk, { bid: id, islands, hours: part, invitation }: CommandOf<'accept'>): string {
+export function accept(
+  context: MarketContext,
+  { bid: id, islands, hours: part, invitation }: CommandOf<'accept'>,
+): string {
   const { market, nowS } = context;
   const bid = market.bids.get(id);
   const order = bid && market.orders.get(bid.terms.order);
   if (bid === undefined || order?.tenant !== context.by)
-    throw impossible(`There is no bid ${id} for an order of yours.`, 'See `heliotrope market status`.');
+    throw invalidState(`There is no bid ${id} for an order of yours.`, 'See `heliotrope market status`.');
   if (bid.life.state === 'open' && bid.validUntilS <= nowS)
-    throw impossible(`The bid ${id} expired ${nowS - bid.validUntilS} s ago.`, 'Accept another one.');
+    throw invalidState(`The bid ${id} expired ${nowS - bid.validUntilS} s ago.`, 'Accept another one.');
   const life = moved(BID, id, bid.life, 'active', nowS);
-  if (bid.life.state !== 'open') throw impossible(`The bid ${id} is accepted already.`, 'Nothing was changed.');
+  if (bid.life.state !== 'open') throw invalidState(`The bid ${id} is accepted already.`, 'Nothing was changed.');
   const { terms } = bid;
   const hours = part ?? bid.hours;
   if (part !== undefined && bid.hours !== undefined && !isWithin(part, bid.hours))
-    throw impossible(`The bid ${id} is for other hours.`, 'Accept it for all or part of its own hours.');
+    throw invalidState(`The bid ${id} is for other hours.`, 'Accept it for all or part of its own hours.');
   if (hours !== undefined && hours.untilS <= nowS) throw hoursOver();
-  const room = roomOf(context, order, hours);
+  const room = orderCapacity(context, order, hours);
   if (order.life.state !== 'open' || islands > Math.min(room, terms.islands))
-    throw impossible(
+    throw invalidState(
       `Cannot accept ${islands} islands: the order ${order.id} has room for ${Math.max(0, room)} more islands in these hours, and the bid has ${terms.islands}.`,
       'Accept fewer islands.',
     );
   if (availableMicro(market, escrowOf(order.deployment)) === 0)
-    throw impossible(
+    throw invalidState(
       'This deployment has no credits in escrow.',
       `Add credits: \`heliotrope ledger deposit ${order.deployment} CREDITS\`.`,
     );
@@ -134,27 +140,27 @@ export function accept(context: Desk, { bid: id, islands, hours: part, invitatio
   };
   market.bids.set(id, { ...bid, life });
   market.leases.set(id, lease);
-  note(context, 'lease-made', id);
+  recordEvent(context, 'lease-made', id);
   replaceStalled(context, order, hours);
   fill(context, order);
   return id;
 }
 
-export function pauseGroup(context: Desk, { group: id }: CommandOf<'pause-group'>): string {
+export function pauseGroup(context: MarketContext, { group: id }: CommandOf<'pause-group'>): string {
   const group = ownRow(context, context.market.groups, 'group', id, tenantOf);
   context.market.groups.set(id, { ...group, life: moved(GROUP, id, group.life, 'paused', context.nowS) });
   const current = orderOf(context, group);
   if (current !== undefined) closeOrder(context, current, 'group-paused');
-  note(context, 'group-paused', id);
+  recordEvent(context, 'group-paused', id);
   return id;
 }
 
-export function resumeGroup(context: Desk, { group: id }: CommandOf<'resume-group'>): string {
+export function resumeGroup(context: MarketContext, { group: id }: CommandOf<'resume-group'>): string {
   const group = ownRow(context, context.market.groups, 'group', id, tenantOf);
-  if (group.life.state === 'open') throw impossible(`The group ${id} is open already.`, 'Nothing was changed.');
+  if (group.life.state === 'open') throw invalidState(`The group ${id} is open already.`, 'Nothing was changed.');
   // Its order and leases still exist, and resume after a deposit.
   if (group.life.state === 'insufficient-funds')
-    throw impossible(
+    throw invalidState(
       `The group ${id} is paused because it has no credits.`,
       `Add credits: \`heliotrope ledger deposit ${group.deployment} CREDITS\`.`,
     );
@@ -162,18 +168,21 @@ export function resumeGroup(context: Desk, { group: id }: CommandOf<'resume-grou
   return id;
 }
 
-export function endGroup(context: Desk, { group: id }: CommandOf<'close-group'>): string {
+export function endGroup(context: MarketContext, { group: id }: CommandOf<'close-group'>): string {
   closeGroup(context, ownRow(context, context.market.groups, 'group', id, tenantOf), 'closed-by-tenant');
   return id;
 }
 
-export function endDeployment(context: Desk, { deployment: id, because }: CommandOf<'close-deployment'>): string {
+export function endDeployment(
+  context: MarketContext,
+  { deployment: id, because }: CommandOf<'close-deployment'>,
+): string {
   closeDeployment(context, ownRow(context, context.market.deployments, 'deployment', id, tenantOf), because);
   return id;
 }
 
 /** Pays immediately for the tokens that the tenant confirms as merged. */
-export function confirm(context: Desk, { lease: id, tokens, energy }: CommandOf<'confirm'>): string {
+export function confirm(context: MarketContext, { lease: id, tokens, energy }: CommandOf<'confirm'>): string {
   const { market } = context;
   const lease = ownRow(context, market.leases, 'lease', id, tenantOf);
   market.leases.set(id, {
@@ -186,20 +195,20 @@ export function confirm(context: Desk, { lease: id, tokens, energy }: CommandOf<
   return id;
 }
 
-export function resell(context: Desk, { lease: id, premiumMicro, fromS }: CommandOf<'resell'>): string {
+export function resell(context: MarketContext, { lease: id, premiumMicro, fromS }: CommandOf<'resell'>): string {
   const lease = ownRow(context, context.market.leases, 'lease', id, tenantOf);
   moved(LEASE, id, lease.life, 'active', context.nowS);
   if (premiumMicro !== null && lease.reclaimedAtS !== null)
-    throw impossible(`The provider has given notice on the lease ${id}.`, 'Use it until the notice period ends.');
+    throw invalidState(`The provider has given notice on the lease ${id}.`, 'Use it until the notice period ends.');
   if (fromS !== undefined && (lease.hours === undefined || fromS <= lease.hours.fromS || fromS >= lease.hours.untilS))
-    throw impossible(
+    throw invalidState(
       lease.hours === undefined
         ? `The lease ${id} has no fixed hours: it lasts until its run is over.`
         : `The start time of the sale is outside the hours of the lease ${id}.`,
       'Omit the time to sell the rest of the lease.',
     );
   context.market.leases.set(id, { ...lease, premiumMicro, soldFromS: fromS });
-  note(context, premiumMicro === null ? 'lease-kept' : 'lease-for-sale', id);
+  recordEvent(context, premiumMicro === null ? 'lease-kept' : 'lease-for-sale', id);
   return id;
 }
 
@@ -208,7 +217,10 @@ export const soldHoursOf = ({ hours, soldFromS = 0 }: Pick<Lease, 'hours' | 'sol
   hours === undefined || soldFromS <= nowS ? hours : { ...hours, fromS: soldFromS };
 
 /** Takes over the rest of another tenant's lease, at the price and hours that its provider agreed to. */
-export function takeOver(context: Desk, { lease: id, group: groupId, invitation }: CommandOf<'take-over'>): string {
+export function takeOver(
+  context: MarketContext,
+  { lease: id, group: groupId, invitation }: CommandOf<'take-over'>,
+): string {
   const { market, nowS } = context;
   const group = ownRow(context, market.groups, 'group', groupId, tenantOf);
   const lease = market.leases.get(id);
@@ -216,19 +228,19 @@ export function takeOver(context: Desk, { lease: id, group: groupId, invitation 
   if (market.leases.get(context.id) !== undefined) return context.id;
   const isOver = lease?.hours !== undefined && lease.hours.untilS <= nowS;
   if (lease?.premiumMicro == null || lease.life.state !== 'active' || isOver)
-    throw impossible(`The lease ${id} is not for sale.`, 'See `heliotrope market windows`.');
+    throw invalidState(`The lease ${id} is not for sale.`, 'See `heliotrope market windows`.');
   if (lease.tenant === context.by || lease.provider === context.by)
-    throw impossible(`You are already the tenant or provider of the lease ${id}.`, 'Choose another lease.');
+    throw invalidState(`You are already the tenant or provider of the lease ${id}.`, 'Choose another lease.');
   const hours = soldHoursOf(lease, nowS);
   const isWanted = order?.life.state === 'open' && overlap(hours, order.wants.hours);
-  if (!isWanted || roomOf(context, order, hours) < lease.islands)
-    throw impossible(
+  if (!isWanted || orderCapacity(context, order, hours) < lease.islands)
+    throw invalidState(
       `The group ${groupId} has no room for ${lease.islands} more islands in these hours.`,
       'Order more islands.',
     );
   const { premiumMicro, tenant: seller } = lease;
   if (-premiumMicro > availableMicro(market, fundsOf(seller)))
-    throw impossible(
+    throw invalidState(
       `The seller of the lease ${id} lacks the credits to pay the negative premium.`,
       'Choose another lease.',
     );
@@ -236,9 +248,16 @@ export function takeOver(context: Desk, { lease: id, group: groupId, invitation 
   const [from, to] = premiumMicro > 0 ? [escrow, fundsOf(seller)] : [fundsOf(seller), escrow];
   const what = `taking over ${id}`;
   if (premiumMicro !== 0)
-    book(context, { kind: 'pay', id: `premium:${context.id}`, from, to, amountMicro: Math.abs(premiumMicro), what });
+    recordEntry(context, {
+      kind: 'pay',
+      id: `premium:${context.id}`,
+      from,
+      to,
+      amountMicro: Math.abs(premiumMicro),
+      what,
+    });
   if (availableMicro(market, escrow) === 0)
-    throw impossible(
+    throw invalidState(
       `The premium of ${formatCredits(premiumMicro)} credits leaves nothing to pay for the lease's work.`,
       `Add credits: \`heliotrope ledger deposit ${group.deployment} CREDITS\`.`,
     );
@@ -269,7 +288,7 @@ export function takeOver(context: Desk, { lease: id, group: groupId, invitation 
     ...nothingBilled(nowS),
   };
   market.leases.set(next.id, next);
-  note(context, 'lease-made', next.id);
+  recordEvent(context, 'lease-made', next.id);
   replaceStalled(context, order, hours);
   fill(context, order);
   return next.id;
@@ -279,7 +298,7 @@ export function takeOver(context: Desk, { lease: id, group: groupId, invitation 
 function forModel({ price, tokensPerS }: Lease, times: number): Pick<Lease, 'price' | 'tokensPerS'> {
   const perMTokensMicro = Math.ceil(price.perMTokensMicro * times);
   if (!Number.isSafeInteger(perMTokensMicro))
-    throw impossible(
+    throw invalidState(
       `A token of your model costs ${times} times as much, which exceeds the maximum price.`,
       'Take over a lease for a model of similar size.',
     );

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
 import { HelioError } from '../../../util/errors.ts';
-import { type Entered, enter, forgetTransfers, imbalanceOf, type Ledger, newLedger } from './ledger.ts';
+import { enter, imbalanceOf, type JournaledEntry, type Ledger, newLedger, pruneTransfers } from './ledger.ts';
 
 /**
  * A record of the market's journal, which is a hash chain: anyone who has seen a hash can detect later changes to
@@ -16,7 +16,7 @@ export interface JournalRecord {
   /** The sender's public key; null for the market's clock or operator. */
   readonly by: string | null;
   readonly events: readonly JournalEvent[];
-  readonly entries: readonly Entered[];
+  readonly entries: readonly JournaledEntry[];
 }
 
 /** A state change, such as `{kind: 'lease-closed', id: …, reason: …}`. */
@@ -27,7 +27,7 @@ export interface JournalEvent {
 }
 
 /** A stored record. `text` is the exact string that was hashed. */
-export interface KeptJournalRecord {
+export interface StoredJournalRecord {
   readonly number: number;
   /** Null if the reader may not see the content. */
   readonly text: string | null;
@@ -44,7 +44,7 @@ export const NO_RECORDS: ChainHead = { number: 0, hash: '' };
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex');
 const linked = (before: string, contentHash: string): string => sha256(`${before}\n${contentHash}`);
 
-export function appendTo(head: ChainHead, content: Omit<JournalRecord, 'number'>): KeptJournalRecord {
+export function appendTo(head: ChainHead, content: Omit<JournalRecord, 'number'>): StoredJournalRecord {
   const number = head.number + 1;
   const text = JSON.stringify({ number, ...content } satisfies JournalRecord);
   const contentHash = sha256(text);
@@ -112,7 +112,7 @@ export class JournalCheck {
     return this.#isWhole;
   }
 
-  take({ number, text, contentHash, hash }: KeptJournalRecord): void {
+  take({ number, text, contentHash, hash }: StoredJournalRecord): void {
     if (number !== this.#head.number + 1) throw corruptJournal(number, `it follows record ${this.#head.number}`);
     if (text !== null && sha256(text) !== contentHash) throw corruptJournal(number, 'its content was changed');
     if (linked(this.#head.hash, contentHash) !== hash)
@@ -126,7 +126,7 @@ export class JournalCheck {
     } catch (error) {
       throw corruptJournal(number, error instanceof HelioError ? error.what : String(error));
     }
-    if (number % PRUNE_INTERVAL === 0) forgetTransfers(this.ledger, atS);
+    if (number % PRUNE_INTERVAL === 0) pruneTransfers(this.ledger, atS);
     this.ledger.accounts.keep();
     this.ledger.transfers.keep();
   }

@@ -23,7 +23,7 @@ export interface Movement {
 }
 
 /** An entry as journaled, with both accounts and the amount filled in. */
-export type Entered = { readonly kind: Entry['kind'] } & Movement;
+export type JournaledEntry = { readonly kind: Entry['kind'] } & Movement;
 
 export interface Account {
   /** Incoming minus outgoing transfers. */
@@ -58,7 +58,7 @@ export const newLedger = (): Ledger => ({
 
 const EMPTY: Account = { balanceMicro: 0, heldMicro: 0 };
 /** How long a completed transfer is kept for deduplication. Retries arrive within minutes. */
-export const REMEMBERED_S = 3_600;
+export const TRANSFER_RETENTION_S = 3_600;
 
 export const accountOf = ({ accounts }: Ledger, name: string): Account => accounts.get(name) ?? EMPTY;
 
@@ -75,7 +75,7 @@ export function availableMicro(ledger: Ledger, name: string): number {
  * @throws HelioError HELIO-7001 for an invalid amount, HELIO-7003 for insufficient funds, HELIO-7002 if the id belongs
  * to a different transfer or the transfer has already ended differently
  */
-export function enter(ledger: Ledger, entry: Entry, atS: number): Entered | undefined {
+export function enter(ledger: Ledger, entry: Entry, atS: number): JournaledEntry | undefined {
   switch (entry.kind) {
     case 'pay':
     case 'pend':
@@ -87,7 +87,7 @@ export function enter(ledger: Ledger, entry: Entry, atS: number): Entered | unde
   }
 }
 
-function begin(ledger: Ledger, asked: OpeningEntry, atS: number): Entered | undefined {
+function begin(ledger: Ledger, asked: OpeningEntry, atS: number): JournaledEntry | undefined {
   const { id, kind, from, to, amountMicro, what } = asked;
   const known = ledger.transfers.get(id);
   if (known !== undefined) {
@@ -115,7 +115,7 @@ function begin(ledger: Ledger, asked: OpeningEntry, atS: number): Entered | unde
   return asked;
 }
 
-function end(ledger: Ledger, { kind, id }: Entry, amountMicro: number, atS: number): Entered | undefined {
+function end(ledger: Ledger, { kind, id }: Entry, amountMicro: number, atS: number): JournaledEntry | undefined {
   const transfer = ledger.transfers.get(id);
   if (transfer === undefined)
     throw new HelioError(
@@ -167,8 +167,8 @@ const isSame = (a: OpeningEntry, b: OpeningEntry): boolean =>
  * Prunes old completed transfers; the journal keeps them. Top-ups are never pruned, because an operator may enter one
  * again weeks later.
  */
-export function forgetTransfers({ transfers }: Ledger, nowS: number): void {
-  for (const { asked, atS } of transfers.of('ended')) if (atS < nowS - REMEMBERED_S) transfers.delete(asked.id);
+export function pruneTransfers({ transfers }: Ledger, nowS: number): void {
+  for (const { asked, atS } of transfers.of('ended')) if (atS < nowS - TRANSFER_RETENTION_S) transfers.delete(asked.id);
 }
 
 /** Checks the ledger's invariants. Returns the first violation, or undefined. */

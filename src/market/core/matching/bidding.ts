@@ -2,14 +2,14 @@ import {
   type BidTerms,
   type Hours,
   type OfferTerms,
+  type OrderRequirements,
   overlap,
   type Price,
   perMTokensMicro,
   speedFor,
-  type Wants,
   type Window,
 } from '../model/terms.ts';
-import { type Block, freeParts } from './capacity.ts';
+import { freeParts, type IslandBlock } from './capacity.ts';
 
 /** Automatic bidding from a provider's offer and rules. */
 
@@ -30,21 +30,21 @@ export interface BiddingRules {
 export const HEADROOMS = [2, 1.4, 1] as const;
 
 /** Minimum useful lease duration: an island first has to load the model and catch up. */
-export const SHORTEST_S = 300;
-export const isWorthIt = ({ fromS, untilS }: Hours, nowS: number): boolean =>
-  untilS - Math.max(fromS, nowS) >= SHORTEST_S;
+export const MIN_LEASE_S = 300;
+export const isLongEnoughToLease = ({ fromS, untilS }: Hours, nowS: number): boolean =>
+  untilS - Math.max(fromS, nowS) >= MIN_LEASE_S;
 
 /** Maximum open bids per provider and order. */
-export const MOST_OWN_BIDS = 20;
+export const MAX_BIDS_PER_PROVIDER = 20;
 
 /**
  * @param taken the provider's reserved islands
  * @returns one bid for each time range in which the provider has free islands for the order
  */
 export function bidsOn(
-  { id, wants, room }: { readonly id: string; readonly wants: Wants; readonly room: number },
+  { id, wants, room }: { readonly id: string; readonly wants: OrderRequirements; readonly room: number },
   offer: OfferTerms,
-  taken: readonly Block[],
+  taken: readonly IslandBlock[],
   { noticeS, validS, headroom }: BiddingRules,
   nowS: number,
 ): readonly BidTerms[] {
@@ -52,7 +52,7 @@ export function bidsOn(
   return timesFor(offer, wants, nowS)
     .flatMap((time) =>
       freeParts(Math.min(offer.islands, time.islands), taken, time.hours)
-        .filter(({ hours }) => hours === undefined || isWorthIt(hours, nowS))
+        .filter(({ hours }) => hours === undefined || isLongEnoughToLease(hours, nowS))
         .map((part) => ({ ...time, ...part })),
     )
     .map(({ hours, islands, perHourMicro, gPerKWh, chance }) => ({
@@ -67,7 +67,7 @@ export function bidsOn(
       ...(hours === undefined ? {} : { hours }),
     }))
     .filter(({ islands }) => islands > 0)
-    .slice(0, MOST_OWN_BIDS);
+    .slice(0, MAX_BIDS_PER_PROVIDER);
 }
 
 /**
@@ -96,12 +96,12 @@ type Availability = Pick<Window, 'islands' | 'perHourMicro' | 'gPerKWh' | 'chanc
  * The offer's availability windows for an order, earliest first. A lease ends with its window, so sunset does not count
  * as a failure.
  */
-function timesFor(offer: OfferTerms, wants: Wants, nowS: number): readonly Availability[] {
+function timesFor(offer: OfferTerms, wants: OrderRequirements, nowS: number): readonly Availability[] {
   const { windows, islands, perHourMicro, gPerKWh } = offer;
   const { hours: wanted, maxGPerKWh = Number.POSITIVE_INFINITY } = wants;
   if (windows.length === 0) return [{ islands, perHourMicro, gPerKWh, chance: 1, hours: wanted }];
   // An order without hours wants islands now.
-  const asked = wanted ?? { fromS: nowS, untilS: nowS + SHORTEST_S };
+  const asked = wanted ?? { fromS: nowS, untilS: nowS + MIN_LEASE_S };
   return windows
     .filter((window) => overlap(window, asked) && window.gPerKWh <= maxGPerKWh)
     .map((window) => ({

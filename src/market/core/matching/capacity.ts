@@ -3,7 +3,7 @@ import type { Bid, Lease, Market, Order } from '../model/state.ts';
 import type { Hours } from '../model/terms.ts';
 
 /** A number of islands during a time range. */
-export interface Block {
+export interface IslandBlock {
   readonly islands: number;
   /** Undefined: always. */
   readonly hours: Hours | undefined;
@@ -11,7 +11,7 @@ export interface Block {
 
 /** The minimum and maximum total number of islands at any instant of a time range. */
 export function coverage(
-  blocks: readonly Block[],
+  blocks: readonly IslandBlock[],
   within: Hours | undefined,
 ): { readonly least: number; readonly most: number } {
   const span = within ?? { fromS: 0, untilS: Number.MAX_SAFE_INTEGER };
@@ -40,7 +40,11 @@ export function coverage(
  * Splits the free capacity in a time range into blocks, longest first. A machine that is leased for one hour can still
  * be rented for the other hours.
  */
-export function freeParts(offered: number, taken: readonly Block[], hours: Hours | undefined): readonly Block[] {
+export function freeParts(
+  offered: number,
+  taken: readonly IslandBlock[],
+  hours: Hours | undefined,
+): readonly IslandBlock[] {
   if (hours === undefined) {
     const islands = offered - coverage(taken, hours).most;
     return islands > 0 ? [{ islands, hours }] : [];
@@ -66,14 +70,14 @@ export function freeParts(offered: number, taken: readonly Block[], hours: Hours
 }
 
 /** The number of islands that an order can still accept throughout a time range. */
-export const roomOf = (
+export const orderCapacity = (
   { market }: { readonly market: Market },
   { id, wants }: Order,
   hours: Hours | undefined,
 ): number => wants.islands - coverage(workingLeases(market, id), hours).most;
 
 /** The number of islands that an order lacks. With fixed hours, this is the largest gap in any of them. */
-export function missingOf({ market }: { readonly market: Market }, { id, wants }: Order): number {
+export function missingIslands({ market }: { readonly market: Market }, { id, wants }: Order): number {
   const { least, most } = coverage(workingLeases(market, id), wants.hours);
   return wants.islands - (wants.hours === undefined ? most : least);
 }
@@ -88,11 +92,11 @@ export const workingLeases = (market: Market, order: string): readonly Lease[] =
 /** A provider's islands that no bid or lease reserves in a time range. */
 export function freeIslandsOf({ market }: { readonly market: Market }, provider: string, hours: Bid['hours']): number {
   const offered = market.offers.get(provider)?.terms.islands ?? 0;
-  return offered - coverage(takenOf(market, provider), hours).most;
+  return offered - coverage(reservedIslands(market, provider), hours).most;
 }
 
 /** A provider's islands that bids and leases reserve. */
-export const takenOf = (market: Market, provider: string): readonly Block[] => [
+export const reservedIslands = (market: Market, provider: string): readonly IslandBlock[] => [
   ...market.bids
     .of(provider)
     .flatMap((bid) =>

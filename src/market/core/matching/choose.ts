@@ -1,6 +1,6 @@
 import type { Preference } from '../../../protocol/run-file/market.ts';
 import type { Hours } from '../model/terms.ts';
-import { SHORTEST_S } from './bidding.ts';
+import { MIN_LEASE_S } from './bidding.ts';
 import { coverage } from './capacity.ts';
 
 /** Automatic selection of bids for a tenant. */
@@ -83,7 +83,7 @@ function missingPart(taken: readonly Taken[], wanted: number, offered: number, h
       islands = Math.min(islands, room[until]!);
       const part = { fromS: cuts[from]!, untilS: cuts[until + 1]! };
       const lengthS = part.untilS - part.fromS;
-      if (lengthS < SHORTEST_S || islands * lengthS <= bestIslandS) continue;
+      if (lengthS < MIN_LEASE_S || islands * lengthS <= bestIslandS) continue;
       bestIslandS = islands * lengthS;
       best = { islands, hours: part };
     }

@@ -1,12 +1,12 @@
 import type { Preference } from '../../../protocol/run-file/market.ts';
 import type { Market } from '../model/state.ts';
-import { type Hours, overlap, type Wants } from '../model/terms.ts';
+import { type Hours, type OrderRequirements, overlap } from '../model/terms.ts';
 import { hoursOver } from '../model/transitions.ts';
-import { isWorthIt, MOST_OWN_BIDS } from './bidding.ts';
-import { type Block, coverage, freeParts, takenOf } from './capacity.ts';
+import { isLongEnoughToLease, MAX_BIDS_PER_PROVIDER } from './bidding.ts';
+import { coverage, freeParts, type IslandBlock, reservedIslands } from './capacity.ts';
 import { type Choosable, type Chosen, choose } from './choose.ts';
 import { reliabilityOf } from './reputation.ts';
-import { fittingIn, mostWorth, screenAll, workPriceMicro } from './screen.ts';
+import { fittingIn, screenAll, shortlistProviders, workPriceMicro } from './screen.ts';
 
 /**
  * A non-binding quote for an order's hours: which offers would be accepted, their cost, and the price of more islands.
@@ -37,18 +37,18 @@ const DEFAULT_DURATION_S = 3_600;
 /** Limits the cost of this unauthenticated request, which is quadratic in the number of levels. */
 const MAX_LEVELS = 500;
 
-export function quoteFor(market: Market, wants: Wants, nowS: number, prefer?: Preference): Quote {
+export function quoteFor(market: Market, wants: OrderRequirements, nowS: number, prefer?: Preference): Quote {
   const { fromS, untilS } = wants.hours ?? { fromS: nowS, untilS: nowS + DEFAULT_DURATION_S };
   if (untilS <= nowS) throw hoursOver();
   // Exclude hours in the past.
   const hours = { fromS: Math.max(fromS, nowS), untilS };
   const { fit } = screenAll(market, wants, nowS);
-  const asked = mostWorth(market, fit, ({ offer }) => offer.provider);
+  const asked = shortlistProviders(market, fit, ({ offer }) => offer.provider);
   const all = asked.flatMap(({ offer: { provider, terms }, expected }) => {
-    const kept = takenOf(market, provider);
+    const kept = reservedIslands(market, provider);
     // Price each window separately, as the provider's bids would.
     return fittingIn(terms, { ...wants, hours }, nowS)
-      .slice(0, MOST_OWN_BIDS)
+      .slice(0, MAX_BIDS_PER_PROVIDER)
       .map((window): Slot => {
         const there = { fromS: Math.max(window.fromS, hours.fromS), untilS: Math.min(window.untilS, hours.untilS) };
         return {
@@ -64,7 +64,9 @@ export function quoteFor(market: Market, wants: Wants, nowS: number, prefer?: Pr
         };
       });
   });
-  const times = all.filter((time) => isWorthIt(time.hours, nowS) && freeAtMost(time) > 0).slice(0, MAX_LEVELS);
+  const times = all
+    .filter((time) => isLongEnoughToLease(time.hours, nowS) && freeAtMost(time) > 0)
+    .slice(0, MAX_LEVELS);
   const taken = chosenOf(times, wants.islands, prefer);
   let [islandS, tokens, costMicro] = [0, 0, 0];
   for (const { bid, islands, hours: part } of taken) {
@@ -98,7 +100,7 @@ interface Slot extends Omit<Choosable, 'id' | 'islands'> {
   readonly hours: Hours;
   readonly offered: number;
   /** The provider's reserved islands. */
-  readonly kept: readonly Block[];
+  readonly kept: readonly IslandBlock[];
   readonly chance: number;
 }
 

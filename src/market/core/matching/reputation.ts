@@ -19,7 +19,7 @@ function decayed(known: Reputation, nowS: number): Reputation {
   };
 }
 
-export function count(
+export function updateReputation(
   { market, nowS }: { readonly market: Market; readonly nowS: number },
   key: string,
   more: Partial<Counts>,
@@ -55,7 +55,7 @@ export const trustIn = ({ reputations }: Pick<Market, 'reputations'>, tenant: st
 /** An offer may claim this multiple of the audited speed, since a home machine has other load at times. */
 const TOLERANCE = 1.25;
 /** How long an audit is valid. */
-export const AUDITED_S = 90 * 86_400;
+export const AUDIT_VALID_S = 90 * 86_400;
 
 /** Whether one of the auditors has recently confirmed the speed that the offer claims. */
 export const isAudited = (
@@ -68,5 +68,5 @@ export const isAudited = (
     .of(provider)
     .some(
       ({ auditor, flopPerS, atS }) =>
-        auditors.includes(auditor) && atS >= nowS - AUDITED_S && terms.flopPerS <= TOLERANCE * flopPerS,
+        auditors.includes(auditor) && atS >= nowS - AUDIT_VALID_S && terms.flopPerS <= TOLERANCE * flopPerS,
     );

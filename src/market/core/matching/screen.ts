@@ -1,6 +1,13 @@
 import { formatCredits } from '../ledger/money.ts';
 import type { Market, Offer } from '../model/state.ts';
-import { type OfferTerms, overlap, perMTokensMicro, speedFor, type Wants, type Window } from '../model/terms.ts';
+import {
+  type OfferTerms,
+  type OrderRequirements,
+  overlap,
+  perMTokensMicro,
+  speedFor,
+  type Window,
+} from '../model/terms.ts';
 import { isAudited, reliabilityOf, speedKeptBy } from './reputation.ts';
 
 /**
@@ -39,7 +46,7 @@ export type Screened =
 const NOW_S = 1;
 
 /** The offer's windows that overlap the order's hours or, without hours, the present. */
-function windowsIn({ windows, islands, perHourMicro, gPerKWh }: OfferTerms, wants: Wants, nowS: number) {
+function windowsIn({ windows, islands, perHourMicro, gPerKWh }: OfferTerms, wants: OrderRequirements, nowS: number) {
   const hours = wants.hours ?? { fromS: nowS, untilS: nowS + NOW_S };
   if (windows.length === 0) return [{ ...hours, islands, perHourMicro, gPerKWh, chance: 1 }];
   return windows.filter((window) => overlap(window, hours));
@@ -48,7 +55,7 @@ function windowsIn({ windows, islands, perHourMicro, gPerKWh }: OfferTerms, want
 /**
  * The overlapping windows within the order's price and carbon limits. One cloudy day does not exclude the whole offer.
  */
-export const fittingIn = (terms: OfferTerms, wants: Wants, nowS: number): readonly Window[] =>
+export const fittingIn = (terms: OfferTerms, wants: OrderRequirements, nowS: number): readonly Window[] =>
   windowsIn(terms, wants, nowS).filter(
     ({ perHourMicro, gPerKWh }) =>
       isClean(wants, gPerKWh) &&
@@ -56,10 +63,15 @@ export const fittingIn = (terms: OfferTerms, wants: Wants, nowS: number): readon
   );
 
 /** The token price, from the machine's own throughput. Time spent waiting for the run does not raise it. */
-export const workPriceMicro = (terms: OfferTerms, wants: Wants, perHourMicro: number): number =>
+export const workPriceMicro = (terms: OfferTerms, wants: OrderRequirements, perHourMicro: number): number =>
   perMTokensMicro({ price: { perMTokensMicro: 0, perHourMicro }, tokensPerS: speedFor(terms, wants) });
 
-export function expectedOf(market: TrackRecords, { provider, terms }: Offer, wants: Wants, nowS: number): Expected {
+export function expectedOf(
+  market: TrackRecords,
+  { provider, terms }: Offer,
+  wants: OrderRequirements,
+  nowS: number,
+): Expected {
   const fitting = fittingIn(terms, wants, nowS);
   const there = fitting.length > 0 ? fitting : windowsIn(terms, wants, nowS);
   // Use the highest price and carbon intensity of all windows, so that the figures hold for each.
@@ -78,14 +90,17 @@ export function expectedOf(market: TrackRecords, { provider, terms }: Offer, wan
 interface Candidate {
   readonly market: TrackRecords;
   readonly offer: Offer;
-  readonly wants: Wants;
+  readonly wants: OrderRequirements;
   readonly expected: Expected;
   readonly nowS: number;
 }
 const atLeast = (has: number | null, wanted: number | undefined): boolean =>
   wanted === undefined || (has ?? 0) >= wanted;
 
-function hasAccelerators(offer: OfferTerms, { accelerator, acceleratorModels, acceleratorCount }: Wants): boolean {
+function hasAccelerators(
+  offer: OfferTerms,
+  { accelerator, acceleratorModels, acceleratorCount }: OrderRequirements,
+): boolean {
   const { accelerator: model, acceleratorVendor: vendor } = offer;
   return (
     (accelerator === undefined || accelerator === model || accelerator === vendor) &&
@@ -117,7 +132,7 @@ const CHECKS: Readonly<Record<Condition, (asked: Candidate) => boolean>> = {
   hours: ({ offer, wants, nowS }) => windowsIn(offer.terms, wants, nowS).length > 0,
 };
 
-export function screen(market: TrackRecords, offer: Offer, wants: Wants, nowS: number): Screened {
+export function screen(market: TrackRecords, offer: Offer, wants: OrderRequirements, nowS: number): Screened {
   const expected = expectedOf(market, offer, wants, nowS);
   const asked = { market, offer, wants, expected, nowS };
   return { offer, fails: CONDITIONS.filter((each) => !CHECKS[each](asked)), expected };
@@ -125,13 +140,13 @@ export function screen(market: TrackRecords, offer: Offer, wants: Wants, nowS: n
 
 /** Whether a price is within the order's limits. */
 export const isCheap = (
-  { maxPerMTokensMicro, maxPerHourMicro }: Pick<Wants, 'maxPerMTokensMicro' | 'maxPerHourMicro'>,
+  { maxPerMTokensMicro, maxPerHourMicro }: Pick<OrderRequirements, 'maxPerMTokensMicro' | 'maxPerHourMicro'>,
   { perMTokensMicro: perMTokens, perHourMicro }: Pick<Expected, 'perMTokensMicro' | 'perHourMicro'>,
 ): boolean =>
   perMTokens <= (maxPerMTokensMicro ?? Number.POSITIVE_INFINITY) &&
   perHourMicro <= (maxPerHourMicro ?? Number.POSITIVE_INFINITY);
 
-const isClean = ({ maxGPerKWh }: Pick<Wants, 'maxGPerKWh'>, gPerKWh: number): boolean =>
+const isClean = ({ maxGPerKWh }: Pick<OrderRequirements, 'maxGPerKWh'>, gPerKWh: number): boolean =>
   maxGPerKWh === undefined || gPerKWh <= maxGPerKWh;
 
 /** The result of screening all offers against an order. */
@@ -143,7 +158,11 @@ export interface Screening {
   readonly excluded: readonly { readonly condition: Condition; readonly offers: number; readonly alone: number }[];
 }
 
-export function screenAll(market: TrackRecords & Pick<Market, 'offers'>, wants: Wants, nowS: number): Screening {
+export function screenAll(
+  market: TrackRecords & Pick<Market, 'offers'>,
+  wants: OrderRequirements,
+  nowS: number,
+): Screening {
   const screened = [...market.offers.entries()].map(([, offer]) => screen(market, offer, wants, nowS));
   const fit = screened
     .filter(({ fails }) => fails.length === 0)
@@ -162,7 +181,7 @@ const MAX_INVITED = 200;
  * Shortlists providers from a list sorted by price: half by price and half by reliability. Keys are free, so a flood of
  * cheap fake offers must not displace established providers.
  */
-export function mostWorth<Fit>(
+export function shortlistProviders<Fit>(
   market: TrackRecords,
   fit: readonly Fit[],
   providerOf: (each: Fit) => string,
@@ -177,7 +196,11 @@ export function mostWorth<Fit>(
 }
 
 /** The providers to invite for bids. Stops at each offer's first failed requirement, for speed. */
-export function whoFits(market: TrackRecords & Pick<Market, 'offers'>, wants: Wants, nowS: number): readonly string[] {
+export function matchingProviders(
+  market: TrackRecords & Pick<Market, 'offers'>,
+  wants: OrderRequirements,
+  nowS: number,
+): readonly string[] {
   const fit: { readonly provider: string; readonly price: number }[] = [];
   for (const [provider, offer] of market.offers.entries()) {
     const expected = expectedOf(market, offer, wants, nowS);
@@ -185,10 +208,10 @@ export function whoFits(market: TrackRecords & Pick<Market, 'offers'>, wants: Wa
     if (CONDITIONS.every((each) => CHECKS[each](asked))) fit.push({ provider, price: expected.perMTokensMicro });
   }
   fit.sort((a, b) => a.price - b.price);
-  return mostWorth(market, fit, ({ provider }) => provider).map(({ provider }) => provider);
+  return shortlistProviders(market, fit, ({ provider }) => provider).map(({ provider }) => provider);
 }
 
-const DESCRIPTIONS: Readonly<Record<Condition, (wants: Wants) => string>> = {
+const DESCRIPTIONS: Readonly<Record<Condition, (wants: OrderRequirements) => string>> = {
   speed: ({ tokensPerS }) => `at least ${tokensPerS} tokens/s`,
   memory: ({ memoryGB }) => `at least ${memoryGB} GB of memory`,
   accelerator: ({ accelerator, acceleratorModels, acceleratorCount = 1 }) =>
@@ -217,7 +240,7 @@ function verbOf(condition: Condition, offers: number): string {
 }
 
 /** `3 of 40 offers fit. 30 lack at least 500 tokens/s; 7 would fit without that.` */
-export function screeningSentences({ offers, fit, excluded }: Screening, wants: Wants): readonly string[] {
+export function screeningSentences({ offers, fit, excluded }: Screening, wants: OrderRequirements): readonly string[] {
   if (offers === 0) return ['No islands are on offer now. Use --stand to keep the order open until some are.'];
   const first = `${fit.length} of ${offers} offer${offers === 1 ? '' : 's'} fit${fit.length === 1 || offers === 1 ? 's' : ''}.`;
   const others = excluded

@@ -2,7 +2,15 @@ import { z } from 'zod';
 import { KEY_PATTERN } from '../../../protocol/identity.ts';
 import { receiptSchema } from '../../../protocol/receipts.ts';
 import { HEALTH_STATES } from './health.ts';
-import { bidSchema, hoursSchema, idSchema, leaseEnergySchema, offerSchema, runSchema, wantsSchema } from './terms.ts';
+import {
+  bidSchema,
+  hoursSchema,
+  idSchema,
+  leaseEnergySchema,
+  offerSchema,
+  orderRequirementsSchema,
+  runSchema,
+} from './terms.ts';
 
 /** The market's commands. The schema is the wire format, the validator and the API documentation. */
 
@@ -23,7 +31,7 @@ export const commandSchema = z.discriminatedUnion('kind', [
     groups: z
       .array(
         z.object({
-          wants: wantsSchema,
+          wants: orderRequirementsSchema,
           /** Length of the bidding period. */
           biddingS: z
             .int()
@@ -130,7 +138,7 @@ export type Command = z.output<typeof commandSchema>;
 export type CommandOf<Kind extends Command['kind']> = Extract<Command, { readonly kind: Kind }>;
 
 /** Commands that only the market's operator may send. */
-export const OPERATORS: ReadonlySet<Command['kind']> = new Set(['top-up', 'end-payout', 'decide']);
+export const OPERATOR_COMMANDS: ReadonlySet<Command['kind']> = new Set(['top-up', 'end-payout', 'decide']);
 
 /** The text that an island signs to prove that it works for this provider in this lease. */
 export const islandText = (lease: string, provider: string): string =>

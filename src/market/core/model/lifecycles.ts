@@ -1,11 +1,11 @@
-import type { Kind, Life } from './transitions.ts';
+import type { Lifecycle, LifecycleSpec } from './transitions.ts';
 
 /** A deployment is a tenant's run on the market, together with its escrow. */
 export type DeploymentState = 'active';
 export type DeploymentEnd = 'run-is-over' | 'closed-by-tenant' | 'overdrawn' | 'all-groups-closed' | 'tenant-silent';
-export type DeploymentLife = Life<DeploymentState, DeploymentEnd>;
+export type DeploymentLife = Lifecycle<DeploymentState, DeploymentEnd>;
 
-export const DEPLOYMENT: Kind<DeploymentState, DeploymentEnd> = {
+export const DEPLOYMENT: LifecycleSpec<DeploymentState, DeploymentEnd> = {
   name: 'deployment',
   ways: { active: [] },
   ends: {
@@ -26,9 +26,9 @@ export const DEPLOYMENT: Kind<DeploymentState, DeploymentEnd> = {
 /** The escrow account holds the credits reserved for a deployment. */
 export type EscrowState = 'open' | 'overdrawn';
 export type EscrowEnd = 'deployment-closed';
-export type EscrowLife = Life<EscrowState, EscrowEnd>;
+export type EscrowLife = Lifecycle<EscrowState, EscrowEnd>;
 
-export const ESCROW: Kind<EscrowState, EscrowEnd> = {
+export const ESCROW: LifecycleSpec<EscrowState, EscrowEnd> = {
   name: 'escrow account',
   ways: { open: ['overdrawn'], overdrawn: ['open'] },
   ends: {
@@ -39,9 +39,9 @@ export const ESCROW: Kind<EscrowState, EscrowEnd> = {
 /** A group is a deployment's request for islands with the same requirements. */
 export type GroupState = 'open' | 'paused' | 'insufficient-funds';
 export type GroupEnd = 'deployment-closed' | 'closed-by-tenant' | 'not-filled' | 'hours-over' | 'leases-over';
-export type GroupLife = Life<GroupState, GroupEnd>;
+export type GroupLife = Lifecycle<GroupState, GroupEnd>;
 
-export const GROUP: Kind<GroupState, GroupEnd> = {
+export const GROUP: LifecycleSpec<GroupState, GroupEnd> = {
   name: 'group',
   ways: {
     open: ['paused', 'insufficient-funds'],
@@ -63,9 +63,9 @@ export const GROUP: Kind<GroupState, GroupEnd> = {
 /** An order is a group's call for bids. It is open while islands are missing, and active once it is filled. */
 export type OrderState = 'open' | 'active';
 export type OrderEnd = 'not-filled' | 'group-paused' | 'group-closed' | 'hours-over' | 'leases-over';
-export type OrderLife = Life<OrderState, OrderEnd>;
+export type OrderLife = Lifecycle<OrderState, OrderEnd>;
 
-export const ORDER: Kind<OrderState, OrderEnd> = {
+export const ORDER: LifecycleSpec<OrderState, OrderEnd> = {
   name: 'order',
   ways: { open: ['active'], active: ['open'] },
   ends: {
@@ -83,9 +83,9 @@ export const ORDER: Kind<OrderState, OrderEnd> = {
 /** A bid is a provider's response to an order. It reserves the provider's islands while it is valid. */
 export type BidState = 'open' | 'active' | 'lost';
 export type BidEnd = 'expired' | 'withdrawn' | 'order-closed' | 'lease-closed';
-export type BidLife = Life<BidState, BidEnd>;
+export type BidLife = Lifecycle<BidState, BidEnd>;
 
-export const BID: Kind<BidState, BidEnd> = {
+export const BID: LifecycleSpec<BidState, BidEnd> = {
   name: 'bid',
   ways: { open: ['active', 'lost'], active: [], lost: [] },
   ends: {
@@ -112,9 +112,9 @@ export type LeaseEnd =
   | 'tenant-silent'
   | 'taken-over'
   | 'replaced';
-export type LeaseLife = Life<LeaseState, LeaseEnd>;
+export type LeaseLife = Lifecycle<LeaseState, LeaseEnd>;
 
-export const LEASE: Kind<LeaseState, LeaseEnd> = {
+export const LEASE: LifecycleSpec<LeaseState, LeaseEnd> = {
   name: 'lease',
   ways: { active: ['insufficient-funds'], 'insufficient-funds': ['active'] },
   ends: {
@@ -148,9 +148,9 @@ export const BROKEN: ReadonlySet<LeaseEnd> = new Set([
 /** A payment holds the credits for merged work until the tenant confirms it or the objection period ends. */
 export type PaymentState = 'pending' | 'objected' | 'disputed';
 export type PaymentEnd = 'paid' | 'found-false' | 'decided-against';
-export type PaymentLife = Life<PaymentState, PaymentEnd>;
+export type PaymentLife = Lifecycle<PaymentState, PaymentEnd>;
 
-export const PAYMENT: Kind<PaymentState, PaymentEnd> = {
+export const PAYMENT: LifecycleSpec<PaymentState, PaymentEnd> = {
   name: 'payment',
   ways: { pending: ['objected'], objected: ['disputed'], disputed: [] },
   ends: {

@@ -12,7 +12,7 @@ import type {
   OrderLife,
   PaymentLife,
 } from './lifecycles.ts';
-import type { BidTerms, Hours, LeaseEnergy, OfferTerms, Price, RunOfLease, Wants } from './terms.ts';
+import type { BidTerms, Hours, LeaseEnergy, OfferTerms, OrderRequirements, Price, RunOfLease } from './terms.ts';
 
 /** The market's rows. Participants are identified by public key, and times are Unix seconds. */
 
@@ -31,7 +31,7 @@ export interface Group {
   readonly id: string;
   readonly deployment: string;
   readonly tenant: string;
-  readonly wants: Wants;
+  readonly wants: OrderRequirements;
   readonly biddingS: number;
   readonly stands: boolean;
   /** The number of orders created so far. */
@@ -44,7 +44,7 @@ export interface Order {
   readonly group: string;
   readonly deployment: string;
   readonly tenant: string;
-  readonly wants: Wants;
+  readonly wants: OrderRequirements;
   /** Providers whose offers match, and who are invited to bid. */
   readonly asked: readonly string[];
   /** The end of bidding; null if there is no deadline. */
@@ -183,7 +183,7 @@ export interface MarketRules {
   /** A provider's heartbeat timeout, after which its leases are replaced. */
   readonly silentS: number;
 }
-export const USUAL_RULES: MarketRules = { feePermille: 0, objectionS: 86_400, disputeS: 86_400, silentS: 300 };
+export const DEFAULT_MARKET_RULES: MarketRules = { feePermille: 0, objectionS: 86_400, disputeS: 86_400, silentS: 300 };
 
 export interface Market extends Ledger {
   readonly rules: MarketRules;
@@ -202,7 +202,7 @@ export interface Market extends Ledger {
   head: ChainHead;
 }
 
-export const newMarket = (rules: MarketRules = USUAL_RULES): Market => ({
+export const newMarket = (rules: MarketRules = DEFAULT_MARKET_RULES): Market => ({
   rules,
   ...newLedger(),
   deployments: new Table(({ tenant, life }) => [tenant, life.state]),
@@ -264,19 +264,19 @@ export interface MarketChange {
 }
 
 /** Commits the pending changes of all tables, and returns them. */
-export const keepAll = (market: Market): readonly MarketChange[] =>
+export const commitAllTables = (market: Market): readonly MarketChange[] =>
   TABLES.flatMap((table) =>
     (market[table].keep() as readonly RowChange<object>[]).map(([id, row]) => ({ table, id, row })),
   );
 
-export function dropAll(market: Market): void {
+export function rollBackAllTables(market: Market): void {
   for (const table of TABLES) market[table].drop();
 }
 
 /** Loads stored rows into a market. */
 export function restore(market: Market, changes: Iterable<MarketChange>, head: ChainHead): void {
   for (const { table, id, row } of changes) if (row !== undefined) (market[table] as Table<object>).set(id, row);
-  keepAll(market);
+  commitAllTables(market);
   market.head = head;
 }
 

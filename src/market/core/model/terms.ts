@@ -37,7 +37,7 @@ export const priceSchema = z.object({
 export type Price = z.output<typeof priceSchema>;
 
 /** A group's requirements for its islands. Omitted fields are unconstrained. */
-export const wantsSchema = z.object({
+export const orderRequirementsSchema = z.object({
   islands,
   /** Training FLOPs per token, forward and backward. Converts an island's FLOP/s to tokens per second. */
   flopPerToken: z.number().min(1).max(1e18),
@@ -65,7 +65,7 @@ export const wantsSchema = z.object({
   /** Default: from now until the run ends. */
   hours: hoursSchema.optional(),
 });
-export type Wants = z.output<typeof wantsSchema>;
+export type OrderRequirements = z.output<typeof orderRequirementsSchema>;
 
 /** A time range in which a provider expects to be available. */
 export const windowSchema = z

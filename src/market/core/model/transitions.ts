@@ -1,4 +1,4 @@
-import type { Standing } from '../../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../../protocol/standing.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /**
@@ -6,21 +6,23 @@ import { HelioError } from '../../../util/errors.ts';
  *
  * The objects and their states follow Akash (deployment, group, order, bid, lease, escrow account).
  */
-export type Life<State extends string, End extends string> =
+export type Lifecycle<State extends string, End extends string> =
   | { readonly state: State; readonly sinceS: number }
   | { readonly state: 'closed'; readonly end: End; readonly sinceS: number };
 
 /** The allowed transitions. Every state may also move to `closed`. */
-export type Ways<State extends string> = Readonly<Record<State, readonly State[]>>;
+export type Transitions<State extends string> = Readonly<Record<State, readonly State[]>>;
 
 /** For each close reason: its explanation, and a command that helps. */
-export type Ends<End extends string> = Readonly<Record<End, { readonly said: string; readonly fix: string | null }>>;
+export type CloseReasons<End extends string> = Readonly<
+  Record<End, { readonly said: string; readonly fix: string | null }>
+>;
 
 /** The state machine of one kind of object. */
-export interface Kind<State extends string, End extends string> {
+export interface LifecycleSpec<State extends string, End extends string> {
   readonly name: string;
-  readonly ways: Ways<State>;
-  readonly ends: Ends<End>;
+  readonly ways: Transitions<State>;
+  readonly ends: CloseReasons<End>;
 }
 
 /**
@@ -29,12 +31,12 @@ export interface Kind<State extends string, End extends string> {
  * @throws HelioError HELIO-7002 if the transition is not allowed
  */
 export function moved<State extends string, End extends string>(
-  kind: Kind<State, End>,
+  kind: LifecycleSpec<State, End>,
   id: string,
-  life: Life<State, End>,
+  life: Lifecycle<State, End>,
   state: State,
   nowS: number,
-): Life<State, End> {
+): Lifecycle<State, End> {
   if (life.state === state) return life;
   if (life.state === 'closed') throw closedError(kind, id, life);
   if (kind.ways[life.state as State].includes(state)) return { state, sinceS: nowS };
@@ -51,20 +53,20 @@ export function moved<State extends string, End extends string>(
  * @throws HelioError HELIO-7002 if the object is already closed
  */
 export function closed<State extends string, End extends string>(
-  kind: Kind<State, End>,
+  kind: LifecycleSpec<State, End>,
   id: string,
-  life: Life<State, End>,
+  life: Lifecycle<State, End>,
   end: End,
   nowS: number,
-): Life<State, End> {
+): Lifecycle<State, End> {
   if (life.state === 'closed') throw closedError(kind, id, life);
   return { state: 'closed', end, sinceS: nowS };
 }
 
 function closedError<State extends string, End extends string>(
-  { name, ends }: Kind<State, End>,
+  { name, ends }: LifecycleSpec<State, End>,
   id: string,
-  life: Life<State, End>,
+  life: Lifecycle<State, End>,
 ): HelioError {
   const { said, fix } = ends[(life as { readonly end: End }).end];
   return new HelioError(
@@ -75,11 +77,11 @@ function closedError<State extends string, End extends string>(
 }
 
 /** The display status of an object. `alive` supplies it for states other than `closed`. */
-export function standingOf<State extends string, End extends string>(
-  { ends }: Kind<State, End>,
-  life: Life<State, End>,
-  alive: (state: State) => Told,
-): Standing {
+export function lifecycleStatus<State extends string, End extends string>(
+  { ends }: LifecycleSpec<State, End>,
+  life: Lifecycle<State, End>,
+  alive: (state: State) => StatusDetails,
+): ExplainedStatus {
   if (life.state !== 'closed') return toStatus(life.state, alive(life.state as State));
   const { end } = life as { readonly end: End };
   const { said, fix } = ends[end];
@@ -87,7 +89,7 @@ export function standingOf<State extends string, End extends string>(
 }
 
 /** Shorthand for a status. */
-export interface Told {
+export interface StatusDetails {
   readonly reason: string;
   /** What happens next; `atS` is its time, if known. */
   readonly next: string;
@@ -95,14 +97,14 @@ export interface Told {
   readonly fix?: string | null;
 }
 
-const toStatus = (state: string, { reason, next, atS = null, fix = null }: Told): Standing => ({
+const toStatus = (state: string, { reason, next, atS = null, fix = null }: StatusDetails): ExplainedStatus => ({
   state,
   reason,
   next: { what: next, atS },
   fix,
 });
 
-export const impossible = (what: string, remedy: string): HelioError => new HelioError('HELIO-7002', what, remedy);
+export const invalidState = (what: string, remedy: string): HelioError => new HelioError('HELIO-7002', what, remedy);
 
 export const hoursOver = (): HelioError =>
-  impossible('The requested hours are in the past.', 'Request future hours, as Unix times in seconds.');
+  invalidState('The requested hours are in the past.', 'Request future hours, as Unix times in seconds.');

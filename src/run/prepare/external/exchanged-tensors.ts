@@ -4,7 +4,7 @@ import { FLOAT_TYPES, type Safetensors } from '../../../ml/tensor/safetensors.ts
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import type { TensorLayout } from '../../../outer/fragments.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { severalOf } from '../../../util/format.ts';
+import { abbreviatedList } from '../../../util/format.ts';
 
 /** Decides from names, shapes and values which tensors of an external (PyTorch) model are trained, and how. */
 
@@ -65,7 +65,7 @@ export function exchangedTensors(files: readonly Safetensors[], place: string, o
       ...(kept.size === 0
         ? []
         : [
-            `These buffers are not trained (they are saved, and running statistics are averaged if the islands support it): ${severalOf([...kept.keys()])}.`,
+            `These buffers are not trained (they are saved, and running statistics are averaged if the islands support it): ${abbreviatedList([...kept.keys()])}.`,
           ]),
       ...Array.from(tied, ([name, other]) => `${name} is tied to ${other} and is trained under that name only.`),
     ],

@@ -4,7 +4,7 @@ import { elementsOf } from '../../../ml/tensor/parameters.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import type { ModelDescription, SavedTensor } from '../../../protocol/model-description.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { severalOf } from '../../../util/format.ts';
+import { abbreviatedList } from '../../../util/format.ts';
 import type { Weights } from './open-model.ts';
 
 /** Decides where the initial value of each tensor of an island's model comes from: `model.weights`, or that island. */
@@ -54,7 +54,7 @@ export async function matchWeights(description: ModelDescription, weights: Weigh
 const namesOf = ({ name, aliases = [] }: MatchedTensor): readonly string[] => [name, ...aliases];
 
 const notice = (names: readonly string[], what: string): readonly string[] =>
-  names.length === 0 ? [] : [`Tensors that are ${what} (${names.length}): ${severalOf(names)}.`];
+  names.length === 0 ? [] : [`Tensors that are ${what} (${names.length}): ${abbreviatedList(names)}.`];
 
 /**
  * Matches tensors by name and shape, then the rest by content, because a wrapper may have renamed them.

@@ -6,7 +6,7 @@ import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { isBesideWeights } from '../../folder/model-files.ts';
+import { isModelCompanionFile } from '../../folder/model-files.ts';
 import { type Exchanged, exchangedTensors, type Origin } from './exchanged-tensors.ts';
 
 /** An external (PyTorch) model on disk. Tensors are read lazily. */
@@ -89,6 +89,6 @@ function isFolder(place: string): boolean {
 const filesBeside = (folder: string): OpenedExternal['beside'] =>
   new Map(
     readdirSync(folder)
-      .filter(isBesideWeights)
+      .filter(isModelCompanionFile)
       .map((name) => [name, readFileSync(path.join(folder, name))]),
   );

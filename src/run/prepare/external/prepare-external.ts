@@ -20,7 +20,7 @@ import { type OpenedExternal, openExternal, openWeightFiles, type Weights } from
 
 /** File in the run folder that holds the model uploaded by the first island. */
 const UPLOADED_MODEL = 'initial.safetensors';
-export const givenModelIn = (folder: string): string => path.join(folder, UPLOADED_MODEL);
+export const uploadedModelIn = (folder: string): string => path.join(folder, UPLOADED_MODEL);
 /** File that holds the {@link MatchedModel}, if the island described its model. */
 export const matchedModelIn = (folder: string): string => path.join(folder, 'initial.json');
 
@@ -50,7 +50,7 @@ export interface InitialModel {
  */
 export function initialModelOf({ model }: Job, folder: string): InitialModel | undefined {
   if (model.weights !== undefined) return { place: placeOfModel(model.weights, folder), origin: 'state' };
-  const place = givenModelIn(folder);
+  const place = uploadedModelIn(folder);
   return existsSync(place) ? { place, origin: 'parameters' } : undefined;
 }
 
@@ -79,7 +79,7 @@ export const prepareDescribed = (
 
 /** Prepares a resumed run if an island has described its model. @throws HelioError as {@link prepareExternal} */
 export function reopenDescribed(job: Job, folder: string): ExternalRun | undefined {
-  const [given, matched] = [givenModelIn(folder), matchedModelIn(folder)];
+  const [given, matched] = [uploadedModelIn(folder), matchedModelIn(folder)];
   if (!existsSync(given) || !existsSync(matched)) return undefined;
   checkExternal(job);
   const model = readJson<MatchedModel>(matched);

@@ -4,7 +4,7 @@ import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { writeSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import { sourceOf, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import { shapeOf } from '../../../outer/fragments.ts';
-import { writeWhole } from '../../../util/files.ts';
+import { writeFileAtomic } from '../../../util/files.ts';
 import type { PreparedRun } from '../prepare-run.ts';
 import { savedFrom } from './described-model.ts';
 import type { ExternalRun } from './prepare-external.ts';
@@ -25,7 +25,7 @@ export function saveExternal(
   if (isAdapter) writeSafetensors(path.join(folder, 'adapter_model.safetensors'), saved);
   writeShards(folder, isAdapter ? sorted([...exchanged]) : saved, SHARD_BYTES);
   for (const [name, bytes] of beside ?? [])
-    writeWhole(path.join(folder, name), name === 'config.json' ? inFloat32(bytes) : bytes);
+    writeFileAtomic(path.join(folder, name), name === 'config.json' ? inFloat32(bytes) : bytes);
 }
 
 const sorted = (tensors: readonly (readonly [string, TensorSource])[]): ReadonlyMap<string, TensorSource> =>

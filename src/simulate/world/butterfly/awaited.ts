@@ -1,4 +1,4 @@
-import { longestMs, restMs } from '../../../island/features/butterfly/timeouts.ts';
+import { pieceTimeoutMs, stragglerTimeoutMs } from '../../../island/features/butterfly/timeouts.ts';
 import type { Timeline } from '../timeline.ts';
 
 /** Pieces that an island has asked others for at once. It waits for them as a real one does (`island/node/butterfly/most-of.ts`). */
@@ -24,7 +24,7 @@ export class Awaited {
     this.#open = new Set(places);
     this.#half = Math.floor(places.length / 2);
     this.#over = over;
-    timeline.at(timeline.nowMs + longestMs(bytes), () => this.#end());
+    timeline.at(timeline.nowMs + pieceTimeoutMs(bytes), () => this.#end());
   }
 
   /** Has a piece sent, for as long as it is waited for. @param send returns what gives it up */
@@ -37,7 +37,7 @@ export class Awaited {
     this.#open.delete(place);
     if (this.#open.size === 0) this.#end();
     else if (this.#open.size === this.#half)
-      this.#timeline.at(nowMs + restMs(nowMs - this.#sinceMs), () => this.#end());
+      this.#timeline.at(nowMs + stragglerTimeoutMs(nowMs - this.#sinceMs), () => this.#end());
   }
 
   #end(): void {

@@ -2,13 +2,13 @@ import type { Effect, Event } from '../../../coordinator/core/events.ts';
 import { islandOf, trainingNames } from '../../../coordinator/core/roster.ts';
 import type { RunSettings, RunState } from '../../../coordinator/core/state.ts';
 import { directIslands, hasUsualLink } from '../../../coordinator/features/butterfly/merge.ts';
-import { AGAIN_MS, Reduction, Stragglers } from '../../../coordinator/features/butterfly/reduction.ts';
-import { MOST_HOLDERS } from '../../../coordinator/features/butterfly/server-all-gather.ts';
-import { CHECKED_OF } from '../../../coordinator/features/butterfly/sum-checks.ts';
+import { REPROBE_MS, Reduction, Stragglers } from '../../../coordinator/features/butterfly/reduction.ts';
+import { MAX_HOLDERS } from '../../../coordinator/features/butterfly/server-all-gather.ts';
+import { CHECK_ONE_IN } from '../../../coordinator/features/butterfly/sum-checks.ts';
 import { chunkCount } from '../../../outer/chunks.ts';
 import { encodedBytes } from '../../../outer/codecs/numbers.ts';
 import type { Fragment } from '../../../outer/fragments.ts';
-import { type Holder, type Offer, type Reduce, sumCodecOf } from '../../../protocol/butterfly.ts';
+import { type Offer, type PeerAddress, type Reduce, sumCodecOf } from '../../../protocol/butterfly.ts';
 import type { NumberCodecName } from '../../../protocol/codec-names.ts';
 import type { Connection } from '../connection.ts';
 import type { Member } from '../member.ts';
@@ -40,7 +40,7 @@ interface UnderWay {
 const QUESTION_BYTES = 100;
 const PART_BYTES = 216;
 /** Nobody is dialled here, and no number is offered. */
-const NOWHERE: Holder = { host: null, port: 0, key: '' };
+const NOWHERE: PeerAddress = { host: null, port: 0, key: '' };
 const CHUNK = { hash: '', squares: 0 };
 
 /** Where islands exchange among each other: who gives whom what, as `coordinator/server/butterfly.ts` has it, over the links of a described world. */
@@ -117,7 +117,7 @@ export class ButterflyShell {
   #check(underWay: UnderWay): void {
     const { version, parts } = underWay.reduction;
     const count = parts[0]!.offer.chunks.length;
-    const chunk = version % Math.max(CHECKED_OF, count);
+    const chunk = version % Math.max(CHECK_ONE_IN, count);
     const { island } = parts[(chunk + 1) % parts.length]!;
     if (chunk < count && underWay.offers.get(island)!())
       this.#ask(underWay, island, underWay.reduction.questionOf(chunk));
@@ -152,7 +152,7 @@ export class ButterflyShell {
     if (islandOf(this.#parts.state().islands, island)?.reach === undefined) return;
     dispatch({ kind: 'reachable', island, reach: null });
     const tryAgain = this.#linkOf(island).unlessBroken(() => dispatch({ kind: 'reachable', island, reach: 'open' }));
-    timeline.at(timeline.nowMs + AGAIN_MS, tryAgain);
+    timeline.at(timeline.nowMs + REPROBE_MS, tryAgain);
   }
 
   /** Those who get what was merged from each other; undefined where there are fewer than two. */
@@ -174,7 +174,7 @@ export class ButterflyShell {
     });
     if (own === undefined || holders.length < 2) return undefined;
     const first = this.#turn++ % holders.length;
-    const some = [...holders.slice(first), ...holders.slice(0, first)].slice(0, MOST_HOLDERS);
+    const some = [...holders.slice(first), ...holders.slice(0, first)].slice(0, MAX_HOLDERS);
     return new Gathering(
       this.#parts.timeline,
       bytes,

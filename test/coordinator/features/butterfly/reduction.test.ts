@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
-import { type Part, Reduction, Stragglers } from '../../../../src/coordinator/features/butterfly/reduction.ts';
+import { Reduction, type ReductionPart, Stragglers } from '../../../../src/coordinator/features/butterfly/reduction.ts';
 import { chunkBounds } from '../../../../src/outer/chunks.ts';
 
 const ELEMENTS = 4 * 256;
 
-const partsOf = (count: number): readonly Part[] =>
+const partsOf = (count: number): readonly ReductionPart[] =>
   Array.from({ length: count }, (_, i) => ({
     island: `island-${i}`,
     holder: { host: null, port: 5_000 + i, key: 'k' },

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { Reduction } from '../../../../src/coordinator/features/butterfly/reduction.ts';
-import { type Sum, SumChecks } from '../../../../src/coordinator/features/butterfly/sum-checks.ts';
+import { type ChunkSumReport, SumChecks } from '../../../../src/coordinator/features/butterfly/sum-checks.ts';
 import type { Offer } from '../../../../src/protocol/butterfly.ts';
 
 const ISLANDS = ['a', 'b', 'c', 'd'];
@@ -17,7 +17,11 @@ function merged(): Reduction {
     ISLANDS.map((island) => ({ island, offer, holder, scale: 0.25 })),
   );
 }
-const sumOf = (island: string, hash: string, missing: readonly number[] = []): Sum => ({ island, hash, missing });
+const sumOf = (island: string, hash: string, missing: readonly number[] = []): ChunkSumReport => ({
+  island,
+  hash,
+  missing,
+});
 
 it.each([
   ['whoever added up first', 'false', ['true', 'true', 'true'], [0]],

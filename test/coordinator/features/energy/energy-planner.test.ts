@@ -3,7 +3,7 @@ import type { Event, RunRecord } from '../../../../src/coordinator/core/events.t
 import { initialState } from '../../../../src/coordinator/core/phases.ts';
 import type { RunState } from '../../../../src/coordinator/core/state.ts';
 import { EnergyPlanner } from '../../../../src/coordinator/features/energy/server-planner.ts';
-import { react } from '../../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../../src/coordinator/state-machine.ts';
 import type { GridPlan, IslandForecast } from '../../../../src/protocol/forecast.ts';
 import { settingsFor } from '../../world.ts';
 
@@ -208,7 +208,7 @@ describe('the energy planner', () => {
     const run = new Run(10_000, 24);
     for (const island of ['gone', 'cut', 'there']) run.planner.hear(island, forecastOf(START_S, 100));
     const take = (event: Event): void => {
-      run.state = react(settingsFor(), run.state, event, 0).state;
+      run.state = transition(settingsFor(), run.state, event, 0).state;
     };
     for (const island of ['gone', 'cut']) {
       take({ kind: 'joined', island, key: island, invitation: null, holds: [] });

@@ -6,7 +6,7 @@ import { initialState } from '../../../../src/coordinator/core/phases.ts';
 import { islandOf } from '../../../../src/coordinator/core/roster.ts';
 import type { RunState } from '../../../../src/coordinator/core/state.ts';
 import { upgradeState } from '../../../../src/coordinator/core/state-upgrade.ts';
-import { react } from '../../../../src/coordinator/state-machine.ts';
+import { transition } from '../../../../src/coordinator/state-machine.ts';
 import { drawnWh, NO_TOTALS } from '../../../../src/energy/accounting/index.ts';
 import type { EnergyTotals } from '../../../../src/protocol/energy.ts';
 import { newIdentity } from '../../../../src/protocol/identity.ts';
@@ -51,7 +51,7 @@ class Run {
   }
 
   take(event: Event): void {
-    const { state, effects } = react(SETTINGS, this.state, event, 0);
+    const { state, effects } = transition(SETTINGS, this.state, event, 0);
     this.state = state;
     this.effects.push(...effects);
   }

@@ -1,12 +1,12 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { islandShare, runEnergy, type Used } from '../../../../src/coordinator/features/energy/run-energy.ts';
+import { islandShare, type RunUsage, runEnergy } from '../../../../src/coordinator/features/energy/run-energy.ts';
 import { NO_TOTALS } from '../../../../src/energy/accounting/index.ts';
 import type { EnergyTotals } from '../../../../src/protocol/energy.ts';
 import { NO_PROGRESS, type Progress } from '../../../../src/protocol/messages.ts';
 
 const FACTORS = { wattsPerCore: 10, intensityGPerKWh: 500 };
-type Worker = Used['islands'] extends Iterable<infer W> ? W : never;
+type Worker = RunUsage['islands'] extends Iterable<infer W> ? W : never;
 
 const books = (wh: number, drawingS: number, change: Partial<EnergyTotals> = {}): NonNullable<Worker['energy']> => ({
   accounts: [
@@ -30,7 +30,7 @@ const worker = (change: Partial<Worker>): Worker => ({ past: null, progress: nul
 const sum = (parts: Readonly<Record<string, number>>): number => Object.values(parts).reduce((a, b) => a + b, 0);
 
 it('counts energy logs, CPU time without a log, the coordinator and the network', () => {
-  const used: Used = {
+  const used: RunUsage = {
     islands: [
       worker({ progress: progress(7200), energy: books(400, 7200, { embodiedG: 30 }) }),
       worker({ progress: progress(3600) }),

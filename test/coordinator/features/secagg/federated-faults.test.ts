@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
 import { allIslands } from '../../../../src/coordinator/core/roster.ts';
-import { SecureSite } from '../../../../src/island/features/secagg/client.ts';
+import { SecAggClient } from '../../../../src/island/features/secagg/client.ts';
 import { planNoise } from '../../../../src/privacy/differential/noise-plan.ts';
 import { newIdentity } from '../../../../src/protocol/identity.ts';
 import { seededRandom } from '../../../../src/util/random.ts';
@@ -97,7 +97,7 @@ describe('a federation', () => {
     const wards = await Promise.all(
       Array.from({ length: 4 }, async (_, i) => {
         const id = await newIdentity();
-        return { id, site: new SecureSite(`w-${i}`, id) };
+        return { id, site: new SecAggClient(`w-${i}`, id) };
       }),
     );
     const sites = await Promise.all(

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
 import { islandOf } from '../../../../src/coordinator/core/roster.ts';
 import type { RunSettings } from '../../../../src/coordinator/core/state.ts';
-import { modelText, SecureSite } from '../../../../src/island/features/secagg/client.ts';
+import { maskContext, SecAggClient } from '../../../../src/island/features/secagg/client.ts';
 import { openWebSocket } from '../../../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../../../src/island/transport/reconnecting-connection.ts';
@@ -33,12 +33,12 @@ interface Lie {
 }
 
 class Ward extends Puppet {
-  #site: SecureSite | undefined;
+  #site: SecAggClient | undefined;
   hostKey = '';
   lie: Lie = {};
 
   async joins(invitation: Promise<string>, change: object = {}): Promise<void> {
-    this.#site = new SecureSite(this.name, await this.identity);
+    this.#site = new SecAggClient(this.name, await this.identity);
     const masking = await this.#site.maskingKey(RUN);
     await this.hello(invitation, { masking, ...change });
     this.hostKey = (await this.hears('welcome')).hostKey;
@@ -71,7 +71,7 @@ class Ward extends Puppet {
   async #model(): Promise<string> {
     const { job } = await this.hears('welcome');
     const preparation = await contentHash(new TextEncoder().encode('{}'));
-    return modelText({ job: JSON.stringify(job), runStep: 0, preparation, base: '', fragment: new Uint8Array(24) });
+    return maskContext({ job: JSON.stringify(job), runStep: 0, preparation, base: '', fragment: new Uint8Array(24) });
   }
 
   get #joined() {

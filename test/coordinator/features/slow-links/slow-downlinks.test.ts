@@ -2,14 +2,14 @@ import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { describe, expect, it } from 'vitest';
 import { WebSocket, WebSocketServer } from 'ws';
-import { standingOf } from '../../../../src/coordinator/api/island-status.ts';
+import { islandStatusOf } from '../../../../src/coordinator/api/island-status.ts';
 import type { Event } from '../../../../src/coordinator/core/events.ts';
 import { initialState } from '../../../../src/coordinator/core/phases.ts';
 import { islandOf } from '../../../../src/coordinator/core/roster.ts';
-import { downlinksOf } from '../../../../src/coordinator/features/slow-links/slow-downlinks.ts';
-import { react } from '../../../../src/coordinator/state-machine.ts';
-import { LinkMeter } from '../../../../src/net/bandwidth-meter.ts';
-import { standing } from '../../../../src/protocol/standing.ts';
+import { classifyDownlinks } from '../../../../src/coordinator/features/slow-links/slow-downlinks.ts';
+import { transition } from '../../../../src/coordinator/state-machine.ts';
+import { BandwidthMeter } from '../../../../src/net/bandwidth-meter.ts';
+import { explainedStatus } from '../../../../src/protocol/standing.ts';
 import { settingsFor } from '../../world.ts';
 
 const delivery = (island: string, receivingMs: number, mergeMs: number) => ({ island, receivingMs, mergeMs });
@@ -22,17 +22,18 @@ describe('a downlink', () => {
     ['is usual where there is no other', [60_000], ['usual']],
     ['of two is slow where one is much faster', [10, 60_000], ['usual', 'slow']],
   ])('%s', (_, mergeMs, expected) => {
-    const links = downlinksOf(mergeMs.map((ms, i) => delivery(`${i}`, 0, ms)));
+    const links = classifyDownlinks(mergeMs.map((ms, i) => delivery(`${i}`, 0, ms)));
     expect([...links.values()]).toEqual(expected);
   });
 
   it('stays slow until it is much faster', () => {
-    const links = (ms: number) => downlinksOf([delivery('a', 0, 10), delivery('b', 0, ms)], (name) => name === 'b');
+    const links = (ms: number) =>
+      classifyDownlinks([delivery('a', 0, 10), delivery('b', 0, ms)], (name) => name === 'b');
     expect([links(6_000).get('b'), links(4_000).get('b')]).toEqual(['slow', 'usual']);
   });
 
   it('counts as receiving until its download is complete', () => {
-    const links = downlinksOf([delivery('a', 0, 10), delivery('b', 0, 10), delivery('c', 12_000, 0)]);
+    const links = classifyDownlinks([delivery('a', 0, 10), delivery('b', 0, 10), delivery('c', 12_000, 0)]);
     expect(links.get('c')).toBe('receiving');
   });
 });
@@ -42,7 +43,7 @@ it('a download lasts until all is read, including data sent during the first pin
   const client = new WebSocket(`ws://127.0.0.1:${(server.address() as AddressInfo).port}`);
   const [[socket, request]] = await Promise.all([once(server, 'connection'), once(client, 'open')]);
   try {
-    const meter = new LinkMeter(socket, request.socket, () => performance.now());
+    const meter = new BandwidthMeter(socket, request.socket, () => performance.now());
     expect(meter.receivingMs).toBe(0);
     let pings = 0;
     client.on('ping', () => pings++);
@@ -77,7 +78,7 @@ describe('an island with a slow downlink', () => {
     const said: string[] = [];
     const tell = (event: Event, afterMs = 0): void => {
       nowMs += afterMs;
-      const outcome = react(given, state, event, nowMs);
+      const outcome = transition(given, state, event, nowMs);
       state = outcome.state;
       for (const effect of outcome.effects)
         if (effect.kind === 'send') said.push(`${effect.island} ${effect.message.kind}`);
@@ -165,8 +166,8 @@ describe('an island with a slow downlink', () => {
 
   it('is paused after falling behind twice, is told why, and retries later', () => {
     const { tell, round, said, state } = resting();
-    tell({ kind: 'standing', island: 'thin', standing: standing('training', 'policy', null) });
-    expect(standingOf(settings, state(), islandOf(state().islands, 'thin')!)).toMatchObject({
+    tell({ kind: 'standing', island: 'thin', standing: explainedStatus('training', 'policy', null) });
+    expect(islandStatusOf(settings, state(), islandOf(state().islands, 'thin')!)).toMatchObject({
       state: 'away',
       reason: 'thin-downlink',
       next: { what: expect.stringContaining('pauses for 10 min') },

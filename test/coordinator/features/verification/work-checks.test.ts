@@ -1,5 +1,5 @@
 import { afterEach, expect, it } from 'vitest';
-import type { HandedInWork, WorkChecks } from '../../../../src/coordinator/server/work-checks.ts';
+import type { SubmittedWork, WorkChecks } from '../../../../src/coordinator/server/work-checks.ts';
 import { sketchOf } from '../../../../src/outer/sketch.ts';
 import { decodeFloats } from '../../../../src/protocol/frame.ts';
 import { contentHash } from '../../../../src/protocol/hash.ts';
@@ -19,7 +19,7 @@ const OWN = [1, 2, 3, 4, 5, 6];
 
 /** Joins an island under verification, and waits until it is pulled. */
 async function asked(change: Partial<WorkChecks> = {}) {
-  const seen = Promise.withResolvers<HandedInWork>();
+  const seen = Promise.withResolvers<SubmittedWork>();
   const checks: WorkChecks = {
     isChecked: (invitation): invitation is string => invitation === 'i',
     picks: () => true,

@@ -1,10 +1,10 @@
 <script lang="ts">
-  import type { About, OfferLine } from '../../../../src/market/server/schema.ts';
+  import type { MarketSummary, OfferLine } from '../../../../src/market/server/schema.ts';
   import { formatCredits, MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { earningsOf } from '../../../../src/market/core/matching/earnings.ts';
 
   /** Before anything is installed: what a machine like those on offer would bring here, after its power. */
-  const { islands, offers }: { islands: About['islands']; offers: readonly OfferLine[] } = $props();
+  const { islands, offers }: { islands: MarketSummary['islands']; offers: readonly OfferLine[] } = $props();
   let hours = $state(8);
   let powerW = $state(200);
   let kWh = $state(0.3);

@@ -2,7 +2,7 @@ import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { S3Client } from '../src/coordinator/store/s3-client.ts';
-import { fetchJson } from '../src/energy/sources/answer.ts';
+import { fetchJson } from '../src/energy/sources/fetch-json.ts';
 import { downloadPiece as askForPiece } from '../src/island/features/butterfly/piece-client.ts';
 
 /**

@@ -24,7 +24,7 @@ import { upCodecsOf } from '../../src/outer/up-codecs.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { explainedStatus } from '../../src/protocol/standing.ts';
+import { explainedStatus } from '../../src/protocol/status.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import type { Random } from '../../src/util/random.ts';
 import type { Attack, Regions } from './trial.ts';

@@ -22,7 +22,7 @@ import { CODE_PATTERN } from '../net/lan/join-code.ts';
 import type { Identity } from '../protocol/identity.ts';
 import type { InvitationLink } from '../protocol/invitation.ts';
 import { readLink } from '../protocol/invitation.ts';
-import type { IslandLocation } from '../protocol/place.ts';
+import type { IslandLocation } from '../protocol/location.ts';
 import type { LinkOptions } from '../provider/bandwidth-limits.ts';
 import { openIslandLink } from '../provider/bandwidth-limits.ts';
 import type { OpenSite } from '../provider/control-loop.ts';

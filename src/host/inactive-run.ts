@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../protocol/standing.ts';
+import type { ExplainedStatus } from '../protocol/status.ts';
 import type { RunCommand } from '../report/api/commands.ts';
 import type { RunAction, RunNow, RunSource } from '../run/views/run-source.ts';
 import { HelioError } from '../util/errors.ts';

@@ -1,7 +1,7 @@
 import { worstQuality } from '../energy/figure.ts';
 import type { HelioError } from '../util/errors.ts';
+import type { Doubt } from './anomalies.ts';
 import { QUANTITY_UNITS, type Quantity, type Reading } from './core/reading.ts';
-import type { Doubt } from './watch.ts';
 
 /** Combines the values of several meters into one value per quantity. */
 

@@ -1,3 +1,4 @@
+export type { Doubt, DoubtKind } from './anomalies.ts';
 export { combined, countedParts, NEEDED_QUANTITIES, overlapNotes, silentParts } from './combine.ts';
 export {
   type Meter,
@@ -16,4 +17,3 @@ export { MACHINE, openNamedMeter } from './named.ts';
 export { readTemplate, templateNames } from './template/load.ts';
 export { type MeterTemplate, templateSchema } from './template/schema.ts';
 export type { Setting, Settings } from './template/settings.ts';
-export type { Doubt, DoubtKind } from './watch.ts';

@@ -1,8 +1,8 @@
 import { backoffMs } from '../util/backoff.ts';
 import type { HelioError } from '../util/errors.ts';
+import { type Doubt, detectFrozenMeter, screenReading, type Trace } from './anomalies.ts';
 import { combined, overlapNotes, type QuantityState } from './combine.ts';
 import type { Meter, Outcome, Quantity, Reading } from './core/reading.ts';
-import { type Doubt, detectFrozenMeter, screenReading, type Trace } from './watch.ts';
 
 export type { QuantityState as Held };
 

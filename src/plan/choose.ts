@@ -1,8 +1,8 @@
 import { ALONE, type Exchange } from './exchange.ts';
 import { clusterLoss, gapOf, tokensFor } from './loss.ts';
 import { obstaclesOf } from './obstacles.ts';
-import { islandSubsets } from './parts.ts';
 import { type FoundPlan, fullTokensPerS, type IslandGroup, islandsIn, planWith, type Question } from './plan.ts';
+import { islandSubsets } from './subsets.ts';
 
 const EXCHANGES: readonly Exchange[] = (['star', 'butterfly'] as const).flatMap((topology) =>
   (['int4', 'int2'] as const).flatMap((codec) => [

@@ -1,9 +1,9 @@
 import { bestOf, DEFAULT_DEADLINE_S, findFastestPlan, findPlan } from './choose.ts';
 import { exchangeTime, usefulShare } from './exchange.ts';
 import { type Obstacle, obstaclesOf } from './obstacles.ts';
-import { islandSubsets } from './parts.ts';
 import { type FoundPlan, islandsIn, type Question } from './plan.ts';
 import { isPractical, type Remedies, remediesFor, withSpeedup } from './remedies.ts';
+import { islandSubsets } from './subsets.ts';
 
 /** Whether a plan is practical, and the alternatives to it. */
 export interface Verdict {

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { slowLinkSettingsSchema } from './thin-link.ts';
+import { slowLinkSettingsSchema } from './slow-link.ts';
 
 const rate = z.number().min(0).nullable();
 

@@ -8,8 +8,8 @@ import { contentSchema, MAX_PARTIAL_TRANSFERS } from './frame.ts';
 import { HASH_PATTERN } from './hash.ts';
 import { KEY_PATTERN, SIGNATURE_PATTERN } from './identity.ts';
 import { MAX_INVITATION_CHARS } from './invitation.ts';
+import { islandLocationSchema } from './location.ts';
 import { manifestSchema } from './manifest.ts';
-import { islandLocationSchema } from './place.ts';
 import { receiptSchema } from './receipts.ts';
 import {
   MAX_REGION_MERGES,
@@ -32,8 +32,8 @@ import {
   sumSchema,
   witnessSchema,
 } from './secure-sum.ts';
-import { explainedStatusSchema } from './standing.ts';
-import { slowLinkSettingsSchema } from './thin-link.ts';
+import { slowLinkSettingsSchema } from './slow-link.ts';
+import { explainedStatusSchema } from './status.ts';
 
 /**
  * Control messages. For forward compatibility, unknown fields and unknown kinds are ignored. A message that must not be

@@ -17,7 +17,7 @@ import type { SourceDeps } from '../energy/sources/index.ts';
 import type { RunEnergyLog } from '../island/core/platform.ts';
 import { Governor } from '../island/features/energy/governor.ts';
 import { MeterSet, openNamedMeter, type Settings } from '../meters/index.ts';
-import type { ExplainedStatus } from '../protocol/standing.ts';
+import type { ExplainedStatus } from '../protocol/status.ts';
 import { makeFolder } from '../util/files.ts';
 import { SiteEnergyAccounting } from './energy-log/accounting.ts';
 import { EnergyLogFile } from './energy-log/log-file.ts';

@@ -4,7 +4,7 @@ import { z } from 'zod';
 import { type PolicyMemory, policyMemorySchema } from '../energy/policy/index.ts';
 import type { GridOperatorStatus } from '../energy/sources/grid-operator.ts';
 import type { Governor } from '../island/features/energy/governor.ts';
-import { explainedStatusSchema } from '../protocol/standing.ts';
+import { explainedStatusSchema } from '../protocol/status.ts';
 import { writeFileAtomic } from '../util/files.ts';
 
 /** Write interval while the status is unchanged, to limit disk writes. */

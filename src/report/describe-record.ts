@@ -1,7 +1,7 @@
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import { bitRate } from '../protocol/link-quality.ts';
-import { LEFT_AFTER_REVIEW } from '../protocol/standing.ts';
-import { describeSlowLink } from '../protocol/thin-link.ts';
+import { describeSlowLink } from '../protocol/slow-link.ts';
+import { LEFT_AFTER_REVIEW } from '../protocol/status.ts';
 import { abbreviatedList, count, integer } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { describeLimitedLoss } from './model-quality.ts';

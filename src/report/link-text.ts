@@ -1,5 +1,5 @@
 import { bitRate, type LinkQuality } from '../protocol/link-quality.ts';
-import { describeSlowLink } from '../protocol/thin-link.ts';
+import { describeSlowLink } from '../protocol/slow-link.ts';
 
 /** Describes an island's measured link. Empty if nothing has been measured. */
 export function describeLinkQuality({ upBitsPerS, downBitsPerS, roundTripMs, packetLoss, thin }: LinkQuality): string {

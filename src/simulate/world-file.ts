@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { parseYaml } from '../formats/yaml-document.ts';
-import { islandLocationSchema } from '../protocol/place.ts';
+import { islandLocationSchema } from '../protocol/location.ts';
 import { HelioError } from '../util/errors.ts';
 import { checkHome, homeSchema, type SimulatedSite } from './homes-file.ts';
 import type { Dealing } from './learning/partition.ts';

@@ -29,7 +29,7 @@ import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import { type IslandMessage, NO_PROGRESS } from '../../src/protocol/messages.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { explainedStatus } from '../../src/protocol/standing.ts';
+import { explainedStatus } from '../../src/protocol/status.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import type { Random } from '../../src/util/random.ts';
 import type { Claim, Known, Lie } from './liars.ts';

@@ -8,7 +8,7 @@ import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import type { Preparation } from '../../src/island/node/data/preparation.ts';
 import { writeLink } from '../../src/protocol/invitation.ts';
-import { explainedStatus } from '../../src/protocol/standing.ts';
+import { explainedStatus } from '../../src/protocol/status.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';
 import { run, scratch } from './command.ts';
 

@@ -8,7 +8,7 @@ import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.t
 import { IslandSession } from '../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
-import { type ExplainedStatus, explainedStatus } from '../../src/protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../src/protocol/status.ts';
 import { hosted } from '../coordinator/hosted.ts';
 import { settingsFor } from '../coordinator/world.ts';
 import { fakeHost, fakeTrainer, realExchange } from './fakes.ts';

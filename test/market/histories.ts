@@ -15,7 +15,7 @@ import {
   orderStatus,
   paymentStatus,
 } from '../../src/market/core/status.ts';
-import { explainedStatusSchema } from '../../src/protocol/standing.ts';
+import { explainedStatusSchema } from '../../src/protocol/status.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { bidTerms, HOST, islandKey, keyOf, OFFER, receiptOf, WANTS, type World } from './world.ts';
 

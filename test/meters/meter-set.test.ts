@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it } from 'vitest';
+import { STUCK_ALONE_MS, STUCK_MS } from '../../src/meters/anomalies.ts';
 import { type Meter, type Outcome, QUANTITY_UNITS, type Quantity } from '../../src/meters/core/reading.ts';
 import { openMeter } from '../../src/meters/meter.ts';
 import { MeterSet } from '../../src/meters/meter-set.ts';
 import { readTemplate } from '../../src/meters/template/load.ts';
-import { STUCK_ALONE_MS, STUCK_MS } from '../../src/meters/watch.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { modbusDevice, registers, wordsOf } from '../services/modbus-device.ts';
 

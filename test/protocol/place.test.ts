@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { newIdentity } from '../../src/protocol/identity.ts';
+import { regionOf } from '../../src/protocol/location.ts';
 import { islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
-import { regionOf } from '../../src/protocol/place.ts';
 import { CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 
 const hello = async (place: unknown) => {

@@ -21,7 +21,7 @@ import { siteSchema } from '../../src/energy/site/site-schema.ts';
 import { EnergyReporter } from '../../src/island/features/energy/energy-reporter.ts';
 import type { EnergyTotals } from '../../src/protocol/energy.ts';
 import { type IslandMessage, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
-import { explainedStatus } from '../../src/protocol/standing.ts';
+import { explainedStatus } from '../../src/protocol/status.ts';
 import { SiteEnergyAccounting } from '../../src/provider/energy-log/accounting.ts';
 import { EnergyLogFile } from '../../src/provider/energy-log/log-file.ts';
 import { settingsFor } from '../coordinator/world.ts';

@@ -13,7 +13,7 @@ import {
   emptyFleetTotals,
   type FleetTotals,
   initialStoredCarbon,
-} from '../../../src/energy/simulate/home-books.ts';
+} from '../../../src/energy/simulate/fleet-totals.ts';
 
 /** The fleet at the start of an hour, as a strategy sees it. */
 export interface FleetNow {

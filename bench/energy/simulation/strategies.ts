@@ -1,7 +1,7 @@
 import { LIFECYCLE_G_PER_KWH } from '../../../src/energy/accounting/index.ts';
 import { DEFAULT_POLICY } from '../../../src/energy/policy/index.ts';
-import { decidedW } from '../../../src/energy/simulate/decided.ts';
 import type { FleetHome } from '../../../src/energy/simulate/fleet.ts';
+import { decidedW } from '../../../src/energy/simulate/hourly-decision.ts';
 import { exclusionAfterRound, type Participation } from '../fedzero/exclusion.ts';
 import type { Strategy } from './run-fleet.ts';
 

@@ -10,7 +10,7 @@ import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
-import { type PreviewOptions, previewConnection, previewIdentity } from '../common/introduced.ts';
+import { type PreviewOptions, previewConnection, previewIdentity } from '../common/run-preview.ts';
 
 export interface DryRunOptions extends PreviewOptions {
   readonly data: readonly string[];

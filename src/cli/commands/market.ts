@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { duration, like, number, STAND, whole, withAddress, withConditions, withJson } from '../common/arguments.ts';
 import { MARKET_PORT } from '../common/choices.ts';
 import type { CommandCallbacks, Registrar } from '../common/context.ts';
-import { lazyModule } from '../common/late.ts';
+import { lazyModule } from '../common/lazy-module.ts';
 import type { MarketOptions } from '../market/open.ts';
 import type { MarketServeOptions } from '../market/serve.ts';
 

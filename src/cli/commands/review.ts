@@ -16,7 +16,7 @@ import { writeFileAtomic } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
-import { type PreviewOptions, previewConnection, previewIdentity } from '../common/introduced.ts';
+import { type PreviewOptions, previewConnection, previewIdentity } from '../common/run-preview.ts';
 
 export interface ReviewOptions extends PreviewOptions {
   readonly data?: readonly string[];

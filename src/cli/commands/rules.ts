@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
 import { z } from 'zod';
 import { gridPlanSchema } from '../../protocol/forecast.ts';
-import { explainedStatusSchema } from '../../protocol/standing.ts';
+import { explainedStatusSchema } from '../../protocol/status.ts';
 import { type OpenHome, openHomeOf } from '../../provider/home.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';

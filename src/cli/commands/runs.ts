@@ -7,7 +7,7 @@ import { readJson } from '../../util/files.ts';
 import { bytes, duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
-import { lazyModule } from '../common/late.ts';
+import { lazyModule } from '../common/lazy-module.ts';
 import type { ImportOptions } from './archive.ts';
 import type { ShareOptions } from './share.ts';
 

@@ -23,8 +23,8 @@ import { readJson } from '../../util/files.ts';
 import { abbreviatedList, count, duration, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, colorful, print, printJson, type Registrar } from '../common/context.ts';
-import { printProviderStatus, printUnstartedProviderStatus } from '../common/home-standing.ts';
 import { askAboutRun, askCoordinator, askHost, askOtherHost, type Status } from '../common/host-client.ts';
+import { printProviderStatus, printUnstartedProviderStatus } from '../common/provider-status.ts';
 
 /** Maximum displayed length of an island's own status text. */
 const MAX_STATUS_CHARS = 200;

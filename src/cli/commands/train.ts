@@ -18,7 +18,7 @@ import {
   tell,
 } from '../common/context.ts';
 import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
-import { lazyModule } from '../common/late.ts';
+import { lazyModule } from '../common/lazy-module.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { withStages } from '../live/stages.ts';
 import type { OnMarket } from '../market/train.ts';

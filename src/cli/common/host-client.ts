@@ -8,7 +8,7 @@ import { Grants } from '../../host/auth/grants.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { type Address, addressOfUrl, requestJson as askAt, type JsonRequest } from '../../net/http-client.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import { readAdminToken } from '../../run/folder/admin-token.ts';
 import { findSecrets, missingSecrets } from '../../run/folder/run-secrets.ts';
 import { lastServed, readServed } from '../../run/network/addresses.ts';

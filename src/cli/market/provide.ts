@@ -6,7 +6,7 @@ import type { StartIsland } from '../../market/agents/provider/leased-island.ts'
 import { priceAsker, pricesOf } from '../../market/agents/provider/prices.ts';
 import { Provider } from '../../market/agents/provider/provider.ts';
 import { formatCredits, MICRO } from '../../market/core/ledger/money.ts';
-import type { Reason } from '../../protocol/standing.ts';
+import type { Reason } from '../../protocol/status.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
 import { isRunning, readSiteStatus } from '../../provider/status-file.ts';
 import { spawnSelf } from '../../run/local/local-run.ts';

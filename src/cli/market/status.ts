@@ -2,7 +2,7 @@ import { describeBid } from '../../market/agents/bid-text.ts';
 import { fundsOf } from '../../market/core/ledger/accounts.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { ParticipantView } from '../../market/server/schema.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import { count, duration, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';

@@ -1,7 +1,7 @@
 import { MODES, type Mode } from '../../energy/policy/index.ts';
 import { systemTimeZone, timeZoneLocation } from '../../provider/setup/time-zones.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type HomeLocationAnswer, parsePlace } from './place.ts';
+import { type HomeLocationAnswer, parsePlace } from './location.ts';
 import {
   parseDegrees,
   parseEnergy,

@@ -6,7 +6,7 @@ import { bearerAuth } from 'hono/bearer-auth';
 import { bodyLimit } from 'hono/body-limit';
 import { codeRoutes, type JoinCodeServer } from '../../net/join-code-routes.ts';
 import { type LinkQuality, linkQualitySchema } from '../../protocol/link-quality.ts';
-import { explainedStatusSchema } from '../../protocol/standing.ts';
+import { explainedStatusSchema } from '../../protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import { allIslands } from '../core/roster.ts';
 import { siteQualitySchema } from '../core/site-quality.ts';

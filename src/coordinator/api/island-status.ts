@@ -1,6 +1,6 @@
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
-import { type ExplainedStatus, explainedStatus } from '../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import { entryOf } from '../core/persistent-map.ts';
 import { isPicked } from '../core/sampling.ts';
 import type { Island, RunSettings, RunState } from '../core/state.ts';

@@ -1,4 +1,4 @@
-import type { ExplainedStatus, Reason } from '../../protocol/standing.ts';
+import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
 import { startingAt } from './claims.ts';
 import { releaseEvaluation, wakeEvaluation } from './evaluation.ts';
 import type { Event } from './events.ts';

@@ -1,6 +1,6 @@
 import { sendsWhole } from '../../outer/settings.ts';
 import type { Progress } from '../../protocol/messages.ts';
-import type { Reason } from '../../protocol/standing.ts';
+import type { Reason } from '../../protocol/status.ts';
 import { disconnectWhileAway } from './absence.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { releaseEvaluation } from './evaluation.ts';

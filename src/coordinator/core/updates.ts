@@ -1,4 +1,4 @@
-import { explainedStatus } from '../../protocol/standing.ts';
+import { explainedStatus } from '../../protocol/status.ts';
 import { boundedClaim, withMeasuredSpeed } from './claims.ts';
 import type { Event } from './events.ts';
 import { lateOf, receiveLateUpdate } from './late-updates.ts';

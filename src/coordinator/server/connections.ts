@@ -9,7 +9,7 @@ import type { Reception } from '../../protocol/frame.ts';
 import { type IslandMessage, MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { refusal } from '../../protocol/refusal.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
-import { LEFT_AFTER_REVIEW } from '../../protocol/standing.ts';
+import { LEFT_AFTER_REVIEW } from '../../protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import { returnDelay } from '../core/absence.ts';
 import type { FeatureContext } from './context.ts';

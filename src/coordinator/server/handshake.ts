@@ -2,7 +2,7 @@ import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
-import { explainedStatus } from '../../protocol/standing.ts';
+import { explainedStatus } from '../../protocol/status.ts';
 import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { admission, requireMasking, requireOwnKey } from '../core/admission.ts';

@@ -5,8 +5,8 @@ import { type TokenBucket, unauthenticatedLimit } from '../../net/limits.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
 import { Channel, overWebSocket, type SendScheduler } from '../../protocol/channel.ts';
 import type { Reception } from '../../protocol/frame.ts';
+import type { IslandLocation } from '../../protocol/location.ts';
 import { type CoordinatorMessage, type IslandMessage, islandMessageSchema } from '../../protocol/messages.ts';
-import type { IslandLocation } from '../../protocol/place.ts';
 import type { RelayedLink } from '../../protocol/relay.ts';
 
 export type Hello = IslandMessage & { readonly kind: 'hello' };

@@ -1,7 +1,7 @@
 import { BandwidthMeter } from '../../net/bandwidth-meter.ts';
 import { type Traffic, TrafficCounter } from '../../net/traffic-counter.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
-import type { Reason } from '../../protocol/standing.ts';
+import type { Reason } from '../../protocol/status.ts';
 import { type Delivery, deliveryOver, mergeBytesOf } from '../core/download-time.ts';
 import type { ControlMessage } from '../core/events.ts';
 import { Leases, timeoutReason } from '../core/leases.ts';

@@ -1,4 +1,4 @@
-import type { Reason } from '../../protocol/standing.ts';
+import type { Reason } from '../../protocol/status.ts';
 import { meanOver, type Series } from '../series.ts';
 import { clockTime, endOf, isWithin, localTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { HelioError } from '../../util/errors.ts';
 import type { Vehicle } from '../policy/index.ts';
-import { fetchJson } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
+import { fetchJson } from './fetch-json.ts';
 import type { Points } from './points.ts';
 import { parseResponse } from './services.ts';
 

@@ -4,7 +4,7 @@ import { z } from 'zod';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
-import { MAX_RESPONSE_BYTES, NoAnswer } from './answer.ts';
+import { MAX_RESPONSE_BYTES, NoAnswer } from './fetch-json.ts';
 
 export interface SourceDeps {
   readonly nowMs: () => number;

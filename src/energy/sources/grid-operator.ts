@@ -7,8 +7,8 @@ import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import type { Signal, SiteNow } from '../policy/index.ts';
 import type { GridOperatorConfig } from '../site/grid-operator-schema.ts';
-import { MAX_RESPONSE_BYTES, NoAnswer } from './answer.ts';
 import type { SourceDeps } from './feed.ts';
+import { MAX_RESPONSE_BYTES, NoAnswer } from './fetch-json.ts';
 import {
   type AdrEvent,
   eventSchema,

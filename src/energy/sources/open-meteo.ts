@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import type { WeatherConfig } from '../site/sources-schema.ts';
 import type { Place } from '../sun/index.ts';
-import { fetchJson, NoAnswer, serviceUrl } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
+import { fetchJson, NoAnswer, serviceUrl } from './fetch-json.ts';
 import { parseResponse, secret } from './services.ts';
 import { AIR_C, WIND_M_PER_S } from './weather-file.ts';
 import { type WeatherTable, weatherTable } from './weather-table.ts';

@@ -3,8 +3,8 @@ import { z } from 'zod';
 import { HelioError } from '../../util/errors.ts';
 import { HOUR_MS } from '../series.ts';
 import type { IntensityConfig } from '../site/sources-schema.ts';
-import { fetchJson, NoAnswer, serviceUrl } from './answer.ts';
 import { Feed, type SourceDeps } from './feed.ts';
+import { fetchJson, NoAnswer, serviceUrl } from './fetch-json.ts';
 import { HOLD_MS, type Points } from './points.ts';
 
 /** Clients for carbon intensity services: GB Carbon Intensity, Electricity Maps and WattTime. */

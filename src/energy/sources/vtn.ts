@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { GridOperatorConfig, SecretFrom } from '../site/grid-operator-schema.ts';
-import { fetchJson, NoAnswer, serviceUrl } from './answer.ts';
 import type { SourceDeps } from './feed.ts';
+import { fetchJson, NoAnswer, serviceUrl } from './fetch-json.ts';
 import { type AdrEvent, descriptorSchema, eventSchema } from './openadr.ts';
 import { parseResponse, secret } from './services.ts';
 

@@ -6,7 +6,7 @@ import { type Island, isOver, nextMergeStepOf, type RunState, runStepOf } from '
 import { islandShare } from '../../coordinator/features/energy/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import { NO_PROGRESS } from '../../protocol/messages.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { RunCommand } from '../../report/api/commands.ts';
 import type { Checkpoint } from '../../report/api/history.ts';
 import type { IslandView, Site } from '../../report/api/islands.ts';

@@ -3,10 +3,10 @@ import type { EnergyReportMessage } from '../../protocol/energy.ts';
 import type { GridPlan, SiteShare } from '../../protocol/forecast.ts';
 import type { Packed, Transfer } from '../../protocol/frame.ts';
 import type { Identity } from '../../protocol/identity.ts';
+import type { IslandLocation } from '../../protocol/location.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
-import type { IslandLocation } from '../../protocol/place.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { Terms } from './contract.ts';
 import type { DataAccess } from './data-access.ts';
 

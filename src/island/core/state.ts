@@ -4,8 +4,8 @@ import type { Content } from '../../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Sum } from '../../protocol/secure-sum.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
-import type { SlowLinkSettings } from '../../protocol/thin-link.ts';
+import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 
 /** State, events and effects of the island's state machine. */

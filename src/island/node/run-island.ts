@@ -5,7 +5,7 @@ import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { Content, Sink } from '../../protocol/frame.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
-import type { IslandLocation } from '../../protocol/place.ts';
+import type { IslandLocation } from '../../protocol/location.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Terms } from '../core/contract.ts';
 import type { DataAccess } from '../core/data-access.ts';

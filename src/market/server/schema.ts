@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { PREFERENCES } from '../../protocol/run-file/market.ts';
-import { explainedStatusSchema } from '../../protocol/standing.ts';
+import { explainedStatusSchema } from '../../protocol/status.ts';
 import { CONDITIONS } from '../core/matching/screen.ts';
 import { HEALTH_STATES } from '../core/model/health.ts';
 import {

@@ -12,7 +12,7 @@ import {
   totalsOfRecord,
 } from '../../energy/accounting/index.ts';
 import { type EnergyReportMessage, energyReportSchema, energyTotalsSchema } from '../../protocol/energy.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 
 /** An island's energy totals for one run, the totals released to the host and when, and the last record counted. */

@@ -1,7 +1,7 @@
 import { decide, newMemory } from '../../energy/policy/index.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { assumedWeather } from '../../energy/site/solar.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import { type HomeSpan, SimulatedHome } from '../../simulate/home.ts';
 
 const MINUTE_MS = 60_000;

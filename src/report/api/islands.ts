@@ -2,8 +2,8 @@ import { z } from 'zod';
 import { siteQualitySchema } from '../../coordinator/core/site-quality.ts';
 import { islandShareSchema } from '../../coordinator/features/energy/run-energy.ts';
 import { linkQualitySchema } from '../../protocol/link-quality.ts';
-import { islandLocationSchema } from '../../protocol/place.ts';
-import { explainedStatusSchema } from '../../protocol/standing.ts';
+import { islandLocationSchema } from '../../protocol/location.ts';
+import { explainedStatusSchema } from '../../protocol/status.ts';
 import { mode } from './commands.ts';
 import { amount, count, known } from './fields.ts';
 

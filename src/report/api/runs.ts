@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { runEnergySchema } from '../../coordinator/features/energy/run-energy.ts';
-import { explainedStatusSchema } from '../../protocol/standing.ts';
+import { explainedStatusSchema } from '../../protocol/status.ts';
 import { amount, count, known, unit } from './fields.ts';
 import { simulationSchema } from './simulation-label.ts';
 

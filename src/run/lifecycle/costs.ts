@@ -3,7 +3,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
-import { islandLocationSchema } from '../../protocol/place.ts';
+import { islandLocationSchema } from '../../protocol/location.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 
 /**

@@ -11,7 +11,7 @@ import { readStore, type StoredHistory } from '../../coordinator/store/read-only
 import { NO_PROGRESS } from '../../protocol/messages.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { type ExplainedStatus, explainedStatus } from '../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import type { Checkpoint } from '../../report/api/history.ts';
 import type { IslandView, Site } from '../../report/api/islands.ts';
 import { HelioError } from '../../util/errors.ts';

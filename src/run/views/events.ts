@@ -1,6 +1,6 @@
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { RECORD_KINDS, type RecordKind, type StoredRecord } from '../../coordinator/store/series.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { Events, EventView } from '../../report/api/history.ts';
 import type { Run } from '../../report/api/runs.ts';
 import { describeRecord } from '../../report/describe-record.ts';

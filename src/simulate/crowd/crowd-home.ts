@@ -1,9 +1,9 @@
 import { NO_TOTALS, type StoredCarbon } from '../../energy/accounting/index.ts';
 import { emptyFlows, type FlowsBuffer } from '../../energy/home/index.ts';
 import { HOUR_MS } from '../../energy/series.ts';
-import { emptyFleetTotals, type FleetTotals } from '../../energy/simulate/home-books.ts';
+import { emptyFleetTotals, type FleetTotals } from '../../energy/simulate/fleet-totals.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
-import { type ExplainedStatus, explainedStatus } from '../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import type { IslandHome } from '../world/living-home.ts';
 import type { HomeYear } from './home-year.ts';
 

@@ -1,14 +1,14 @@
 import type { StoredCarbon } from '../../energy/accounting/index.ts';
 import { balanceInto, emptyFlows, emptyStep, type FlowsBuffer, householdShare } from '../../energy/home/index.ts';
 import { HOUR_MS } from '../../energy/series.ts';
-import { decidedW, type Hour, type HourlyHome } from '../../energy/simulate/decided.ts';
 import { type FleetZone, YEAR_HOURS } from '../../energy/simulate/fleet.ts';
 import {
   addHomeHour,
   emptyFleetTotals,
   type FleetTotals,
   initialStoredCarbon,
-} from '../../energy/simulate/home-books.ts';
+} from '../../energy/simulate/fleet-totals.ts';
+import { decidedW, type Hour, type HourlyHome } from '../../energy/simulate/hourly-decision.ts';
 import { homeOf } from '../../energy/site/home.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import { modelledPvW, plantOf } from '../../energy/site/solar.ts';

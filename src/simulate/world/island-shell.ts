@@ -7,7 +7,7 @@ import { chunkCount } from '../../outer/chunks.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import type { Fragment } from '../../outer/fragments.ts';
 import { type CoordinatorMessage, NO_PROGRESS } from '../../protocol/messages.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import { computed } from '../learning/computed.ts';
 import type { Learner } from '../learning/learner.ts';
 import type { Learning } from '../learning/learning.ts';

@@ -1,10 +1,10 @@
 import { NO_TOTALS, sumOfTotals, totalsOfRecord } from '../../energy/accounting/index.ts';
 import { type Decision, decide, newMemory, type PolicyMemory } from '../../energy/policy/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
-import type { ExplainedStatus } from '../../protocol/standing.ts';
-import { BookedHome } from '../booked-home.ts';
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import { HomeRecorder } from '../home-records.ts';
 import type { SimulatedSite } from '../homes-file.ts';
+import { BookedHome } from '../metered-home.ts';
 import type { Witness } from './observer.ts';
 
 /** What lets an island train, or not. */

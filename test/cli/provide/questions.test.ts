@@ -1,6 +1,6 @@
 import { PassThrough } from 'node:stream';
 import { describe, expect, it } from 'vitest';
-import { parsePlace } from '../../../src/cli/provide/place.ts';
+import { parsePlace } from '../../../src/cli/provide/location.ts';
 import { previewOf } from '../../../src/cli/provide/preview.ts';
 import { askAll, type Flags } from '../../../src/cli/provide/questions.ts';
 import { siteText } from '../../../src/cli/provide/site-text.ts';

@@ -4,7 +4,7 @@ import { initialState } from '../../../src/coordinator/core/phases.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import type { Sampling } from '../../../src/outer/sampling.ts';
 import type { OuterSettings } from '../../../src/outer/settings.ts';
-import { explainedStatus } from '../../../src/protocol/standing.ts';
+import { explainedStatus } from '../../../src/protocol/status.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { Numbers } from '../numbers.ts';
 import { type Chances, settingsFor, World } from '../world.ts';

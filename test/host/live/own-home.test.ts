@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { OwnHome } from '../../../src/host/live/own-home.ts';
-import { explainedStatus } from '../../../src/protocol/standing.ts';
+import { explainedStatus } from '../../../src/protocol/status.ts';
 import { readOverride } from '../../../src/provider/inputs/manual-override.ts';
 import { readSiteStatus, type SiteStatus } from '../../../src/provider/status-file.ts';
 

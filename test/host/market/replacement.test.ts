@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import type { SeenIsland } from '../../../src/market/agents/tenant/lease-monitor.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
-import { explainedStatus } from '../../../src/protocol/standing.ts';
+import { explainedStatus } from '../../../src/protocol/status.ts';
 import { islandsOfLease } from '../../../src/run/market/invitations.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { BEGIN_S, keyOf, World } from '../../market/world.ts';

@@ -1,6 +1,6 @@
 import { drawnWh, NO_TOTALS } from '../../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../../protocol/energy.ts';
-import { explainedStatus } from '../../../protocol/standing.ts';
+import { explainedStatus } from '../../../protocol/status.ts';
 import type { EnergyAccount, EnergyClaim, EnergyRejection } from '../../core/energy-state.ts';
 import { type IslandEnergy, islandTotals } from '../../core/energy-state.ts';
 import type { Event } from '../../core/events.ts';

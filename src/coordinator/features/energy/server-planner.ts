@@ -10,7 +10,7 @@ import { isMomentum } from '../../../outer/shared-momentum.ts';
 import type { GridPlan, IslandForecast } from '../../../protocol/forecast.ts';
 import type { CoordinatorMessage } from '../../../protocol/messages.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { explainedStatus } from '../../../protocol/standing.ts';
+import { explainedStatus } from '../../../protocol/status.ts';
 import type { RunRecord } from '../../core/events.ts';
 import { has } from '../../core/persistent-map.ts';
 import { islandOf } from '../../core/roster.ts';

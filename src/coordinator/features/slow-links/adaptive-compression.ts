@@ -2,7 +2,7 @@ import { innerStepsAt } from '../../../outer/settings.ts';
 import { bytesOf, type UpCodec } from '../../../outer/up-codecs.ts';
 import type { NumberCodecName } from '../../../protocol/codec-names.ts';
 import type { Manifest } from '../../../protocol/manifest.ts';
-import { MAX_UPLOAD_MERGES } from '../../../protocol/thin-link.ts';
+import { MAX_UPLOAD_MERGES } from '../../../protocol/slow-link.ts';
 import type { Event } from '../../core/events.ts';
 import { allowsLateUpdates } from '../../core/late-updates.ts';
 import type { Island, MergedUpdate, RunSettings } from '../../core/state.ts';

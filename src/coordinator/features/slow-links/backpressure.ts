@@ -1,5 +1,5 @@
 import { type OuterSettings, sendsWhole } from '../../../outer/settings.ts';
-import { explainedStatus } from '../../../protocol/standing.ts';
+import { explainedStatus } from '../../../protocol/status.ts';
 import { releaseEvaluation } from '../../core/evaluation.ts';
 import { leave } from '../../core/membership.ts';
 import { keysOf } from '../../core/persistent-map.ts';

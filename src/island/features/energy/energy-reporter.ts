@@ -1,5 +1,5 @@
 import type { IslandMessage } from '../../../protocol/messages.ts';
-import type { ExplainedStatus } from '../../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../../protocol/status.ts';
 import type { RunEnergyLog } from '../../core/platform.ts';
 
 /**

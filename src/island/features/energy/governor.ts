@@ -10,7 +10,7 @@ import {
 } from '../../../energy/policy/index.ts';
 import { HOUR_MS } from '../../../energy/series.ts';
 import type { GridPlan, SiteShare } from '../../../protocol/forecast.ts';
-import type { ExplainedStatus } from '../../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../../protocol/status.ts';
 import type { OwnerRules } from '../../core/platform.ts';
 
 /** Source of a site's power readings and forecast: measured, modelled or simulated. */

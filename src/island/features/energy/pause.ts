@@ -1,4 +1,4 @@
-import { type ExplainedStatus, explainedStatus } from '../../../protocol/standing.ts';
+import { type ExplainedStatus, explainedStatus } from '../../../protocol/status.ts';
 import type { FragmentClock } from '../../core/fragment-clock.ts';
 import { reportDue } from '../../core/rounds.ts';
 import type { IslandState } from '../../core/state.ts';

@@ -3,7 +3,7 @@ import { fragmentsIn } from '../../../outer/fragments.ts';
 import { mergedCodec } from '../../../outer/settings.ts';
 import { bytesPerRound } from '../../../outer/shared-momentum.ts';
 import { bitRate } from '../../../protocol/link-quality.ts';
-import { describeSlowLink, type SlowLinkSettings } from '../../../protocol/thin-link.ts';
+import { describeSlowLink, type SlowLinkSettings } from '../../../protocol/slow-link.ts';
 import type { ExchangeBytes } from '../../core/platform.ts';
 import type { IslandFeature } from '../../core/session/feature.ts';
 import type { Welcome } from '../../core/state.ts';

@@ -3,7 +3,7 @@ import { type Fragment, fragmentsIn } from '../../../outer/fragments.ts';
 import { decodeFloats } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { LEFT_AFTER_REVIEW } from '../../../protocol/standing.ts';
+import { LEFT_AFTER_REVIEW } from '../../../protocol/status.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Terms } from '../../core/contract.ts';
 import { type HelloFields, helloOf, readWelcome } from '../../core/handshake.ts';

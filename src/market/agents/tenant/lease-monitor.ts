@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../../protocol/status.ts';
 import type { HealthState, LeaseHealth } from '../../core/model/health.ts';
 import type { LeaseView } from '../../server/schema.ts';
 

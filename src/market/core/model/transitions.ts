@@ -1,4 +1,4 @@
-import type { ExplainedStatus } from '../../../protocol/standing.ts';
+import type { ExplainedStatus } from '../../../protocol/status.ts';
 import { HelioError } from '../../../util/errors.ts';
 
 /**

@@ -1,13 +1,13 @@
 /**
- * One AdamW update in AssemblyScript, for WebAssembly with SIMD. `npm run kernels` compiles this file into
- * src/ml/training/adamw-wasm.ts. Why not as a graph: docs/design/decisions.md.
+ * Fused AdamW and SGD updates in AssemblyScript, for WebAssembly with SIMD. `npm run kernels` compiles this file into
+ * src/ml/training/adamw-wasm.ts. Rationale: docs/design/decisions.md.
  *
- * It works on one chunk of at most 4,096 numbers, at fixed places in memory.
+ * Each call processes at most 4,096 values at fixed memory addresses.
  */
 
 /**
- * Places, in bytes, of 4,096 numbers each: in the middle of a page, as those of codecs.ts are and for the same reason, and
- * apart, so that they do not fall on the same lines of the cache.
+ * Addresses of buffers of 4,096 floats. They start mid-page to avoid 4K aliasing (see codecs.ts), and are staggered so
+ * that they map to different cache sets.
  */
 export const PARAMETER: u32 = 4_096 + 1_536;
 export const GRADIENT: u32 = PARAMETER + 16_384 + 256;
@@ -18,14 +18,14 @@ export const SQUARE: u32 = MEAN + 16_384 + 256;
 @inline
 const SMALLEST_NORMAL: f32 = 1.1754943508222875e-38;
 
-/** Zero in place of numbers so small that processors take a hundred times as long for them, as ONNX Runtime does it. */
+/** Flushes denormals to zero, as ONNX Runtime does. CPUs take about a hundred times longer on them. */
 // @ts-ignore: decorator
 @inline
 function normal(x: v128): v128 {
   return v128.and(x, f32x4.ge(f32x4.abs(x), f32x4.splat(SMALLEST_NORMAL)));
 }
 
-/** The formula, operation by operation, is that of `updateGraph` in src/ml/training/optimizer.ts: the same bits. */
+/** Bit-identical to `updateGraph` in src/ml/training/optimizer.ts: the operations are in the same order. */
 export function adamw(
   count: u32,
   beta1: f32,
@@ -54,7 +54,7 @@ export function adamw(
   }
 }
 
-/** A step of SGD without momentum, pull or correction: it reads and writes half as much. */
+/** SGD without momentum, proximal term or correction, which halves the memory traffic. */
 export function plainSgd(count: u32, gradientFactor: f32, rate: f32, keep: f32): void {
   for (let i: u32 = 0; i < 4 * count; i += 16) {
     const step = f32x4.mul(f32x4.mul(v128.load(GRADIENT + i), f32x4.splat(gradientFactor)), f32x4.splat(rate));
@@ -63,11 +63,11 @@ export function plainSgd(count: u32, gradientFactor: f32, rate: f32, keep: f32):
   }
 }
 
-/** What an SGD step reads at the place of {@link SQUARE}: nothing, what it is pulled towards (FedProx), or what is added to gradients. */
+/** What the {@link SQUARE} buffer holds in an SGD step: nothing (0), the FedProx anchor, or the SCAFFOLD correction. */
 const ANCHOR: u32 = 1;
 const CORRECTION: u32 = 2;
 
-/** The same for SGD, whose momentum is at the place of {@link MEAN}. */
+/** SGD, bit-identical to `updateGraph`. The momentum is in the {@link MEAN} buffer. */
 export function sgd(
   count: u32,
   gradientFactor: f32,

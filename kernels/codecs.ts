@@ -1,17 +1,17 @@
 /**
- * The codecs' inner loops in AssemblyScript, for WebAssembly with SIMD; docs/reference/protocol.md specifies them to the bit.
- * `npm run kernels` compiles this file into src/outer/codecs/kernels-wasm.ts. Why not plain TypeScript: docs/design/decisions.md.
+ * The codecs' inner loops in AssemblyScript, for WebAssembly with SIMD. docs/reference/protocol.md specifies them bit for bit.
+ * `npm run kernels` compiles this file into src/outer/codecs/kernels-wasm.ts. Rationale:
+ * docs/design/decisions.md.
  *
- * All work on one chunk of at most 32,768 numbers, at fixed places in memory. Counts are rounded up to whole blocks of 256 by
- * the caller, who fills what is beyond with zeros.
+ * Each call processes at most 32,768 values at fixed memory addresses. The caller zero-pads to whole blocks of 256.
  */
 
 const BLOCK: u32 = 256;
 
 /**
- * Places, in bytes, of 32,768 numbers each. What comes before the first is left to the compiler. All begin in the middle of a page: a processor takes a
- * load for one that has to wait for a store when the store's address is a little higher, whole pages aside, and copies at a quarter of its speed. Large
- * arrays begin where pages do, and loops here read at the same place of a page as they write.
+ * Addresses of buffers of 32,768 values. Lower addresses are reserved for the compiler. The buffers start mid-page to
+ * avoid 4K aliasing: a load stalls behind a store at a nearby page offset, which makes copies four times slower. Large
+ * JavaScript arrays are page-aligned, and the loops here read and write at equal page offsets.
  */
 export const WANTED: u32 = 4_096 + 2_048;
 export const BASE: u32 = WANTED + 131_072;
@@ -25,7 +25,7 @@ export const SCALES: u32 = CODES + 65_536;
 @inline
 const SMALLEST_NORMAL: f32 = 1.1754943508222875e-38;
 
-/** WANTED ← sign · (WANTED − BASE) + RESIDUAL: the update that is to be sent, with what earlier ones left over. */
+/** WANTED ← sign · (WANTED − BASE) + RESIDUAL: the update to encode, with error feedback. */
 export function prepare(count: u32, sign: f32): void {
   const s = f32x4.splat(sign);
   for (let i: u32 = 0; i < 4 * count; i += 16) {
@@ -34,7 +34,7 @@ export function prepare(count: u32, sign: f32): void {
   }
 }
 
-/** RESIDUAL ← WANTED − DECODED, DECODED ← BASE + sign · DECODED: what is left over, and what the other side will have. */
+/** RESIDUAL ← WANTED − DECODED, DECODED ← BASE + sign · DECODED: the new residual, and the receiver's parameters. */
 export function settle(count: u32, sign: f32): void {
   const s = f32x4.splat(sign);
   for (let i: u32 = 0; i < 4 * count; i += 16) {
@@ -68,7 +68,7 @@ export function accumulateDifference(count: u32, weight: f32): void {
   }
 }
 
-/** The sum of squares of DECODED in double precision; not finite when one of them is not, or is beyond 1.8e19. */
+/** The sum of squares of DECODED in float64; not finite if any value is not. */
 export function squares(count: u32): f64 {
   let low = f64x2.splat(0);
   let high = f64x2.splat(0);
@@ -95,7 +95,7 @@ export function finite(count: u32): bool {
   return i32x4.all_true(v128.and(a, b));
 }
 
-/** The largest magnitude of a block of WANTED. Bits of magnitudes are in the order of their numbers, NaN after infinity. */
+/** The largest magnitude in a block of WANTED. Magnitudes compare like their bit patterns, with NaN above infinity. */
 // @ts-ignore: decorator
 @inline
 function maximum(block: u32): f32 {
@@ -114,7 +114,10 @@ function maximum(block: u32): f32 {
   return reinterpret<f32>(max(i32x4.extract_lane(two, 0), i32x4.extract_lane(two, 1)));
 }
 
-/** Writes max / steps as the block's scale, zero where it would not be a normal number. @returns 1 / scale or 0; NaN where a number is not finite */
+/**
+ * Stores max / steps as the block's scale, or zero if that is denormal. @returns 1 / scale or 0; NaN if a value is not
+ * finite
+ */
 // @ts-ignore: decorator
 @inline
 function scaleOf(block: u32, steps: f32): f32 {
@@ -129,7 +132,7 @@ function scaleOf(block: u32, steps: f32): f32 {
   return 1 / scale;
 }
 
-/** 1.5 · 2^23: a small number added to it is rounded to the nearest integer, ties to even, and stands in its lowest bits. */
+/** 1.5 · 2^23. Adding it rounds a small value to the nearest integer, ties to even, and leaves that in the low bits. */
 // @ts-ignore: decorator
 @inline
 const ROUNDER: f32 = 12582912;
@@ -168,7 +171,7 @@ export function decodeInt8(count: u32): void {
   }
 }
 
-/** Sixteen codes of eight vectors of four, as bytes with the even one in the low half. */
+/** Packs sixteen 4-bit codes into eight bytes, one per 16-bit lane, with the even code in the low nibble. */
 // @ts-ignore: decorator
 @inline
 function nibbles(a: v128, b: v128, c: v128, d: v128): v128 {
@@ -207,7 +210,7 @@ export function encodeInt4(count: u32): bool {
   return true;
 }
 
-/** Sixteen nibbles from eight bytes, in order, as bytes. */
+/** Unpacks eight bytes into sixteen 4-bit codes, one per byte. */
 // @ts-ignore: decorator
 @inline
 function sixteen(place: u32): v128 {
@@ -238,7 +241,7 @@ export function decodeInt4(count: u32): void {
 function e3m0Code(place: u32, inverse: v128): v128 {
   const quotient = f32x4.mul(v128.load(place), inverse);
   const magnitude = f32x4.abs(quotient);
-  // Half a mantissa more carries into the exponent from 1.5 · 2^k on: the nearest power of two.
+  // Round to the nearest power of two: adding half the mantissa range carries into the exponent from 1.5 · 2^k on.
   const exponent = i32x4.shr_u(i32x4.add(magnitude, i32x4.splat(0x400000)), 23);
   const code = i32x4.min_s(i32x4.max_s(i32x4.sub(exponent, i32x4.splat(120)), i32x4.splat(1)), i32x4.splat(7));
   const signed = v128.or(code, v128.and(i32x4.shr_u(quotient, 28), i32x4.splat(8)));
@@ -270,14 +273,14 @@ export function encodeE3m0(count: u32): bool {
   return true;
 }
 
-/** The upper halves of four singles, times the scale. */
+/** Expands the upper 16 bits of four floats, and multiplies by the scale. */
 // @ts-ignore: decorator
 @inline
 function fromHalves(halves: v128, scale: v128): v128 {
   return f32x4.mul(scale, i32x4.shl(halves, 16));
 }
 
-/** The singles ±2^(c − 7) and ±0 have nothing in their lower halves: the upper ones' two bytes are looked up by the code. */
+/** The levels ±2^(c − 7) and ±0 have zero lower halves, so a table lookup of their two upper bytes decodes them. */
 export function decodeE3m0(count: u32): void {
   const first = i8x16(0, -128, 0, -128, 0, -128, 0, -128, 0, -128, 0, -128, 0, -128, 0, -128);
   const second = i8x16(0, 60, 61, 61, 62, 62, 63, 63, 0, -68, -67, -67, -66, -66, -65, -65);
@@ -299,8 +302,8 @@ export function decodeE3m0(count: u32): void {
 }
 
 /**
- * Writes `factor` times the mean magnitude of a block as its scale, zero where it would not be a normal number; of the last block, which may be shorter,
- * only its own numbers count. @returns the scale; NaN where a number is not finite
+ * Stores `factor` times the block's mean magnitude as its scale, or zero if that is denormal. Padding does not count
+ * toward the mean. @returns the scale; NaN if a value is not finite
  */
 // @ts-ignore: decorator
 @inline
@@ -322,7 +325,7 @@ function meanScale(block: u32, elements: u32, factor: f32): f32 {
   return kept;
 }
 
-/** The signs of four numbers as four bits. */
+/** The signs of four values as four bits. */
 // @ts-ignore: decorator
 @inline
 function negatives(place: u32): u32 {
@@ -362,13 +365,13 @@ export function decodeSign(count: u32): void {
   }
 }
 
-/** Codes 0 to 3 of four numbers in a byte; those between −2 and 2 scales are 1 and 2. */
+/** Packs the 2-bit codes of four values into a byte. The thresholds are −2, 0 and 2 times the scale. */
 // @ts-ignore: decorator
 @inline
 function int2Codes(place: u32, twice: v128): u32 {
   const x = v128.load(place);
   const zero = f32x4.splat(0);
-  // Each comparison that holds is −1.
+  // A true comparison yields −1.
   const less = i32x4.add(f32x4.lt(x, zero), f32x4.lt(x, f32x4.neg(twice)));
   const code = i32x4.add(i32x4.splat(2), i32x4.sub(less, f32x4.ge(x, twice)));
   const shifted = i32x4.mul(code, i32x4(1, 4, 16, 64));
@@ -397,7 +400,7 @@ export function decodeInt2(count: u32): void {
     const scale = f32x4.splat(load<f32>(SCALES + 4 * block));
     for (let i: u32 = BLOCK * block; i < BLOCK * (block + 1); i += 4) {
       const bits = i32x4.splat(load<u8>(CODES + i / 4));
-      // The code of each lane, moved to the two highest of the byte's bits by a product.
+      // The multiplication shifts each lane's code into the byte's top two bits.
       const codes = v128.and(i32x4.shr_u(i32x4.mul(bits, i32x4(64, 16, 4, 1)), 6), i32x4.splat(3));
       const levels = i32x4.sub(i32x4.shl(codes, 1), i32x4.splat(3));
       v128.store(DECODED + 4 * i, f32x4.mul(scale, f32x4.convert_i32x4_s(levels)));
@@ -412,7 +415,7 @@ function upperHalf(bits: v128): v128 {
   return i32x4.shr_u(i32x4.add(bits, i32x4.add(even, i32x4.splat(0x7fff))), 16);
 }
 
-/** As {@link upperHalf}; what would round up to infinity stays finite. */
+/** Like {@link upperHalf}, but truncates values that would round up to infinity. */
 // @ts-ignore: decorator
 @inline
 function boundedUpperHalf(bits: v128): v128 {

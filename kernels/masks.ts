@@ -1,11 +1,12 @@
 /**
- * The masks of secure sums in AssemblyScript, for WebAssembly with SIMD: ChaCha20 (RFC 8439, section 2.3), added to words or taken away as it comes out.
- * `npm run kernels` compiles this file into src/privacy/secure-sum/masks-wasm.ts. Four blocks are made at once, one in each lane.
+ * Secure aggregation masks in AssemblyScript, for WebAssembly with SIMD: adds or subtracts a ChaCha20 keystream (RFC
+ * 8439, section 2.3). Each SIMD lane computes one of four blocks. `npm run kernels` compiles this file into
+ * src/privacy/secure-sum/masks-wasm.ts.
  */
 
-/** Eight words. */
+/** Address of the 32-byte key. */
 export const SEED: u32 = 4_096;
-/** Words that a mask is added to: 65,536 at most. What comes before is left to the compiler. */
+/** Address of up to 65,536 words to mask. Lower addresses are reserved for the compiler. */
 export const WORDS: u32 = 4_096 + 2_048;
 
 // @ts-ignore: decorator
@@ -29,7 +30,7 @@ function rotated8(x: v128): v128 {
 // @ts-ignore: decorator
 @inline
 function put(at: u32, a: v128, b: v128, c: v128, d: v128, isAdded: bool): void {
-  // Lanes are blocks, and the words of a block lie together: a 4 × 4 matrix is turned.
+  // Transpose 4 × 4: each lane holds one block, but a block's words must be contiguous.
   const ab = i8x16.shuffle(a, b, 0, 1, 2, 3, 16, 17, 18, 19, 4, 5, 6, 7, 20, 21, 22, 23);
   const cd = i8x16.shuffle(c, d, 0, 1, 2, 3, 16, 17, 18, 19, 4, 5, 6, 7, 20, 21, 22, 23);
   const ba = i8x16.shuffle(a, b, 8, 9, 10, 11, 24, 25, 26, 27, 12, 13, 14, 15, 28, 29, 30, 31);
@@ -48,10 +49,10 @@ function add(at: u32, stream: v128, isAdded: bool): void {
 }
 
 /**
- * WORDS ← WORDS ± the keystream of SEED with a nonce of zeros.
+ * WORDS ← WORDS ± the keystream of SEED with a zero nonce.
  *
- * @param count of words, in whole fours of blocks: a multiple of 64
- * @param counter of the first block
+ * @param count number of words; a multiple of 64 (four blocks)
+ * @param counter index of the first block
  */
 export function mask(count: u32, counter: u32, isAdded: bool): void {
   const k0 = v128.load32_splat(SEED);

@@ -4,14 +4,14 @@ import { addChunk, squaresOf } from './codecs/index.ts';
 import { cutNumbers, readNumbers } from './codecs/numbers.ts';
 
 /**
- * The sum of a merge in chunks, each made by another island (reduce-scatter). A chunk is whole blocks of a codec, so its numbers are those that the whole fragment
- * would have, to the bit.
+ * Splits a merge's sum into chunks that different islands compute (reduce-scatter). Chunks align with codec blocks, so
+ * they decode bit-identically to the whole fragment.
  */
 
-/** How many chunks a fragment has where so many islands exchange. */
+/** Number of chunks of a fragment when `islands` islands take part. */
 export const chunkCount = (elements: number, islands: number): number => Math.min(islands, Math.ceil(elements / BLOCK));
 
-/** Which numbers of a fragment are in a chunk. */
+/** Element range [begin, end) of a chunk. */
 export function chunkBounds(
   elements: number,
   count: number,
@@ -22,7 +22,7 @@ export function chunkBounds(
   return { begin: from(chunk), end: from(chunk + 1) };
 }
 
-/** A contribution in so many chunks. */
+/** Splits an encoded update into `count` chunks, each with its squared norm. */
 export function cutIntoChunks(
   codec: NumberCodecName,
   elements: number,
@@ -36,7 +36,7 @@ export function cutIntoChunks(
   });
 }
 
-/** The sum of the squares of a payload's numbers. @throws HelioError HELIO-4004 when its size is wrong */
+/** Squared L2 norm of a payload. @throws HelioError HELIO-4004 if its size is wrong */
 export function squaresIn(codec: NumberCodecName, elements: number, payload: Uint8Array): number {
   let squares = 0;
   readNumbers(codec, elements, payload, (numbers) => {

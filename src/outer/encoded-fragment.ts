@@ -5,7 +5,9 @@ import { addChunk, addDifference, type Codec, differenceTo, squaresOf, type Upda
 import { encodeNumbers, readNumbers } from './codecs/numbers.ts';
 import type { PseudoGradient } from './merge.ts';
 
-/** An encoded fragment, what its receiver will decode, and what its sender keeps for the next one (error feedback). */
+/**
+ * An encoded fragment, the parameters that the receiver will compute from it, and the sender's error-feedback state.
+ */
 export interface Packed {
   readonly encoded: EncodedFragment;
   readonly arrives: Float32Array;
@@ -13,14 +15,14 @@ export interface Packed {
   readonly memory: Float32Array;
 }
 
-/** Encodes the parameters themselves: exact, and needs no base. */
+/** Encodes full parameters in float32. Lossless, and needs no base. */
 export const packWhole = (parameters: Float32Array): EncodedFragment => ({
   form: 'parameters',
   codec: 'f32',
   payload: encodeNumbers('f32', parameters),
 });
 
-/** Encodes a fragment as its difference to `base`. Without error feedback, what the codec left out is forgotten. */
+/** Encodes a fragment as its difference from `base`. Without error feedback, the compression error is discarded. */
 export function packUpdate(codec: Codec, update: Update, errorFeedback = true): Packed {
   const { payload, ...rest } = codec.send(update);
   if (!errorFeedback) rest.residual.fill(0);
@@ -28,10 +30,10 @@ export function packUpdate(codec: Codec, update: Update, errorFeedback = true): 
 }
 
 /**
- * Opens a fragment that came from outside.
+ * Decodes and validates a received fragment, and returns its parameters.
  *
- * @param codec the one that the encoded fragment names, of the fragment
- * @throws HelioError HELIO-4004 when it is malformed, HELIO-4008 when it holds a number that is not finite
+ * @param codec the codec named in `encoded`, created for this fragment
+ * @throws HelioError HELIO-4004 if it is malformed, HELIO-4008 if a value is not finite
  */
 export function openFragment(encoded: EncodedFragment, codec: Codec, base: Float32Array): Float32Array {
   const parameters = new Float32Array(codec.elements);
@@ -44,10 +46,10 @@ export function openFragment(encoded: EncodedFragment, codec: Codec, base: Float
 }
 
 /**
- * An island's pseudo-gradient as it came: checked and measured now, unpacked only when it is merged.
+ * Validates an island's update and computes its norm. The update stays encoded until it is merged.
  *
- * @param theta what it is the difference to, where it holds the island's parameters themselves
- * @throws HelioError HELIO-4004 as {@link openFragment}
+ * @param theta global parameters, used if the payload holds full parameters instead of a difference
+ * @throws HelioError as {@link openFragment}
  */
 export function openContribution(encoded: EncodedFragment, codec: Codec, theta: Float32Array): PseudoGradient {
   let squares = 0;
@@ -61,7 +63,7 @@ export function openContribution(encoded: EncodedFragment, codec: Codec, theta: 
   return { squares, addTo: (sum, scale) => addContribution(encoded, codec, theta, sum, scale) };
 }
 
-/** sum ← sum + scale · Δₘ, of a contribution that was opened before. @param sample gets some of Δₘ's numbers */
+/** sum ← sum + scale · Δₘ, for an update that was already validated. @param sample receives a sample of Δₘ */
 export function addContribution(
   encoded: Pick<EncodedFragment, 'form' | 'payload'>,
   codec: Codec,
@@ -79,14 +81,16 @@ export function addContribution(
 
 function requireFinite(squares: number): void {
   if (Number.isFinite(squares)) return;
-  const what = 'A fragment cannot be used: it holds numbers that are not finite.';
-  throw new HelioError('HELIO-4008', what, 'Training diverged where it comes from: lower inner.rate.');
+  const what = 'A received fragment is not finite (NaN or infinity).';
+  throw new HelioError('HELIO-4008', what, 'Training diverged on the sender: lower inner.rate.');
 }
 
 const isStatistic = ({ statisticsOffset }: Codec, offset: number): boolean =>
   statisticsOffset !== undefined && offset >= statisticsOffset;
 
-/** No chunk has both parameters and statistics. `whole`: the chunk has values and not differences. */
+/**
+ * Decodes chunks that never mix parameters and statistics. `whole` is true if a chunk holds values, not differences.
+ */
 function eachChunk(
   { form, payload }: Pick<EncodedFragment, 'form' | 'payload'>,
   codec: Codec,
@@ -96,7 +100,7 @@ function eachChunk(
   readNumbers('f32', codec.elements, payload, (chunk, at) => {
     const cut = (codec.statisticsOffset ?? codec.elements) - at;
     if (cut <= 0 || cut >= chunk.length) return visit(chunk, at, true);
-    // The visitor may reuse the memory that the chunk is in.
+    // The visitor may overwrite the chunk's memory.
     const statistics = chunk.slice(cut);
     visit(chunk.subarray(0, cut), at, true);
     visit(statistics, at + cut, true);

@@ -2,23 +2,23 @@ import { elementsOfShape, type Manifest, type Statistic } from '../protocol/mani
 import { HelioError } from '../util/errors.ts';
 import type { Fragmentation } from './settings.ts';
 
-/** A named array, all that the outer room knows of a parameter. */
+/** The description of a parameter tensor that merging needs. */
 export interface TensorLayout {
   readonly name: string;
   readonly elements: number;
-  /** Left out where only the number of elements matters. */
+  /** Omitted if only the element count matters. */
   readonly shape?: readonly number[];
-  /** Of a matrix, its rows. */
+  /** Number of rows, for a matrix. */
   readonly rows?: number;
-  /** The layer that it is in; left out outside of all. */
+  /** Layer index; absent for tensors outside the layers. */
   readonly layer?: number;
-  /** Embeddings (and heads) merge by mean and are packed apart from the rest. */
+  /** Embeddings and output heads are merged by the plain mean and get their own fragment. */
   readonly role: 'embedding' | 'other';
   /** Set for running statistics (`statistics.ts`). */
   readonly statistic?: Statistic;
 }
 
-/** A part of the parameters that is exchanged at once: its tensors laid end to end in this order. */
+/** A subset of the parameters that is synchronized as a unit. Its tensors are concatenated in this order. */
 export interface Fragment {
   readonly index: number;
   readonly tensors: readonly TensorLayout[];
@@ -26,10 +26,10 @@ export interface Fragment {
 }
 
 /**
- * Cuts tensors into `count` fragments; embeddings share one only with each other when there are three or more. Within a
- * fragment the tensors keep the model's order.
+ * Partitions tensors into `count` fragments, keeping the model's order within each. With three or more fragments, the
+ * embeddings get their own.
  *
- * @throws HelioError HELIO-1001 when there are fewer tensors, or layers, than fragments
+ * @throws HelioError HELIO-1001 if there are fewer tensors or layers than fragments
  */
 export function cutIntoFragments(
   tensors: readonly TensorLayout[],
@@ -46,10 +46,13 @@ export function cutIntoFragments(
   }));
 }
 
-const tooMany = (count: number, what: string, most: number): HelioError =>
-  new HelioError('HELIO-1001', `outer.fragments ${count} is more than the model's ${what}.`, `Choose at most ${most}.`);
+const tooMany = (count: number, what: string, max: number): HelioError =>
+  new HelioError('HELIO-1001', `outer.fragments ${count} is more than the model's ${what}.`, `Choose at most ${max}.`);
 
-/** Nearly equal bytes by greedy packing of whole tensors, largest first (Decoupled DiLoCo, balanced tensor fragmentation). */
+/**
+ * Balances fragment sizes by greedy bin packing of whole tensors, largest first (Decoupled DiLoCo, balanced tensor
+ * fragmentation).
+ */
 function balanced(tensors: readonly TensorLayout[], count: number): readonly (readonly TensorLayout[])[] {
   const bins: TensorLayout[][] = Array.from({ length: count }, () => []);
   const loads = new Float64Array(count);
@@ -60,7 +63,7 @@ function balanced(tensors: readonly TensorLayout[], count: number): readonly (re
     loads[lightest]! += tensor.elements;
   };
   const others = tensors.filter(({ role }) => role !== 'embedding').length;
-  // No fragment is empty: the others have to fill all but the first.
+  // Separate the embeddings only if the other tensors can fill all remaining fragments.
   const apart = count >= 3 && others < tensors.length && others >= count - 1;
   for (const tensor of tensors.toSorted((a, b) => b.elements - a.elements)) {
     if (apart && tensor.role === 'embedding') bins[0]!.push(tensor);
@@ -70,9 +73,9 @@ function balanced(tensors: readonly TensorLayout[], count: number): readonly (re
 }
 
 /**
- * Whole layers (Streaming DiLoCo, arXiv 2501.18512, section 2.1): sequential, each fragment neighbouring ones, or strided,
- * each fragment every P-th layer. What is in no layer is a fragment of its own when there are three or more, and joins
- * the first when there are fewer.
+ * Partitions by layer (Streaming DiLoCo, arXiv 2501.18512, section 2.1). `sequential` groups adjacent layers; `strided`
+ * groups every P-th layer. Tensors outside the layers get their own fragment if there are three or more, and otherwise
+ * join the first.
  */
 function byLayers(
   tensors: readonly TensorLayout[],
@@ -84,7 +87,11 @@ function byLayers(
   const apart = count >= 3 && tensors.some(({ layer }) => layer === undefined) ? 1 : 0;
   const places = count - apart;
   if (places > layers)
-    throw tooMany(count, `${layers} layers${apart === 1 ? ' and what is around them' : ''}`, layers + apart);
+    throw tooMany(
+      count,
+      `${layers} layers${apart === 1 ? ' plus one fragment for the other tensors' : ''}`,
+      layers + apart,
+    );
   const bins: TensorLayout[][] = Array.from({ length: count }, () => []);
   for (const tensor of tensors) {
     const layer = numbers.indexOf(tensor.layer ?? -1);
@@ -94,7 +101,7 @@ function byLayers(
   return bins;
 }
 
-/** Lays a fragment's tensors end to end. */
+/** Concatenates a fragment's tensors into one flat array. */
 export function pack(fragment: Fragment, arrays: ReadonlyMap<string, Float32Array>): Float32Array {
   const packed = new Float32Array(fragment.elements);
   let offset = 0;
@@ -103,8 +110,8 @@ export function pack(fragment: Fragment, arrays: ReadonlyMap<string, Float32Arra
     if (data?.length !== elements) {
       throw new HelioError(
         'HELIO-3001',
-        `Tensor ${name} has ${data?.length ?? 'no'} elements where ${elements} belong.`,
-        'The weights belong to another model; take those of this run.',
+        `Tensor ${name} has ${data?.length ?? 'no'} elements; expected ${elements}.`,
+        "The weights belong to another model. Use this run's weights.",
       );
     }
     packed.set(data, offset);
@@ -127,7 +134,7 @@ export function unpack(fragment: Fragment, packed: Float32Array): ReadonlyMap<st
 export const shapeOf = ({ shape, rows, elements }: TensorLayout): readonly number[] =>
   shape ?? (rows === undefined ? [elements] : [rows, elements / rows]);
 
-/** The fragments as islands are told of them. */
+/** Builds the manifest that describes the fragments to islands. */
 export const manifestOf = (fragments: readonly Fragment[]): Manifest => ({
   tensors: fragments.flatMap(({ tensors }, fragment) => {
     let end = 0;
@@ -140,7 +147,7 @@ export const manifestOf = (fragments: readonly Fragment[]): Manifest => ({
   }),
 });
 
-/** @param manifest whose fragments have no gaps (`faultOf`) */
+/** The inverse of {@link manifestOf}. The manifest must have passed `faultOf`, so that its fragments have no gaps. */
 export function fragmentsIn({ tensors }: Manifest): readonly Fragment[] {
   const fragments: { index: number; tensors: TensorLayout[]; elements: number }[] = [];
   for (const { name, shape, role, fragment, statistic } of tensors) {

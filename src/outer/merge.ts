@@ -1,3 +1,8 @@
+/**
+ * The merge of one fragment: clip the updates' norms, average them, and take the outer optimizer step. Every strategy
+ * uses this path. The coordinator decides when to merge and which updates to include.
+ */
+
 import { type AveragingRule, average } from './averaging/index.ts';
 import { addChunk, squaresOf } from './codecs/index.ts';
 import type { Fragment } from './fragments.ts';
@@ -7,7 +12,7 @@ import type { OuterSettings, Weighting } from './settings.ts';
 import { mergedStatistics, splitStatistics, statisticsOffset } from './statistics.ts';
 import { JUDGES_NOBODY } from './up-codecs.ts';
 
-/** Where one island is with a fragment, as its pseudo-gradient Δₘ = θ − θₘ, which need not be unpacked yet. */
+/** One island's pseudo-gradient Δₘ = θ − θₘ for a fragment. It may still be encoded. */
 export interface PseudoGradient {
   /** ‖Δₘ‖² */
   readonly squares: number;
@@ -15,20 +20,20 @@ export interface PseudoGradient {
   addTo(sum: Float32Array, scale: number): void;
 }
 
-/** A contribution to a merge. */
+/** A weighted update. */
 export interface Contribution extends PseudoGradient {
-  /** Its weight, see {@link weightOf}; contributions of weight 0 are left out. */
+  /** See {@link weightOf}. Updates with weight 0 are skipped. */
   readonly weight: number;
 }
 
 export interface MergeRule extends Required<AveragingRule>, OuterStep {
-  /** How many times the median length a contribution may have; longer ones are scaled down. */
+  /** Updates are clipped to this multiple of the median norm. */
   readonly normBound: number;
-  /** Whether the rule of averaging is shown a momentum of zero, whatever the merges before were. */
+  /** Pass zeros to the averaging rule in place of the outer momentum. */
   readonly hidesMomentum?: true;
 }
 
-/** A contribution from a packed pseudo-gradient. */
+/** Wraps a decoded pseudo-gradient. */
 export const contributionOf = (delta: Float32Array, weight: number): Contribution => ({
   weight,
   squares: squaresOf(delta),
@@ -36,14 +41,15 @@ export const contributionOf = (delta: Float32Array, weight: number): Contributio
 });
 
 /**
- * Weight of a contribution (Decoupled DiLoCo, token weights): quantity, or quantity times quality.
+ * Weight of an update (Decoupled DiLoCo, token weights): tokens, or tokens times tokens per step.
  *
  * @param tokens tokens trained on since the island last received the fragment
  * @param steps inner steps since then
  */
 export function weightOf(rule: Weighting, tokens: number, steps: number): number {
   if (steps === 0) return 0;
-  // Steps in which nothing counted, as all was of prompts or they were skipped, weigh next to nothing; but where all islands have such, the round ends.
+  // Steps may count no tokens (prompt-only batches, skipped steps). A minimal weight lets the round end even if that
+  // holds for all islands.
   const counted = Math.max(1, tokens);
   return rule === 'tokens' ? counted : counted * (counted / steps);
 }
@@ -51,9 +57,9 @@ export function weightOf(rule: Weighting, tokens: number, steps: number): number
 export type Weighing = Pick<OuterSettings, 'weighting' | 'siteWeights' | 'stalenessDiscount' | 'sampling'>;
 
 /**
- * What a contribution counts in a merge: by its work, by what the run says of its island, and by its age.
+ * Final weight of an update: token weight × site weight × staleness discount.
  *
- * @param behind merges since its base
+ * @param behind staleness: merges since the version that the island started from
  */
 export function weightInMerge(
   { weighting, siteWeights, stalenessDiscount = 0, sampling }: Weighing,
@@ -70,7 +76,7 @@ export function weightInMerge(
   },
 ): number {
   const byWork = weightOf(weighting, tokens, steps);
-  // Who is picked by its weight has had it by that (Li et al., arXiv 1907.02189, scheme I).
+  // Islands sampled in proportion to their weight are averaged uniformly (Li et al., arXiv 1907.02189, scheme I).
   if (sampling?.by === 'weight') return Math.min(1, byWork);
   const age = (1 + behind) ** -stalenessDiscount;
   return byWork === 0 ? 0 : byWork * siteWeight({ siteWeights }, island) * age;
@@ -80,11 +86,11 @@ export const siteWeight = ({ siteWeights }: Pick<OuterSettings, 'siteWeights'>, 
   siteWeights !== undefined && Object.hasOwn(siteWeights, island) ? siteWeights[island]! : 1;
 
 /**
- * The one merge path: bound the contributions' lengths, average them to Δ, take the outer step on θ. They are added in the
- * order given, so the same order gives the same bits.
+ * Clips the updates, averages them to Δ, and applies the outer step to θ. Updates are summed in the given order, so the
+ * result is bit-reproducible.
  *
- * @param into where θ and what the outer optimizer remembers go; new memory when left out
- * @returns a new fragment, and the Δ that led to it; when no contribution has weight, the same and nothing
+ * @param into output arrays for θ and the optimizer state; allocated if omitted
+ * @returns the merged fragment and Δ; `current` and zeros if no update has weight
  */
 export function mergeFragment(
   fragment: Fragment,
@@ -101,7 +107,7 @@ export function mergeFragment(
   return { merged: stepFragment(fragment, current, delta, rule, into), delta };
 }
 
-/** The outer step on a fragment's parameters. Its statistics move by exactly Δ, and gather no momentum. */
+/** Applies the outer step to a fragment's parameters. Running statistics move by exactly Δ, without momentum. */
 export function stepFragment(
   fragment: Fragment,
   current: GlobalFragment,
@@ -110,7 +116,7 @@ export function stepFragment(
   into?: Target,
 ): GlobalFragment {
   const offset = statisticsOffset(fragment);
-  // Before the step, which may overwrite θ.
+  // Computed first, because the step may overwrite θ.
   const statistics = mergedStatistics(fragment, current.parameters, delta);
   const merged = outerStep(current, delta, step, into);
   merged.parameters.set(statistics, offset);
@@ -118,7 +124,10 @@ export function stepFragment(
   return merged;
 }
 
-/** Parameters are averaged by the run's rule; statistics by the weighted mean, or by that rule where it guards against Byzantine islands. */
+/**
+ * Averages parameters with the run's rule. Running statistics use the weighted mean, unless that rule is
+ * Byzantine-robust.
+ */
 function pseudoGradientWithStatistics(
   fragment: Fragment,
   contributions: readonly Contribution[],
@@ -129,7 +138,7 @@ function pseudoGradientWithStatistics(
   const offset = parameters.elements;
   const whole = new Float32Array(fragment.elements);
   const ofStatistics: Contribution[] = [];
-  // Each contribution is decoded once: its statistics are set aside when its parameters are added.
+  // To decode each update only once, save its statistics while adding its parameters.
   const ofParameters = contributions.map(
     ({ weight, squares, addTo }): Contribution => ({
       weight,
@@ -150,7 +159,7 @@ function pseudoGradientWithStatistics(
   return whole;
 }
 
-/** What each pseudo-gradient is multiplied with in the plain mean: its share of the weight, and less where it is too long. */
+/** Each update's coefficient in the plain mean: its normalized weight times its clipping factor. */
 export function scalesOf(
   contributions: readonly { readonly weight: number; readonly length: number }[],
   normBound: number,
@@ -164,10 +173,10 @@ export function scalesOf(
 }
 
 /**
- * The average of the islands' pseudo-gradients, packed. The plain mean is added up one contribution at a time, whatever
- * their number; the other rules need all of them at once.
+ * Averages the islands' pseudo-gradients. The plain mean streams one update at a time; other rules hold all of them in
+ * memory.
  *
- * @param momentum v of the outer optimizer
+ * @param momentum momentum buffer v of the outer optimizer
  */
 export function pseudoGradient(
   fragment: Fragment,
@@ -175,11 +184,11 @@ export function pseudoGradient(
   rule: AveragingRule & Pick<MergeRule, 'normBound'>,
   momentum: Float32Array,
 ): Float32Array {
-  const lengths = contributions.map(({ squares }) => Math.sqrt(squares));
+  const norms = contributions.map(({ squares }) => Math.sqrt(squares));
   if (rule.averaging === 'mean') {
     const sum = new Float32Array(fragment.elements);
     const scales = scalesOf(
-      contributions.map(({ weight }, m) => ({ weight, length: lengths[m]! })),
+      contributions.map(({ weight }, m) => ({ weight, length: norms[m]! })),
       rule.normBound,
     );
     for (const [m, contribution] of contributions.entries()) contribution.addTo(sum, scales[m]!);
@@ -187,7 +196,7 @@ export function pseudoGradient(
   }
   const total = contributions.reduce((sum, { weight }) => sum + weight, 0);
   const shares = contributions.map(({ weight }) => weight / total);
-  const factors = normFactors(lengths, rule.normBound);
+  const factors = normFactors(norms, rule.normBound);
   const deltas = contributions.map((contribution, m) => {
     const delta = new Float32Array(fragment.elements);
     contribution.addTo(delta, factors[m]!);

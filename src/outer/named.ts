@@ -1,24 +1,27 @@
 import { HelioError } from '../util/errors.ts';
 import { squaresOf } from './codecs/index.ts';
 
-/** What a key of the run file chooses from. */
+/** A registry of the implementations that a run-file key can name. */
 export interface Named<T> {
-  /** In the order of the alphabet. */
+  /** Sorted alphabetically. */
   readonly names: readonly string[];
-  /** @throws HelioError HELIO-1001 when there is none of that name */
+  /** @throws HelioError HELIO-1001 if the name is unknown */
   get(name: string): T;
-  /** Adds an entry of a plug-in. @throws HelioError HELIO-1006 if the name is taken */
+  /** Adds a plug-in's entry. @throws HelioError HELIO-1006 if the name is taken */
   add(name: string, entry: T): void;
   /**
-   * Calls one, which may be a researcher's own: what it gets wrong is told as its fault, before it is logged or sent.
+   * Calls an entry, which may be user code, and checks its output before that is logged or sent.
    *
-   * @param written the arrays that it has written
-   * @throws HelioError HELIO-2004 when it throws, is async, or leaves a number there that is not finite
+   * @param written returns the arrays that the entry wrote
+   * @throws HelioError HELIO-2004 if the entry throws, is async, or writes a non-finite value
    */
   call(name: string, use: (found: T) => unknown, written: () => readonly Float32Array[]): void;
 }
 
-/** @param key of the run file @param exported a module that exports each under its name */
+/**
+ * @param key the run-file key, for error messages
+ * @param exported a module that exports each entry under its name
+ */
 export function named<T>(key: string, exported: Readonly<Record<string, T>>): Named<T> {
   const all = new Map(Object.entries(exported));
   const names = [...all.keys()].sort();
@@ -42,28 +45,28 @@ export function named<T>(key: string, exported: Readonly<Record<string, T>>): Na
       try {
         result = use(found);
       } catch (cause) {
-        throw new HelioError('HELIO-2004', `${key} ${name} threw ${withPlace(cause)}.`, MEND, { cause });
+        throw new HelioError('HELIO-2004', `${key} ${name} threw ${withLocation(cause)}.`, FIX_HINT, { cause });
       }
       if (result instanceof Promise) {
-        // What it goes on to do is too late for the merge.
+        // The merge cannot use the result. Suppress an unhandled rejection.
         result.catch(() => {});
-        throw new HelioError('HELIO-2004', `${key} ${name} is async, and a merge does not wait for it.`, MEND);
+        throw new HelioError('HELIO-2004', `${key} ${name} is async, but must be synchronous.`, FIX_HINT);
       }
       if (written().every(allFinite)) return;
-      const remedy = `${MEND} If it came with Heliotrope, the run has diverged: lower outer.rate.`;
-      throw new HelioError('HELIO-2004', `${key} ${name} made numbers that are not finite.`, remedy);
+      const remedy = `${FIX_HINT} If it is built in, the run has diverged: lower outer.rate.`;
+      throw new HelioError('HELIO-2004', `${key} ${name} produced NaN or infinity.`, remedy);
     },
   };
 }
 
-const MEND = 'If it is your own, mend it and resume the run (docs/design/extending.md).';
+const FIX_HINT = 'If it is your own code, fix it and resume the run (docs/design/extending.md).';
 
-/** The sum of squares is fast, but may overflow where no number does. */
+/** The sum of squares is a fast check, but can overflow even if every value is finite. */
 const allFinite = (numbers: Float32Array): boolean =>
   Number.isFinite(squaresOf(numbers)) || numbers.every(Number.isFinite);
 
-/** The error, and the first frames of its stack that name a file: a helper's, and mostly its caller's. */
-function withPlace(error: unknown): string {
+/** Formats an error with its first two stack frames that name a file. */
+function withLocation(error: unknown): string {
   const stack = error instanceof Error ? (error.stack ?? '') : '';
   const frames = stack.split('\n').filter((line) => /^\s+at .*:\d+:\d+\)?$/.test(line));
   return [String(error), ...frames.slice(0, 2).map((frame) => frame.trim())].join(', ');

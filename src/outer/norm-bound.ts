@@ -1,18 +1,19 @@
-/** Contributions needed for a meaningful median. */
-const CROWD = 3;
+/** Minimum number of updates for a meaningful median. */
+const MIN_UPDATES = 3;
 
 /**
  * Norm clipping: scales each Δₘ down to at most a multiple of the median norm (Sun et al., Can You Really Backdoor
- * Federated Learning?, arXiv 1911.07963, section 4).
- * It is always on, whatever rule averages; islands that trained alike are far below the bound, and stay as they are.
+ * Federated Learning?, arXiv 1911.07963, section 4). It applies under every averaging rule. Normal updates are far
+ * below the bound and are unchanged.
  *
- * @param lengths ‖Δₘ‖ @param bound how many times the median length is allowed
- * @returns what each Δₘ is multiplied by, 1 for those within the bound
+ * @param norms ‖Δₘ‖
+ * @param bound the allowed multiple of the median norm
+ * @returns a factor for each Δₘ; 1 if it is within the bound
  */
-export function normFactors(lengths: readonly number[], bound: number): readonly number[] {
-  if (lengths.length < CROWD) return lengths.map(() => 1);
-  const allowed = bound * median(lengths);
-  return lengths.map((length) => (length <= allowed ? 1 : allowed / length));
+export function normFactors(norms: readonly number[], bound: number): readonly number[] {
+  if (norms.length < MIN_UPDATES) return norms.map(() => 1);
+  const allowed = bound * median(norms);
+  return norms.map((norm) => (norm <= allowed ? 1 : allowed / norm));
 }
 
 export function median(values: readonly number[]): number {

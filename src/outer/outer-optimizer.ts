@@ -10,10 +10,10 @@ export interface OuterStep extends Rates {
   readonly optimizer: string;
 }
 
-/** Whether the optimizer keeps a second array. */
+/** Whether the optimizer has a second state array. */
 export const keepsSecond = (optimizer: string): boolean => OUTER_OPTIMIZERS.get(optimizer).secondAtFirst !== undefined;
 
-/** A fragment before its first merge. */
+/** Initial parameters and optimizer state of a fragment. */
 export function freshFragment(
   parameters: Float32Array,
   { optimizer, adaptivity }: Pick<OuterStep, 'optimizer' | 'adaptivity'>,
@@ -43,8 +43,8 @@ export function outerStep(
 }
 
 /**
- * How far the model moves along the averaged Δ in the long run: η(1 + μ/(1 − μρ)) with Nesterov, where each merge's Δ has the correlation ρ with the one before. Null
- * where that is not known, or the optimizer scales each number on its own.
+ * Effective long-run step size along Δ, given the correlation ρ of consecutive Δ: η(1 + μ/(1 − μρ)) for Nesterov. Null
+ * if ρ is unknown or the optimizer has per-element learning rates.
  */
 export const outerStepAlong = (step: OuterStep, correlation: number | null): number | null =>
   correlation === null ? null : (OUTER_OPTIMIZERS.get(step.optimizer).along?.(step, correlation) ?? null);

@@ -1,14 +1,17 @@
-/** η and μ of Nesterov outside, for islands with Muon inside. Measured: docs/design/decisions.md. */
+/**
+ * Outer Nesterov learning rate η and momentum μ for Muon as inner optimizer. Measurements:
+ * docs/design/decisions.md.
+ */
 
 export interface OuterRates {
   readonly rate: number;
   readonly momentum: number;
 }
 
-/** From so many islands on a column holds. */
+/** Minimum number of islands for each column of the table. */
 const ISLANDS = [1, 2, 3, 8, 16] as const;
 
-/** From so many rounds on a row holds. */
+/** Each row applies from `rounds` rounds upward. */
 const ROWS = [
   { rounds: 30, rate: [0.6, 0.7, 0.8, 0.9, 1], momentum: [0.5, 0.6, 0.7, 0.7, 0.7] },
   { rounds: 12, rate: [0.7, 0.8, 0.95, 1.05, 1.1], momentum: [0.4, 0.5, 0.6, 0.6, 0.6] },
@@ -17,13 +20,13 @@ const ROWS = [
 ] as const;
 
 /**
- * The more islands, the shorter their average, and the longer a step along it may be (as in the scaling laws of DiLoCo, arXiv 2503.09799, finding 4).
- * The longer H, the fewer rounds: momentum has no time to build up then, and η takes its place.
+ * With more islands the average update has a smaller norm, which allows a higher learning rate (DiLoCo scaling laws,
+ * arXiv 2503.09799, finding 4). With few rounds momentum has no time to build up, so a higher η replaces it.
  *
- * @param rounds merges of a fragment in the whole run: steps / H
+ * @param rounds merges per fragment in the whole run: steps / H
  */
 export function outerRatesOf(islands: number, rounds: number): OuterRates {
-  const column = ISLANDS.findLastIndex((least) => islands >= least);
+  const column = ISLANDS.findLastIndex((min) => islands >= min);
   const { rate, momentum } = ROWS.find((row) => rounds >= row.rounds)!;
   return { rate: rate.at(column)!, momentum: momentum.at(column)! };
 }

@@ -4,105 +4,121 @@ import type { FRAGMENTATIONS, STRATEGY_NAMES, TOPOLOGIES } from '../protocol/run
 import { type OuterRates, outerRatesOf } from './outer-rates.ts';
 import type { Sampling } from './sampling.ts';
 
-/** What an outer strategy is made of. DiLoCo, FedAvg and Decoupled DiLoCo differ in nothing else. */
+/** The settings of an outer strategy. DiLoCo, FedAvg and Decoupled DiLoCo differ only in these. */
 export interface OuterSettings {
   /** H: inner steps between two merges of the same fragment. */
   readonly innerSteps: number;
-  /** c: H grows with the run, as c · √step, from `innerSteps` up to 100; 0: it stays. */
+  /** c: H grows as c · √step, from `innerSteps` up to 100. 0 keeps H constant. */
   readonly innerStepsGrowth: number;
-  /** Steps at the beginning of the run that are merged one by one, as if H were 1 (a short synchronous start). */
+  /** Number of initial steps that are merged after every step, as if H were 1 (a synchronous warm-up). */
   readonly startSteps: number;
-  /** Whether a slower island takes fewer of them, so that all are due together. */
+  /** Slower islands take fewer inner steps, so that all finish a round together. */
   readonly stepsBySpeed: boolean;
-  /** P: fragments that are merged in turn, and how they are cut. */
+  /** P: number of fragments, which are merged in turn, and how the model is partitioned into them. */
   readonly fragments: number;
   readonly fragmentation: Fragmentation;
-  /** η, the outer optimizer's rate. */
+  /** η: outer learning rate. */
   readonly rate: number;
-  /** Which optimizer steps along the averaged pseudo-gradient: a name of `optimizers/by-name.ts`. */
+  /** The outer optimizer: a name from `optimizers/by-name.ts`. */
   readonly optimizer: string;
-  /** μ, its momentum; β₁ of the adaptive ones. */
+  /** μ: outer momentum, or β₁ of the adaptive optimizers. */
   readonly momentum: number;
-  /** N of delayed Nesterov: merges from one momentum step to the next. */
+  /** N of delayed Nesterov: merges between momentum updates. */
   readonly momentumPeriod: number;
-  /** β₂ and τ of the adaptive ones. */
+  /** β₂ and τ of the adaptive optimizers. */
   readonly secondMomentum: number;
   readonly adaptivity: number;
   /**
-   * γ: what a run is to end with is the mean of all that it merged, of which the n-th weighs n^γ (polynomial-decay averaging, Shamir and Zhang, arXiv
-   * 1212.1824, section 4): about the last (γ + 1)-th of them. 0: it ends with the last.
+   * γ: the final model averages all merged versions, with weight n^γ for the n-th (polynomial-decay averaging, Shamir
+   * and Zhang, arXiv 1212.1824, section 4). That covers about the last 1/(γ + 1) of the run. 0 uses the last version.
    */
   readonly tailAverage: number;
-  /** Rounds from one average of the islands' inner momentum to the next (`shared-momentum.ts`); undefined: each keeps its own. */
+  /** Rounds between averages of the inner optimizer's momentum (`shared-momentum.ts`). Undefined: never. */
   readonly shareMomentumEvery?: number | undefined;
-  /** How many islands have to be due before the grace window opens. */
+  /** Number of islands that must finish their H steps before the grace period starts. */
   readonly quorum: number | 'all';
-  /** Who takes part in a merge and gets its result: all who are there, or those who are due. */
+  /**
+   * Which islands take part in a merge and receive its result: all connected ones, or only those that finished their H
+   * steps.
+   */
   readonly pull: Pull;
-  /** How long the window stays open for the others, and how long an island holds at most. */
+  /** Grace period for stragglers after the quorum is reached. Also limits how long an island waits. */
   readonly graceS: number;
-  /** How many merges a contribution's base may lie behind; its difference is then the one to its own base. */
+  /**
+   * Maximum staleness of an update, in merges. A stale update is a difference from the version that it started from.
+   */
   readonly maxStaleness: number;
-  /** τ: inner steps that an island goes on with while its fragment is being merged; then it holds. */
+  /** τ: inner steps that an island may take while its fragment is being merged, before it blocks. */
   readonly overlapSteps: number;
   /**
-   * Whether a fragment is read at the very step at which it is due, and written τ steps later (Streaming DiLoCo, arXiv 2501.18512, algorithm 2): τ lies
-   * inside H, and schedule and data go on. Otherwise it is read when the island is asked, written on arrival, and H counts from there.
+   * Snapshot a fragment exactly at its scheduled step and apply the result τ steps later (Streaming DiLoCo, arXiv
+   * 2501.18512, algorithm 2); the τ steps count toward H. Otherwise the snapshot is taken on request, the result is
+   * applied on arrival, and H counts from then.
    */
   readonly exactOverlap: boolean;
-  /** α: share of its own parameters that an island keeps when a merged fragment arrives. */
+  /** α: fraction of its local parameters that an island keeps when a merged fragment arrives. */
   readonly localShare: number;
   /**
-   * What an island trained since it handed in is kept when the merged fragment arrives, θ ← θ_global + (θ − θ_handed in), and counts towards the next
-   * merge. So is all that it trained when what it handed in came too late.
+   * Keep the progress made since the upload when the merged fragment arrives, θ ← θ_global + (θ − θ_uploaded), and
+   * count it toward the next merge. If the upload missed the merge, all local progress is kept.
    */
   readonly carryOver: boolean;
-  /** An island takes a merged fragment when it next contributes, and not when it arrives. */
+  /** An island applies a merged fragment at its next upload, not on arrival. */
   readonly oneStepDelay: boolean;
   readonly weighting: Weighting;
-  /** By an island's name, what its contributions count beside the others'; 1 where it is not named. */
+  /** Weight multiplier by island name. Default 1. */
   readonly siteWeights?: Readonly<Record<string, number>> | undefined;
-  /** a: a contribution whose base is s merges old weighs (1 + s)⁻ᵃ as much (Xie et al., arXiv 1903.03934, section 5.2). */
+  /** a: an update that is s merges stale is weighted by (1 + s)⁻ᵃ (Xie et al., arXiv 1903.03934, section 5.2). */
   readonly stalenessDiscount?: number | undefined;
-  /** Some of the islands train each round; undefined: all. */
+  /** Client sampling. Undefined: all islands train every round. */
   readonly sampling?: Sampling | undefined;
-  /** star: islands hand in to the coordinator, which adds up · butterfly: those that reach one another add up among each other. */
+  /** `star`: the coordinator sums the updates. `butterfly`: islands that can reach each other sum them peer to peer. */
   readonly topology: Topology;
-  /** How the islands' pseudo-gradients become one: a name of `averaging/by-name.ts`. */
+  /** The averaging rule: a name from `averaging/by-name.ts`. */
   readonly averaging: string;
-  /** Share of islands that the robust rules are to survive. */
+  /** Fraction of Byzantine islands that the robust rules must tolerate. */
   readonly faultyShare: number;
-  /** How many times the median length a contribution may have; longer ones are scaled down to it. */
+  /** Updates are clipped to this multiple of the median norm. */
   readonly normBound: number;
-  /** μ of FedProx: how strongly an inner step is pulled towards the newest global parameters. */
+  /** μ of FedProx: strength of the proximal term that pulls inner steps toward the latest global parameters. */
   readonly proximal: number;
-  /** Codec from island to coordinator, and back; all but f32 carry differences with error feedback. What the latter is good for: {@link sendsWhole}. */
+  /**
+   * Upload and download codecs. All but f32 encode differences with error feedback. {@link sendsWhole} says when
+   * `downCodec` is ignored.
+   */
   readonly upCodec: CodecName;
   readonly downCodec: CodecName;
-  /** Whether what a codec left out of one difference is added to the next, both ways; undefined: it is (docs/design/decisions.md). */
+  /**
+   * Add each payload's compression error to the next, in both directions. Default true (docs/design/decisions.md).
+   */
   readonly errorFeedback?: boolean | undefined;
-  /** Updates are added up under masks, of so many islands at least, each number within the range; undefined: in the clear. */
+  /**
+   * Sum masked updates from at least `minSites` islands, with values within ±`range`. Undefined: updates are not
+   * masked.
+   */
   readonly secureAggregation?: SecureAggregation | undefined;
-  /** In secure sums alone; undefined: without noise. */
+  /** Requires secure aggregation. Undefined: no noise. */
   readonly differentialPrivacy?: DifferentialPrivacy | undefined;
 }
 
-/** Sites clip their updates, and each adds its part of the noise (`privacy/differential`). */
+/**
+ * Site-level differential privacy: each site clips its update and adds its share of the noise (`privacy/differential`).
+ */
 export interface DifferentialPrivacy {
   readonly epsilon: number;
   readonly delta: number;
   readonly clip: number;
   readonly noise: number;
-  /** The clip follows the length of updates (`privacy/differential/clip.ts`). */
+  /** Adapt the clipping norm to the updates (`privacy/differential/clip.ts`). */
   readonly adaptiveClip?: true | undefined;
 }
 
 export interface SecureAggregation {
   readonly minSites: number;
   readonly range: number;
-  /** Of a question: whole numbers are added up, and no mean is made of them. */
+  /** For federated analytics: sum integers exactly instead of averaging. */
   readonly whole?: true | undefined;
-  /** Who holds shares of the masks: every site, or some that the sum's hash chooses. */
+  /** Give secret shares of the masks to every site. By default, a hash of the sum selects a committee. */
   readonly committee?: 'all' | undefined;
 }
 
@@ -111,14 +127,14 @@ export type Weighting = 'tokens' | 'tokens-times-rate';
 
 export type Topology = (typeof TOPOLOGIES)[number];
 
-/** balanced: nearly equal bytes · sequential, strided: whole layers, neighbours together or apart. */
+/** `balanced`: nearly equal sizes. `sequential`: adjacent layers. `strided`: every P-th layer. */
 export type Fragmentation = (typeof FRAGMENTATIONS)[number];
 
 export type Pull = 'present' | 'due';
 
 /**
- * Whether merged fragments travel whole, in float32. Where only some islands get one, those that are due or that train next, the others miss it: a difference would then be to
- * something that they do not have.
+ * Whether merged fragments are sent as full float32 parameters. This is needed when only some islands receive each
+ * merge, because the others would lack the base of the next difference.
  */
 export const sendsWhole = ({
   pull,
@@ -127,38 +143,41 @@ export const sendsWhole = ({
 }: Pick<OuterSettings, 'pull' | 'downCodec' | 'sampling'>): boolean =>
   downCodec === 'f32' || pull === 'due' || sampling !== undefined;
 
-/** What merged fragments are sent in. */
+/** The codec actually used for merged fragments. */
 export const mergedCodec = (outer: Pick<OuterSettings, 'pull' | 'downCodec' | 'sampling'>): CodecName =>
   sendsWhole(outer) ? 'f32' : outer.downCodec;
 
-/** One of a run's codecs that sends only some numbers, or factors, where it has such. */
+/** The run's top-k or low-rank codec, if it has one. */
 export const sparseCodecOf = ({
   upCodec,
   downCodec,
 }: Pick<OuterSettings, 'upCodec' | 'downCodec'>): CodecName | undefined =>
   [upCodec, downCodec].find((codec) => codecParts(codec).kind !== 'numbers');
 
-/** Of runs that an earlier version began nothing is written that grows. */
+/** Runs started by earlier versions have no `innerStepsGrowth`. */
 type Growing = Pick<OuterSettings, 'innerSteps'> & Partial<Pick<OuterSettings, 'innerStepsGrowth'>>;
 
-/** How often each fragment is merged in so many steps, where islands are merged together. */
+/** Number of merges per fragment in `steps` steps of a synchronous run. */
 export function roundsIn(steps: number, outer: Growing & Pick<OuterSettings, 'startSteps'>): number {
-  const most = mostInnerSteps(outer);
+  const max = mostInnerSteps(outer);
   let [at, rounds] = [Math.min(outer.startSteps, steps), Math.min(outer.startSteps, steps)];
-  while (at < steps && innerStepsAt(outer, at) < most) {
+  while (at < steps && innerStepsAt(outer, at) < max) {
     const length = innerStepsAt(outer, at);
-    // Where H grows slowly, a billion rounds may have the same length.
+    // Skip all rounds of the same length at once: with slow growth there may be a billion.
     const until = Math.min(steps, Math.max(at + 1, ((length + 0.5) / outer.innerStepsGrowth!) ** 2));
     const alike = Math.ceil((until - at) / length);
     at += alike * length;
     rounds += alike;
   }
-  return rounds + Math.max(0, Math.ceil((steps - at) / most));
+  return rounds + Math.max(0, Math.ceil((steps - at) / max));
 }
 
 export type Strategy = (typeof STRATEGY_NAMES)[number];
 
-/** What a strategy may depend on: how many islands are expected, how many inner steps each is to take, by which optimizer, and how often and in what updates travel where that is said. */
+/**
+ * The facts that a strategy's defaults depend on: expected islands, steps per island, inner optimizer, and any explicit
+ * H and codecs.
+ */
 export interface RunShape {
   readonly islands: number;
   readonly steps: number;
@@ -166,11 +185,11 @@ export interface RunShape {
   readonly innerSteps?: number | undefined;
   readonly upCodec?: CodecName | undefined;
   readonly downCodec?: CodecName | undefined;
-  /** Whether it is one of the runs that two bits a number were measured to suit; they have Muon, and name no codec. */
+  /** Whether 2-bit updates were measured to suit this kind of run. Such runs use Muon and name no codec. */
   readonly twoBits?: boolean;
 }
 
-/** One fragment, everybody, weighted by tokens, all in float32. */
+/** Base settings (FedAvg): one fragment, all islands, token weights, float32. */
 const ROUNDS: OuterSettings = {
   innerSteps: 20,
   innerStepsGrowth: 0,
@@ -205,26 +224,27 @@ const ROUNDS: OuterSettings = {
 };
 
 /**
- * The settings that each name stands for: the papers', where they say.
+ * Default settings of each strategy, from its paper where that gives them.
  *
- * - auto: what our measurements argue for ({@link chooseSettings}).
- * - fedavg: a plain average (McMahan et al., arXiv 1602.05629) · fedavgm: with momentum 0.9 on the server (Hsu et al.,
- *   arXiv 1909.06335) · fedadam, fedyogi: with β₁ 0.9, β₂ 0.99, τ 10⁻³ and η 10⁻² (Reddi et al., arXiv 2003.00295, appendix D) ·
- *   fedprox: with a proximal term inside (Li et al., arXiv 1812.06127, of whose 0.001 to 1 this is the second) ·
- *   scaffold: fedavg whose islands correct their steps by control variates (Karimireddy et al., arXiv 1910.06378).
- * - diloco: Nesterov, H 500, η 0.7, μ 0.9 (arXiv 2311.08105) · muloco: the same with Muon inside; H 30, η 0.7 and the μ 0.5 that
- *   served it best in a speed run (arXiv 2505.23725; KellerJordan/modded-nanogpt, pull request 277).
- * - data-parallel: the synchronous baseline, everything in float32 after every step, and nobody goes on before. With SGD without
- *   momentum inside it is one step on the batches of all. Muon and AdamW step on each island's own gradient before parameters are
- *   averaged: Muon's loss is then 1.4 % above that of one optimizer with all batches (bench/results/quality.md, short-rounds).
- * - streaming: fragments of layers in turn, read and written by the paper's timetable, mixed by halves, four bits up (arXiv 2501.18512: H 100,
- *   η 0.4, α 0.5).
- * - decoupled: fragments on a minimum quorum, overlapped with training, so that nobody holds (arXiv 2604.21428).
- * - dilocox: the merge of a round is taken one round later, low rank and four bits (arXiv 2506.21263).
- * - sparseloco: one number in 64, four bits each; error feedback does momentum's work (arXiv 2508.15706: η 1).
- * - async: islands one by one, each as many steps as its speed allows, delayed Nesterov over as many as there are islands
- *   (arXiv 2401.09135: η 0.7, μ 0.9).
- * - fedbuff: whenever ten islands have handed in, those are merged, older work for less; nobody waits for the slow (Nguyen et al., arXiv 2106.06639).
+ * - auto: tuned by our measurements ({@link chooseSettings}).
+ * - fedavg: plain averaging (McMahan et al., arXiv 1602.05629).
+ * - fedavgm: server momentum 0.9 (Hsu et al., arXiv 1909.06335).
+ * - fedadam, fedyogi: β₁ 0.9, β₂ 0.99, τ 10⁻³, η 10⁻² (Reddi et al., arXiv 2003.00295, appendix D).
+ * - fedprox: proximal term 0.01; the paper tries 0.001 to 1 (Li et al., arXiv 1812.06127).
+ * - scaffold: fedavg with control variates (Karimireddy et al., arXiv 1910.06378).
+ * - diloco: Nesterov, H 500, η 0.7, μ 0.9 (arXiv 2311.08105).
+ * - muloco: DiLoCo with Muon as inner optimizer; H 30, η 0.7, and μ 0.5 from a speedrun (arXiv 2505.23725;
+ * KellerJordan/modded-nanogpt, pull request 277).
+ * - data-parallel: the synchronous baseline, averaging float32 parameters after every step. With plain SGD this equals
+ * one step on the combined batch. Muon and AdamW step on local gradients before averaging, which raises Muon's loss by
+ * 1.4% over a single optimizer (bench/results/quality.md, short-rounds).
+ * - streaming: strided fragments on the paper's schedule, 4-bit uploads (arXiv 2501.18512: H 100, η 0.4, α 0.5).
+ * - decoupled: minimum quorum, and communication overlapped with training so that no island blocks (arXiv 2604.21428).
+ * - dilocox: merges applied one round late, low-rank 4-bit updates (arXiv 2506.21263).
+ * - sparseloco: top 1/64 of values in 4 bits; error feedback replaces momentum (arXiv 2508.15706: η 1).
+ * - async: one island per merge, steps proportional to speed, delayed Nesterov with N = islands (arXiv 2401.09135: η
+ * 0.7, μ 0.9).
+ * - fedbuff: merges as soon as ten updates are buffered, and discounts stale ones (Nguyen et al., arXiv 2106.06639).
  */
 export const STRATEGIES: Readonly<Record<Strategy, (run: RunShape) => OuterSettings>> = {
   auto: chooseSettings,
@@ -293,41 +313,42 @@ export const STRATEGIES: Readonly<Record<Strategy, (run: RunShape) => OuterSetti
 };
 
 /**
- * The default, by the measurements in docs/design/decisions.md: H grows with the square root of the run's
- * length (a fifth more or less, so that rounds end with the run), from 5 at 400 steps to 100; no synchronous start. In two bits nothing is fed back. In four
- * bits islands with Muon have rounds twice as long, for the same bytes. Without an end H grows with the run (docs/design/decisions.md).
+ * The `auto` strategy (measurements: docs/design/decisions.md). H is
+ * proportional to √steps, from 5 at 400 steps up to 100, adjusted by up to 20% to divide the run evenly. 2-bit updates
+ * use no error feedback. With 4-bit updates and Muon, H doubles so that traffic stays the same. In open-ended runs H
+ * grows over time.
  */
 export function chooseSettings(run: RunShape): OuterSettings {
   const { islands, steps, inner, twoBits = false, upCodec = 'int4', downCodec = 'int4' } = run;
-  const [least, share] = inner === 'muon' && !twoBits ? [10, 1 / 2] : [5, 1 / 4];
+  const [min, share] = inner === 'muon' && !twoBits ? [10, 1 / 2] : [5, 1 / 4];
   const length = isEndless(steps)
-    ? { innerSteps: least, innerStepsGrowth: share }
-    : { innerSteps: divisorNear(steps, grownSteps(steps, least, share)) };
+    ? { innerSteps: min, innerStepsGrowth: share }
+    : { innerSteps: divisorNear(steps, grownSteps(steps, min, share)) };
   const rates = outerRatesOf(islands, steps / (run.innerSteps ?? length.innerSteps));
   if (!twoBits)
     return { ...ROUNDS, ...length, ...(otherRates(inner, [upCodec, downCodec]) ?? rates), upCodec, downCodec };
-  const rate = Number((rates.rate / LEFT_BY_TWO_BITS).toFixed(2));
+  const rate = Number((rates.rate / INT2_RETAINED_FRACTION).toFixed(2));
   return { ...ROUNDS, ...length, ...rates, rate, upCodec: 'int2', downCodec: 'int2', errorFeedback: false };
 }
 
-/** About so much of an update arrives that went up and came down in int2 without error feedback. */
-const LEFT_BY_TWO_BITS = 0.75;
+/** Approximate fraction of an update's magnitude that survives int2 upload and download without error feedback. */
+const INT2_RETAINED_FRACTION = 0.75;
 
-/** No round grows longer. */
-const MOST_GROWN = 100;
+/** Upper limit of an automatically chosen H. */
+const MAX_AUTO_INNER_STEPS = 100;
 
-const grownSteps = (steps: number, least: number, share: number): number =>
-  Math.min(steps, Math.max(least, Math.min(MOST_GROWN, Math.round(Math.sqrt(steps) * share))));
+const grownSteps = (steps: number, min: number, share: number): number =>
+  Math.min(steps, Math.max(min, Math.min(MAX_AUTO_INNER_STEPS, Math.round(Math.sqrt(steps) * share))));
 
 /** H of the round that begins at the run's step `runStep`. */
 export const innerStepsAt = ({ innerSteps, innerStepsGrowth = 0 }: Growing, runStep: number): number =>
   innerStepsGrowth === 0 ? innerSteps : Math.max(innerSteps, grownSteps(runStep, 1, innerStepsGrowth));
 
-/** The longest round that a run may have. */
+/** The largest H of a run. */
 export const mostInnerSteps = ({ innerSteps, innerStepsGrowth = 0 }: Growing): number =>
-  innerStepsGrowth === 0 ? innerSteps : Math.max(innerSteps, MOST_GROWN);
+  innerStepsGrowth === 0 ? innerSteps : Math.max(innerSteps, MAX_AUTO_INNER_STEPS);
 
-/** A divisor of `whole` that differs from `wanted` by a fifth at most, the nearest; where there is none, `wanted`. */
+/** The divisor of `whole` nearest to `wanted`, if one is within 20%; otherwise `wanted`. */
 function divisorNear(whole: number, wanted: number): number {
   for (let by = 0; 5 * by <= wanted; by++)
     for (const candidate of [wanted - by, wanted + by]) if (whole % candidate === 0) return candidate;
@@ -335,8 +356,8 @@ function divisorNear(whole: number, wanted: number): number {
 }
 
 /**
- * η and μ where Muon's do not hold. The less of a difference travels at once, the less momentum: what error feedback holds back comes late, and momentum has run on
- * without it by then. AdamW and SGD have a long momentum of their own.
+ * η and μ for cases that the Muon table does not cover. Stronger compression needs less momentum, because error
+ * feedback delays part of each update. AdamW and SGD need less because they have long momentum of their own.
  */
 function otherRates(inner: RunShape['inner'], codecs: readonly CodecName[]): OuterRates | undefined {
   const parts = codecs.map(codecParts);

@@ -3,22 +3,23 @@ import type { MergeRule } from './merge.ts';
 import type { OuterSettings } from './settings.ts';
 
 /**
- * Islands may average their inner momentum, more seldom than their parameters (DES-LOC, arXiv 2505.22549). It is one more fragment, behind those of the
- * model: handed in, packed, logged and saved like any other. An island that joins is sent all fragments, and so begins with the momentum of the others.
+ * Islands can average their inner optimizer's momentum, less often than their parameters (DES-LOC, arXiv 2505.22549).
+ * The momentum is an extra fragment after the model's, and is uploaded, encoded, logged and checkpointed like any
+ * other. A joining island downloads all fragments, so it starts with the shared momentum.
  */
 type Sharing = Pick<OuterSettings, 'fragments' | 'shareMomentumEvery'>;
 
-/** Those of the model, and that of the momentum. */
+/** Number of fragments, including the momentum fragment. */
 export const countFragments = ({ fragments, shareMomentumEvery }: Sharing): number =>
   shareMomentumEvery === undefined ? fragments : fragments + 1;
 
 export const isMomentum = ({ fragments }: Partial<Sharing>, fragment: number): boolean => fragment === fragments;
 
-/** Merges of the momentum in so many rounds. As every fragment, it is merged at the last step. */
+/** Number of momentum merges in `rounds` rounds, including the one at the final step. */
 export const momentumMergesIn = (rounds: number, { shareMomentumEvery }: Sharing): number =>
   shareMomentumEvery === undefined ? 0 : Math.ceil(rounds / shareMomentumEvery);
 
-/** What travels one way in a round, on average. */
+/** Mean bytes per round in one direction. */
 export const bytesPerRound = (
   outer: Sharing,
   fragments: readonly Fragment[],
@@ -30,7 +31,10 @@ export const bytesPerRound = (
     0,
   );
 
-/** Momentum is averaged, and no step is taken along it. Rules against lies hold for it too; those that look at the outer momentum have none to look at. */
+/**
+ * The momentum fragment is averaged without an outer optimizer (η 1, μ 0). Robust rules still apply; rules that use the
+ * outer momentum see zeros.
+ */
 export function mergeRuleOf(outer: MergeRule & Partial<Sharing>, fragment: number): MergeRule {
   if (!isMomentum(outer, fragment)) return outer;
   return { ...outer, optimizer: 'nesterov', rate: 1, momentum: 0, hidesMomentum: true };

@@ -1,15 +1,16 @@
 import type { Fragment, TensorLayout } from './fragments.ts';
 
 /**
- * Running statistics, such as those of batch normalization, are measurements and not parameters. They are the last tensors of their fragment, always travel
- * as float32 values (never as compressed differences), and are merged by a weighted mean without the outer optimizer.
+ * Running statistics, such as those of batch normalization, are not trained. They are the last tensors of their
+ * fragment, are always sent as float32 values (never as compressed differences), and are merged by a weighted mean
+ * without the outer optimizer.
  */
 
-/** Index of a fragment's first statistic; its number of elements where it has none. */
+/** Index of a fragment's first statistic, or its size if it has none. */
 export const statisticsOffset = ({ tensors, elements }: Fragment): number =>
   tensors.reduce((offset, tensor) => (tensor.statistic === undefined ? offset : offset - tensor.elements), elements);
 
-/** A fragment as two: its parameters, and the statistics after them. */
+/** Splits a fragment into its parameters and its statistics. */
 export function splitStatistics(fragment: Fragment): readonly [parameters: Fragment, statistics: Fragment] {
   const offset = statisticsOffset(fragment);
   const isParameter = ({ statistic }: TensorLayout): boolean => statistic === undefined;

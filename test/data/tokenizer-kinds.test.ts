@@ -3,7 +3,10 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 
-/** Tokenizers of every kind that bases come with, and what Hugging Face's `tokenizers` (Rust) makes of texts: see make_tokenizer_reference.py. */
+/**
+ * One tokenizer of each kind that base models use, with reference output from Hugging Face's `tokenizers` (Rust). See
+ * make_tokenizer_reference.py.
+ */
 const folder = path.resolve(import.meta.dirname, '../fixtures/tokenizers');
 
 interface Reference {
@@ -28,22 +31,22 @@ const load = (name: string) => {
   return loadTokenizer(read('tokenizer.json'), name, { beside: Object.fromEntries(names.map((f) => [f, read(f)])) });
 };
 
-describe.each(Object.entries(reference.tokenizers))('a tokenizer like that of %s', (name, expected) => {
+describe.each(Object.entries(reference.tokenizers))('a tokenizer in the style of %s', (name, expected) => {
   const tokenizer = load(name);
 
-  it('gives the ids that tokenizers gives', () => {
+  it('encodes to the reference ids', () => {
     const ours = reference.texts.map((text) => ({ text, ids: tokenizer.encode(text) }));
     expect(ours).toEqual(reference.texts.map((text, i) => ({ text, ids: expected.plain[i] })));
   });
 
-  it('puts before and after a text what its own template says', () => {
+  it('adds the special tokens of its template', () => {
     const [[, whole]] = expected.special as readonly [readonly [readonly number[], readonly number[]]];
     const { before, after, endOfTextId } = tokenizer;
     const ends = whole!.at(-1) === endOfTextId;
     expect([...before, ...tokenizer.encode('a'), ...after]).toEqual(ends ? whole : [...whole!, endOfTextId]);
   });
 
-  it('gives the text that tokenizers gives', () => {
+  it('decodes to the reference text', () => {
     const ours = expected.decoded.map(({ ids }) => ({ ids, text: tokenizer.decode(ids) }));
     expect(ours).toEqual(expected.decoded);
   });

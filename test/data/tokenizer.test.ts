@@ -13,20 +13,20 @@ const corpus = readFileSync(novel, 'utf8').slice(0, 20_000);
 const json = JSON.stringify(trainBpe([corpus], 280));
 
 describe('byte-pair encoding', () => {
-  it('merges the most frequent pair first, then what follows from it', () => {
-    // Gage's example (1994), three times: "aa" leads with 4 a word.
+  it('merges the most frequent pair first', () => {
+    // Gage's example (1994), three times. "aa" is the most frequent pair, with 4 per word.
     const { merges } = trainBpe(['aaabdaaabac '.repeat(3)], 260).model;
     expect(merges[0]).toBe('a a');
     expect(merges).toHaveLength(3);
   });
 
-  it('has the vocabulary that was asked for, with the end of text last', () => {
+  it('has the requested vocabulary size, with the end-of-text token last', () => {
     const tokenizer = loadTokenizer(json, 'test');
     expect(tokenizer.vocabularySize).toBe(280);
     expect(tokenizer.endOfTextId).toBe(279);
   });
 
-  it('gives back any text, byte for byte', () => {
+  it('round-trips any text', () => {
     const tokenizer = loadTokenizer(json, 'test');
     fc.assert(
       fc.property(fc.string({ unit: 'binary', maxLength: 60 }), (text) => {
@@ -35,7 +35,7 @@ describe('byte-pair encoding', () => {
     );
   });
 
-  it('makes text shorter than its bytes', () => {
+  it('produces fewer tokens than bytes', () => {
     expect(loadTokenizer(json, 'test').encode(corpus).length).toBeLessThan(0.8 * corpus.length);
   });
 
@@ -45,12 +45,12 @@ describe('byte-pair encoding', () => {
     );
   });
 
-  it('refuses a foreign tokenizer.json', () => {
+  it('rejects an invalid tokenizer.json', () => {
     expect(() => loadTokenizer('{"a": 1}', 'x.json')).toThrow(/x\.json is not a tokenizer that can be used/);
     expect(() => loadTokenizer('not json', 'x.json')).toThrow(/x\.json is not a tokenizer that can be used/);
   });
 
-  it('lays documents end to end with an end of text after each', () => {
+  it('concatenates documents with an end-of-text token after each', () => {
     const tokenizer = loadTokenizer(json, 'test');
     const { tokens, documents } = tokenize(tokenizer, [
       { source: 'a', text: 'the cat' },
@@ -63,7 +63,7 @@ describe('byte-pair encoding', () => {
     expect([...documents]).toEqual([0, stream.indexOf(tokenizer.endOfTextId) + 1]);
   });
 
-  it('gives the ids that Hugging Face’s own library gives, for any text', () => {
+  it('gives the same ids as @huggingface/tokenizers for any text', () => {
     const ours = loadTokenizer(json, 'test');
     const theirs = new HuggingFaceTokenizer(JSON.parse(json), { eos_token: '<|endoftext|>' });
     const same = (text: string): void => {
@@ -81,8 +81,8 @@ describe('byte-pair encoding', () => {
     );
   });
 
-  it('learns the merges that the plain algorithm learns', () => {
-    // Sennrich et al.'s listing, word for word: count all pairs anew before every merge.
+  it('learns the same merges as the naive algorithm', () => {
+    // Sennrich et al.'s algorithm: recount all pairs before every merge.
     const words = new Map<string, number>();
     for (const [word] of corpus.slice(0, 4000).matchAll(WORDS)) words.set(word, (words.get(word) ?? 0) + 1);
     const learned = trainBpe([corpus.slice(0, 4000)], 290).model;
@@ -123,26 +123,26 @@ describe('byte-pair encoding', () => {
   });
 });
 
-describe('tokenizers from elsewhere', () => {
+describe('third-party tokenizers', () => {
   const foreign = (model: object, more: object = {}): string => JSON.stringify({ ...JSON.parse(json), model, ...more });
 
   it.each([
     [
-      'of a kind that is not known',
+      'with an unknown model type',
       foreign({ type: 'Telepathy', vocab: { a: 0 } }),
       /x\.json is not a tokenizer that can be used: .*Telepathy/i,
     ],
     ['without a vocabulary', foreign({ type: 'BPE' }), /x\.json is not a tokenizer that can be used/],
     [
-      'without the token that ends a document',
+      'without an end-of-text token',
       foreign({ type: 'BPE', vocab: { a: 0 }, merges: [] }, { added_tokens: [] }),
       /nothing says which token ends a text: name it as eos_token/,
     ],
-  ])('are refused: %s', (_, text, message) => {
+  ])('are rejected: %s', (_, text, message) => {
     expect(() => loadTokenizer(text, 'x.json')).toThrow(message);
   });
 
-  it('may end their documents with another token', () => {
+  it('may use another end-of-text token', () => {
     const renamed = json.replaceAll('<|endoftext|>', '</s>');
     expect(() => loadTokenizer(renamed, 'x.json', { endOfText: '<|endoftext|>' })).toThrow(/no <\|endoftext\|> token/);
     expect(loadTokenizer(renamed, 'x.json', { endOfText: '</s>' })).toMatchObject({

@@ -81,7 +81,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
       'sizes that do not divide',
       () => tinyRun(folder, 'sizes', { model: { width: 100, heads: 3 } }),
       2,
-      /HELIO-1002.*model\.width 100 does not divide into model\.heads 3/,
+      /HELIO-1002.*model\.width 100 divided by model\.heads 3 must be an even integer/,
     ],
     [
       'a quorum of more islands than there are',
@@ -296,7 +296,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
       );
       const outcome = await run(['train', '--resume', 'stopped'], copy);
       expect(outcome.status).not.toBe(0);
-      expect(outcome.stderr).toMatch(/island-1 cannot run.*HELIO-3001.*checkpoint-.*is not a whole safetensors file/s);
+      expect(outcome.stderr).toMatch(/island-1 cannot run.*HELIO-3001.*checkpoint-.*is not a valid safetensors file/s);
     });
   });
 
@@ -307,7 +307,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     const outcome = await run(['sample', 'model'], copy);
     expect([outcome.status, outcome.stderr]).toEqual([
       1,
-      expect.stringMatching(/HELIO-3001.*config\.json.*model_type is "bert", and llama, gpt2, mistral/s),
+      expect.stringMatching(/HELIO-3001.*config\.json.*model_type is "bert", but must be llama, gpt2, mistral/s),
     ]);
   });
 });

@@ -88,7 +88,11 @@ describe('a base that no run trained', { timeout: 240_000 }, () => {
 describe('a context that the base has not', { timeout: 240_000 }, () => {
   it.each([
     ['gpt2-unscaled', 17, /context is 17, but the base model supports only 16 positions.*16 or less/s],
-    ['mistral-window', 6, /context 6 is longer than the 5 tokens back.*Set context to 5 or less/s],
+    [
+      'mistral-window',
+      6,
+      /context 6 is longer than the model's attention window of 5 tokens.*Set context to 5 or less/s,
+    ],
   ])('%s: %i', async (name, context, message) => {
     makeBase(name);
     const file = path.join(folder, 'long.yaml');

@@ -337,7 +337,7 @@ describe('models that cannot be', () => {
       'a precision that the processor lacks',
       { data: novel, inner: { precision: 'bfloat16' } },
       1,
-      /precision is bfloat16, the processor lacks it/,
+      /precision is bfloat16, the CPU does not support it/,
     ],
   ])('%s', async (_, content, status, message) => {
     const [was, stderr] = await refused({ stop: { steps: 2 }, islands: 1, context: 32, ...content });

@@ -77,7 +77,7 @@ describe('an island’s checkpoint', () => {
       expect.objectContaining({ code: 'HELIO-3001', remedy: expect.stringMatching(/delete it/) }),
     );
     writeFileSync(file, 'x');
-    await expect(read(place)).rejects.toThrow(/not a whole safetensors file/);
+    await expect(read(place)).rejects.toThrow(/not a valid safetensors file/);
   });
 
   it('is rejected if it belongs to another run', async () => {

@@ -14,9 +14,9 @@ const STEP = {
   secondMomentum: 0.99,
   adaptivity: 1e-3,
 } as const;
-const lengthOf = (values: Float32Array): number => Math.sqrt(values.reduce((sum, value) => sum + value * value, 0));
+const normOf = (values: Float32Array): number => Math.sqrt(values.reduce((sum, value) => sum + value * value, 0));
 
-it('samples the same numbers however they come in chunks', () => {
+it('samples the same elements for any chunking', () => {
   fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 300_000 }),
@@ -38,7 +38,7 @@ it('samples the same numbers however they come in chunks', () => {
   );
 });
 
-it('says how far momentum carries the model along merges that all go one way', () => {
+it('predicts the effective step size of momentum', () => {
   const delta = new Float32Array([1]);
   let state = freshFragment(new Float32Array(1), STEP);
   let moved = 0;
@@ -52,7 +52,7 @@ it('says how far momentum carries the model along merges that all go one way', (
   expect(outerStepAlong({ ...STEP, optimizer: 'adam' }, 0.5)).toBeNull();
 });
 
-it.each(['f32', 'int4'] as const)('a merge tells how each island agrees with the average, in %s', (upCodec) => {
+it.each(['f32', 'int4'] as const)('a merge reports each island’s cosine with the average, in %s', (upCodec) => {
   const elements = 200_000;
   const random = seededRandom(1);
   const common = new Float32Array(elements).map(() => random.normal());
@@ -80,20 +80,20 @@ it.each(['f32', 'int4'] as const)('a merge tells how each island agrees with the
     0,
     islands.map((island) => ({ island, weight: 1 })),
   );
-  expect(agreement.length).toBeCloseTo(lengthOf(delta), 3);
+  expect(agreement.length).toBeCloseTo(normOf(delta), 3);
   for (const [m, { island, cosine, length }] of agreement.islands.entries()) {
     const own = deltas[m]!;
     const dot = own.reduce((sum, value, i) => sum + value * delta[i]!, 0);
     expect(island).toBe(islands[m]);
-    expect(cosine).toBeCloseTo(dot / (lengthOf(own) * lengthOf(delta)), 1);
-    expect(length / lengthOf(own)).toBeCloseTo(1, 1);
+    expect(cosine).toBeCloseTo(dot / (normOf(own) * normOf(delta)), 1);
+    expect(length / normOf(own)).toBeCloseTo(1, 1);
   }
-  // Half of each is common to all: √(1 + 1/4) of √2.
+  // Half of each update's variance is shared, so the cosine is √(1 + 1/4) / √2.
   expect(meanCosine(agreement)).toBeCloseTo(Math.sqrt(1.25 / 2), 1);
   expect(agreement.correlation).toBeNull();
 });
 
-it('nothing has no direction', () => {
+it('a zero vector has no cosine', () => {
   const [zero, one] = [new Sample(10), new Sample(10)];
   one.take(new Float32Array(10).fill(1), 0);
   expect([cosineOf(zero, one), cosineOf(one, one)]).toEqual([null, 1]);

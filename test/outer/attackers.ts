@@ -5,8 +5,8 @@ import { STRATEGIES } from '../../src/outer/settings.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 /**
- * A small federation that trains a softmax classifier of three Gaussian clouds by local SGD, with some islands that lie. It is
- * small enough to compute in plain loops, and convex, so that what an attack does is the rule's doing.
+ * A small federation with Byzantine islands that trains a softmax classifier on three Gaussian clusters by local SGD.
+ * The problem is convex, so differences in loss come from the averaging rule.
  */
 
 export type Attack = 'none' | 'sign-flip' | 'scaling' | 'noise' | 'label-flip';
@@ -49,7 +49,7 @@ function probabilities(logits: readonly number[]): readonly number[] {
   return weights.map((p) => p / total);
 }
 
-/** Mean cross-entropy on fresh examples; infinite when the parameters are no numbers any more. */
+/** Mean cross-entropy on held-out examples; infinite if training diverged. */
 function loss(w: Float32Array): number {
   const held = examples(600, 5);
   const sum = held.reduce(
@@ -73,7 +73,7 @@ function localSteps(start: Float32Array, data: readonly Example[], steps: number
   return w;
 }
 
-/** What a lying island hands in instead of where it honestly is. */
+/** The parameters that a Byzantine island uploads in place of its honest ones. */
 function disguise(
   attack: Attack,
   theta: Float32Array,
@@ -93,9 +93,7 @@ function disguise(
   }
 }
 
-/**
- * Trains for 30 rounds. @param attackers of `islands` lie in every round @returns the held-out loss of the merged model
- */
+/** Trains for 30 rounds. @param attackers number of Byzantine islands @returns the held-out loss of the merged model */
 export function federate(rule: Partial<MergeRule>, attack: Attack, attackers: number, islands: number): number {
   const random = seededRandom(17);
   const settings: MergeRule = { ...STRATEGIES.fedavg({ islands, steps: 600, inner: 'adamw' }), ...rule };

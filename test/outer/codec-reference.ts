@@ -1,8 +1,8 @@
 import type { NumberCodecName } from '../../src/protocol/codec-names.ts';
 
 /**
- * The codecs once more, in plain loops written from docs/reference/protocol.md alone: what the kernels are held against, to the bit.
- * All arithmetic is in float32, which `Math.fround` rounds to after each operation.
+ * Reference codecs in plain loops, written from docs/reference/protocol.md alone. The kernels must match them bit for bit.
+ * `Math.fround` rounds each operation to float32.
  */
 
 const f = Math.fround;
@@ -86,7 +86,7 @@ function e3m0Code(quotient: number): number {
   return quotient < 0 ? code + 8 : code;
 }
 
-/** `factor` times the mean magnitude of each block. Four sums in doubles, of every fourth number, are added up crosswise. */
+/** `factor` times the mean magnitude of each block, summed in four float64 lanes as in the kernel. */
 function meanScales(values: Float32Array, factor: number): Float32Array {
   const scales = new Float32Array(Math.ceil(values.length / 256));
   for (const block of scales.keys()) {
@@ -99,7 +99,7 @@ function meanScales(values: Float32Array, factor: number): Float32Array {
   return scales;
 }
 
-/** Codes of so many bits end to end, the first in the lowest bits of the first byte. */
+/** Packs codes of `bits` bits each, starting at the lowest bits of the first byte. */
 function packed(codes: readonly number[], bits: number): Uint8Array {
   const bytes = new Uint8Array(Math.ceil((codes.length * bits) / 8));
   for (const [i, code] of codes.entries()) bytes[(i * bits) >> 3]! += code << ((i * bits) % 8);

@@ -21,7 +21,7 @@ const matrix = (rows: number, columns: number, behind = 0): Fragment => ({
     ...(behind > 0 ? [{ name: 'b', elements: behind, role: 'other' as const }] : []),
   ],
 });
-/** Sends values as they are: base and residual zero. */
+/** Encodes values with a zero base and residual. */
 const sent = (codec: Codec, values: Float32Array) => {
   const nothing = new Float32Array(values.length);
   return codec.send({
@@ -42,20 +42,20 @@ const blockMax = (values: Float32Array, i: number): number => {
   const start = Math.floor(i / 256) * 256;
   return values.subarray(start, start + 256).reduce((max, x) => Math.max(max, Math.abs(x)), 0);
 };
-/** Largest error that a codec may make on `x`, whose block has this largest magnitude. */
+/** Each codec's maximum error on `x`, given the largest magnitude in its block. */
 const bounds: Readonly<Record<NumberCodecName, (x: number, max: number) => number>> = {
   f32: () => 0,
   f16: (x) => Math.abs(x) * 2 ** -11 + 2 ** -25,
   bf16: (x) => Math.abs(x) * 2 ** -8,
   int8: (_, max) => max / 254 + max * 1e-6,
   int4: (_, max) => max / 14 + max * 1e-6,
-  // Between powers of two the nearest is at most a third away; below half the smallest it is zero.
+  // The nearest power of two is at most a third away. Values below half the smallest level become zero.
   e3m0: (x, max) => Math.max(Math.abs(x) / 3, max * 2 ** -7) * (1 + 1e-6),
-  // Their levels are as far out as the numbers are on average: no number is further from its own than the largest magnitude.
+  // These levels scale with the mean magnitude, so the error is only bounded by the largest one.
   int2: (_, max) => max * (1 + 1e-6),
   sign: (_, max) => max * (1 + 1e-6),
 };
-/** A block whose scale would not be a normal number counts as zeros. */
+/** A block whose scale would be denormal is encoded as zeros. */
 const TINY = 127 * 2 ** -126;
 const BITS: Readonly<Record<NumberCodecName, number>> = {
   f32: 32,
@@ -67,7 +67,7 @@ const BITS: Readonly<Record<NumberCodecName, number>> = {
   int2: 2,
   sign: 1,
 };
-/** Those that have no code for zero: only a block of zeros comes back as zeros. */
+/** Codecs without a code for zero. Only an all-zero block decodes to zeros. */
 const WITHOUT_ZERO: readonly NumberCodecName[] = ['int2', 'sign'];
 const page = readFileSync(path.resolve(import.meta.dirname, '../../docs/reference/protocol.md'), 'utf8');
 const hexOf = (name: string): string =>
@@ -80,18 +80,18 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
     return decodeAll(codec, sent(codec, values).payload);
   };
 
-  it('gives the bytes that plain loops from its specification give', () => {
+  it('matches the reference implementation byte for byte', () => {
     fc.assert(
       fc.property(finite, (values) => {
         expect(hex(encodeNumbers(name, values))).toBe(hex(referenceBytes(name, values)));
       }),
     );
-    // More than one chunk, and numbers of every magnitude that all codecs take.
+    // More than one chunk, with every magnitude that all codecs support.
     const many = Float32Array.from({ length: 70_001 }, (_, i) => Math.sin(i * i) * 10 ** ((i % 40) / 4 - 6));
     expect(hex(encodeNumbers(name, many))).toBe(hex(referenceBytes(name, many)));
   });
 
-  it('stays within its error, for any length, and takes the bytes that it says', () => {
+  it('stays within its error bound and has its declared size, for any length', () => {
     fc.assert(
       fc.property(finite, (values) => {
         const codec = codecFor(name, vector(values.length));
@@ -105,7 +105,7 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
     );
   });
 
-  it('keeps zero exactly, and the signs of what is not lost', () => {
+  it('preserves zeros and never flips a sign', () => {
     fc.assert(
       fc.property(finite, (values) => {
         roundTrip(values).forEach((x, i) => {
@@ -117,8 +117,8 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
     );
   });
 
-  // Two bits' levels are drawn together towards their mean each time.
-  it.skipIf(name === 'int2')('gives nearly the same numbers for what it has decoded', () => {
+  // int2 is not idempotent: each round trip shrinks its levels.
+  it.skipIf(name === 'int2')('is nearly idempotent', () => {
     fc.assert(
       fc.property(finite, (values) => {
         const once = roundTrip(values);
@@ -128,17 +128,17 @@ describe.each(NUMBER_CODECS)('codec %s', (name) => {
     );
   });
 
-  it('has the bits a number that its name promises', () => {
+  it('uses its nominal bits per value', () => {
     const { mostBytes } = codecFor(name, vector(2 ** 20));
     expect((8 * mostBytes) / 2 ** 20).toBeCloseTo(BITS[name] + (BITS[name] <= 8 ? 32 / 256 : 0), 6);
   });
 
-  it('is the test vector of docs/reference/protocol.md', () => {
+  it('matches the test vector in docs/reference/protocol.md', () => {
     expect(hex(encodeNumbers(name, Float32Array.of(1, -0.5, 0.3, 0, -0.01, 0.75)))).toBe(hexOf(name));
   });
 });
 
-it('bf16 keeps the largest singles finite', () => {
+it('bf16 keeps the largest float32 values finite', () => {
   const largest = Float32Array.of(3.4e38, -3.4e38);
   expect(hex(encodeNumbers('bf16', largest))).toBe(hex(referenceBytes('bf16', largest)));
   expect(decodeAll(codecFor('bf16', vector(2)), encodeNumbers('bf16', largest)).every(Number.isFinite)).toBe(true);
@@ -146,11 +146,11 @@ it('bf16 keeps the largest singles finite', () => {
 
 const COMPOUND: readonly CodecName[] = ['top-1/64+int4', 'top-1/8+f32', 'low-rank-4+int8', 'low-rank-2+f32'];
 
-describe.each([...NUMBER_CODECS, ...COMPOUND])('codec %s on its way', (name) => {
+describe.each([...NUMBER_CODECS, ...COMPOUND])('sending with codec %s', (name) => {
   const update = (fragment: Fragment, seed = 1): Float32Array =>
     Float32Array.from({ length: fragment.elements }, (_, i) => Math.sin(seed * i * i + i) / (1 + (i % 17)));
 
-  it('refuses what is not finite', () => {
+  it('rejects non-finite values', () => {
     for (const bad of [Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY]) {
       const fragment = matrix(40, 50, 3);
       const values = update(fragment);
@@ -159,7 +159,7 @@ describe.each([...NUMBER_CODECS, ...COMPOUND])('codec %s on its way', (name) => 
     }
   });
 
-  it('is for its reader what its sender says, and leaves over the rest, to the bit', () => {
+  it('predicts the receiver’s parameters and the residual exactly', () => {
     for (const fragment of [matrix(40, 50, 3), matrix(300, 130, 7), vector(5_000), vector(1)]) {
       for (const sign of [1, -1] as const) {
         const codec = codecFor(name, fragment);
@@ -194,25 +194,25 @@ describe.each([...NUMBER_CODECS, ...COMPOUND])('codec %s on its way', (name) => 
         sum[i]! += x;
       });
     }
-    // What has not arrived is one residual, however many rounds: the mean converges like 1 / rounds.
+    // The total error is one residual, so the mean converges like 1 / rounds.
     for (let i = 0; i < sum.length; i++) expect(Math.abs(sum[i]! / rounds - wanted[i]!)).toBeLessThan(0.15);
     const error = Math.sqrt(sum.reduce((e, x, i) => e + (x / rounds - wanted[i]!) ** 2, 0) / squaresOf(wanted));
     expect(error).toBeLessThan(0.12);
   });
 
-  it('refuses a payload that is cut short, too long or scrambled, or reads finite or no numbers from it', () => {
+  it('rejects a payload of the wrong size, and decodes or rejects random bytes', () => {
     const fragment = matrix(40, 50, 3);
     const codec = codecFor(name, fragment);
     const { payload } = sent(codec, update(fragment));
-    expect(() => decodeAll(codec, payload.subarray(0, payload.length - 1))).toThrow(/cannot be read/);
-    expect(() => decodeAll(codec, Uint8Array.from([...payload, 1]))).toThrow(/cannot be read/);
-    expect(() => decodeAll(codec, new Uint8Array(0))).toThrow(/cannot be read/);
+    expect(() => decodeAll(codec, payload.subarray(0, payload.length - 1))).toThrow(/cannot be decoded/);
+    expect(() => decodeAll(codec, Uint8Array.from([...payload, 1]))).toThrow(/cannot be decoded/);
+    expect(() => decodeAll(codec, new Uint8Array(0))).toThrow(/cannot be decoded/);
     fc.assert(
       fc.property(fc.uint8Array({ minLength: payload.length, maxLength: payload.length }), (noise) => {
         try {
           expect(decodeAll(codec, noise)).toHaveLength(fragment.elements);
         } catch (error) {
-          expect(String(error)).toMatch(/cannot be read/);
+          expect(String(error)).toMatch(/cannot be decoded/);
         }
       }),
       { numRuns: 30 },
@@ -221,7 +221,7 @@ describe.each([...NUMBER_CODECS, ...COMPOUND])('codec %s on its way', (name) => 
 });
 
 describe('top-k', () => {
-  it('sends the largest of every group, and the gaps between their places', () => {
+  it('sends the largest values of each group, and their index gaps', () => {
     const values = new Float32Array(8_192 + 10);
     values[3] = -5;
     values[200] = 7;
@@ -229,17 +229,17 @@ describe('top-k', () => {
     values[4_096 + 4_000] = 2;
     values[8_192 + 9] = 0.5;
     const codec = codecFor('top-1/2048+f32', vector(values.length));
-    // Two of each whole group, one of the rest.
+    // Two values from each full group, and one from the remainder.
     const { payload } = sent(codec, values);
     const numbers = new Float32Array(payload.slice(0, 20).buffer);
     expect([...numbers]).toEqual([-5, 7, 0, 2, 0.5]);
-    // 3; 200 − 3 − 1 = 196 = 128 + 68 → c4 01; first of equals: 0; 4000 − 1 = 3999 → 9f 1f; 9.
+    // Gaps: 3; 200 − 3 − 1 = 196 = 128 + 68 → c4 01; first of the tied zeros: 0; 4000 − 1 = 3999 → 9f 1f; 9.
     expect(hex(payload.subarray(20))).toBe('03c401009f1f09');
     const back = decodeAll(codec, payload);
     expect([back[3], back[200], back[4_095], back[8_096], back[8_201]]).toEqual([-5, 7, 0, 2, 0.5]);
   });
 
-  it('is the test vector of docs/reference/protocol.md', () => {
+  it('matches the test vector in docs/reference/protocol.md', () => {
     const values = Float32Array.of(1, -0.5, 0.3, 0, -0.01, 0.75);
     expect(hex(sent(codecFor('top-1/3+int4', vector(6)), values).payload)).toBe(hexOf('top-1/3+int4'));
   });
@@ -257,7 +257,7 @@ describe('low rank', () => {
   const distance = (a: Float32Array, b: Float32Array): number =>
     Math.sqrt(squaresOf(a.map((x, i) => x - b[i]!)) / squaresOf(a));
 
-  it('is exact for matrices of its rank, and whole for what would not get smaller', () => {
+  it('is exact up to its rank, and sends small matrices unfactored', () => {
     const values = Float32Array.from([...product(40, 50, 3), 1, 2, 3]);
     const codec = codecFor('low-rank-4+f32', matrix(40, 50, 3));
     expect(distance(values, decodeAll(codec, sent(codec, values).payload))).toBeLessThan(1e-5);
@@ -266,7 +266,7 @@ describe('low rank', () => {
     expect(decodeAll(small, sent(small, whole).payload)).toEqual(whole);
   });
 
-  it('takes no more columns than the spectrum asks for', () => {
+  it('adapts the rank to the spectrum', () => {
     const codec = codecFor('low-rank-8+f32', matrix(40, 50));
     const ranks = [1, 3, 8].map((rank) => {
       const { payload } = sent(codec, product(40, 50, rank));
@@ -278,7 +278,7 @@ describe('low rank', () => {
     expect(sent(codec, new Float32Array(2_000)).payload).toHaveLength(codec.leastBytes);
   });
 
-  it('gets nearer from one payload to the next, as it starts where it ended', () => {
+  it('improves from one payload to the next by warm-starting', () => {
     const codec = codecFor('low-rank-2+f32', matrix(40, 50));
     const values = Float32Array.from({ length: 2_000 }, (_, i) => Math.sin(i * i)).map(
       (x, i) => x * 0.2 + product(40, 50, 2)[i]!,
@@ -293,14 +293,14 @@ describe('low rank', () => {
     expect(errors[3]!).toBeLessThan(errors[0]!);
   });
 
-  it('is the test vector of docs/reference/protocol.md', () => {
+  it('matches the test vector in docs/reference/protocol.md', () => {
     const values = Float32Array.from({ length: 36 }, (_, i) => (1 + Math.floor(i / 6)) * ((i % 6) - 2));
     expect(hex(sent(codecFor('low-rank-1+int8', matrix(6, 6)), values).payload)).toBe(hexOf('low-rank-1+int8'));
   });
 });
 
 describe('sums of chunks', () => {
-  it('add in float32 what they are given, for any length and place', () => {
+  it('accumulate in float32, for any length and offset', () => {
     for (const [length, offset] of [
       [1, 0],
       [300, 7],
@@ -316,7 +316,7 @@ describe('sums of chunks', () => {
     }
   });
 
-  it('show what is not finite', () => {
+  it('propagate non-finite values', () => {
     expect(squaresOf(Float32Array.of(3, 4))).toBe(25);
     expect(squaresOf(new Float32Array(70_000).fill(1))).toBe(70_000);
     expect(Number.isFinite(squaresOf(Float32Array.of(1, Number.NaN)))).toBe(false);

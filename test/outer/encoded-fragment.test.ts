@@ -13,9 +13,9 @@ const update = (name: CodecName, sign: 1 | -1) => {
   return { codec, ...packUpdate(codec, { parameters, base, residual: nothing, sign, memory }) };
 };
 
-describe('a fragment on its way', () => {
+describe('an encoded fragment', () => {
   it.each(['f32', 'bf16', 'int4', 'top-1/16+int8', 'low-rank-2+f16'] as const)(
-    'down: its reader has what its sender says (%s)',
+    'download: decodes to what the sender predicted (%s)',
     (name) => {
       const { codec, encoded, arrives } = update(name, 1);
       expect(openFragment(encoded, codec, base)).toEqual(arrives);
@@ -23,7 +23,7 @@ describe('a fragment on its way', () => {
   );
 
   it.each(['f32', 'e3m0', 'top-1/16+int8', 'low-rank-2+f16'] as const)(
-    'up: it is the pseudo-gradient, measured (%s)',
+    'upload: decodes to the pseudo-gradient and its norm (%s)',
     (name) => {
       const { codec, encoded, arrives } = update(name, -1);
       const contribution = openContribution(encoded, codec, base);
@@ -38,7 +38,7 @@ describe('a fragment on its way', () => {
     },
   );
 
-  it('may be the parameters themselves, exact', () => {
+  it('can hold full parameters losslessly', () => {
     const codec = codecFor('f32', fragment);
     const encoded = packWhole(parameters);
     expect(openFragment(encoded, codec, nothing)).toEqual(parameters);
@@ -47,16 +47,16 @@ describe('a fragment on its way', () => {
     expect(delta).toEqual(base.map((x, i) => x - parameters[i]!));
   });
 
-  it('leaves over what a lossy codec did not carry', () => {
+  it('leaves the compression error in the residual', () => {
     const { arrives, residual } = update('int4', 1);
     for (let i = 0; i < 300; i++) expect(arrives[i]! + residual[i]!).toBeCloseTo(parameters[i]!, 5);
     expect(Math.max(...residual.map(Math.abs))).toBeGreaterThan(0);
   });
 
-  it('is refused when its size is not the fragment’s, or a number is not finite', () => {
+  it('is rejected if its size is wrong or a value is not finite', () => {
     const { encoded } = update('int8', 1);
     const shorter = codecFor('int8', { ...fragment, elements: 299 });
-    expect(() => openFragment(encoded, shorter, base)).toThrow(/308 bytes where 299 elements in int8 take 307/);
+    expect(() => openFragment(encoded, shorter, base)).toThrow(/308 bytes, but 299 elements in int8 need 307/);
     const poison = new Uint8Array(Float32Array.from(nothing).fill(Number.NaN, 5, 6).buffer);
     const f32 = codecFor('f32', fragment);
     const whole = { form: 'parameters', codec: 'f32', payload: poison } as const;

@@ -35,7 +35,7 @@ const merge = (fragment: Fragment, current: GlobalFragment, islands: readonly At
 const gradient = (fragment: Fragment, theta: Float32Array, islands: readonly At[], how: MergeRule) =>
   pseudoGradient(fragment, contributions(theta, islands), how, new Float32Array(fragment.elements));
 
-it('no fragment is empty, whatever the model is made of', () => {
+it('no fragment is empty, for any model', () => {
   const random = seededRandom(3);
   for (let i = 0; i < 2_000; i++) {
     const tensors = Array.from({ length: 1 + random.integer(8) }, (_, number) => ({
@@ -65,7 +65,7 @@ describe('merging a fragment', () => {
     expect([...merged.parameters]).toEqual([3, 6]);
   });
 
-  it('takes DiLoCo’s first two steps as computed by hand', () => {
+  it('matches two DiLoCo steps worked out below', () => {
     // θ 1; islands at 0.5 and 0.7, so Δ 0.4, v 0.4, θ ← 1 − 0.7 (0.4 + 0.9 · 0.4) = 0.468.
     const diloco = rule({ rate: 0.7, momentum: 0.9 });
     const first = merge(one('w', 1), start(1), [island(1, 0.5), island(1, 0.7)], diloco);
@@ -76,7 +76,7 @@ describe('merging a fragment', () => {
     expect(second.parameters[0]).toBeCloseTo(0.1082, 6);
   });
 
-  it('takes the steps of torch.optim.SGD with Nesterov momentum', () => {
+  it('matches torch.optim.SGD with Nesterov momentum', () => {
     const { rate, momentum, elements, parameters } = reference.nesterov;
     let state = freshFragment(formula(elements, 4), fedavg);
     for (const [k, expected] of parameters.entries()) {
@@ -85,18 +85,18 @@ describe('merging a fragment', () => {
     }
   });
 
-  it('leaves the fragment as it was when nobody contributes', () => {
+  it('leaves the fragment unchanged without weighted updates', () => {
     const before = start(1, 2);
     expect(merge(one('w', 2), before, [], rule({ momentum: 0.9 }))).toBe(before);
     expect(merge(one('w', 2), before, [island(0, 9, 9)], rule({ momentum: 0.9 }))).toBe(before);
   });
 
-  it('gives the same bits for the same order of islands, and nearly the same for another', () => {
+  it('is bit-identical for the same order of islands, and close for another', () => {
     const floats = fc.array(fc.float({ noNaN: true, min: -1, max: 1 }), { minLength: 8, maxLength: 8 });
     fc.assert(
       fc.property(
         fc.array(floats, { minLength: 1, maxLength: 5 }),
-        // Krum chooses among equals by their order.
+        // Krum breaks ties by order.
         fc.constantFrom(...AVERAGINGS.names.filter((name) => !name.endsWith('krum'))),
         (lists, averaging) => {
           const islands = lists.map((list, i) => island(i + 1, ...list));
@@ -116,7 +116,7 @@ describe('radial–directional averaging', () => {
     ...gradient(fragment, new Float32Array(2), islands, rule({ averaging: 'radial-directional' })),
   ];
 
-  it('keeps the mean length where orthogonal pseudo-gradients would shrink', () => {
+  it('keeps the mean norm of orthogonal pseudo-gradients', () => {
     const [x, y] = rda(one('w', 2), island(1, -3, 0), island(1, 0, -1));
     expect(Math.hypot(x!, y!)).toBeCloseTo(2, 5);
     expect(x).toBeCloseTo(y!, 5);
@@ -128,14 +128,14 @@ describe('radial–directional averaging', () => {
     expect(rda(one('w', 2), island(1, 1, 0), island(1, -1, 0))).toEqual([0, 0]);
   });
 
-  it('leaves the direction to those that moved', () => {
+  it('takes the direction from the nonzero updates', () => {
     const [x, y] = rda(one('w', 2), island(1, 0, 0), island(1, -2, 0));
     expect([x, y]).toEqual([1, 0]);
   });
 });
 
 describe('weights', () => {
-  it('count tokens, or tokens times tokens a step', () => {
+  it('are tokens, or tokens times tokens per step', () => {
     expect(weightOf('tokens', 600, 3)).toBe(600);
     expect(weightOf('tokens-times-rate', 600, 3)).toBe(600 * 200);
     expect(weightOf('tokens', 0, 0)).toBe(0);
@@ -174,7 +174,7 @@ describe('fragments', () => {
     expect(Math.max(...sizes) - Math.min(...sizes)).toBeLessThanOrEqual(109);
   });
 
-  it('go by layers where the run says so: neighbours together, or apart; what is around them by itself', () => {
+  it('group layers sequentially or strided, with the other tensors separate', () => {
     const layer = (i: number) =>
       ['a', 'b'].map((n) => ({ name: `${i}.${n}`, elements: 2, role: 'other' as const, layer: i }));
     const tensors = [
@@ -191,11 +191,11 @@ describe('fragments', () => {
     ]);
     expect(layersOf(7, 'sequential').flat()).toEqual(['e', 0, 1, 2, 3, 4, 5]);
     expect(() => layersOf(8, 'strided')).toThrow(
-      /outer\.fragments 8 is more than the model's 6 layers and what is around/,
+      /outer\.fragments 8 is more than the model's 6 layers plus one fragment for the other/,
     );
   });
 
-  it('give back what was packed, and refuse what does not fit', () => {
+  it('round-trip through pack and unpack, and reject wrong sizes', () => {
     const [fragment] = cutIntoFragments(
       [
         { name: 'a', elements: 2, role: 'other' },
@@ -209,9 +209,7 @@ describe('fragments', () => {
       ['b', Float32Array.of(3)],
     ]);
     expect(unpack(fragment!, pack(fragment!, arrays))).toEqual(arrays);
-    expect(() => pack(fragment!, new Map([['a', Float32Array.of(1)]]))).toThrow(
-      /Tensor a has 1 elements where 2 belong/,
-    );
+    expect(() => pack(fragment!, new Map([['a', Float32Array.of(1)]]))).toThrow(/Tensor a has 1 elements; expected 2/);
     expect(() => cutIntoFragments(fragment!.tensors, 3, 'balanced')).toThrow(
       /outer\.fragments 3 is more than the model's 2 tensors/,
     );
@@ -225,11 +223,11 @@ describe('the default number of inner steps', () => {
     [2_000, 20],
     [2_500, 25],
     [6_400, 40],
-    // Nothing near divides it.
+    // A prime, so no divisor is near.
     [1_999, 22],
     [40_000, 100],
     [7, 7],
-  ])('in a run of %d steps is %d: rounds end with the run where they can', (steps, innerSteps) => {
+  ])('for %d steps is %d, dividing the run evenly where possible', (steps, innerSteps) => {
     expect(chooseSettings({ islands: 4, steps, inner: 'muon' }).innerSteps).toBe(innerSteps);
   });
 });

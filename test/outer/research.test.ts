@@ -10,7 +10,7 @@ import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 
-describe('a copy of the source with the files and lines that docs/design/extending.md shows', () => {
+describe('a copy of the source with the examples of docs/design/extending.md', () => {
   const copy = scratch();
   const node = (...args: readonly string[]) =>
     spawnSync(process.execPath, ['--disable-warning=ExperimentalWarning', ...args], {
@@ -34,7 +34,7 @@ describe('a copy of the source with the files and lines that docs/design/extendi
 
   const printed = (code: string): unknown => JSON.parse(node('--input-type=module', '-e', code).stdout);
 
-  it('averages as the rule says: both islands count for the mean length, 2', () => {
+  it('applies the custom rule: both updates are scaled to the mean norm, 2', () => {
     const code = `import { average } from './src/outer/averaging/index.ts';
       const fragment = { index: 0, elements: 2, tensors: [{ name: 'w', elements: 2, role: 'other' }] };
       const deltas = [new Float32Array([3, 0]), new Float32Array([0, 1])];
@@ -43,7 +43,7 @@ describe('a copy of the source with the files and lines that docs/design/extendi
     expect(printed(code)).toEqual([1, 1]);
   });
 
-  it('steps as the optimizer says: the second number forgets its momentum', () => {
+  it('applies the custom optimizer: the second element’s momentum is reset', () => {
     const code = `import { outerStep } from './src/outer/outer-optimizer.ts';
       const before = { parameters: new Float32Array(2), velocity: new Float32Array([2, -2]), second: new Float32Array(0), steps: 1 };
       const after = outerStep(before, new Float32Array([1, 1]), { optimizer: 'restart', rate: 1, momentum: 0.5 });
@@ -51,7 +51,7 @@ describe('a copy of the source with the files and lines that docs/design/extendi
     expect(printed(code)).toEqual([-2, -1.5]);
   });
 
-  it('trains a run file that names both; without their code its model writes, and its run goes on by other rules', async () => {
+  it('trains with both; without their code, the model still samples and the run resumes with other rules', async () => {
     const outer = { innerSteps: 5, averaging: 'even', optimizer: 'restart' };
     const file = tinyRun(copy, 'own', { islands: 2, outer, stop: { steps: 10 } });
     const { status, stderr } = node('src/cli/main.ts', 'train', file);
@@ -68,13 +68,7 @@ describe('a copy of the source with the files and lines that docs/design/extendi
   }, 240_000);
 
   it.each([
-    [
-      'averaging',
-      'even',
-      'into[i]! += scale',
-      'into[i]! += NaN',
-      /outer\.averaging even made numbers that are not finite/,
-    ],
+    ['averaging', 'even', 'into[i]! += scale', 'into[i]! += NaN', /outer\.averaging even produced NaN or infinity/],
     [
       'averaging',
       'even',
@@ -87,15 +81,15 @@ describe('a copy of the source with the files and lines that docs/design/extendi
       'restart',
       'into.parameters[i] =',
       'into.parameters = parameters.map(() => NaN); return; //',
-      /outer\.optimizer restart made numbers that are not finite/,
+      /outer\.optimizer restart produced NaN or infinity/,
     ],
   ])(
-    'names the %s %s where `%s` is `%s`, and goes on when it is mended',
-    (key, name, right, wrong, said) => {
+    'reports the %s %s if `%s` becomes `%s`, and resumes once it is fixed',
+    (key, name, right, wrong, message) => {
       const source = path.join(copy, `src/outer/${key === 'averaging' ? key : 'optimizers'}/${name}.ts`);
       const code = readFileSync(source, 'utf8');
       rmSync(path.join(copy, 'runs/broken'), { recursive: true, force: true });
-      // In float32 no codec would notice.
+      // With a float32 download, no codec would detect the NaN.
       const outer = { innerSteps: 5, downCodec: 'f32', [key]: name };
       writeFileSync(source, code.replace(right, wrong));
       const broken = node(
@@ -104,7 +98,7 @@ describe('a copy of the source with the files and lines that docs/design/extendi
         tinyRun(copy, 'broken', { islands: 2, outer, stop: { steps: 10 } }),
       );
       writeFileSync(source, code);
-      expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(said)]);
+      expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(message)]);
       expect(broken.stderr.match(/HELIO-\d+/g)).toEqual(['HELIO-2004']);
       const mended = node('src/cli/main.ts', 'train', '--resume', 'broken');
       expect(mended.status, mended.stderr).toBe(0);
@@ -113,37 +107,37 @@ describe('a copy of the source with the files and lines that docs/design/extendi
   );
 });
 
-describe('code that a merge calls', () => {
+describe('user code in a merge', () => {
   const [rules, numbers] = [named('outer.rule', { own: 0 }), new Float32Array([3e38, 3e38])];
 
   it.each([
     [() => Promise.reject(new Error('late')), /outer\.rule own is async/],
     [() => JSON.parse('{'), /outer\.rule own threw SyntaxError/],
-  ])('is named when it fails: %s', (use, said) => {
-    expect(() => rules.call('own', use, () => [numbers])).toThrow(said);
+  ])('is named in the error when it fails: %s', (use, message) => {
+    expect(() => rules.call('own', use, () => [numbers])).toThrow(message);
   });
 
-  it('may write numbers whose squares overflow', () => {
+  it('may write values whose squares overflow', () => {
     expect(() => rules.call('own', Boolean, () => [numbers])).not.toThrow();
   });
 });
 
-describe('a rule that this source does not have', () => {
+describe('an unknown rule', () => {
   it.each([
     ['averaging', 'even', /outer\.averaging.*geometric-median/s],
     ['optimizer', 'restart', /outer\.optimizer.*delayed-nesterov/s],
     ['averaging', 'constructor', /outer\.averaging.*geometric-median/s],
-  ])('is refused in a run file, with those that there are: %s %s', (key, name, said) => {
-    expect(() => read(`data: a\nouter: { ${key}: ${name} }`)).toThrow(said);
+  ])('is rejected in a run file, with a list of the known ones: %s %s', (key, name, message) => {
+    expect(() => read(`data: a\nouter: { ${key}: ${name} }`)).toThrow(message);
   });
 
-  it('is not taken for the plain step that SCAFFOLD needs', () => {
+  it('is not accepted as the plain outer step that SCAFFOLD needs', () => {
     const job = read('data: a\nouter: { strategy: scaffold }');
     checkOuter(job);
     expect(() => checkOuter({ ...job, outer: { ...job.outer, optimizer: 'restart' } })).toThrow(/needs the plain mean/);
   });
 
-  it('does not keep an island from the run of a host that has it', () => {
+  it('does not stop an island from joining a host that has it', () => {
     const job = read('data: a');
     const told = { ...job, outer: { ...job.outer, averaging: 'even', optimizer: 'restart' } };
     expect(jobSchema.parse(told)).toEqual(told);

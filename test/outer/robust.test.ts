@@ -42,7 +42,7 @@ const averagedAfter = (
   ];
 };
 
-describe('a quarter of the islands lies', () => {
+describe('with a quarter of the islands Byzantine', () => {
   const undisturbed = federate({ normBound: UNBOUNDED }, 'none', 0, 12);
 
   it.each(['sign-flip', 'scaling', 'noise', 'label-flip'] as const)(
@@ -54,13 +54,13 @@ describe('a quarter of the islands lies', () => {
     },
   );
 
-  it('a bound on lengths keeps the mean from being carried off', () => {
+  it('norm clipping protects the mean from a scaling attack', () => {
     const loss = (normBound: number): number => federate({ normBound }, 'scaling', 3, 12);
     expect(loss(UNBOUNDED) / undisturbed).toBeGreaterThan(100);
     expect(loss(2) / undisturbed).toBeLessThan(1.5);
   });
 
-  it('nobody lies: every rule ends near the mean', () => {
+  it('without attackers, every rule is close to the mean', () => {
     for (const averaging of ROBUST) {
       const ratio = federate({ averaging }, 'none', 0, 12) / undisturbed;
       expect([averaging, ratio < 1.1]).toEqual([averaging, true]);
@@ -68,20 +68,20 @@ describe('a quarter of the islands lies', () => {
   });
 });
 
-it('onwards is the mean without what points against the momentum', () => {
-  // Two islands: one goes on, the other turns back by 2 and aside by 4.
+it('onwards removes the components that oppose the momentum', () => {
+  // One update follows the momentum. The other is 2 against it and 4 orthogonal to it.
   expect(averagedAfter([3, 0], 'onwards', [-2, 0], [2, -4])).toEqual([1, 2]);
   expect(averagedAfter([0, 0], 'onwards', [-2, 0], [2, -4])).toEqual([0, 2]);
 });
 
 describe('robust rules', () => {
-  it('take the median and the trimmed mean of each number', () => {
+  it('take the coordinate-wise median and trimmed mean', () => {
     expect(averaged('median', [-1, 5], [-2, 4], [-30, -7])).toEqual([2, -4]);
     expect(averaged('median', [-1], [-2], [-4], [-90])).toEqual([3]);
     expect(averaged('trimmed-mean', [-100], [-2], [-4], [50])).toEqual([3]);
   });
 
-  it('take the one island that stands closest to the others (Krum), or all but those far off (Multi-Krum)', () => {
+  it('select the most central update (Krum), or all but the outliers (Multi-Krum)', () => {
     const [a, b, c, far] = [
       [-1, 0],
       [-1.1, 0],
@@ -94,8 +94,8 @@ describe('robust rules', () => {
     expect(y).toBeCloseTo(0.1 / 3, 5);
   });
 
-  it('find the point of the least summed distance', () => {
-    // Of four corners of a square and a fifth point far away on its diagonal, it stays in the square.
+  it('find the geometric median', () => {
+    // Four corners of a square and one outlier on its diagonal: the median stays inside the square.
     const [x, y] = averaged('geometric-median', [-1, -1], [-1, 1], [1, -1], [1, 1], [-100, -100]) as [number, number];
     const cost = (px: number, py: number): number =>
       [
@@ -115,7 +115,7 @@ describe('robust rules', () => {
     expect(Math.hypot(x, y)).toBeLessThan(2);
   });
 
-  it('never leave the range of what was handed in, number by number', () => {
+  it('stay within the range of the updates in every coordinate', () => {
     const lists = fc.array(fc.array(fc.float({ noNaN: true, min: -5, max: 5 }), { minLength: 4, maxLength: 4 }), {
       minLength: 1,
       maxLength: 7,
@@ -132,12 +132,12 @@ describe('robust rules', () => {
   });
 });
 
-describe('the bound on lengths', () => {
-  it('scales down who is too long, and leaves the others as they are', () => {
+describe('norm clipping', () => {
+  it('scales down only the outliers', () => {
     expect(normFactors([1, 1.1, 0.9, 50], 3)).toEqual([1, 1, 1, (3 * 1.05) / 50]);
   });
 
-  it('needs a crowd to measure by', () => {
+  it('needs at least three updates', () => {
     expect(normFactors([1, 100], 3)).toEqual([1, 1]);
   });
 });
@@ -154,7 +154,7 @@ describe('outer optimizers', () => {
     expect(step('fedavgm', 0.1, 0.2).parameters[0]).toBeCloseTo(0.61, 6);
   });
 
-  it('delayed Nesterov: every arrival moves a little, every N-th with the momentum of all of them', () => {
+  it('delayed Nesterov: every update moves θ, and every N-th applies the momentum', () => {
     // N 2, η 0.5, μ 0.9: θ 1 − 0.5 · 0.4 / 2 = 0.9; then v (0.4 + 0.2) / 2 = 0.3, θ 0.9 − 0.5 (0.1 + 0.9 · 0.3) = 0.715;
     // then θ 0.715 − 0.5 · 0.05 = 0.69; then v 0.9 · 0.3 + (0.1 + 0.1) / 2 = 0.37, θ 0.69 − 0.5 (0.05 + 0.9 · 0.37) = 0.4985.
     const rule = { ...STRATEGIES.async({ islands: 2, steps: 100, inner: 'adamw' }), rate: 0.5, momentum: 0.9 };
@@ -177,7 +177,7 @@ describe('outer optimizers', () => {
     }
   });
 
-  it('FedAdam: the two steps computed by hand', () => {
+  it('FedAdam: two steps worked out below', () => {
     // τ 1e-3, v₀ 1e-6. m 0.01, v 0.99e-6 + 1e-4 = 1.0099e-4, θ 1 − 0.01 · 0.01 / (0.0100494 + 0.001) = 0.990950.
     const first = step('fedadam', 0.1);
     expect(first.parameters[0]).toBeCloseTo(1 - (0.01 * 0.01) / (Math.sqrt(1.0099e-4) + 1e-3), 6);
@@ -196,7 +196,7 @@ describe('outer optimizers', () => {
 });
 
 describe('heloco', () => {
-  // With μ ⅔ the paper's momentum is a third of this one: an update of length 5 has the confidence 5 / (5 + 3 · 5/3) = ½.
+  // With μ ⅔, the paper's momentum is a third of ours, so an update of norm 5 has confidence 5 / (5 + 3 · 5/3) = ½.
   const corrected = (delta: readonly number[], momentum = [5, 0]): readonly number[] => [
     ...average(
       fragment(2),
@@ -206,10 +206,10 @@ describe('heloco', () => {
   ];
 
   it.each([
-    ['leaves an update that agrees with the momentum', [3, 4], [3, 4]],
-    ['takes ½ · 0.6 · ½ of the part that is against it', [-3, 4], [-2.55, 4]],
-    ['turns one at a right angle half the way, at its own length', [0, 5], [5 / Math.SQRT2, 5 / Math.SQRT2]],
-    ['makes nothing of nothing', [0, 0], [0, 0]],
+    ['leaves an aligned update unchanged', [3, 4], [3, 4]],
+    ['removes ½ · 0.6 · ½ of the opposing component', [-3, 4], [-2.55, 4]],
+    ['rotates an orthogonal update halfway and keeps its norm', [0, 5], [5 / Math.SQRT2, 5 / Math.SQRT2]],
+    ['leaves a zero update zero', [0, 0], [0, 0]],
   ])('%s', (_, delta, expected) => {
     expect(corrected(delta)).toEqual(expected.map((x) => expect.closeTo(x, 5)));
   });

@@ -8,7 +8,7 @@ const numbers = (length = 10_000): Float32Array => Float32Array.from({ length },
 const base = numbers();
 const sketch = (own: Float32Array): string => sketchOf(base, own);
 
-it('says how far two movements are apart, as a share of the way', () => {
+it('estimates the relative distance between two updates', () => {
   const own = numbers();
   const beside = own.map((x, i) => x + 0.01 * (x - base[i]!));
   expect(sketchDistance(sketch(own), sketch(own))).toBe(0);
@@ -16,13 +16,13 @@ it('says how far two movements are apart, as a share of the way', () => {
   expect(sketchDistance(sketch(own), sketch(numbers()))).toBeGreaterThan(0.5);
 });
 
-it('finds no likeness in what is no number, and none is missing where nobody moved', () => {
+it('gives distance 0 for two zero updates, and infinity for NaN', () => {
   expect(sketchDistance(sketch(base), sketch(base))).toBe(0);
   expect(sketchDistance(sketch(numbers()), sketch(numbers().fill(Number.NaN)))).toBe(Number.POSITIVE_INFINITY);
 });
 
 it('is the same on every machine', () => {
-  // By a reference in Python: the finalizer of MurmurHash3 in whole numbers, and struct.pack('<64f', …).
+  // From a Python reference: the MurmurHash3 finalizer in integers, and struct.pack('<64f', …).
   const sketched = new Float32Array(fromBase64(sketchOf(Float32Array.of(1, 2, 3, 4), new Float32Array(4))).buffer);
   const filled = [...sketched.entries()].filter(([, value]) => value !== 0);
   expect(filled).toEqual([

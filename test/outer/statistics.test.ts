@@ -24,7 +24,7 @@ const begin = (settings: OuterSettings): Aggregation => {
   return aggregation;
 };
 
-/** As an island sends its parameters, of which the last two are the statistics. */
+/** Encodes parameters as an island would. The last two values are the statistics. */
 function updateOf({ upCodec }: OuterSettings, values: readonly number[], base = INITIAL): EncodedFragment {
   const parameters = Float32Array.from(values);
   if (upCodec === 'f32') return packWhole(parameters);
@@ -63,7 +63,7 @@ describe('running statistics', () => {
     }
   });
 
-  it('leave the outer step of the parameters as it is, and do not count towards the norm of an update', () => {
+  it('do not affect the parameters’ outer step or the update’s norm', () => {
     const aggregation = begin(DILOCO);
     expect(aggregation.contribute(0, 'island-0', updateOf(DILOCO, [0, 1, 1, 500, 1])).length).toBe(1);
     aggregation.merge(0, [{ island: 'island-0', weight: 1 }]);
@@ -71,7 +71,7 @@ describe('running statistics', () => {
     expect(aggregation.array('parameters', 0)[0]).toBeCloseTo(1 - 0.7 * 1.9, 6);
   });
 
-  it('keep a variance positive that falls by more than float32 resolves, or comes from a stale model', () => {
+  it('keep a variance positive after a steep drop or a stale update', () => {
     const settings = { ...DILOCO, upCodec: 'int4' } as const;
     const aggregation = begin(settings);
     merge(aggregation, [updateOf(settings, [1, 1, 1, 0, 1e-9])]);
@@ -81,7 +81,7 @@ describe('running statistics', () => {
     expect(aggregation.array('parameters', 0)[4]).toBe(0.25);
   });
 
-  it('are protected by a robust rule, and refused when they are not finite', () => {
+  it('are protected by a robust rule, and rejected if not finite', () => {
     const settings = { ...DILOCO, averaging: 'median' };
     const aggregation = begin(settings);
     merge(
@@ -110,7 +110,7 @@ describe('running statistics', () => {
     expect([...aggregation.array('parameters', 0).subarray(3)]).toEqual([5, 2]);
   });
 
-  it("end the fragment that has their module's parameters, also in the manifest", () => {
+  it('are appended to the fragment with their module’s parameters, also in the manifest', () => {
     const cut = cutIntoFragments([tensor('norm.weight', 3), tensor('stem.weight', 2)], 2, 'balanced');
     const fragments = withStatistics(cut, STATISTICS);
     expect(fragments.map(({ elements }) => elements)).toEqual([5, 2]);

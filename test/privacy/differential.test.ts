@@ -14,7 +14,7 @@ interface Reference {
   readonly pld: number;
 }
 
-/** By dp-accounting of PyPI; the file says which version. */
+/** Reference values from the dp-accounting package; the file records its version. */
 const { values } = JSON.parse(readFileSync(new URL('../fixtures/gaussian-epsilon.json', import.meta.url), 'utf8')) as {
   readonly values: readonly Reference[];
 };
@@ -25,12 +25,12 @@ describe('the accountant', () => {
     ({ noise, releases, delta, rdp, pld }) => {
       const epsilon = epsilonOf({ noise, delta }, releases);
       expect(Math.abs(epsilon - rdp)).toBeLessThan(1e-3 * Math.max(1, rdp));
-      // Never less than what is exact for the Gaussian mechanism.
+      // An upper bound on the exact ε of the Gaussian mechanism.
       expect(epsilon).toBeGreaterThan(pld - 1e-3);
     },
   );
 
-  it('says nothing was given away before the first sum', () => {
+  it('gives ε 0 before the first sum', () => {
     expect(epsilonOf({ noise: 1, delta: 1e-5 }, 0)).toBe(0);
   });
 
@@ -50,7 +50,7 @@ describe('an update with noise', () => {
     secureAggregation: { minSites: 4, range: 8 },
     differentialPrivacy: { clip: 0.5, noise: 2 },
   };
-  /** The mean of sites that all moved like this. */
+  /** The noisy mean of `sites` identical updates. */
   const meanFrom = (update: Float32Array, sites: number): Float32Array => {
     const sum = new Uint32Array(update.length + 1);
     for (let site = 0; site < sites; site++) {
@@ -59,15 +59,15 @@ describe('an update with noise', () => {
     }
     return meanOf(sum, fixedPointOf(rule, sites)).mean;
   };
-  const lengthOf = (numbers: Float32Array): number => Math.hypot(...numbers);
+  const normOf = (numbers: Float32Array): number => Math.hypot(...numbers);
 
-  it('has as much noise as was asked for, of as few sites as a sum may have', () => {
-    // σ = noise · clip in the sum of four, a quarter of it in their mean.
-    const deviation = lengthOf(meanFrom(new Float32Array(10_000), 4)) / 100;
+  it('has the requested noise with the minimum number of sites', () => {
+    // σ = noise · clip in the sum of four, and a quarter of that in their mean.
+    const deviation = normOf(meanFrom(new Float32Array(10_000), 4)) / 100;
     expect(deviation).toBeCloseTo((2 * 0.5) / 4, 2);
   });
 
-  it('is never longer than the clip, however far its site moved', () => {
+  it('is clipped to the clipping norm', () => {
     const [near, far] = [0.1, 1e6].map((value) => {
       const update = new Float32Array(10_000);
       update[0] = value;
@@ -84,7 +84,7 @@ describe('the discrete Gaussian', () => {
     return Array.from({ length: count }, () => gaussian.next());
   };
 
-  it('has the probabilities that it says', () => {
+  it('has the right probabilities', () => {
     const deviation = 3;
     const count = 200_000;
     const seen = new Map<number, number>();
@@ -96,11 +96,11 @@ describe('the discrete Gaussian', () => {
       const expected = (count * weight(x)) / total;
       chiSquared += ((seen.get(x) ?? 0) - expected) ** 2 / expected;
     }
-    // 19 cells: beyond 50 once in 7,000 seeds; this one is fixed.
+    // With 19 cells, one seed in 7,000 exceeds 50. This seed is fixed.
     expect(chiSquared).toBeLessThan(50);
   });
 
-  it('is as wide as asked where it is wide', () => {
+  it('has the right mean and variance for a large σ', () => {
     const deviation = 100_000_000;
     const all = sampled(deviation, 50_000);
     const mean = all.reduce((sum, x) => sum + x, 0) / all.length / deviation;

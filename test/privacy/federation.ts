@@ -7,7 +7,7 @@ import { unmask } from '../../src/privacy/secure-sum/unmask.ts';
 import type { ShareHolders } from '../../src/protocol/secure-sum.ts';
 import { quickKeys } from './quick-keys.ts';
 
-/** Sites and a coordinator in one place, that speak with function calls. */
+/** In-process sites and coordinator for secure aggregation tests. */
 
 export const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
 
@@ -65,19 +65,19 @@ export function handIn(
   return { site: place, round: 1, words, masking };
 }
 
-/** The masks that the coordinator learns when these members answer. */
+/** The masks that the coordinator reconstructs when these members respond. */
 export function unmasked(
   context: SumContext,
   contributions: readonly HandedIn[],
   sites: readonly TestSite[],
   members: readonly number[],
-  told = (_member: number, answer: Uint8Array): Uint8Array => answer,
+  tamper = (_member: number, answer: Uint8Array): Uint8Array => answer,
 ) {
   const answers = new Map(
     members.map((site) => {
       const member = context.committee.indexOf(site);
       const sealed = contributions.map(({ masking, ...who }) => ({ ...who, sealed: masking.sealed[member]! }));
-      return [member, told(member, sharesOf(sites[site]!.keys, site, context, sealed)!)] as const;
+      return [member, tamper(member, sharesOf(sites[site]!.keys, site, context, sealed)!)] as const;
     }),
   );
   const commitments = contributions.map(({ masking }) => masking.commitments);
@@ -85,7 +85,7 @@ export function unmasked(
   return unmasking.kind === 'open' ? unmasking.masks : undefined;
 }
 
-/** What the coordinator gets out of it. */
+/** The mean and weight that the coordinator decodes. */
 export function opened(...[context, contributions, ...rest]: Parameters<typeof unmasked>) {
   const masks = unmasked(context, contributions, ...rest);
   if (masks === undefined) return undefined;

@@ -22,10 +22,10 @@ describe('noise on a grid', () => {
   addNoise(noise, 2, seeded(1));
 
   it('has the probabilities of a Gaussian', () => {
-    // Shares between the quartiles, and beyond one, two and three deviations.
+    // Fractions within the quartiles, and beyond one, two and three standard deviations.
     const share = (from: number, to = Number.POSITIVE_INFINITY): number =>
       noise.filter((x) => Math.abs(x / 2) >= from && Math.abs(x / 2) < to).length / noise.length;
-    // Four deviations of such a count.
+    // The tolerance is four standard errors.
     for (const [found, expected] of [
       [share(0, 0.67449), 0.5],
       [share(1), 0.317311],
@@ -36,17 +36,17 @@ describe('noise on a grid', () => {
     expect(Math.abs(noise.reduce((sum, x) => sum + x, 0) / noise.length)).toBeLessThan(0.02);
   });
 
-  it('is a whole number of steps, whatever it is added to', () => {
+  it('gives multiples of the grid step for any input', () => {
     const step = 2 / (SMALL_DEVIATION * Math.sqrt(1 + MULTIPLIER ** 2 + MULTIPLIER ** 4));
     const numbers = Float32Array.from({ length: 1_000 }, (_, i) => Math.sin(i) / 10_000);
     addNoise(numbers, 2, seeded(2));
-    // Single precision has 24 bits, and the largest of these numbers has as many steps.
+    // Float32 has 24 bits, so only small values resolve single grid steps.
     for (const x of [...numbers].filter((near) => Math.abs(near) < 1))
       expect(Math.abs(x / step - Math.round(x / step))).toBeLessThan(0.3);
   });
 
   it('is made of small discrete Gaussians that add up to a large one', () => {
-    // P(x + m y = n) by all pairs, against exp(−n² / 2σ²), as far out as six deviations.
+    // Compare the convolution P(x + m y = n) with exp(−n² / 2σ²), out to six standard deviations.
     const small = (x: number): number => Math.exp((-x * x) / (2 * SMALL_DEVIATION ** 2));
     const variance = SMALL_DEVIATION ** 2 * (1 + MULTIPLIER ** 2);
     const ratio = (n: number): number => {
@@ -58,14 +58,14 @@ describe('noise on a grid', () => {
     for (const other of ratios) expect(Math.abs(other / ratios[0]! - 1)).toBeLessThan(1e-12);
   });
 
-  it('is a little wider where rounding many numbers lengthens what it hides', () => {
+  it('adds slightly more noise when rounding many values raises the sensitivity', () => {
     expect(deviationFor(1.5, 2, 1)).toBeCloseTo(3, 5);
     expect(deviationFor(1.5, 2, 1e10) / 3).toBeGreaterThan(1.03);
   });
 });
 
 describe('a Poisson sample', () => {
-  it('has each example with the same chance, on its own', () => {
+  it('includes each example independently with equal probability', () => {
     const random = seeded(3);
     const chance = chanceOf(64, 1_000);
     const times = new Float64Array(1_000);
@@ -77,14 +77,14 @@ describe('a Poisson sample', () => {
     const mean = sizes.reduce((sum, size) => sum + size) / sizes.length;
     const variance = sizes.reduce((sum, size) => sum + (size - mean) ** 2, 0) / sizes.length;
     expect(Math.abs(mean - 64)).toBeLessThan(0.7);
-    // n q (1 − q), where a batch of fixed size would have none.
+    // The binomial variance n q (1 − q). A fixed batch size would have none.
     expect(Math.abs(variance / (64 * 0.936) - 1)).toBeLessThan(0.13);
-    // 128 times each in the mean, with a deviation of 11.
+    // Each example is drawn 128 times on average, with a standard deviation of 11.
     expect(Math.min(...times)).toBeGreaterThan(75);
     expect(Math.max(...times)).toBeLessThan(185);
   });
 
-  it('has all examples where a batch is as large', () => {
+  it('includes all examples if the batch size covers them', () => {
     expect(poissonSample(5, chanceOf(8, 5), seeded(4))).toEqual([0, 1, 2, 3, 4]);
   });
 });

@@ -12,7 +12,7 @@ import { expect, it } from 'vitest';
 import { addMasks, MASK_CHUNK } from '../../src/privacy/secure-sum/masks.ts';
 import type { secureSum } from '../protocol/secure-sum-vectors.ts';
 
-/** The vectors of a secure sum, made again by OpenSSL's X25519, HKDF, ChaCha20 and SHA-256. */
+/** Recomputes the secure-sum test vectors with OpenSSL's X25519, HKDF, ChaCha20 and SHA-256. */
 
 const file = new URL('../../src/protocol/vectors/secure-sum.json', import.meta.url);
 const vectors = JSON.parse(readFileSync(file, 'utf8')) as ReturnType<typeof secureSum>;
@@ -20,7 +20,7 @@ const vectors = JSON.parse(readFileSync(file, 'utf8')) as ReturnType<typeof secu
 const bytes = (text: string): Buffer => Buffer.from(text, 'hex');
 const salt = bytes(vectors.hash);
 
-/** RFC 8410: what stands before the 32 bytes of a key. */
+/** DER prefix of a 32-byte key (RFC 8410). */
 const secretKey = (secret: string) =>
   createPrivateKey({
     key: Buffer.concat([bytes('302e020100300506032b656e04220420'), bytes(secret)]),
@@ -45,17 +45,17 @@ const keyFor = (site: number, other: number, purpose: string): Buffer => {
 const maskOf = (seed: string, length: number): Buffer =>
   createCipheriv('chacha20', bytes(seed), Buffer.alloc(16)).update(Buffer.alloc(length));
 
-it('the hash is that of the text', () => {
+it('the sum’s hash is the SHA-256 of its text', () => {
   expect(hash('sha256', vectors.texts.sum)).toBe(vectors.hash);
 });
 
-it('each two sites agree on the seed of their mask', () => {
+it('each pair of sites derives the same mask seed', () => {
   for (const { site, seeds } of vectors.handedIn)
     for (const [other, { seed }] of seeds.entries())
       if (other !== site) expect(keyFor(site, other, `mask ${vectors.model}`).toString('hex')).toBe(seed);
 });
 
-it('an update is its words and all masks', () => {
+it('a payload is the fixed-point update plus all masks', () => {
   for (const { plain, payload, seeds } of vectors.handedIn) {
     const words = new Uint32Array(new Uint8Array(bytes(plain)).buffer);
     for (const { seed, sign } of seeds) {
@@ -66,7 +66,7 @@ it('an update is its words and all masks', () => {
   }
 });
 
-it.each([1, 63, 64, 65, 16_384, 40_001])('a mask of %i words is a keystream from its first block on', (length) => {
+it.each([1, 63, 64, 65, 16_384, 40_001])('a mask of %i words is the keystream from block 0', (length) => {
   const seed = crypto.getRandomValues(new Uint8Array(32));
   const words = new Uint32Array(length);
   addMasks(words, [{ seed, sign: 1 }]);
@@ -77,7 +77,7 @@ it.each([1, 63, 64, 65, 16_384, 40_001])('a mask of %i words is a keystream from
   expect([...words, ...part].some(Boolean)).toBe(false);
 });
 
-it('a member of the committee reads what is sealed for it', () => {
+it('a committee member can decrypt its shares', () => {
   const [member] = vectors.committee;
   for (const { site, round, sealed } of vectors.handedIn) {
     const box = bytes(sealed[0]!);
@@ -91,7 +91,7 @@ it('a member of the committee reads what is sealed for it', () => {
   }
 });
 
-it('the mean is that of the numbers within their range', () => {
+it('the result is the weighted mean of the clamped values', () => {
   const total = vectors.handedIn.reduce((sum, { weight }) => sum + weight, 0);
   for (const [i, mean] of vectors.mean.entries()) {
     const within = (value: number): number => Math.max(-vectors.range, Math.min(vectors.range, value));

@@ -14,7 +14,10 @@ for (let i = 1; i <= MAX_SUM_SITES; i++) logFactorials.push(logFactorials[i - 1]
 const logChoose = (n: number, k: number): number =>
   k < 0 || k > n ? Number.NEGATIVE_INFINITY : logFactorials[n]! - logFactorials[k]! - logFactorials[n - k]!;
 
-/** log₂ of the chance that of `drawn` from `all`, of which `marked` are marked, between `from` and `to` are. */
+/**
+ * log₂ of the hypergeometric probability of `from` to `to` hits, in `drawn` draws from `all` items of which `marked`
+ * are hits.
+ */
 function logChance(all: number, marked: number, drawn: number, from: number, to: number): number {
   let chance = 0;
   for (let hits = from; hits <= to; hits++)
@@ -24,7 +27,7 @@ function logChance(all: number, marked: number, drawn: number, from: number, to:
 
 describe('the ring of a large sum', () => {
   const sizes = fc.integer({ min: 129, max: 400 });
-  it('gives each site as many neighbours on both sides, each of whom has it as a neighbour', () => {
+  it('gives each site `reach` neighbors on each side, symmetrically', () => {
     fc.assert(
       fc.property(sizes, (sites) => {
         const ring = ringOf(random(32), sites)!;
@@ -38,11 +41,11 @@ describe('the ring of a large sum', () => {
     );
   });
 
-  it('is no ring up to 128 sites', () => {
+  it('is not used up to 128 sites', () => {
     expect([3, 128].map((sites) => ringOf(random(32), sites))).toEqual([undefined, undefined]);
   });
 
-  it('does not hold together where most neighbours of one site are left out', () => {
+  it('is disconnected if one site’s successors are all dropped', () => {
     const ring = ringOf(random(32), 1_000)!;
     const all = ring.order.map((_, site) => ({ site, round: 1 }));
     const victim = ring.standings[7]!;
@@ -65,21 +68,25 @@ describe('the ring of a large sum', () => {
     ).toBe(false);
   });
 
-  // docs/design/security.md tells these figures.
-  it.each([129, 256, 512, 1_000, 1_024, 2_000])('of %i sites a tenth may conspire, and 30 %% vanish', (sites) => {
-    const [conspire, there] = [Math.floor(sites / 10), Math.ceil(0.7 * sites)];
-    const reach = reachOf(sites);
-    const [fewest, threshold] = [fewestInReach(reach), Math.floor(reach / 2) + 1];
-    // Two stretches without an honest contributor cut the ring: of any two places, and as often as the host likes to try.
-    const cut = 2 * Math.log2(sites) - 1 + logChance(sites, conspire, 2 * reach, 2 * fewest, 2 * reach);
-    expect(cut).toBeLessThan(-75);
-    expect(logChance(sites, conspire, reach, threshold, reach)).toBeLessThan(-75);
-    // By accident a sum does not open once in some thousands.
-    expect(Math.log2(sites) + logChance(sites - 1, there - 1, reach, 0, fewest - 1)).toBeLessThan(-13);
-    expect(logChance(sites, there, reach, 0, threshold - 1)).toBeLessThan(-13);
-  });
+  // docs/design/security.md quotes these figures.
+  it.each([129, 256, 512, 1_000, 1_024, 2_000])(
+    'with %i sites tolerates 10 %% colluding and 30 %% dropping out',
+    (sites) => {
+      const [colluding, there] = [Math.floor(sites / 10), Math.ceil(0.7 * sites)];
+      const reach = reachOf(sites);
+      const [fewest, threshold] = [fewestInReach(reach), Math.floor(reach / 2) + 1];
+      // Two stretches without an honest contributor disconnect the ring. The bound covers any two positions, with a
+      // margin for a host that retries.
+      const cut = 2 * Math.log2(sites) - 1 + logChance(sites, colluding, 2 * reach, 2 * fewest, 2 * reach);
+      expect(cut).toBeLessThan(-75);
+      expect(logChance(sites, colluding, reach, threshold, reach)).toBeLessThan(-75);
+      // Random dropouts make fewer than one sum in 8,000 fail.
+      expect(Math.log2(sites) + logChance(sites - 1, there - 1, reach, 0, fewest - 1)).toBeLessThan(-13);
+      expect(logChance(sites, there, reach, 0, threshold - 1)).toBeLessThan(-13);
+    },
+  );
 
-  it('has no more seeds than messages have room for', () => {
+  it('fits the message size limits', () => {
     expect(2 * reachOf(MAX_SUM_SITES) + 1).toBe(MAX_SEEDS);
     const sealed = 'x'.repeat(Math.ceil((4 * (SEED_BYTES * MAX_SEEDS + SEAL_BYTES)) / 3));
     const work = { version: 1e9, steps: 1e9, tokens: 1e12, hash: 'x'.repeat(64), signature: 'x'.repeat(86) };
@@ -93,7 +100,7 @@ describe('a sum of 140 sites', () => {
   const { sites, context } = federation(140);
   const all = sites.map((site) => handIn(site, context, site.numbers, site.weight));
 
-  it('is the weighted mean of those who handed in, whoever vanished before or after', () => {
+  it('is the weighted mean of the contributors, despite dropouts', () => {
     const order = fc.shuffledSubarray(
       sites.map((_, site) => site),
       { minLength: 98, maxLength: 140 },
@@ -115,14 +122,14 @@ describe('a sum of 140 sites', () => {
     );
   });
 
-  it('opens though some of its committee lie', () => {
+  it('is unmasked despite some malicious committee members', () => {
     const lie = (member: number, answer: Uint8Array): Uint8Array =>
       member < 4 ? answer.map((byte) => byte ^ 1) : answer;
     const { committee, threshold } = context;
     expect(opened(context, all, sites, committee.slice(0, threshold + 20), lie)!.weight).toBeCloseTo(70.5, 3);
   });
 
-  it('shows no single update, whatever is left out', () => {
+  it('reveals no single update when sites drop out', () => {
     const contributions = all.filter(({ site }) => site % 10 > 2);
     const known = new Set(
       unmasked(context, contributions, sites, context.committee.slice(20, 53))!.map(({ seed }) => seed.join()),
@@ -137,7 +144,7 @@ describe('a sum of 140 sites', () => {
           .filter((mask) => !hidden.includes(mask))
           .map(({ seed, sign }) => ({ seed, sign: sign === 1 ? -1 : 1 })),
       );
-      // 41 numbers of a mean magnitude of 2³⁰, as of uniform words; an update has less than 2²⁴ here.
+      // Uniform words have a mean magnitude of 2³⁰; an unmasked update here is below 2²⁴.
       const magnitude = new Int32Array(left.buffer).reduce((sum, word) => sum + Math.abs(word), 0) / left.length;
       expect(magnitude).toBeGreaterThan(2 ** 28);
     }

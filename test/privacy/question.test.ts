@@ -5,7 +5,7 @@ import { tally, type Values, withNoise } from '../../src/privacy/federated-analy
 import { type Question, questionSchema } from '../../src/protocol/run-file/question.ts';
 import { random } from './federation.ts';
 
-/** Tables of several sites, and what a question makes of them; each expected value is computed from the pooled rows in another way. */
+/** Federated analytics over several sites' tables. Expected values are computed independently from the pooled rows. */
 
 const ask = (columns: object, more: object = {}): Question => questionSchema.parse({ columns, minCount: 1, ...more });
 
@@ -31,19 +31,19 @@ const names = (question: Question, ...sites: readonly Values[]): CategoriesAnswe
     sites.map((x) => ({ x })),
   ).columns[0] as CategoriesAnswer;
 
-/** Two-pass, from the rows themselves. */
+/** Two-pass mean and standard deviation of the pooled rows. */
 function pooled(values: readonly number[]) {
   const mean = values.reduce((sum, x) => sum + x, 0) / values.length;
   const squares = values.reduce((sum, x) => sum + (x - mean) ** 2, 0);
   return { mean, deviation: Math.sqrt(squares / (values.length - 1)) };
 }
 
-describe('what several tables answer together', () => {
+describe('an answer over several tables', () => {
   const ages = Array.from({ length: 3 }, (_, site) =>
     Array.from({ length: 200 + site }, (__, i) => (i * 37 + site * 11) % 101),
   );
 
-  it('is the count, mean and standard deviation of all rows together', () => {
+  it('has the count, mean and standard deviation of the pooled rows', () => {
     const { count, mean, deviation } = numbers(ask({ x: { range: [0, 120] } }), ...ages);
     const all = pooled(ages.flat());
     expect(count).toEqual({ value: 603, plusMinus: 0 });
@@ -51,7 +51,7 @@ describe('what several tables answer together', () => {
     expect(deviation!.value).toBeCloseTo(all.deviation, 10);
   });
 
-  it('is exact for a million rows of one site beside a handful of others', () => {
+  it('is exact with a million rows at one site and a few at others', () => {
     const many = Array.from({ length: 1_000_000 }, (_, i) => i % 10);
     const { count, mean, histogram } = numbers(ask({ x: { range: [0, 10], bins: 10 } }), many, [9], [9, 9]);
     expect(count.value).toBe(1_000_003);
@@ -59,14 +59,14 @@ describe('what several tables answer together', () => {
     expect(histogram!.map((bin) => bin.count.value)).toEqual([...Array(9).fill(100_000), 100_003]);
   });
 
-  it('counts what is missing, no number, or beyond the range, which is cut off', () => {
+  it('counts missing, non-numeric and out-of-range values, and clamps the last', () => {
     const answer = numbers(ask({ x: { range: [0, 10] } }), [null, 5, Number.NaN, -3], [12, 99, null], [null]);
     const { count, missing, unreadable, below, above, mean } = answer;
     expect([count, missing, unreadable, below, above].map(({ value }) => value)).toEqual([4, 3, 1, 1, 2]);
     expect(mean!.value).toBe((5 + 0 + 10 + 10) / 4);
   });
 
-  it('puts a value on an edge into the bin that begins there, and the end of the range into the last', () => {
+  it('uses half-open bins, except for the last', () => {
     // 0.29 · 100 is less than 29 in floating point, and 0.57 · 100 as well.
     const { histogram } = numbers(ask({ x: { range: [0, 1], bins: 100 } }), [0.29, 0.57], [0, 1], [0.995]);
     const filled = histogram!.flatMap(({ from, count }) => (count.value === 0 ? [] : [[from, count.value]]));
@@ -78,7 +78,7 @@ describe('what several tables answer together', () => {
     ]);
   });
 
-  it('has quantiles within the bin in which they are', () => {
+  it('locates quantiles to within a bin', () => {
     const { quantiles } = numbers(ask({ x: { range: [0, 120], bins: 60, quantiles: [0.1, 0.5, 0.9] } }), ...ages);
     const sorted = ages.flat().toSorted((a, b) => a - b);
     for (const { at, value, from, to } of quantiles!) {
@@ -89,7 +89,7 @@ describe('what several tables answer together', () => {
     }
   });
 
-  it('counts categories, all others together, and their shares of the rows that have one', () => {
+  it('counts categories and the remainder, with shares of the non-missing rows', () => {
     const { count, missing, categories } = names(
       ask({ x: { categories: ['ill', 'well'] } }),
       ['ill', 'ill', null],
@@ -104,7 +104,7 @@ describe('what several tables answer together', () => {
     ]);
   });
 
-  it('does not show small counts, nor the one that would give a single small one away', () => {
+  it('suppresses small counts, and a second count if only one is small', () => {
     const few = { minCount: 5 };
     const sick = names(
       ask({ x: { categories: ['a', 'b', 'c'] } }, few),
@@ -117,18 +117,18 @@ describe('what several tables answer together', () => {
     expect([count.value, mean!.value, deviation!.value]).toEqual([null, null, null]);
   });
 
-  it('has no mean of nothing', () => {
+  it('has no mean without rows', () => {
     const { count, mean, quantiles } = numbers(ask({ x: { range: [0, 9], bins: 3 } }), [null], [], [null]);
     expect([count.value, mean!.value, quantiles![0]!.value]).toEqual([0, null, null]);
   });
 });
 
-describe('differential privacy of rows', () => {
+describe('row-level differential privacy', () => {
   const columns = { x: { range: [0, 100], bins: 20 }, y: { categories: ['a', 'b'] } };
   const question = ask(columns, { differentialPrivacy: { epsilon: 1, delta: 1e-6 } });
   const measures = measuresOf(question);
 
-  it('shares ε out among the statistics, and spends no more', () => {
+  it('splits the budget among the measures and stays within it', () => {
     expect(measures.map(({ column, kind }) => `${column} ${kind}`)).toEqual([
       'x count',
       'x sum',
@@ -139,7 +139,7 @@ describe('differential privacy of rows', () => {
     const { noise, epsilon } = noiseOf(question, measures)!;
     expect(epsilon).toBeGreaterThan(0.98);
     expect(epsilon).toBeLessThanOrEqual(1);
-    // The same as one sum with less noise by √5.
+    // Five measures need √5 times the noise of one.
     const alone = ask({ y: columns.y }, { differentialPrivacy: question.differentialPrivacy });
     expect(noise / noiseOf(alone, measuresOf(alone))!.noise).toBeCloseTo(Math.sqrt(5), 1);
   });
@@ -167,7 +167,7 @@ describe('differential privacy of rows', () => {
     }
   });
 
-  it('is off by no more than it says in about 95 of 100 cases', () => {
+  it('has 95% confidence intervals with the right coverage', () => {
     const sites = Array.from({ length: 4 }, (_, site) =>
       Array.from({ length: 2_000 }, (__, i) => (i * 37 + site * 11) % 101),
     );
@@ -186,9 +186,9 @@ describe('differential privacy of rows', () => {
         if (Math.abs(value! - exact[key]) <= plusMinus) within[key]++;
       }
     }
-    // By chance fewer than 175 of 200 once in a hundred thousand times.
+    // Fewer than 175 of 200 happens by chance once in 100,000 runs.
     for (const hits of Object.values(within)) expect(hits / times).toBeGreaterThan(0.875);
-    // And it is not off by far less than it says.
+    // The intervals must not be far too wide either.
     expect(within.count).toBeLessThan(times);
   });
 });

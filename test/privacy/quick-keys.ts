@@ -2,7 +2,7 @@ import { createPrivateKey, createPublicKey, diffieHellman, type KeyObject } from
 import { type MaskingKeys, newMaskingKeys, type Random } from '../../src/privacy/secure-sum/keys.ts';
 import { fromBase64 } from '../../src/protocol/identity.ts';
 
-/** RFC 8410: what stands before the 32 bytes of a key. */
+/** DER prefixes of 32-byte keys (RFC 8410). */
 const SECRET = Buffer.from('302e020100300506032b656e04220420', 'hex');
 const PUBLIC = Buffer.from('302a300506032b656e032100', 'hex');
 
@@ -15,7 +15,7 @@ function publicKeyOf(key: string): KeyObject {
   return known;
 }
 
-/** What a site agrees on with others, by OpenSSL: the same as by the implementation of ours, in a tenth of the time. */
+/** Computes shared secrets with OpenSSL, ten times faster than the product's pure JavaScript. */
 class Agreements extends Map<string, Uint8Array> {
   readonly #privateKey: KeyObject;
   constructor(secret: Uint8Array) {
@@ -31,7 +31,7 @@ class Agreements extends Map<string, Uint8Array> {
   }
 }
 
-/** Keys of one of many sites in one process. */
+/** Masking keys for tests with many sites in one process. */
 export function quickKeys(random: Random): MaskingKeys {
   const keys = newMaskingKeys(random);
   return { ...keys, agreed: new Agreements(keys.secret) };

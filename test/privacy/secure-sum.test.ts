@@ -11,7 +11,7 @@ import { federation, handIn, opened, random, unmasked } from './federation.ts';
 const RANGE = 4;
 
 describe('a secure sum', () => {
-  test('is the weighted mean of those who handed in, whoever vanished before or after', () => {
+  test('is the weighted mean of the contributors, despite dropouts', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 3, max: 14 }),
@@ -21,7 +21,7 @@ describe('a secure sum', () => {
           const there = sites.filter((_, site) => lots[site]! < 0.8);
           if (there.length === 0) return;
           const contributions = there.map((site) => handIn(site, context, site.numbers, site.weight));
-          // As many members as may vanish, do.
+          // The maximum number of committee members drop out.
           const members = context.committee.slice(context.committee.length - context.threshold);
           const { mean, weight } = opened(context, contributions, sites, members)!;
           const total = there.reduce((sum, site) => sum + site.weight, 0);
@@ -37,9 +37,9 @@ describe('a secure sum', () => {
     );
   });
 
-  test('shows nothing of a site whose coordinator gave the others another model', () => {
+  test('reveals nothing if the coordinator gives the other sites a different model', () => {
     const { sites, context } = federation(4);
-    // From a model that they cannot learn from, the others have no update.
+    // The other sites' model yields zero updates.
     const nothing = new Float32Array(40);
     const contributions = sites.map((site) =>
       site.place === 0 ? handIn(site, context, site.numbers, 1) : handIn(site, context, nothing, 1, 'a broken model'),
@@ -49,11 +49,11 @@ describe('a secure sum', () => {
       new Uint32Array(41),
     );
     addMasks(sum, unmasked(context, contributions, sites, context.committee)!);
-    // Of an update alone no word would be beyond a quarter of the range.
+    // No word of a single unmasked update would exceed a quarter of the range.
     expect(new Int32Array(sum.buffer).filter((word) => Math.abs(word) > 2 ** 29 + 4).length).toBeGreaterThan(15);
   });
 
-  test('does not open when a member too many is silent', () => {
+  test('cannot be unmasked below the threshold', () => {
     const { sites, context } = federation(7);
     const contributions = sites.map((site) => handIn(site, context, site.numbers, 1));
     expect(context.threshold).toBe(5);
@@ -61,7 +61,7 @@ describe('a secure sum', () => {
     expect(opened(context, contributions, sites, context.committee.slice(0, 5))).toBeDefined();
   });
 
-  test('survives members that lie about shares, as long as enough tell the truth', () => {
+  test('tolerates wrong shares if enough members are honest', () => {
     const { sites, context } = federation(7);
     const contributions = sites.slice(0, 6).map((site) => handIn(site, context, site.numbers, 1));
     const lie = (member: number, answer: Uint8Array): Uint8Array =>
@@ -83,8 +83,8 @@ describe('a secure sum', () => {
     expect(opened(context, contributions, sites, context.committee.slice(0, 8))).toBeUndefined();
   });
 
-  test('leaves each update hidden from a coordinator that keeps all it is sent, whoever vanishes when', () => {
-    const phase = fc.constantFrom('hands in', 'before', 'late');
+  test('hides each update from an honest-but-curious coordinator, for any dropout pattern', () => {
+    const phase = fc.constantFrom('on time', 'before', 'late');
     fc.assert(
       fc.property(
         fc.array(phase, { minLength: 4, maxLength: 13 }),
@@ -92,9 +92,9 @@ describe('a secure sum', () => {
         (phases, holders) => {
           const { sites, context } = federation(phases.length, holders);
           const of = (wanted: string) => sites.filter((_, site) => phases[site] === wanted);
-          fc.pre(of('hands in').length >= 3);
-          // All zeros: whatever is seen is mask.
-          const [inTime, late] = ['hands in', 'late'].map((when) =>
+          fc.pre(of('on time').length >= 3);
+          // The updates are zero, so any nonzero word comes from a mask.
+          const [inTime, late] = ['on time', 'late'].map((when) =>
             of(when).map((site) => handIn(site, context, new Float32Array(40), 1)),
           );
           const members = context.committee.slice(context.committee.length - context.threshold);
@@ -115,7 +115,7 @@ describe('a secure sum', () => {
     );
   });
 
-  test('opens no shares of another sum, another round or another site', () => {
+  test('rejects shares from another sum, round or site', () => {
     const { sites, context, run } = federation(4);
     const [first, second] = sites.map((site) => handIn(site, context, site.numbers, 1));
     const member = context.committee[0]!;
@@ -133,26 +133,26 @@ describe('a secure sum', () => {
     expect(sharesOf(own, member, { ...context, hash: other.hash }, [asked])).toBeUndefined();
   });
 
-  test('shows a curious coordinator one masked update as uniform noise', () => {
+  test('makes a single masked update look uniformly random', () => {
     const { sites, context } = federation(4);
-    // All zeros: whatever is seen is mask.
+    // The update is zero, so any nonzero word comes from a mask.
     const { words } = handIn(sites[0]!, context, new Float32Array(65_536), 1);
     const counts = new Array<number>(256).fill(0);
     for (const byte of new Uint8Array(words.buffer)) counts[byte]!++;
     const expected = (4 * words.length) / 256;
     const chiSquared = counts.reduce((sum, count) => sum + (count - expected) ** 2 / expected, 0);
-    // 255 degrees of freedom: beyond 400 once in 10⁸.
+    // With 255 degrees of freedom, χ² exceeds 400 once in 10⁸.
     expect(chiSquared).toBeLessThan(400);
     expect(chiSquared).toBeGreaterThan(140);
   });
 
-  test('keeps a late update hidden, though its masks with others were opened', () => {
+  test('hides a late update even after its pairwise masks are revealed', () => {
     const { sites, context } = federation(4);
     const late = handIn(sites[3]!, context, new Float32Array(4_096), 1);
     const contributions = sites.slice(0, 3).map((site) => handIn(site, context, site.numbers, 1));
     opened(context, contributions, sites, context.committee);
     const words = late.words.slice();
-    // What the coordinator then knows: the seeds of site 3 with all others. Its own mask is left.
+    // The coordinator knows site 3's pairwise seeds, but not its self mask.
     addMasks(
       words,
       late.masking.masks.slice(0, 3).map((mask) => ({ ...mask, sign: mask.sign === 1 ? -1 : 1 })),
@@ -163,18 +163,18 @@ describe('a secure sum', () => {
 
 describe('fixed point', () => {
   const fixed = { range: RANGE, sites: 3, headroom: 0 };
-  test('cuts off what is beyond its range, counts it, and never wraps', () => {
+  test('clamps and counts out-of-range values, and never overflows', () => {
     const { words, clipped } = toWords(Float32Array.of(1e30, -5, RANGE, 0), 1, fixed);
     expect(clipped).toBe(2);
     const sum = words.map((word) => 3 * word);
     expect([...meanOf(sum, fixed).mean]).toEqual([RANGE, -RANGE, RANGE, 0]);
   });
-  test('refuses numbers that are not finite', () => {
+  test('rejects non-finite values', () => {
     expect(() => toWords(Float32Array.of(Number.NaN), 1, fixed)).toThrow(/HELIO-2002|not finite/);
   });
-  test('has no mean where masks are left in the sum, or a site has sent noise', () => {
+  test('gives no mean if masks remain in the sum or a site sent garbage', () => {
     const { words } = toWords(new Float32Array(1_000), 1, fixed);
-    // The weight that it seems to have is above zero, as half of all are.
+    // This seed gives a positive weight word, as half of all seeds do.
     addMasks(words, [{ seed: new Uint8Array(32).fill(3), sign: 1 }]);
     expect(meanOf(words, fixed)).toEqual({ mean: new Float32Array(1_000), weight: 0 });
   });
@@ -184,8 +184,8 @@ describe('fixed point', () => {
   });
 });
 
-describe('shares of a secret', () => {
-  test('any threshold of them give it, in any order', () => {
+describe('Shamir shares', () => {
+  test('reconstruct the secret from any threshold of them, in any order', () => {
     const holders = fc.shuffledSubarray([0, 1, 2, 3, 4, 5, 6], { minLength: 5 });
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), holders, (secret, who) => {
@@ -194,13 +194,13 @@ describe('shares of a secret', () => {
       }),
     );
   });
-  test('one less than the threshold fits every secret alike', () => {
+  test('are uniformly distributed below the threshold', () => {
     const seen = new Set<number>();
     for (let i = 0; i < 4_000; i++) seen.add(split(Uint8Array.of(7), 2, 2, random)[0]![0]!);
     expect(seen.size).toBe(256);
   });
 });
 
-test('a key that nobody can agree on anything with is known as such', () => {
+test('a low-order public key is rejected', () => {
   expect(isMaskingKey('A'.repeat(43))).toBe(false);
 });

@@ -12,8 +12,8 @@ import { random } from './federation.ts';
 const masked = (numbers: readonly number[], masks: readonly Mask[] = []) =>
   packWhole(toPairs(Float64Array.from(numbers)), masks);
 
-describe('whole numbers in a secure sum', () => {
-  it('are added up exactly, of either sign, where masks cancel out', () => {
+describe('integers in a secure sum', () => {
+  it('are summed exactly, with either sign, when the masks cancel', () => {
     const seed = random(32);
     const sites = [
       masked([2 ** 48 - 1, -1, 16_777_217], [{ seed, sign: 1 }]),
@@ -33,7 +33,7 @@ describe('whole numbers in a secure sum', () => {
     expect(sites.map(({ clipped }) => clipped)).toEqual([0, 0, 0]);
   });
 
-  it('are cut off and counted where so many sites could wrap the sum, and never wrap', () => {
+  it('are clamped and counted, so that the sum never overflows', () => {
     const huge = Array.from({ length: 128 }, () => masked([1e30, -1e30, Number.NaN]));
     const sum = openWhole(
       huge.map(
@@ -48,7 +48,7 @@ describe('whole numbers in a secure sum', () => {
     expect(huge[0]!.clipped).toBe(3);
   });
 
-  it('come out of the merge as they went in', () => {
+  it('pass through a merge exactly', () => {
     const file = 'question: { columns: { x: { categories: [a, b, c] } } }';
     const prepared = prepareQuestion(resolveJob(parseRunFile(file, 'f'), 'f') as AnalyticsJob, '/');
     const { outer } = prepared.job;
@@ -59,7 +59,7 @@ describe('whole numbers in a secure sum', () => {
       [1, 4, 0, 1, 0, 99],
     ];
     for (const [i, numbers] of tables.entries()) {
-      // Also where a coordinator gave others than zeros to begin with.
+      // The initial parameters from the coordinator are nonzero, and must not matter.
       const exchange = new FragmentExchange(prepared.fragments, outer, [new Float32Array(12).fill(0.3)]);
       const hiding = { masks: [], rule: outer as SumRule, sites: 3, weight: 1, seed: new Uint8Array(32) };
       const { encoded } = exchange.contributeMasked(0, toPairs(Float64Array.from(numbers)), hiding);

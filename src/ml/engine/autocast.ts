@@ -1,13 +1,13 @@
 import type { Builder, DType, FloatType, Value } from './ir.ts';
 
 /**
- * Mixed precision by operator, as PyTorch's autocast has it (Micikevicius et al., arXiv 1710.03740): products in
- * half precision, everything whose error adds up in float32, and the rest in what its inputs are.
+ * Per-operator mixed precision, like PyTorch's autocast (Micikevicius et al., arXiv 1710.03740): matrix products run in
+ * half precision, operators that accumulate error in float32, and the rest in their input type.
  */
 
-/** Compute in half precision: their kernels accumulate in float32 on hardware that has them. */
+/** Run in half precision. On supporting hardware, their kernels accumulate in float32. */
 const HALF: ReadonlySet<string> = new Set(['Gemm', 'Head', 'MatMul', 'Conv']);
-/** Move data without looking at it: they keep the type of their first input. */
+/** Data movement: these keep the type of their first input. */
 const ANY: ReadonlySet<string> = new Set([
   'Cast',
   'Gather',
@@ -21,7 +21,7 @@ const ANY: ReadonlySet<string> = new Set([
   'Expand',
   'Equal',
 ]);
-/** Elementwise: float32 as soon as one input that is no scalar is. */
+/** Elementwise: float32 if any non-scalar input is float32. */
 const MIXED: ReadonlySet<string> = new Set(['Add', 'Sub', 'Mul', 'Concat', 'Neg', 'Relu', 'Sigmoid']);
 
 /** The inputs of `op`, cast to the types that it computes in. */
@@ -41,12 +41,12 @@ const isFloat = (dtype: DType): dtype is FloatType =>
 
 const TYPE_CODE: Readonly<Record<DType, number>> = { float32: 1, int64: 7, bool: 9, float16: 10, bfloat16: 16 };
 
-/** `value` as `dtype`, without a node where it is that already. */
+/** Casts `value` to `dtype`. Adds no node if it already has that type. */
 export function castTo(g: Builder, value: Value, dtype: DType): Value {
   return value.dtype === dtype ? value : g.one('Cast', [value], { to: TYPE_CODE[dtype] });
 }
 
-/** ONNX's number for a type, and back (onnx.proto, TensorProto.DataType). */
+/** Converts a type to ONNX's code and back (onnx.proto, TensorProto.DataType). */
 export const typeCodeOf = (dtype: DType): number => TYPE_CODE[dtype];
 export const typeOfCode = (code: number): DType =>
   (Object.keys(TYPE_CODE) as DType[]).find((dtype) => TYPE_CODE[dtype] === code)!;

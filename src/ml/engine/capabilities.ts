@@ -2,16 +2,16 @@ import { operators } from './operators/index.ts';
 import type { Provider } from './session.ts';
 
 /**
- * Which operators of the table a provider has no kernel for. ONNX Runtime computes those on the processor, which is
- * right but slow; an island says so when it joins. For WebGPU the test compares this list with the one that
- * onnxruntime-web ships (docs/webgpu-operators.md); the others have every operator in use.
+ * Operators that an execution provider has no kernel for. ONNX Runtime falls back to the CPU, which is correct but
+ * slow, and the island reports this when it joins. A test checks the WebGPU list against onnxruntime-web's
+ * docs/webgpu-operators.md. The other providers support every operator in use.
  */
 const LACKING: Readonly<Partial<Record<Provider, readonly string[]>>> = {
-  // Identity only passes a value on, and is taken out before anything runs.
+  // The graph optimizer removes Identity before execution.
   webgpu: ['Identity'],
 };
 
-/** Names under which operators of ours are written in ONNX where they differ. */
+/** ONNX names of the operators that we name differently. */
 export const ONNX_NAMES: Readonly<Record<string, string>> = {
   SetRows: 'ScatterND',
   AddRows: 'ScatterND',

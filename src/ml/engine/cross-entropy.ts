@@ -3,21 +3,22 @@ import { after, head, sumAll } from './functions.ts';
 import type { Builder, Value } from './ir.ts';
 import { blocksOf, misfit, wholeNumbers } from './shape.ts';
 
-/** Numbers in the logits of one block of rows: 128 MiB, of which the loss and its gradient have about three copies. */
+/** Logits per block of rows: 128 MiB. The loss and its gradient need about three times that. */
 const LOGITS_AT_ONCE = 2 ** 25;
-/** Rows of a block are a multiple of these, which divides the work among kernels as it does without blocks. */
+/** Block sizes are a multiple of this, so that kernels partition the work as they would without blocks. */
 const ROWS = 128;
 
-/** How many rows of so many classes are worked on together. */
+/** Rows per block for a given number of classes. */
 export const rowsAtOnce = (classes: number): number =>
   Math.max(ROWS, Math.floor(LOGITS_AT_ONCE / classes / ROWS) * ROWS);
 
 /**
- * Summed cross-entropy in nats, Σ wᵢ (lse(zᵢ) − z_{i,tᵢ}), with the largest logit taken out of the exponent.
+ * Summed cross-entropy in nats, Σ wᵢ (lse(zᵢ) − z_{i,tᵢ}), with a numerically stable log-sum-exp.
  *
- * @param logits [rows, classes] @param targets int64 [rows], each a class @param weights [rows, 1]; 0 leaves a row out
- * @param smoothing ε of label smoothing (Szegedy et al., arXiv 1512.00567, section 7): so much of each target is
- * spread evenly over all classes
+ * @param logits [rows, classes]
+ * @param targets int64 [rows] of class indices
+ * @param weights [rows, 1]; 0 ignores a row
+ * @param smoothing label smoothing ε (Szegedy et al., arXiv 1512.00567, section 7)
  */
 export function crossEntropySum(g: Builder, logits: Value, targets: Value, weights: Value, smoothing = 0): Value {
   const part = crossEntropy(g, logits, targets, weights, smoothing);
@@ -27,7 +28,7 @@ export function crossEntropySum(g: Builder, logits: Value, targets: Value, weigh
 }
 
 export interface BlockOptions {
-  /** Rows that are worked on together. */
+  /** Rows per block. */
   readonly block: number;
   readonly smoothing?: number;
   readonly dSum?: Value | undefined;
@@ -35,12 +36,13 @@ export interface BlockOptions {
 }
 
 /**
- * {@link crossEntropySum} of the logits x · Wᵀ, which are never there whole: of each block of rows the loss and its gradients
- * come before the next block's logits. So the gradients are computed while the loss is, and not in the backward pass.
+ * {@link crossEntropySum} of the logits x · Wᵀ, computed in blocks of rows so that the full logits are never in memory.
+ * Each block's gradients are therefore computed in the forward pass.
  *
- * @param x [rows, width] @param weight [classes, width]
- * @param options.dSum the gradient that this loss will be given, where it will be differentiated
- * @param options.trained whether W's gradient is wanted
+ * @param x [rows, width]
+ * @param weight [classes, width]
+ * @param options.dSum the upstream gradient of this loss; required for training
+ * @param options.trained whether to compute the gradient of W
  */
 export function headCrossEntropySum(
   g: Builder,
@@ -59,23 +61,23 @@ export function headCrossEntropySum(
     const part = crossEntropy(g, logits, ts![i]!, ws![i]!, smoothing);
     let own = part.sum;
     if (dSum !== undefined) {
-      // Once the sum is there, the logits' memory is free for what follows.
+      // Wait for the block's loss, so that the logits' memory can be reused.
       const dScaled = after(g, g.one('Mul', [ws![i]!, dSum]), [own]);
       const { spread, dLogits } = gradientOf(g, part, dScaled, smoothing);
       if (trained) dWeight = addProduct(g, dWeight, dLogits, rows);
       const dx = after(g, g.one('Gemm', [dLogits, weight]), dWeight === undefined ? [] : [dWeight]);
       dxs.push(dx);
-      own = holding(g, own, spread, part.targets, dx);
+      own = keepAllocated(g, own, spread, part.targets, dx);
     }
     sum = sum === undefined ? own : g.one('Add', [sum, own]);
   }
   return g.withGradient(sum!, [x, weight], (given) => {
-    if (given !== dSum) throw misfit('headCrossEntropySum', 'it is given another gradient than it was built for');
+    if (given !== dSum) throw misfit('headCrossEntropySum', 'the upstream gradient differs from options.dSum');
     return [g.one('Concat', dxs, { axis: 0 }), dWeight];
   });
 }
 
-/** sum + aᵀ · b; a product in half precision is added in float32. */
+/** sum + aᵀ · b. A half-precision product is accumulated in float32. */
 function addProduct(g: Builder, sum: Value | undefined, a: Value, b: Value): Value {
   const inHalf = g.one('Gemm', [a, b], { transA: 1 });
   if (sum === undefined) return castTo(g, inHalf, 'float32');
@@ -97,7 +99,7 @@ function crossEntropy(g: Builder, logits: Value, targets: Value, weights: Value,
   const column = g.one('Reshape', [targets], { shape: [rows, 1] });
   const p = g.one('Softmax', [z]);
   const highest = (x: Value): Value => g.one('ReduceMax', [x], { axes: [1], keepDims: 1 });
-  // The largest probability is 1 / Σ exp(z − max z): its logarithm completes the log-sum-exp, and never underflows.
+  // The largest probability is 1 / Σ exp(z − max z). Its logarithm gives the log-sum-exp without underflow.
   const logSumExp = g.one('Sub', [highest(z), g.one('Log', [highest(p)])]);
   const atTarget = g.one('GatherElements', [z, column]);
   const sumOfRow = g.one('ReduceSum', [z], { axes: [1], keepDims: 1 });
@@ -112,7 +114,10 @@ function crossEntropy(g: Builder, logits: Value, targets: Value, weights: Value,
   return { sum, p, targets: column };
 }
 
-/** w (softmax(z) − target distribution), before the targets' own shares are taken off and after. No one-hot matrix is ever made. */
+/**
+ * dLogits = w (softmax(z) − target distribution), without a one-hot matrix. `spread` is the value before the target
+ * entries are subtracted.
+ */
 function gradientOf(g: Builder, { p, targets }: CrossEntropy, weight: Value, smoothing: number) {
   const [rows, classes] = p.shape as readonly [number, number];
   const even = g.one('Mul', [p, weight]);
@@ -124,11 +129,11 @@ function gradientOf(g: Builder, { p, targets }: CrossEntropy, weight: Value, smo
 }
 
 /**
- * `sum`, which reads `large` once more when `last` is there, to no effect. What a block leaves behind, its gradients, would else
- * be put into the large one's memory, where the next block's logits then find no place.
+ * Returns `sum` with a no-op read of `large` after `last`, which keeps `large` allocated until then. Otherwise the
+ * block's long-lived gradients would fragment that memory, and the next block's logits could not reuse it.
  */
-function holding(g: Builder, sum: Value, large: Value, targets: Value, last: Value): Value {
-  // Float32 holds the number of a class exactly, up to 2²⁴ classes.
+function keepAllocated(g: Builder, sum: Value, large: Value, targets: Value, last: Value): Value {
+  // Float32 represents class indices exactly up to 2²⁴.
   const late = castTo(g, after(g, castTo(g, targets, 'float32'), [last]), 'int64');
   const read = sumAll(g, g.one('GatherElements', [large, late]));
   return g.one('Add', [sum, g.one('Mul', [read, g.scalar(0)])]);

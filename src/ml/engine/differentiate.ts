@@ -5,14 +5,14 @@ import { operatorOf } from './operators/index.ts';
 import { misfit, sizeOf } from './shape.ts';
 
 /**
- * Reverse-mode differentiation on the graph: appends the nodes that compute ∂loss/∂w for each w.
+ * Reverse-mode differentiation: appends the nodes that compute ∂loss/∂w for each w.
  *
- * @param loss a scalar of the graph
+ * @param loss a scalar
  * @param wrt values of the graph, usually its parameters
- * @param seed the gradient of what is really wanted with respect to `loss`, a scalar; 1 when left out
- * @returns one gradient for each of `wrt`, of the same shape and type
- * @throws HelioError HELIO-2001 when `loss` is no scalar, does not depend on one of `wrt`, or passes through an
- * operator that has no gradient
+ * @param seed scalar upstream gradient of `loss`; default 1
+ * @returns one gradient for each of `wrt`, with the same shape and type
+ * @throws HelioError HELIO-2001 if `loss` is not a scalar, does not depend on one of `wrt`, or depends on a
+ * non-differentiable operator
  */
 export function differentiate(
   graph: Graph,
@@ -28,9 +28,9 @@ export function differentiate(
 }
 
 /**
- * Gradients of `wrt` given that of `y`, through the nodes from number `from` on.
+ * Backpropagates `dy` from `y` to `wrt`, through the nodes from index `from` on.
  *
- * @returns undefined for what `y` does not depend on
+ * @returns undefined for each value that `y` does not depend on
  */
 export function backward(
   graph: Graph,
@@ -62,7 +62,7 @@ export function backward(
   return wrt.map((w) => gradients.get(w));
 }
 
-/** All values that depend on one of `sources`: only through them do gradients have to flow. */
+/** All values that depend on one of `sources`. Only these need gradients. */
 function dependents(nodes: Graph['nodes'], sources: readonly Value[]): ReadonlySet<Value> {
   const reached = new Set(sources);
   for (const node of nodes) {

@@ -2,14 +2,17 @@ import { castTo } from './autocast.ts';
 import type { Builder, Value } from './ir.ts';
 import { blocksOf, sizeOf, sumTo } from './shape.ts';
 
-/** Functions that models share, composed of the table's operators. Rows are tokens: x is [rows, width]. */
+/**
+ * Neural-network functions composed from the operators, like `torch.nn.functional`. x is [rows, width], one row per
+ * token.
+ */
 
 /** x · W (+ b) with W [in, out] and b [out]. */
 export function linear(g: Builder, x: Value, weight: Value, bias?: Value): Value {
   return g.one('Gemm', bias === undefined ? [x, weight] : [x, weight, bias]);
 }
 
-/** x · Wᵀ (+ b) with W [out, in], as PyTorch's Linear keeps it. */
+/** x · Wᵀ (+ b) with W [out, in], the layout of PyTorch's Linear. */
 export function linearTransposed(g: Builder, x: Value, weight: Value, bias?: Value): Value {
   return g.one('Gemm', bias === undefined ? [x, weight] : [x, weight, bias], { transB: 1 });
 }
@@ -18,8 +21,8 @@ export function linearTransposed(g: Builder, x: Value, weight: Value, bias?: Val
 export const head = (g: Builder, x: Value, weight: Value): Value => g.one('Head', [x, weight]);
 
 /**
- * `value`, but only to be had once the others are: the runtime orders its work by what needs what. What is added is 0 times
- * their first element, zero for any finite number; a step with another is thrown away.
+ * Returns `value` with a data dependency on `others`, to force the execution order. It adds 0 times their first
+ * element, which changes nothing unless that is non-finite; such a step is skipped anyway.
  */
 export function after(g: Builder, value: Value, others: readonly Value[]): Value {
   return others.reduce((waiting, other) => {
@@ -63,13 +66,14 @@ export function swiglu(g: Builder, a: Value, b: Value): Value {
 }
 
 /**
- * Rotary position embedding in the half-split order of Hugging Face's Llama (Su et al., arXiv 2104.09864): the pair
- * (xᵢ, x_{i+w/2}) turns by its position's angle. Its gradient turns back.
+ * Rotary position embedding (RoPE) in the half-split layout of Hugging Face's Llama (Su et al., arXiv 2104.09864). Each
+ * pair (xᵢ, x_{i+w/2}) is rotated by its position's angle; the gradient is the inverse rotation.
  *
- * @param x [batch, sequence, heads, width] @param cos, sin [sequence, 1, width / 2]
+ * @param x [batch, sequence, heads, width]
+ * @param cos, sin [sequence, 1, width / 2]
  */
 export function rotary(g: Builder, x: Value, cos: Value, sin: Value): Value {
-  const turn = (v: Value, forwards: boolean): Value => {
+  const rotate = (v: Value, forwards: boolean): Value => {
     const [a, b] = g.many('Split', [v], { axis: 3, sizes: [v.shape[3]! / 2, v.shape[3]! / 2] });
     const product = (p: Value, q: Value): Value => g.one('Mul', [p, q]);
     const [plus, minus] = forwards ? ['Add', 'Sub'] : ['Sub', 'Add'];
@@ -79,7 +83,7 @@ export function rotary(g: Builder, x: Value, cos: Value, sin: Value): Value {
       { axis: 3 },
     );
   };
-  return g.withGradient(turn(x, true), [x], (dy) => [turn(dy, false)]);
+  return g.withGradient(rotate(x, true), [x], (dy) => [rotate(dy, false)]);
 }
 
 /** Group normalization (Wu and He, arXiv 1803.08494) of images [N, C, H, W]; scale and bias are [C]. */
@@ -94,20 +98,20 @@ export function groupNorm(g: Builder, x: Value, scale: Value, bias: Value, group
   return g.one('Add', [g.one('Mul', [normalized, byChannel(scale)]), byChannel(bias)]);
 }
 
-/** Largest of each 2 × 2 square: [N, C, H, W] → [N, C, H/2, W/2], H and W even. Equal ones share the gradient whole. */
+/** 2 × 2 max pooling: [N, C, H, W] → [N, C, H/2, W/2], H and W even. Tied maxima each get the full gradient. */
 export function maxPool2(g: Builder, x: Value): Value {
   const [batch, channels, height, width] = x.shape as readonly [number, number, number, number];
   const squares = g.one('Reshape', [x], { shape: [batch * channels, height / 2, 2, width / 2, 2] });
   const flat = g.one('ReduceMax', [squares], { axes: [2, 4], keepDims: 0 });
   const pooled = g.one('Reshape', [flat], { shape: [batch, channels, height / 2, width / 2] });
   return g.withGradient(pooled, [x], (dPooled) => {
-    const chosen = castTo(g, g.one('Equal', [x, doubled(g, pooled)]), 'float32');
-    return [g.one('Mul', [chosen, doubled(g, dPooled)])];
+    const chosen = castTo(g, g.one('Equal', [x, upsample2(g, pooled)]), 'float32');
+    return [g.one('Mul', [chosen, upsample2(g, dPooled)])];
   });
 }
 
-/** Each pixel as a 2 × 2 square. Concatenation is several times faster than a broadcast along the inner axes. */
-function doubled(g: Builder, x: Value): Value {
+/** Nearest-neighbor upsampling by 2. Concatenation is several times faster than a broadcast along the inner axes. */
+function upsample2(g: Builder, x: Value): Value {
   const [batch, channels, height, width] = x.shape as readonly [number, number, number, number];
   const twice = (v: Value, length: number): Value => {
     const rows = g.one('Reshape', [v], { shape: [sizeOf(v.shape) / length, length] });
@@ -122,19 +126,21 @@ export function globalAveragePool(g: Builder, x: Value): Value {
   return g.one('Mul', [g.one('ReduceSum', [x], { axes: [2, 3], keepDims: 0 }), g.scalar(1 / (height * width))]);
 }
 
-/** Prime just below 2¹²: products of two residues are whole numbers that float32 holds exactly. */
+/** The largest prime below 2¹², so that float32 holds the product of two residues exactly. */
 export const DROPOUT_PRIME = 4093;
 
 /**
- * Dropout (Srivastava et al. 2014) whose mask follows from two short vectors of random residues: an element is kept
- * when (u² + columns) mod m, with u = rows · columns mod m, is below (1 − rate) m. All numbers are whole and below 2²⁴,
- * so that every machine makes the same mask.
+ * Dropout (Srivastava et al. 2014) with a mask derived from two vectors of random residues. An element is kept if (u² +
+ * columns) mod m < (1 − rate) m, where u = rows · columns mod m. All values are integers below 2²⁴, so every machine
+ * computes the same mask.
  *
- * @param x [rows, width] @param rows [rows, 1] @param columns [1, width], of whole numbers from 0 to m − 1
+ * @param x [rows, width]
+ * @param rows [rows, 1], integers from 0 to m − 1
+ * @param columns [1, width], likewise
  */
 export function dropout(g: Builder, x: Value, rate: number, rows: Value, columns: Value): Value {
   const m = g.scalar(DROPOUT_PRIME);
-  // x − m ⌊(x + ½) / m⌋ is exact: (x + ½) / m is never closer to a whole number than rounding can bridge.
+  // x − m ⌊(x + ½) / m⌋ is exact: rounding cannot move (x + ½) / m across an integer.
   const modulo = (v: Value): Value =>
     g.one('Sub', [v, g.one('Mul', [g.one('Floor', [g.one('Div', [g.one('Add', [v, g.scalar(0.5)]), m])]), m])]);
   const u = modulo(g.one('Mul', [rows, columns]));
@@ -145,8 +151,9 @@ export function dropout(g: Builder, x: Value, rate: number, rows: Value, columns
 }
 
 /**
- * The tanh form of GELU that GPT-2 uses (Hendrycks and Gimpel, arXiv 1606.08415, section 2). It is x · σ(z) with
- * z = 2√(2/π) (x + 0.044715 x³) = x · r, so that its derivative is σ + y (1 − σ) (3r − 2k). Only x and y are kept for it.
+ * The tanh approximation of GELU that GPT-2 uses (Hendrycks and Gimpel, arXiv 1606.08415, section 2). It equals x ·
+ * σ(z) with z = k (x + 0.044715 x³) = x · r and k = 2√(2/π), so its derivative is σ + y (1 − σ) (3r − 2k). Only x and y
+ * are saved for the backward pass.
  */
 export function gelu(g: Builder, x: Value): Value {
   const y = g.one('Gelu', [x]);
@@ -160,25 +167,26 @@ export function gelu(g: Builder, x: Value): Value {
   });
 }
 
-/** GELU as it is defined, x · Φ(x) with the normal distribution's Φ (arXiv 1606.08415, section 2). */
+/** Exact GELU, x · Φ(x) with the standard normal CDF Φ (arXiv 1606.08415, section 2). */
 export function exactGelu(g: Builder, x: Value): Value {
   const error = g.one('Erf', [g.one('Mul', [x, g.scalar(Math.SQRT1_2)])]);
   return g.one('Mul', [x, g.one('Add', [g.one('Mul', [error, g.scalar(0.5)]), g.scalar(0.5)])]);
 }
 
-/** Rows of queries that are taken together; keys that all of them are blind to are left out. */
+/** Queries per attention block. Keys that are masked for the whole block are skipped. */
 const ATTENTION_BLOCK = 128;
 
 /**
- * Causal attention softmax(qᵀ · k + mask) · vᵀ. Queries are taken in blocks, each with the keys up to its own end, so
- * that most of the masked half is never computed.
+ * Causal attention softmax(q · k + mask) · vᵀ. Each block of queries attends only to the keys up to its own end, so
+ * most of the masked half is never computed.
  *
- * Keys and values lie as columns: then every product of the backward pass that reads an operand transposed reads the
- * small one, which is a quarter faster than the scores.
+ * Keys and values are stored transposed. The backward pass then transposes only the small operand of each product,
+ * which is about 25% faster than transposing the scores.
  *
- * @param q scaled, [batch, heads, sequence, head width] @param k, v [batch, heads, head width, sequence]
- * @param block queries in a block; the last one has what is left
- * @returns as q
+ * @param q scaled, [batch, heads, sequence, head width]
+ * @param k, v [batch, heads, head width, sequence]
+ * @param block queries per block; the last may be shorter
+ * @returns the same shape as q
  */
 export function attention(g: Builder, q: Value, k: Value, v: Value, block = ATTENTION_BLOCK): Value {
   const sequence = q.shape[2]!;
@@ -186,7 +194,7 @@ export function attention(g: Builder, q: Value, k: Value, v: Value, block = ATTE
   if (sizes.length === 1) return attentionBlock(g, q, k, v, causalMask(g, sequence, sequence, block, sequence));
   const outputs: Value[] = [];
   let [keys, values, end] = [k, v, sequence];
-  // From the last block, which sees all keys, to the first: each sees the first part of what the one after it does.
+  // Go from the last block to the first, so that each block's keys are a prefix of the previous slice.
   for (const [i, query] of [...g.many('Split', [q], { axis: 2, sizes }).entries()].reverse()) {
     const seen = { axes: [3], starts: [0], ends: [end] };
     if (end < sequence) [keys, values] = [g.one('Slice', [keys], seen), g.one('Slice', [values], seen)];
@@ -197,8 +205,8 @@ export function attention(g: Builder, q: Value, k: Value, v: Value, block = ATTE
 }
 
 /**
- * Attention of queries that stand at the end of the keys. In the backward pass Σ dP · P of each row is Σ dO · O
- * (FlashAttention, Dao et al., arXiv 2205.14135, section 3.1): a sum over the head's width and not over the sequence.
+ * Attention for queries aligned with the end of the keys. The backward pass uses Σ dP · P = Σ dO · O per row
+ * (FlashAttention, Dao et al., arXiv 2205.14135, section 3.1), a sum over the head width instead of the sequence.
  */
 function attentionBlock(g: Builder, q: Value, k: Value, v: Value, mask: Value): Value {
   const p = g.one('Softmax', [g.one('Add', [g.one('MatMul', [q, k]), mask])]);
@@ -221,7 +229,7 @@ export function squaredErrorSum(g: Builder, outputs: Value, targets: Value, weig
   return g.one('Mul', [sum, g.scalar(1 / outputs.shape[1]!)]);
 }
 
-/** How many rows have their largest logit at the target, weighted. */
+/** Weighted count of rows whose largest logit is at the target. */
 export function correctSum(g: Builder, logits: Value, targets: Value, weights: Value): Value {
   const column = g.one('Reshape', [targets], { shape: [logits.shape[0]!, 1] });
   const highest = g.one('ReduceMax', [logits], { axes: [1], keepDims: 1 });
@@ -230,9 +238,8 @@ export function correctSum(g: Builder, logits: Value, targets: Value, weights: V
 }
 
 /**
- * [queries, keys]: 0 where a token may look, a large negative number where it would see the future. The queries are
- * the last ones of the keys. All layers, and all that is computed again, share the masks; those of a sequence's blocks are
- * parts of its last block's, which alone is kept in the file.
+ * Additive mask [queries, keys]: 0 for visible keys, a large negative value for future ones. Queries align with the end
+ * of the keys. All layers and blocks use slices of one constant, which keeps the ONNX file small.
  */
 function causalMask(g: Builder, queries: number, keys: number, block: number, sequence: number): Value {
   const rows = Math.min(block, sequence);

@@ -14,13 +14,13 @@ export interface Output {
 }
 
 export interface GraphOptions {
-  /** What matrix products and convolutions compute in; sums, normalizations and losses stay in float32. */
+  /** Precision of matrix products and convolutions. Sums, normalizations and losses stay in float32. */
   readonly precision?: FloatType;
-  /** How {@link Builder.segment} builds; plainly when left out. */
+  /** Implements {@link Builder.segment}. Default: no recomputation. */
   readonly segment?: (graph: Graph, kind: SegmentKind, inputs: readonly Value[], build: Build) => Value;
 }
 
-/** A program under construction: inputs and constants, nodes in an order in which they can run, outputs. */
+/** A computation graph under construction: inputs, constants, nodes in topological order, and outputs. */
 export class Graph implements Builder {
   readonly nodes: Node[] = [];
   readonly inputs: Value[] = [];
@@ -36,7 +36,7 @@ export class Graph implements Builder {
     this.#segment = segment;
   }
 
-  /** Declares what is fed from outside under `name`. */
+  /** Declares a named input. */
   input(name: string, dtype: DType, shape: Shape): Value {
     if (this.inputs.some((i) => i.name === name)) throw misfit('input', `the name ${name} is taken`);
     const value: Value = { name, dtype, shape };
@@ -44,7 +44,7 @@ export class Graph implements Builder {
     return value;
   }
 
-  /** Gives `value` back to the caller of the program under `name`. */
+  /** Declares a named output. */
   output(name: string, value: Value): void {
     this.outputs.push({ name, value });
   }
@@ -64,7 +64,7 @@ export class Graph implements Builder {
 
   withGradient(value: Value, inputs: readonly Value[], rule: (dValue: Value) => readonly (Value | undefined)[]): Value {
     const output: Value = { ...value, name: `v${this.#count++}` };
-    // The composed value comes last among the inputs and gets no gradient: it stands for how y was computed.
+    // The last input is the forward value and gets no gradient, so its subgraph is not differentiated.
     const gradient: Node['gradient'] = (_g, _node, [dy]) => (dy === undefined ? [] : rule(dy));
     this.nodes.push({ op: 'Identity', inputs: [...inputs, value], attributes: {}, outputs: [output], gradient });
     return output;

@@ -1,10 +1,10 @@
-/** The vocabulary of the graph: values, nodes, and what an operator must say about itself. */
+/** The graph's intermediate representation: values, nodes, and the interface of an operator. */
 
 export type FloatType = 'float32' | 'float16' | 'bfloat16';
 export type DType = FloatType | 'int64' | 'bool';
 export type Shape = readonly number[];
 
-/** One tensor in a graph, known by shape and type before anything runs. */
+/** A symbolic tensor with a static shape and type. */
 export interface Value {
   readonly name: string;
   readonly dtype: DType;
@@ -19,15 +19,14 @@ export interface Node {
   readonly inputs: readonly Value[];
   readonly attributes: Attributes;
   readonly outputs: readonly Value[];
-  /** The gradient of this very node, where a composed function has a better one than its parts. */
+  /** A custom gradient for this node, which overrides the operator's. */
   readonly gradient?: GradientRule;
 }
 
 /**
- * Gradients of the loss with respect to each input, given those of the outputs (undefined where an output does not
- * reach the loss). Undefined for an input that has none.
+ * Computes the gradients of a node's inputs from those of its outputs. An undefined entry means no gradient.
  *
- * @param wanted of each input: whether its gradient is of use; any may be given all the same
+ * @param wanted whether each input's gradient is needed; a rule may ignore this
  */
 export type GradientRule = (
   g: Builder,
@@ -36,11 +35,11 @@ export type GradientRule = (
   wanted: readonly boolean[],
 ) => readonly (Value | undefined)[];
 
-/** A layer of a model · the inside of attention, whose scores are many and cheap. */
+/** `block`: a model layer. `attention`: the attention scores, which are large and cheap to recompute. */
 export type SegmentKind = 'block' | 'attention';
 export type Build = (inputs: readonly Value[]) => Value;
 
-/** The side of a graph on which operators' gradients build. */
+/** The part of a graph that operators and gradient rules use to add nodes. */
 export interface Builder {
   /** Applies an operator that has one output. */
   one(op: string, inputs: readonly Value[], attributes?: Attributes): Value;
@@ -49,43 +48,40 @@ export interface Builder {
   /** A float32 scalar constant; equal numbers share one value. */
   scalar(x: number): Value;
   constant(data: Float32Array | BigInt64Array, shape: Shape): Value;
-  /** One value for all who ask under `key`, built of constants when it is first asked for. */
+  /** Returns the constant value cached under `key`, building it on first use. */
   shared(key: string, build: () => Value): Value;
   /**
-   * Gives `value`, composed of `inputs`, a gradient of its own: `rule` maps the gradient of the value to those of
-   * the inputs, and what lies between is not differentiated.
+   * Attaches a custom gradient to `value`, which was computed from `inputs`. `rule` maps the value's gradient to those
+   * of the inputs; the nodes in between are not differentiated.
    */
   withGradient(value: Value, inputs: readonly Value[], rule: (dValue: Value) => readonly (Value | undefined)[]): Value;
-  /**
-   * A stretch of the graph from `inputs` on that may be computed a second time in the backward pass instead of keeping
-   * its intermediate values in memory (`recompute.ts`).
-   */
+  /** Marks a subgraph whose activations may be recomputed in the backward pass instead of stored (`recompute.ts`). */
   segment(kind: SegmentKind, inputs: readonly Value[], build: Build): Value;
 }
 
-/** How a node is written in ONNX, where it differs from "same name, same inputs, same attributes". */
+/** A node's ONNX form, for operators that do not map to ONNX one to one. */
 export interface OnnxForm {
   readonly opType: string;
   readonly attributes: Readonly<Record<string, OnnxAttribute>>;
   /** Constant int64 inputs that follow the node's own inputs: axes, shapes. */
   readonly extraInputs?: readonly (readonly number[])[];
-  /** Operator set that the operator is from; ONNX's own when left out. */
+  /** Operator domain. Default: standard ONNX. */
   readonly domain?: string;
-  /** Inputs, by number, whose last two axes change places before they go in. */
+  /** Indices of inputs whose last two axes are transposed first. */
   readonly swapped?: readonly number[];
-  /** Inputs, by number, that are given another shape before they go in. */
+  /** Inputs that are reshaped or expanded first. */
   readonly shaped?: readonly { readonly input: number; readonly by: 'Expand' | 'Reshape'; readonly shape: Shape }[];
 }
 
-/** ONNX Runtime's own operators that may be used. Without any, the file is plain ONNX. */
+/** Features of the target runtime that emission may use. With none, the file is standard ONNX. */
 export interface Dialect {
-  /** Products that read an operand transposed (FusedMatMul). */
+  /** FusedMatMul, which takes transposed operands, is available. */
   readonly fusedMatMul: boolean;
-  /** Threads among which the processor's Gemm divides its work; 0 where something else computes. */
+  /** Threads of the CPU's Gemm; 0 on other providers. */
   readonly gemmThreads: number;
-  /** GELU in its tanh form as one kernel (FastGelu). */
+  /** FastGelu, a fused tanh GELU, is available. */
   readonly fastGelu: boolean;
-  /** ScatterND adds one after the other where places repeat, as devices with atomic sums do. The processor's does not. */
+  /** ScatterND accumulates repeated indices correctly. True on devices with atomic adds; false on the CPU. */
   readonly atomicScatter: boolean;
 }
 export type OnnxAttribute =
@@ -94,9 +90,9 @@ export type OnnxAttribute =
   | { readonly kind: 'ints'; readonly value: readonly number[] }
   | { readonly kind: 'string'; readonly value: string };
 
-/** One row of the operator table: shape rule, emission and gradient together. */
+/** An operator: shape inference, ONNX emission and gradient. */
 export interface Operator {
-  /** Shapes and types of the outputs; throws when the inputs do not fit. */
+  /** Infers output shapes and types. Throws if the inputs are incompatible. */
   infer(inputs: readonly Value[], attributes: Attributes): readonly Omit<Value, 'name'>[];
   emit?(node: Node, dialect: Dialect): OnnxForm;
   /** Absent: not differentiable. */

@@ -5,8 +5,8 @@ import { HelioError } from '../../util/errors.ts';
 import type { MemoryNeed } from './session.ts';
 
 /**
- * Refuses a model that cannot fit this machine. Needs are lower bounds and limits are upper bounds, so nothing that
- * could run is refused. Memory that other programs use now does not count against the limit.
+ * Rejects a model that cannot fit in memory. Needs are lower bounds and limits are upper bounds, so nothing that could
+ * run is rejected. Memory used by other programs is ignored.
  */
 
 export interface MemoryLimit {
@@ -106,12 +106,12 @@ let firstLimits: MemoryLimits | undefined;
 
 function machineLimits(): MemoryLimits {
   const limits = memoryLimitsOf({ platform: process.platform, totalBytes: totalmem(), read: readIfThere });
-  // Later the process may hold garbage of an earlier run, which is freed on demand.
+  // Keep the first reading: later the process may hold garbage from an earlier run, which is freed on demand.
   firstLimits ??= limits;
   return { resident: limits.resident, allocated: firstLimits.allocated };
 }
 
-/** @throws HelioError HELIO-2003 with the memory that is needed and the memory that there is */
+/** @throws HelioError HELIO-2003 with the required and the available memory */
 export function requireMemory(need: MemoryNeed, { resident, allocated }: MemoryLimits = machineLimits()): void {
   const refuse = (bytes: number, scope: string, { description }: MemoryLimit): never => {
     throw new HelioError(
@@ -125,7 +125,10 @@ export function requireMemory(need: MemoryNeed, { resident, allocated }: MemoryL
     refuse(need.allocatedBytes, ' in one process', allocated);
 }
 
-/** An allocation that failed although the lower bound fitted. Errors of other threads arrive as their stack. */
+/**
+ * Explains an allocation that failed despite {@link requireMemory}. It matches on text, because errors from other
+ * threads arrive as stack traces.
+ */
 export function explainAllocationFailure(error: unknown): HelioError | undefined {
   const failed = /Array buffer allocation failed|WebAssembly\.\w+\(\): (?:could not allocate|Out of memory)/;
   if (!(error instanceof Error) || !failed.test(error.message)) return undefined;

@@ -1,4 +1,4 @@
-/** Loads ONNX Runtime's native library, and explains why where that fails. */
+/** Loads ONNX Runtime's native library, and explains load failures. */
 import { createRequire } from 'node:module';
 import type * as OnnxRuntime from 'onnxruntime-node';
 import { findOnnxRuntime, ONNX_PLATFORMS } from '../../../bin/runtime.mjs';
@@ -51,7 +51,7 @@ const loaded = load();
 /** Why ONNX Runtime cannot be used on this machine; undefined when it can. */
 export const onnxRuntimeError = (): HelioError | undefined => (loaded instanceof HelioError ? loaded : undefined);
 
-/** @throws HelioError HELIO-2003 when it cannot be used on this machine */
+/** @throws HelioError HELIO-2003 if ONNX Runtime cannot be used on this machine */
 export function onnxRuntime(): Library {
   if (loaded instanceof HelioError) throw loaded;
   return loaded;

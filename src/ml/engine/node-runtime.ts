@@ -9,14 +9,14 @@ import { type CompileOptions, floatsOf, type Provider, type Runtime, type Sessio
 /**
  * ONNX Runtime in Node.
  *
- * Idle worker threads sleep and do not spin: islands share machines with each other and with their owners
- * (spinning cost up to two thirds of the speed on a busy machine; docs/design/decisions.md).
+ * Idle worker threads sleep instead of spinning, because islands share machines. On a busy machine, spinning cost up to
+ * two thirds of the throughput (docs/design/decisions.md).
  *
- * @throws HelioError HELIO-2003 when this machine's ONNX Runtime has no such provider
+ * @throws HelioError HELIO-2003 if the execution provider is not installed
  */
 export function nodeRuntime(provider: Provider = 'cpu'): Runtime {
   requireProvider(provider);
-  keepToItself();
+  disableTelemetry();
   return {
     provider,
     sharedMemory: true,
@@ -26,22 +26,22 @@ export function nodeRuntime(provider: Provider = 'cpu'): Runtime {
 }
 
 /**
- * ONNX Runtime's npm builds collect events about sessions and machine for upload to Microsoft, in a database in the home folder, and
- * leave a log in the temporary one. This variable, read when a process begins its first session, turns that off; whoever has set it
- * is obeyed. In a thread it only counts when the thread shares its environment (`threads.ts`).
+ * ONNX Runtime's npm builds store telemetry for Microsoft in the home folder and leave a log in the temporary folder.
+ * This variable, read at the first session, disables that; a value set by the user is kept. A worker thread must share
+ * its environment for it to apply (`threads.ts`).
  */
-function keepToItself(): void {
+function disableTelemetry(): void {
   process.env.ORT_DISABLE_TELEMETRY ??= '1';
 }
 
-/** Providers that come with this installation; the CPU's is always among them. */
+/** Installed execution providers; always includes `cpu`. */
 export function nodeProviders(): readonly Provider[] {
   return onnxRuntime()
     .listSupportedBackends()
     .flatMap(({ name, bundled }) => (bundled ? [name as Provider] : []));
 }
 
-/** @throws HelioError HELIO-2003 when this machine's ONNX Runtime has no such provider */
+/** @throws HelioError HELIO-2003 if the execution provider is not installed */
 export function requireProvider(provider: Provider): void {
   const installed = nodeProviders();
   if (installed.includes(provider)) return;
@@ -54,7 +54,7 @@ export function requireProvider(provider: Provider): void {
   );
 }
 
-/** FusedMatMul has a kernel on the processor and on CUDA, FastGelu everywhere; what dml and coreml lack runs on the processor. */
+/** FusedMatMul has CPU and CUDA kernels. FastGelu is always usable: dml and coreml fall back to the CPU. */
 const dialectOf = (provider: Provider, threads: number): Dialect => ({
   fusedMatMul: provider === 'cpu' || provider === 'cuda',
   gemmThreads: provider === 'cpu' ? threads : 0,
@@ -71,28 +71,28 @@ async function compile(provider: Provider, graph: Graph, name: string, options: 
       intraOpNumThreads: options.threads,
       interOpNumThreads: 1,
       executionMode: 'sequential',
-      // One planned block for all activations takes half as much memory again and gains nothing measurable.
+      // Memory patterns use 50% more memory for no measurable speedup.
       enableMemPattern: false,
       logSeverityLevel: 3,
       ...(options.profile === undefined ? {} : { enableProfiling: true, profileFilePrefix: options.profile }),
       extra: {
         session: { intra_op: { allow_spinning: '0' }, set_denormal_as_zero: '1' },
-        // They would undo what `transposedInMemory` asks for (operators/linear.ts).
+        // These fusions would undo the transposes that `transposedInMemory` inserts (operators/linear.ts).
         optimization: { disable_specified_optimizers: 'GemmTransposeFusion;MatmulTransposeFusion' },
       },
     });
-    // onnxruntime-node writes only into tensors of its own class; these share their memory with ours.
-    const places = new WeakMap<Tensor, Tensor>();
-    const placeOf = (tensor: Tensor): Tensor => {
-      const known = places.get(tensor) ?? new NodeTensor('float32', floatsOf(tensor), tensor.dims);
-      places.set(tensor, known);
+    // onnxruntime-node writes only into its own Tensor class, so wrap our buffers without copying.
+    const wrappers = new WeakMap<Tensor, Tensor>();
+    const wrapped = (tensor: Tensor): Tensor => {
+      const known = wrappers.get(tensor) ?? new NodeTensor('float32', floatsOf(tensor), tensor.dims);
+      wrappers.set(tensor, known);
       return known;
     };
     return {
       async run(feeds, into) {
         if (into === undefined) return session.run(feeds);
         const fetches = Object.fromEntries(
-          session.outputNames.map((output) => [output, into[output] === undefined ? null : placeOf(into[output])]),
+          session.outputNames.map((output) => [output, into[output] === undefined ? null : wrapped(into[output])]),
         );
         return { ...(await session.run(feeds, fetches)), ...into };
       },
@@ -105,10 +105,10 @@ async function compile(provider: Provider, graph: Graph, name: string, options: 
     const detail = error instanceof Error ? error.message : String(error);
     throw new HelioError(
       'HELIO-2001',
-      `ONNX Runtime refused the graph ${name} on ${provider}: ${detail}.`,
+      `ONNX Runtime rejected the graph ${name} on ${provider}: ${detail}.`,
       provider === 'cpu'
-        ? 'If inner.precision is bfloat16, the processor lacks it: choose float32 or float16. Otherwise run `heliotrope doctor`, and report this with its output.'
-        : 'Choose --device cpu, or inner.precision float32 if that is what the device lacks.',
+        ? 'If inner.precision is bfloat16, the CPU does not support it: choose float32 or float16. Otherwise run `heliotrope doctor`, and report this with its output.'
+        : 'Choose --device cpu, or inner.precision float32 if the device lacks half precision.',
       { cause: error },
     );
   }

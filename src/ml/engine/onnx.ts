@@ -8,32 +8,32 @@ import { misfit, swapLastTwo } from './shape.ts';
 /** Field numbers are those of onnx.proto (ONNX 1.16); opset 20 is the newest with every operator in use. */
 const OPSET = 20;
 const IR_VERSION = 9;
-/** No operator but ONNX's own. */
+/** Standard ONNX operators only. */
 const PLAIN: Dialect = {
   fusedMatMul: false,
   gemmThreads: 0,
   fastGelu: false,
   atomicScatter: false,
 };
-/** Protocol Buffers cannot hold more. */
+/** The size limit of a Protocol Buffers message, less 1 MiB. */
 export const MAX_ONNX_BYTES = 2 ** 31 - 2 ** 20;
 const ATTRIBUTE_TYPE = { float: 1, int: 2, string: 3, ints: 7 } as const;
 
-/** Weights of a model that is larger than its format: ONNX's external data, in a file beside it. */
+/** ONNX external data: weights in a separate file, for models above {@link MAX_ONNX_BYTES}. */
 export interface ExternalWeights {
   /** The file's name, without folder. */
   readonly file: string;
-  /** Where in it a tensor begins; float32, row-major. */
+  /** Byte offset of each tensor (float32, row-major). */
   readonly begins: ReadonlyMap<string, number>;
 }
 
 /**
- * Writes the graph as an ONNX model file that ONNX Runtime loads in Node and in a browser.
+ * Serializes the graph as an ONNX model that ONNX Runtime loads in Node and in a browser.
  *
- * @param dialect ONNX Runtime's own operators that may be used; none when left out
- * @param weights numbers of inputs that become part of the file, and are no longer fed
- * @param external those that are in a file of their own
- * @throws HelioError HELIO-2001 when the file would pass the 2 GiB of its format
+ * @param dialect runtime-specific operators that may be used; default none
+ * @param weights inputs to embed as initializers
+ * @param external inputs stored in a separate file
+ * @throws HelioError HELIO-2001 if the weights exceed the format's 2 GiB limit
  */
 export function toOnnx(
   graph: Graph,
@@ -44,7 +44,7 @@ export function toOnnx(
 ): Uint8Array {
   const bytes = [...weights.values()].reduce((sum, data) => sum + data.byteLength, 0);
   if (bytes > MAX_ONNX_BYTES)
-    throw misfit('toOnnx', `${name} has ${bytes} bytes of weights, and an ONNX file at most ${MAX_ONNX_BYTES}`);
+    throw misfit('toOnnx', `${name} has ${bytes} bytes of weights, but an ONNX file holds at most ${MAX_ONNX_BYTES}`);
   const names = outputNames(graph);
   const nameOf = (value: Value): string => names.get(value) ?? value.name;
   const model = new ProtobufWriter();
@@ -71,7 +71,7 @@ export function toOnnx(
   return model.finish();
 }
 
-/** A computed value that is an output has the output's name, so that the node writes where the caller wants it. */
+/** Gives computed outputs their output names, so that nodes write into the caller's buffers without a copy. */
 function outputNames(graph: Graph): ReadonlyMap<Value, string> {
   const given = new Set<Value>([...graph.inputs, ...graph.constants.map((constant) => constant.value)]);
   const names = new Map<Value, string>();
@@ -79,7 +79,7 @@ function outputNames(graph: Graph): ReadonlyMap<Value, string> {
   return names;
 }
 
-/** Nodes from which an output can be reached, in order: what differentiation left unused is not emitted. */
+/** Dead-code elimination: the nodes that some output depends on, in order. */
 function reachable(graph: Graph): readonly Node[] {
   const wanted = new Set<Value>(graph.outputs.map((o) => o.value));
   const kept: Node[] = [];
@@ -91,7 +91,7 @@ function reachable(graph: Graph): readonly Node[] {
   return kept.reverse();
 }
 
-/** `Identity` passes its last input on; the others are there for its gradient. */
+/** `Identity` forwards its last input. The others exist only for its custom gradient. */
 const inputsOf = (node: Node): readonly Value[] => (node.op === 'Identity' ? node.inputs.slice(-1) : node.inputs);
 
 function writeNode(g: ProtobufWriter, node: Node, dialect: Dialect, nameOf: (value: Value) => string): void {

@@ -1,4 +1,4 @@
-/** As much of Protocol Buffers' wire format as an ONNX file needs to be written. */
+/** Writes the subset of the Protocol Buffers wire format that ONNX files need. */
 export class ProtobufWriter {
   #chunks: Uint8Array[] = [];
   #length = 0;

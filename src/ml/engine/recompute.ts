@@ -4,8 +4,8 @@ import type { Graph } from './graph.ts';
 import type { Build, Value } from './ir.ts';
 
 /**
- * Activation recomputation (Chen et al., arXiv 1604.06174): the segment is built once for the forward pass, and a
- * second time when its gradient is asked for, from its inputs alone. Only they have to be kept in between.
+ * Activation checkpointing (Chen et al., arXiv 1604.06174). The segment is built once for the forward pass and again in
+ * the backward pass, so only its inputs stay in memory.
  */
 export function recomputed(graph: Graph, inputs: readonly Value[], build: Build): Value {
   const from = graph.nodes.length;
@@ -13,13 +13,13 @@ export function recomputed(graph: Graph, inputs: readonly Value[], build: Build)
   const outside = readFromOutside(graph, from, inputs);
   return graph.withGradient(y, [...inputs, ...outside], (dy) => {
     const again = graph.nodes.length;
-    // Without waiting for dy the runtime would see two equal computations, make them one again, and keep all after all.
+    // The dependency on dy stops common-subexpression elimination from merging the two copies.
     const anchors = inputs.map((input) => after(graph, input, [dy]));
     return backward(graph, build(anchors), dy, [...anchors, ...outside], again);
   });
 }
 
-/** Differentiable values that the nodes from `from` on take from before: parameters, mostly. */
+/** Differentiable values, mostly parameters, that the nodes from index `from` on read from outside the segment. */
 function readFromOutside(graph: Graph, from: number, inputs: readonly Value[]): readonly Value[] {
   const inside = new Set<Value>(inputs);
   const outside = new Set<Value>();

@@ -4,32 +4,31 @@ import type { Graph } from './graph.ts';
 export type { Tensor } from 'onnxruntime-common';
 export type Feeds = Readonly<Record<string, Tensor>>;
 
-/** Where ONNX Runtime computes. */
+/** ONNX Runtime execution providers. */
 export const PROVIDERS = ['cpu', 'cuda', 'dml', 'coreml', 'webgpu', 'wasm'] as const;
 export type Provider = (typeof PROVIDERS)[number];
 
-/** A compiled graph on ONNX Runtime. `run` may occupy the calling thread: use it in a worker. */
+/** A compiled graph. `run` may block the calling thread, so use it in a worker. */
 export interface Session {
   /**
-   * Feeds every input by name and returns every output by name.
+   * Runs the graph with named inputs and returns its named outputs.
    *
-   * @param into tensors that take outputs of these names. They may be inputs at the same time, where the graph reads
-   * the input for the last time in the node that writes the output. The ones returned replace them.
+   * @param into preallocated output tensors. One may alias an input if the node that writes it is the input's last
+   * reader. Afterwards, use the returned tensors instead.
    */
   run(feeds: Feeds, into?: Feeds): Promise<Feeds>;
   release(): Promise<void>;
 }
 
 export interface CompileOptions {
-  /** Threads that one operator may use. */
+  /** Intra-operator threads. */
   readonly threads: number;
-  /** Outputs that are only ever fed back: they stay on the device where it has memory of its own. */
+  /** Outputs that are only fed back as inputs, and can stay in device memory. */
   readonly resident?: readonly string[];
-  /** A file name that ONNX Runtime's own profile is written under when the session is released. */
+  /** File prefix for ONNX Runtime's profile, which is written when the session is released. */
   readonly profile?: string;
 }
 
-/** One way to run graphs: ONNX Runtime in Node or in a browser, on one provider. */
 /** A lower bound on the memory that a task takes. */
 export interface MemoryNeed {
   /** The subject of the error message, such as "Training". */
@@ -44,9 +43,9 @@ export interface MemoryNeed {
 
 export interface Runtime {
   readonly provider: Provider;
-  /** Tensors are views of ordinary memory, so that parameters of one kind can lie in one array and update in place. */
+  /** Whether tensors are views of CPU memory, so that parameters can share a flat buffer and be updated in place. */
   readonly sharedMemory: boolean;
-  /** @throws HelioError HELIO-2001 when ONNX Runtime refuses the graph */
+  /** @throws HelioError HELIO-2001 if ONNX Runtime rejects the graph */
   compile(graph: Graph, name: string, options: CompileOptions): Promise<Session>;
   /** Absent where the limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
   requireMemory?(need: MemoryNeed): void;
@@ -62,12 +61,12 @@ export function intTensor(data: BigInt64Array, shape: readonly number[]): Tensor
 
 export const scalarTensor = (x: number): Tensor => floatTensor(Float32Array.of(x), []);
 
-/** A tensor's numbers, where they lie in ordinary memory. */
+/** The data of a tensor in CPU memory. */
 export function floatsOf(tensor: Tensor): Float32Array {
   return tensor.data as Float32Array;
 }
 
-/** A tensor's numbers, wherever they lie. */
+/** The data of a tensor, downloaded from the device if necessary. */
 export async function fetchFloats(tensor: Tensor): Promise<Float32Array> {
   return (await tensor.getData()) as Float32Array;
 }

@@ -11,13 +11,13 @@ export const sameShape = (a: Shape, b: Shape): boolean => a.length === b.length 
 
 export const show = (shape: Shape): string => `[${shape.join(', ')}]`;
 
-/** `length` cut into blocks, the last of which has what is left. */
+/** Sizes of the blocks that cover `length`; the last may be shorter. */
 export const blocksOf = (length: number, block: number): readonly number[] =>
   Array.from({ length: Math.ceil(length / block) }, (_, i) => Math.min(block, length - i * block));
 
-/** A mistake in how a graph was put together: a bug in a model file, told with the shapes that clash. */
+/** An error in graph construction, such as a shape mismatch. It indicates a bug in a model definition. */
 export const misfit = (op: string, detail: string): HelioError =>
-  new HelioError('HELIO-2001', `${op}: ${detail}.`, 'The model that builds this graph has to be mended.');
+  new HelioError('HELIO-2001', `${op}: ${detail}.`, 'This is a bug in the model definition that builds the graph.');
 
 /** NumPy's broadcasting rule for two shapes. */
 export function broadcast(op: string, a: Shape, b: Shape): Shape {

@@ -4,7 +4,7 @@ import type { Graph } from './graph.ts';
 import { toOnnx } from './onnx.ts';
 import { type CompileOptions, type Feeds, floatsOf, type Runtime, type Session, type Tensor } from './session.ts';
 
-/** What this needs of onnxruntime-web; its builds for WebAssembly and WebGPU are packages of their own. */
+/** The subset of onnxruntime-web used here. Its WebAssembly and WebGPU builds are separate entry points. */
 interface Ort {
   readonly InferenceSession: { create(model: Uint8Array, options: object): Promise<InferenceSession> };
   readonly env: { readonly wasm: { wasmPaths?: unknown; numThreads?: number } };
@@ -13,17 +13,17 @@ interface Ort {
 export interface WebRuntimeOptions {
   /** `auto`: WebGPU where the browser has an adapter, WebAssembly otherwise. */
   readonly provider: 'wasm' | 'webgpu' | 'auto';
-  /** Where the files of onnxruntime-web's `dist` folder are served, ending in a slash; where a bundler has put them when left out. */
+  /** URL of onnxruntime-web's `dist` folder, with a trailing slash. Default: the bundler's location. */
   readonly filesUrl?: string;
-  /** For `wasm`: more than one needs a page that is cross-origin isolated. */
+  /** For `wasm`. More than one thread requires a cross-origin isolated page. */
   readonly threads: number;
 }
 
 /**
- * ONNX Runtime in a browser. On WebGPU parameters stay in the device's memory; in WebAssembly they are copied in and out.
- * Call it in a Web Worker: WebAssembly occupies the calling thread.
+ * ONNX Runtime in a browser. With WebGPU, parameters stay in GPU memory; with WebAssembly they are copied in and out.
+ * Call it in a Web Worker, because WebAssembly blocks the calling thread.
  *
- * @throws HelioError HELIO-2003 when the browser has no WebGPU adapter
+ * @throws HelioError HELIO-2003 if `webgpu` is requested and the browser has no adapter
  */
 export async function webRuntime({ provider: wanted, filesUrl, threads }: WebRuntimeOptions): Promise<Runtime> {
   const adapter = wanted !== 'wasm' && (await hasAdapter());
@@ -83,7 +83,7 @@ async function compile(
         const results = await run(feeds);
         for (const [output, place] of Object.entries(into ?? {})) {
           if (provider === 'webgpu') {
-            // The result is a new buffer; the old one was read for the last time.
+            // The result is a new GPU buffer, so free the old one.
             if (place.location !== 'cpu') place.dispose();
             continue;
           }
@@ -97,7 +97,7 @@ async function compile(
   } catch (error) {
     throw new HelioError(
       'HELIO-2001',
-      `ONNX Runtime refused the graph ${name} on ${provider}: ${error instanceof Error ? error.message : String(error)}.`,
+      `ONNX Runtime rejected the graph ${name} on ${provider}: ${error instanceof Error ? error.message : String(error)}.`,
       'Try device wasm, and report this with the name of the browser.',
       { cause: error },
     );

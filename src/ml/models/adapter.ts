@@ -10,10 +10,10 @@ import { isLanguage, type LanguageConfig, type ModelConfig, parametersOf } from 
 
 /** LoRA adapters in the layout of PEFT: `adapter_config.json` and `adapter_model.safetensors`. */
 
-/** PEFT wraps a model twice before its own names begin. */
+/** PEFT's two wrapper modules prefix every tensor name. */
 const PREFIX = 'base_model.model.';
 
-/** Writes the adapters of a model. @param base where PEFT finds the base: a folder or a name on the hub */
+/** Saves a model's adapters. @param base the base model's folder or Hub name, for PEFT to load */
 export function saveAdapter(folder: string, model: LanguageConfig, parameters: ParameterArrays, base: string): void {
   const { rank, alpha, targets } = model.lora!;
   const adapters = parametersOf(model).filter((spec) => spec.frozen !== true);
@@ -26,7 +26,7 @@ export function saveAdapter(folder: string, model: LanguageConfig, parameters: P
     lora_dropout: 0,
     target_modules: targets,
     bias: 'none',
-    // Whether the base keeps its matrices as [in, out], as GPT-2 does.
+    // True if the base stores matrices as [in, out], like GPT-2.
     fan_in_fan_out: parametersOf(model).some((spec) => isAdapted(spec, model) && spec.layout !== 'out-in'),
     inference_mode: true,
   };
@@ -36,10 +36,10 @@ export function saveAdapter(folder: string, model: LanguageConfig, parameters: P
 }
 
 /**
- * Reads adapters for a base model.
+ * Loads adapters for a base model.
  *
  * @returns the model with its adapters, and the adapters' weights
- * @throws HelioError HELIO-3001 when files are missing or damaged, or do not belong to the base
+ * @throws HelioError HELIO-3001 if files are missing or damaged, or do not match the base
  */
 export function loadAdapter(
   folder: string,
@@ -90,13 +90,13 @@ function readLora(file: string): LoraConfig {
     (p) => Object.keys((p as object | null) ?? {}).length > 0,
   );
   if (type !== 'LORA' || rs === true || dora === true || patterned)
-    throw foreignModel(file, 'it is no plain LoRA adapter');
+    throw foreignModel(file, 'it is not a plain LoRA adapter');
   if (!Number.isSafeInteger(rank) || Number(rank) < 1 || typeof alpha !== 'number' || !Array.isArray(targets))
     throw foreignModel(file, 'r, lora_alpha or target_modules is missing');
   return { rank: Number(rank), alpha, targets: targets.map(String) };
 }
 
-/** W + (alpha / rank) · B · A for every adapted layer, computed when it is read: the model without adapters that computes the same. */
+/** Merges the adapters into the base weights, W + (alpha / rank) · B · A. Each tensor is computed when it is read. */
 export function mergeAdapters(model: ModelConfig, parameters: ParameterArrays): ParameterArrays {
   if (!isLanguage(model) || model.lora === undefined) return parameters;
   const { lora } = model;

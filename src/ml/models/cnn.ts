@@ -6,10 +6,10 @@ import type { ExampleFamily } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';
 
 /**
- * A small convolutional network for images: stages of convolution (3 × 3), group normalization, ReLU and max pooling
- * (2 × 2), then the mean of each channel and a linear head. Group normalization does not look at the batch, so islands
- * with different data agree about it (Hsieh et al., arXiv 1910.00189). Its weights have the names and layout of a
- * PyTorch module with the lists `conv`, `norm` and the layer `head`.
+ * A small CNN: stages of 3 × 3 convolution, group normalization, ReLU and 2 × 2 max pooling, then global average
+ * pooling and a linear head. Group normalization has no batch statistics, so it is robust to non-IID data across
+ * islands (Hsieh et al., arXiv 1910.00189). The weights match a PyTorch module with the lists `conv` and `norm` and the
+ * layer `head`.
  */
 export interface CnnConfig {
   readonly architecture: 'cnn';
@@ -22,12 +22,11 @@ export interface CnnConfig {
 }
 
 const GROUP_NORM_EPSILON = 1e-5;
-/** Channels that are normalized together. */
 const CHANNELS_PER_GROUP = 8;
 
 const groupsOf = (channels: number): number => Math.max(1, Math.floor(channels / CHANNELS_PER_GROUP));
 
-/** @throws HelioError HELIO-1002 when the sizes do not fit together */
+/** @throws HelioError HELIO-1002 if the sizes are inconsistent */
 export function checkCnn({ height, width, stages }: CnnConfig): void {
   const factor = 2 ** stages.length;
   if (height % factor !== 0 || width % factor !== 0) {
@@ -84,7 +83,7 @@ function cnnLogits(pass: ForwardPass, config: CnnConfig, images: Value): Value {
   return pass.dense(pass.dropout(globalAveragePool(g, x)), 'head');
 }
 
-/** Its `config.json` is our own; docs/models.md shows how PyTorch loads the weights. */
+/** Uses a custom `config.json`. docs/models.md shows how to load the weights in PyTorch. */
 export const cnn: ExampleFamily<CnnConfig> = {
   kind: 'examples',
   title: 'convolutional network',

@@ -1,34 +1,34 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** Reads a `config.json` with one clear error for each thing that does not fit. */
+/** Reads and validates the keys of a `config.json`, and tracks which were read. */
 export interface ConfigReader {
   readonly modelType: string;
   value(key: string): unknown;
-  /** The error that says what is wrong with `key`. */
+  /** Creates the error for an invalid `key`. */
   wrong(key: string, wanted: string): HelioError;
-  /** A whole number from 1 to `most`. */
-  size(key: string, most?: number): number;
-  /** As {@link size}, or `otherwise` where the key is missing or null. */
-  sizeOr<T>(key: string, otherwise: T, most?: number): number | T;
+  /** An integer from 1 to `max`. */
+  size(key: string, max?: number): number;
+  /** Like {@link size}, but returns `otherwise` if the key is missing or null. */
+  sizeOr<T>(key: string, otherwise: T, max?: number): number | T;
   number(key: string, otherwise: number): number;
   flag(key: string, otherwise: boolean): boolean;
   sizes(key: string): readonly number[];
   text(key: string, allowed: readonly string[]): string;
-  /** Refuses any value of `key` but these; a missing key is fine, as `transformers` leaves defaults out. */
+  /** Rejects other values of `key`. A missing key is accepted, because `transformers` omits defaults. */
   expect(key: string, allowed: readonly unknown[]): void;
-  /** The same for an object inside this one. */
+  /** A reader for a nested object. */
   inside(key: string): ConfigReader;
   /**
-   * To be called last.
+   * Checks the unread keys. Call it last.
    *
-   * @param harmless keys that do not decide what is computed
-   * @returns those of them that are there, and those that have the one value that was expected
-   * @throws HelioError HELIO-3001 when a key was neither asked for nor is harmless: it might change what is computed
+   * @param harmless keys that do not affect the model's output
+   * @returns the harmless and `expect`ed keys, to be saved again unchanged
+   * @throws HelioError HELIO-3001 for any other unread key, which might affect the output
    */
   rest(harmless: readonly string[]): Readonly<Record<string, unknown>>;
 }
 
-const MOST = 2 ** 31;
+const MAX_SIZE = 2 ** 31;
 
 /** @throws HelioError HELIO-3001 */
 export function configReader(json: string, file: string): ConfigReader {
@@ -41,10 +41,10 @@ export function configReader(json: string, file: string): ConfigReader {
   return objectReader(config, file);
 }
 
-/** @param name of the file, for messages @throws HelioError HELIO-3001 */
+/** @param file its name, for messages @throws HelioError HELIO-3001 */
 export function objectReader(config: Readonly<Record<string, unknown>>, file: string): ConfigReader {
   if (typeof config !== 'object' || config === null || Array.isArray(config))
-    throw foreignModel(file, 'it is no JSON object');
+    throw foreignModel(file, 'it is not a JSON object');
   const asked = new Set<string>(['model_type']);
   const expected = new Set<string>();
   const value = (key: string): unknown => {
@@ -52,12 +52,12 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
     return Object.hasOwn(config, key) ? config[key] : undefined;
   };
   const wrong = (key: string, wanted: string): HelioError =>
-    foreignModel(file, `${key} is ${JSON.stringify(config[key]) ?? 'missing'}, and ${wanted} is needed`);
+    foreignModel(file, `${key} is ${JSON.stringify(config[key]) ?? 'missing'}, but must be ${wanted}`);
   const isSize = (found: unknown): found is number => Number.isSafeInteger(found) && Number(found) >= 1;
-  const size = (key: string, most = MOST): number => {
+  const size = (key: string, max = MAX_SIZE): number => {
     const found = value(key);
-    if (!isSize(found) || found > most)
-      throw wrong(key, most === MOST ? 'a whole number of at least 1' : `a whole number from 1 to ${most}`);
+    if (!isSize(found) || found > max)
+      throw wrong(key, max === MAX_SIZE ? 'a whole number of at least 1' : `a whole number from 1 to ${max}`);
     return found;
   };
   return {
@@ -65,7 +65,7 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
     value,
     wrong,
     size,
-    sizeOr: (key, otherwise, most) => ((value(key) ?? null) === null ? otherwise : size(key, most)),
+    sizeOr: (key, otherwise, max) => ((value(key) ?? null) === null ? otherwise : size(key, max)),
     number(key, otherwise) {
       const found = value(key) ?? otherwise;
       if (typeof found !== 'number' || !Number.isFinite(found)) throw wrong(key, 'a number');
@@ -97,7 +97,7 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
       const notes: Record<string, unknown> = {};
       for (const [key, found] of Object.entries(config)) {
         if (harmless.includes(key) || expected.has(key)) {
-          if (!WRITTEN_ANEW.includes(key)) notes[key] = found;
+          if (!REGENERATED_KEYS.includes(key)) notes[key] = found;
         } else if (!asked.has(key) && !key.startsWith('_') && found !== null) throw unknownKey(file, key, found);
       }
       return notes;
@@ -108,32 +108,32 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
 const unknownKey = (file: string, key: string, value: unknown): HelioError =>
   foreignModel(
     file,
-    `${key} is ${JSON.stringify(value).slice(0, 80)}, and what this changes is not known here`,
-    `Remove ${key} from it if it is a note that changes nothing; otherwise this model cannot be used.`,
+    `${key} is ${JSON.stringify(value).slice(0, 80)}, but this key is not supported`,
+    `Remove ${key} from the file if it does not affect the model's output. Otherwise this model cannot be used.`,
   );
 
 export const foreignModel = (
   file: string,
   detail: string,
-  remedy = 'Name the folder of a finished run, or of a model of Hugging Face of a family that docs/models.md lists.',
-): HelioError => new HelioError('HELIO-3001', `${file} is not part of a model that can be used: ${detail}.`, remedy);
+  remedy = 'Name the folder of a finished run, or of a Hugging Face model from a family that docs/models.md lists.',
+): HelioError => new HelioError('HELIO-3001', `${file} cannot be loaded as a model: ${detail}.`, remedy);
 
-/** Keys of a base that are not so any more in what is saved here. */
-const WRITTEN_ANEW: readonly string[] = ['architectures', 'transformers_version', 'torch_dtype', 'dtype'];
+/** Keys of a base's config that are regenerated or dropped on saving. */
+const REGENERATED_KEYS: readonly string[] = ['architectures', 'transformers_version', 'torch_dtype', 'dtype'];
 
 /**
- * Keys that any model of `transformers` may have and that decide nothing about its logits: names of things, special tokens, how text
- * is drawn from it, what PyTorch keeps.
+ * Generic `transformers` keys that do not affect the logits: metadata, special tokens, generation settings and runtime
+ * options.
  */
 export const HARMLESS: readonly string[] = [
-  ...WRITTEN_ANEW,
+  ...REGENERATED_KEYS,
   ...['auto_map', 'transformers.js_config'],
   ...['unsloth_fixed', 'unsloth_version', 'is_llama_config', 'tokenizer_class', 'prefix', 'task_specific_params'],
   ...['bos_token_id', 'eos_token_id', 'pad_token_id', 'sep_token_id', 'decoder_start_token_id', 'is_decoder'],
   ...['id2label', 'label2id', 'num_labels', 'problem_type', 'finetuning_task', 'initializer_range', 'use_cache'],
   ...['output_attentions', 'output_hidden_states', 'output_scores', 'output_past', 'return_dict', 'torchscript'],
   ...['return_dict_in_generate', 'use_bfloat16', 'tf_legacy_loss', 'tie_encoder_decoder', 'gradient_checkpointing'],
-  // The same numbers, computed piece by piece.
+  // These only split the computation into chunks.
   ...['chunk_size_feed_forward', 'pretraining_tp'],
   ...['max_length', 'min_length', 'do_sample', 'early_stopping', 'num_beams', 'num_beam_groups', 'diversity_penalty'],
   ...['temperature', 'top_k', 'top_p', 'typical_p', 'repetition_penalty', 'length_penalty', 'no_repeat_ngram_size'],

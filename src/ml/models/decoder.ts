@@ -8,31 +8,31 @@ import type { ForwardPass } from './forward-pass.ts';
 import { type Rope, readRope, ropeGguf, ropeHuggingFaceConfig, rotaryTables } from './rope.ts';
 
 /**
- * What Llama (Touvron et al., arXiv 2302.13971) and its relatives have in common: RMSNorm, rotary positions, SwiGLU, grouped-query
- * attention, in the layout and names of `LlamaForCausalLM`. The families' own files set the switches.
+ * The decoder shared by Llama (Touvron et al., arXiv 2302.13971) and related models: RMSNorm, RoPE, SwiGLU and
+ * grouped-query attention, with the layout and names of `LlamaForCausalLM`. Each family's file sets the options.
  */
 export interface DecoderConfig extends LanguageSizes, Rope {
   /** Key and value heads, each shared by several query heads (grouped-query attention). */
   readonly keyValueHeads: number;
-  /** Width of a head where it is not width / heads. */
+  /** Head dimension, if it is not width / heads. */
   readonly headWidth?: number;
-  /** Width inside the SwiGLU. */
+  /** Intermediate size of the SwiGLU MLP. */
   readonly hiddenWidth: number;
   /** Whether the output layer shares its weights with the embedding. */
   readonly tied: boolean;
   readonly normEpsilon: number;
-  /** Which layers of attention add a bias: none, those of q, k and v, or all four. */
+  /** Attention projections that have a bias: `inputs` for q, k and v, or `all`. Default none. */
   readonly attentionBias?: 'inputs' | 'all';
   readonly mlpBias?: boolean;
-  /** Whether q and k are normalized, head by head. */
+  /** Whether q and k get per-head RMSNorm. */
   readonly queryKeyNorm?: boolean;
-  /** Width of the sliding window. Contexts are no longer than this, where the window has no effect. */
+  /** Sliding-window size. The context is limited to it, so the window never has to be applied. */
   readonly slidingWindow?: number;
 }
 
 export const headWidthOf = ({ headWidth, width, heads }: DecoderConfig): number => headWidth ?? width / heads;
 
-/** @throws HelioError HELIO-1002 when the sizes do not fit together */
+/** @throws HelioError HELIO-1002 if the sizes are inconsistent */
 function checkDecoder(config: DecoderConfig): void {
   const { width, heads, keyValueHeads, slidingWindow, contextLength } = config;
   const headWidth = headWidthOf(config);
@@ -40,22 +40,22 @@ function checkDecoder(config: DecoderConfig): void {
     const near = [1, 2, 4, 8, 16].filter((h) => width % (2 * h) === 0).join(', ');
     throw new HelioError(
       'HELIO-1002',
-      `model.width ${width} does not divide into model.heads ${heads} of an even width, which rotary positions need.`,
+      `model.width ${width} divided by model.heads ${heads} must be an even integer for rotary position embeddings.`,
       `Choose heads such as ${near}.`,
     );
   }
   if (heads % keyValueHeads !== 0) {
     throw new HelioError(
       'HELIO-1002',
-      `model.heads ${heads} is no multiple of model.keyValueHeads ${keyValueHeads}.`,
+      `model.heads ${heads} is not a multiple of model.keyValueHeads ${keyValueHeads}.`,
       'Choose keyValueHeads that divide heads.',
     );
   }
   if (slidingWindow !== undefined && contextLength > slidingWindow) {
     throw new HelioError(
       'HELIO-1002',
-      `context ${contextLength} is longer than the ${slidingWindow} tokens back that the model's attention sees, and a sliding window is not computed here.`,
-      `Set context to ${slidingWindow} or less: the window then changes nothing.`,
+      `context ${contextLength} is longer than the model's attention window of ${slidingWindow} tokens, and sliding-window attention is not supported.`,
+      `Set context to ${slidingWindow} or less.`,
     );
   }
 }
@@ -63,7 +63,7 @@ function checkDecoder(config: DecoderConfig): void {
 function decoderParameters(config: DecoderConfig): readonly ParameterSpec[] {
   const { width, layers, heads, keyValueHeads, hiddenWidth, vocabularySize, attentionBias, mlpBias = false } = config;
   const normal = { normal: 0.02 };
-  // Projections back into the residual stream start smaller, as in GPT-2 (its paper, section 2.3).
+  // Residual projections get a smaller initialization (GPT-2 paper, section 2.3).
   const residual = { normal: 0.02 / Math.sqrt(2 * layers) };
   const headWidth = headWidthOf(config);
   const [queryWidth, keyWidth] = [headWidth * heads, headWidth * keyValueHeads];
@@ -121,16 +121,16 @@ function decoderLogits(pass: ForwardPass, config: DecoderConfig, tokens: Value):
   const norm = (x: Value, name: string) => rmsNorm(g, x, parameter(`${name}.weight`), normEpsilon);
   const byHead = (x: Value, count: number): Value =>
     g.one('Reshape', [x], { shape: [batch, sequence, count, headWidth] });
-  /** q or k split into heads, normalized where the family does so, and rotated by position. */
-  const turned = (x: Value, count: number, name: string): Value => {
+  /** Splits q or k into heads, applies the optional norm, then RoPE. */
+  const withRope = (x: Value, count: number, name: string): Value => {
     if (config.queryKeyNorm !== true) return rotary(g, byHead(x, count), cos, sin);
     const rows = g.one('Reshape', [x], { shape: [batch * sequence * count, headWidth] });
     return rotary(g, byHead(norm(rows, name), count), cos, sin);
   };
 
   const attend = (x: Value, name: string): Value => {
-    const q = turned(pass.dense(x, `${name}.q_proj`), heads, `${name}.q_norm`);
-    const k = turned(pass.dense(x, `${name}.k_proj`), keyValueHeads, `${name}.k_norm`);
+    const q = withRope(pass.dense(x, `${name}.q_proj`), heads, `${name}.q_norm`);
+    const k = withRope(pass.dense(x, `${name}.k_proj`), keyValueHeads, `${name}.k_norm`);
     const v = byHead(pass.dense(x, `${name}.v_proj`), keyValueHeads);
     return pass.dropout(pass.dense(pass.attend(q, k, v), `${name}.o_proj`));
   };
@@ -163,7 +163,7 @@ export const decoder = {
   keyValueWidth: (config) => headWidthOf(config) * config.keyValueHeads,
 } as const satisfies Partial<LanguageFamily<DecoderConfig>>;
 
-/** Keys of config.json that all of them write. */
+/** The config.json keys common to all decoder families. */
 export function decoderHuggingFaceConfig(config: DecoderConfig): Readonly<Record<string, unknown>> {
   return {
     hidden_act: 'silu',
@@ -183,52 +183,60 @@ export function decoderHuggingFaceConfig(config: DecoderConfig): Readonly<Record
   };
 }
 
-/** Keys that all of them have and that do not change the logits. */
+/** Decoder config keys that do not affect the logits. */
 export const DECODER_HARMLESS = [...HARMLESS, 'attention_dropout'];
 
-/** Reads what all of them have; `headWidth` where a missing `head_dim` does not mean width / heads. */
+/** Reads the keys common to all decoder families. @param defaults the family's values for missing keys */
 export function readDecoder(config: ConfigReader, defaults: { headWidth?: number; keyValueHeads?: number } = {}) {
-  const [width, heads] = [config.size('hidden_size', MOST_WIDTH), config.size('num_attention_heads', MOST_HEADS)];
+  const [width, heads] = [
+    config.size('hidden_size', MAX_MODEL_WIDTH),
+    config.size('num_attention_heads', MAX_MODEL_HEADS),
+  ];
   const positions = config.size('max_position_embeddings');
   config.expect('hidden_act', ['silu', 'swish']);
   for (const key of ['is_encoder_decoder', 'add_cross_attention']) config.expect(key, [false, null]);
   config.expect('cross_attention_hidden_size', [null]);
-  const headWidth = config.sizeOr('head_dim', defaults.headWidth ?? width / heads, MOST_WIDTH);
+  const headWidth = config.sizeOr('head_dim', defaults.headWidth ?? width / heads, MAX_MODEL_WIDTH);
   return {
-    vocabularySize: config.size('vocab_size', MOST_VOCABULARY),
+    vocabularySize: config.size('vocab_size', MAX_MODEL_VOCABULARY),
     contextLength: positions,
     width,
-    layers: config.size('num_hidden_layers', MOST_LAYERS),
+    layers: config.size('num_hidden_layers', MAX_MODEL_LAYERS),
     heads,
-    keyValueHeads: config.sizeOr('num_key_value_heads', defaults.keyValueHeads ?? heads, MOST_HEADS),
+    keyValueHeads: config.sizeOr('num_key_value_heads', defaults.keyValueHeads ?? heads, MAX_MODEL_HEADS),
     ...(headWidth === width / heads ? {} : { headWidth }),
-    hiddenWidth: config.size('intermediate_size', MOST_WIDTH),
+    hiddenWidth: config.size('intermediate_size', MAX_MODEL_WIDTH),
     tied: config.flag('tie_word_embeddings', false),
     ...readRope(config, positions),
     normEpsilon: config.number('rms_norm_eps', 1e-6),
   };
 }
 
-/** Upper bounds of sizes: a config is foreign input, and decides how much is allocated. */
-export const [MOST_WIDTH, MOST_HEADS, MOST_LAYERS, MOST_VOCABULARY] = [2 ** 20, 2 ** 12, 2 ** 10, 2 ** 24];
+/** Size limits. A config is untrusted input and determines how much memory is allocated. */
+export const [MAX_MODEL_WIDTH, MAX_MODEL_HEADS, MAX_MODEL_LAYERS, MAX_MODEL_VOCABULARY] = [
+  2 ** 20,
+  2 ** 12,
+  2 ** 10,
+  2 ** 24,
+];
 
-/** A window that all positions fit into changes nothing; a smaller one bounds the context that the model is used at. */
+/** Limits the context to the sliding window, if that is smaller than the model's maximum positions. */
 export function windowed(window: number | undefined, positions: number) {
   if (window === undefined || window >= positions) return {};
   return { slidingWindow: window, contextLength: window, positions };
 }
 
 /**
- * @param pairs how the architecture of llama.cpp turns q and k: numbers half a head apart, as here, or neighbours
- * @throws HelioError HELIO-1006 when it cannot compute the model
+ * @param pairs how the llama.cpp architecture pairs elements for RoPE: half a head `apart`, as we do, or `neighbours`
+ * @throws HelioError HELIO-1006 if llama.cpp cannot run the model
  */
 export function decoderGguf(config: DecoderConfig, architecture: string, pairs: 'apart' | 'neighbours'): GgufLayout {
   const headWidth = headWidthOf(config);
   const rope = ropeGguf(config, headWidth);
   const factors = rope?.factors;
-  // Only the architecture of Llama reads a tensor of factors.
+  // Only the `llama` architecture reads the `rope_freqs` tensor.
   if (rope === undefined || (factors !== undefined && architecture !== 'llama'))
-    throw noGguf(`rotary positions of kind ${config.ropeScaling?.kind} with these settings`);
+    throw noGguf(`RoPE scaling ${config.ropeScaling?.kind} with these settings`);
   return {
     architecture,
     metadata: [
@@ -250,7 +258,7 @@ export function decoderGguf(config: DecoderConfig, architecture: string, pairs: 
 }
 
 export const noGguf = (what: string): HelioError =>
-  new HelioError('HELIO-1006', `A GGUF file cannot say ${what}.`, 'Export to transformers or onnx.');
+  new HelioError('HELIO-1006', `A GGUF file cannot represent ${what}.`, 'Export to transformers or onnx.');
 
 const columnsOf = (name: string, { width }: DecoderConfig): number => (name.endsWith('.bias') ? 1 : width);
 
@@ -267,7 +275,7 @@ const NAMES: GgufLayout['names'] = [
   [/\.mlp\.(gate|up|down)_proj\./, '.ffn_$1.'],
 ];
 
-/** Rows of q and k whose pairs are half a head apart, so that they lie side by side. */
+/** Permutes the rows of q or k from half-split to interleaved RoPE pairs. */
 function neighbours(data: Float32Array, headWidth: number, columns: number): Float32Array {
   const half = headWidth / 2;
   const permuted = new Float32Array(data.length);

@@ -6,5 +6,5 @@ import { mlp } from './mlp.ts';
 import { qwen2 } from './qwen2.ts';
 import { qwen3 } from './qwen3.ts';
 
-/** Every kind of model, under the name that run files and reports call it by. A new one is a file of its own and a line here. */
+/** Model families by their name in run files and reports. To add one, add a file to this folder and a line here. */
 export const FAMILIES = { llama, gpt2, mistral, qwen2, qwen3, mlp, cnn } as const;

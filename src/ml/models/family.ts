@@ -4,40 +4,40 @@ import type { ConfigReader } from './config-reader.ts';
 import type { ForwardPass } from './forward-pass.ts';
 import type { LoraConfig } from './lora.ts';
 
-/** What the file of a model family says of itself; `families.ts` is the table of them. */
+/** The interface of a model family. `families.ts` lists the implementations. */
 interface Family<C> {
   /** As in "a Llama language model of 12 M parameters". */
   readonly title: string;
   /** `model_type` of config.json. */
   readonly modelType: string;
-  /** @throws HelioError HELIO-1002 when the sizes do not fit together */
+  /** @throws HelioError HELIO-1002 if the sizes are inconsistent */
   check(config: C): void;
-  /** Every parameter in the model's own order, under its name in Hugging Face layout. */
+  /** All parameters in model order, with their Hugging Face names. */
   parameters(config: C): readonly ParameterSpec[];
-  /** @returns one row a token or example: logits, or the predictions of a regression */
+  /** Builds the forward pass. @returns one row per token or example: logits, or regression predictions */
   outputs(pass: ForwardPass, config: C, input: Value): Value;
-  /** The keys of config.json that decide what is computed. */
+  /** The config.json keys that define the architecture. */
   huggingFaceConfig(config: C): Readonly<Record<string, unknown>>;
   /**
-   * Reads what `transformers` or {@link huggingFaceConfig} wrote: every key is honoured or refused.
+   * Parses a config written by `transformers` or {@link huggingFaceConfig}. Unsupported keys are rejected.
    *
    * @throws HelioError HELIO-3001
    */
   readConfig(config: ConfigReader): C;
 }
 
-/** Reads token sequences. */
+/** A family whose input is token sequences. */
 export interface LanguageFamily<C extends LanguageSizes> extends Family<C> {
   readonly kind: 'language';
-  /** Layers that get an adapter unless the run file names others: every matrix of attention and MLP. */
+  /** Default LoRA targets: every attention and MLP matrix. */
   readonly loraTargets: readonly string[];
-  /** Numbers that one token's keys, or values, take in a layer. */
+  /** Size of one token's keys, or values, in one layer. */
   keyValueWidth(config: C): number;
-  /** @throws HelioError HELIO-1006 when llama.cpp cannot compute the model */
+  /** @throws HelioError HELIO-1006 if llama.cpp cannot run the model */
   gguf(config: C): GgufLayout;
 }
 
-/** Reads one example of fixed size. */
+/** A family whose input is fixed-size examples: table rows or images. */
 export interface ExampleFamily<C> extends Family<C> {
   readonly kind: 'examples';
   inputShape(config: C, batch: number): readonly number[];
@@ -45,32 +45,32 @@ export interface ExampleFamily<C> extends Family<C> {
   head(config: C): string;
 }
 
-/** What the rest of the program asks of every language model. */
+/** Config fields common to all language models. */
 export interface LanguageSizes {
   readonly architecture: string;
   readonly vocabularySize: number;
-  /** Tokens that the model sees at once as it is used here. */
+  /** Context length used in this run. */
   readonly contextLength: number;
-  /** Positions that it was made for, where they are more. */
+  /** The model's maximum positions, if larger than `contextLength`. */
   readonly positions?: number;
   readonly width: number;
   readonly layers: number;
   readonly heads: number;
   readonly lora?: LoraConfig;
-  /** Keys of a base's config.json that do not decide what is computed; they are saved again as they were. */
+  /** Keys of a base's config.json that do not affect the output. They are saved again unchanged. */
   readonly notes?: Readonly<Record<string, unknown>>;
 }
 
-/** How llama.cpp calls what a family has. */
+/** How a family maps to llama.cpp's metadata and tensor names. */
 export interface GgufLayout {
   readonly architecture: string;
-  /** Keys under the architecture's name, beside those that every model has. */
+  /** Family-specific metadata keys, without the architecture prefix. */
   readonly metadata: readonly (readonly [key: string, value: GgufValue])[];
-  /** Parts of names, replaced one after the other. */
+  /** Replacements applied in order to each tensor name. */
   readonly names: readonly (readonly [RegExp, string])[];
-  /** Tensors that follow from the config alone. */
+  /** Tensors computed from the config. */
   readonly computed?: readonly { readonly name: string; readonly data: Float32Array }[];
-  /** A tensor in llama.cpp's order, where that is another one. */
+  /** Reorders a tensor's elements, if llama.cpp's layout differs. */
   arrange?(name: string, data: Float32Array): Float32Array;
 }
 

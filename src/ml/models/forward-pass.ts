@@ -4,13 +4,16 @@ import type { ParameterSpec } from '../tensor/parameters.ts';
 import { type LoraConfig, loraDelta, loraTargets } from './lora.ts';
 
 /**
- * What a model is built with: the graph, its parameters, and the few things that differ between training on whole
- * sequences and generating token by token. So a model file says each formula once.
+ * The building blocks of a model definition. They hide the differences between full-sequence training and
+ * token-by-token generation, so each model is defined once.
  */
 export interface ForwardPass {
   readonly g: Builder;
   parameter(name: string): Value;
-  /** x · W (+ b) by the names `name.weight` and `name.bias`, in whichever layout W is kept, plus its adapter. */
+  /**
+   * Linear layer x · W (+ b) with parameters `name.weight` and `name.bias`, in either weight layout, plus its LoRA
+   * adapter.
+   */
   dense(x: Value, name: string): Value;
   /**
    * Causal attention.
@@ -21,11 +24,11 @@ export interface ForwardPass {
   attend(q: Value, k: Value, v: Value): Value;
   /** Rows of a table [context, …] at the positions of this pass: [sequence, …]. */
   atPositions(table: Value): Value;
-  /** Drops elements of [rows, width] in training, does nothing otherwise. */
+  /** Dropout on [rows, width]. The identity outside training. */
   dropout(x: Value): Value;
 }
 
-/** What a mode of use gives: training has all of `fullSequence`, generation its caches. */
+/** The operations that differ between training ({@link fullSequence}) and cached generation. */
 export interface PassMode {
   readonly attend: (g: Builder, q: Value, k: Value, v: Value) => Value;
   readonly atPositions: (g: Builder, table: Value) => Value;
@@ -57,10 +60,10 @@ export function forwardPass(
   };
 }
 
-/** Dropout of one training step: the residues of each place in the model where something is dropped. */
+/** Supplies the random inputs of each dropout call in a model. */
 export interface DropoutSites {
   readonly rate: number;
-  /** Declares the inputs of the next place. */
+  /** Declares the graph inputs of the next dropout call. */
   next(rows: number, columns: number): { readonly rows: Value; readonly columns: Value };
 }
 
@@ -77,7 +80,7 @@ export function fullSequence(sites?: DropoutSites): PassMode {
   };
 }
 
-/** Attention of every position to itself and those before it. */
+/** Causal self-attention over a whole sequence. */
 export function fullAttention(g: Builder, q: Value, k: Value, v: Value): Value {
   const [batch, sequence, heads, headWidth] = q.shape as readonly [number, number, number, number];
   const scaled = g.one('Mul', [q, g.scalar(1 / Math.sqrt(headWidth))]);
@@ -88,7 +91,7 @@ export function fullAttention(g: Builder, q: Value, k: Value, v: Value): Value {
   return g.one('Reshape', [byHead(mixed)], { shape: [batch * sequence, heads * headWidth] });
 }
 
-/** Grouped-query attention (Ainslie et al., arXiv 2305.13245): each key head serves several query heads in a row. */
+/** Grouped-query attention (Ainslie et al., arXiv 2305.13245): each key head serves several consecutive query heads. */
 function repeatHeads(g: Builder, x: Value, heads: number): Value {
   const [batch, sequence, keyHeads, headWidth] = x.shape as readonly [number, number, number, number];
   if (keyHeads === heads) return x;

@@ -2,22 +2,23 @@ import { byteToken } from '../../data/tokenizer/bpe.ts';
 import { type Part, type Pattern, type TokenizerJson, vocabularyOf } from '../../data/tokenizer/tokenizer-json.ts';
 
 /**
- * SentencePiece's byte-pair encoding, which llama.cpp calls `llama` (`llm_tokenizer_spm`): of all neighbours that together are a token it joins those
- * whose token has the highest score. A `tokenizer.json` has a list of merges in the place of scores, and may say things that no scores can.
+ * SentencePiece BPE, which llama.cpp calls `llama` (`llm_tokenizer_spm`). It repeatedly merges the adjacent pair that
+ * forms the highest-scoring token. A `tokenizer.json` has a merge list instead of scores, and not every list can be
+ * converted.
  */
 export interface SentencePiece {
-  /** By id, for every token that has one. */
+  /** Scores by token id, for tokens that a merge produces. */
   readonly scores: ReadonlyMap<number, number>;
-  /** Ids of the tokens that stand for a byte. */
+  /** Ids of the byte-fallback tokens. */
   readonly bytes: ReadonlySet<number>;
   readonly unknown: number | undefined;
-  /** Whether a space is put before a text. */
+  /** Whether a space is prepended to the text. */
   readonly spacePrefix: boolean;
 }
 
 const SPACE = '▁';
 
-/** @returns what keeps llama.cpp from reading text as the tokenizer does, where something does */
+/** @returns the converted tokenizer, or a description of why llama.cpp would tokenize differently */
 export function sentencePieceOf(json: TokenizerJson): SentencePiece | string {
   const { model } = json;
   const spacePrefix = spacePrefixOf(json);
@@ -28,9 +29,9 @@ export function sentencePieceOf(json: TokenizerJson): SentencePiece | string {
   if (model.byte_fallback !== true || bytes.includes(undefined))
     return 'a BPE of characters without a token for every byte';
   if (splitsWords(json) && [...vocabulary.keys()].some((token) => token.lastIndexOf(SPACE) > 0))
-    return 'one that cuts between words, and has tokens of several words';
+    return 'a BPE that splits at spaces but has multi-word tokens';
   const scores = scoresOf(model, vocabulary);
-  if (scores === undefined) return 'a BPE whose order of merges cannot be said by a score for each token';
+  if (scores === undefined) return 'a BPE whose merge order cannot be expressed as per-token scores';
   const { unk_token: unknown } = model;
   return {
     scores,
@@ -42,7 +43,10 @@ export function sentencePieceOf(json: TokenizerJson): SentencePiece | string {
 
 const typeOf = (part: Part | null | undefined): string => part?.type ?? 'none';
 
-/** Spaces become ▁, and one may be put before the text: what converters write for that. Undefined for anything else. */
+/**
+ * Whether a space is prepended, for the standard ways of replacing spaces with ▁. Undefined for any other
+ * normalization.
+ */
 function spacePrefixOf({ normalizer, pre_tokenizer: cut }: TokenizerJson): boolean | undefined {
   const steps =
     normalizer?.type === 'Sequence'
@@ -56,7 +60,7 @@ function spacePrefixOf({ normalizer, pre_tokenizer: cut }: TokenizerJson): boole
   }
   const last = steps.at(-1);
   if (last === undefined || !isSpaces(last) || steps.length > 2) return undefined;
-  // After that there is no space left to split at.
+  // A split on spaces is a no-op after the replacement.
   if (cut != null && !(cut.type === 'Split' && (cut.pattern as { String?: string }).String === ' ')) return undefined;
   if (steps.length === 1) return false;
   return steps[0]!.type === 'Prepend' && steps[0]!.prepend === SPACE ? true : undefined;
@@ -69,8 +73,8 @@ const splitsWords = ({ pre_tokenizer: cut }: TokenizerJson): boolean =>
   cut?.type === 'Metaspace' && cut.split !== false;
 
 /**
- * A token's score is minus the rank of the merges that make it. That says the same where these follow one another, and where every two tokens
- * that make a third one are a merge.
+ * A token's score is the negated rank of its first merge. This is equivalent to the merge list only if each token's
+ * merges are consecutive, and every pair of tokens that forms a third is listed.
  */
 function scoresOf(model: Part, vocabulary: ReadonlyMap<string, number>): ReadonlyMap<number, number> | undefined {
   const merges = (model.merges as readonly (string | readonly [string, string])[]).map((pair) =>
@@ -96,5 +100,5 @@ function scoresOf(model: Part, vocabulary: ReadonlyMap<string, number>): Readonl
   return scores;
 }
 
-/** No token of text holds it: it is the byte token `<0x00>`. */
+/** No text token contains NUL, which is the byte token `<0x00>`. */
 const SEPARATOR = '\0';

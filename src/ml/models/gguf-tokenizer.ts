@@ -14,16 +14,16 @@ import { type SentencePiece, sentencePieceOf } from './gguf-sentencepiece.ts';
 import { type Unigram, unigramOf } from './gguf-unigram.ts';
 import type { FolderTokenizer } from './tokenizer-files.ts';
 
-/** Kinds of tokens in GGUF: control for those that are never text, unused for rows that are no token. */
+/** GGUF token types. `control` marks special tokens, and `unused` marks padding rows of the embedding. */
 const KIND = { normal: 1, unknown: 2, control: 3, userDefined: 4, unused: 5, byte: 6 } as const;
 
 type Entry = readonly [key: string, value: GgufValue];
 
 /**
- * A tokenizer as llama.cpp's own converter writes it, rows that pad the vocabulary as `[PAD7]`.
+ * GGUF tokenizer metadata, as llama.cpp's converter writes it. Padding rows are named like `[PAD7]`.
  *
- * @param rows of the model's embedding
- * @throws HelioError HELIO-1004 when llama.cpp would read text otherwise than the tokenizer does
+ * @param rows number of rows in the model's embedding
+ * @throws HelioError HELIO-1004 if llama.cpp would tokenize differently
  */
 export function ggufTokenizer({ tokenizer, tokenizerJson }: FolderTokenizer, rows: number): readonly Entry[] {
   const json = parseTokenizerJson(tokenizerJson);
@@ -31,8 +31,8 @@ export function ggufTokenizer({ tokenizer, tokenizerJson }: FolderTokenizer, row
   const rule = ruleOf(json);
   const template = templateOf(json.post_processor);
   if (template.before.length > 1 || template.after.some((id) => id !== tokenizer.endOfTextId))
-    throw refused('one that puts several tokens around a text');
-  if (tokenizer.vocabularySize > rows) throw refused(`larger than the model's vocabulary of ${rows}`);
+    throw unsupported('one that puts several tokens around a text');
+  if (tokenizer.vocabularySize > rows) throw unsupported(`larger than the model's vocabulary of ${rows}`);
 
   const tokens = Array.from({ length: rows }, (_, id) => `[PAD${id}]`);
   const kinds = Array<number>(rows).fill(KIND.unused);
@@ -73,7 +73,7 @@ type Rule =
   | { readonly kind: 'pieces'; readonly pieces: SentencePiece }
   | { readonly kind: 'unigram'; readonly unigram: Unigram };
 
-/** @param kinds of all tokens; those that only the rule knows are entered here */
+/** @param kinds token types by id; updated in place with byte and unknown tokens */
 function entriesOf(rule: Rule, model: Part, kinds: number[]): readonly Entry[] {
   switch (rule.kind) {
     case 'bytes':
@@ -85,24 +85,24 @@ function entriesOf(rule: Rule, model: Part, kinds: number[]): readonly Entry[] {
   }
 }
 
-/** How llama.cpp is to read text. @throws HelioError HELIO-1004 */
+/** Selects llama.cpp's tokenizer model. @throws HelioError HELIO-1004 */
 function ruleOf(json: TokenizerJson): Rule {
   const { model, normalizer, pre_tokenizer: cut } = json;
   if (model.type === 'Unigram') {
     const unigram = unigramOf(json);
-    if (typeof unigram === 'string') throw refused(unigram);
+    if (typeof unigram === 'string') throw unsupported(unigram);
     return { kind: 'unigram', unigram };
   }
   if (model.type !== 'BPE')
-    throw refused(`${model.type ?? 'of no named kind'} with pre-tokenizer ${cut?.type ?? 'none'}`);
+    throw unsupported(`${model.type ?? 'of no named kind'} with pre-tokenizer ${cut?.type ?? 'none'}`);
   if (model.byte_fallback === true) {
     const pieces = sentencePieceOf(json);
-    if (typeof pieces === 'string') throw refused(pieces);
+    if (typeof pieces === 'string') throw unsupported(pieces);
     return { kind: 'pieces', pieces };
   }
-  const name = wordRule(cut, model);
+  const name = preTokenizerName(cut, model);
   if (name === undefined || !(normalizer == null || normalizer.type === 'NFC'))
-    throw refused(`BPE with pre-tokenizer ${cut?.type ?? 'none'}`);
+    throw unsupported(`BPE with pre-tokenizer ${cut?.type ?? 'none'}`);
   return { kind: 'bytes', name };
 }
 
@@ -120,7 +120,7 @@ function ofBytes(rule: string, { merges }: Part): readonly Entry[] {
 function ofPieces({ scores, bytes, unknown, spacePrefix }: SentencePiece, kinds: number[]): readonly Entry[] {
   for (const id of bytes) kinds[id] = KIND.byte;
   if (unknown !== undefined) kinds[unknown] = KIND.unknown;
-  // A token that no merge makes is a character, or never comes of text.
+  // Tokens that no merge produces are single characters or unreachable, and get a low score.
   const value = kinds.map((_, id) => scores.get(id) ?? -scores.size);
   return [
     ['tokenizer.ggml.model', { kind: 'string', value: 'llama' }],
@@ -132,7 +132,7 @@ function ofPieces({ scores, bytes, unknown, spacePrefix }: SentencePiece, kinds:
 
 function ofUnigram({ pieces, unknown, table }: Unigram, kinds: number[]): readonly Entry[] {
   kinds[unknown] = KIND.unknown;
-  // Rows that pad the vocabulary are looked for in text as well: no cut with such a score is the best.
+  // llama.cpp also matches padding tokens in text, so give them a score that never wins.
   const value = kinds.map((kind, id) => (kind === KIND.unused ? NEVER : (pieces[id]?.[1] ?? 0)));
   return [
     ['tokenizer.ggml.model', { kind: 'string', value: 't5' }],
@@ -146,7 +146,10 @@ function ofUnigram({ pieces, unknown, table }: Unigram, kinds: number[]): readon
 
 const NEVER = -1e9;
 
-/** What llama.cpp does otherwise with some texts, a sentence each: its own converter does not say it, and users should know. */
+/**
+ * Warnings about inputs that llama.cpp tokenizes differently, one sentence each. Its own converter does not report
+ * these.
+ */
 export function ggufDifferences({ tokenizer, tokenizerJson }: FolderTokenizer): readonly string[] {
   const { normalizer, pre_tokenizer: cut, model } = parseTokenizerJson(tokenizerJson);
   const composes = normalizer?.type === 'NFC';
@@ -160,7 +163,7 @@ export function ggufDifferences({ tokenizer, tokenizerJson }: FolderTokenizer): 
       ? [`GGUF holds three stop tokens, so llama.cpp may not stop at ${moreStops.join(', ')}.`]
       : []),
     ...(separate
-      ? ['llama.cpp normalizes accents that are characters of their own, and U+0085, otherwise: give it composed text.']
+      ? ['llama.cpp normalizes combining accents and U+0085 differently: give it composed (NFC) text.']
       : []),
     ...(composes ? ['llama.cpp does not compose characters (NFC), as the tokenizer does: give it composed text.'] : []),
     ...(prefixes
@@ -171,10 +174,10 @@ export function ggufDifferences({ tokenizer, tokenizerJson }: FolderTokenizer): 
   ];
 }
 
-const refused = (what: string): HelioError =>
+const unsupported = (what: string): HelioError =>
   new HelioError(
     'HELIO-1004',
-    `The tokenizer is ${what}, and GGUF is written for byte-level BPE with a rule for words that llama.cpp knows, and for SentencePiece's BPE and Unigram.`,
+    `The tokenizer is ${what}. GGUF export supports byte-level BPE with a pre-tokenizer that llama.cpp knows, and SentencePiece BPE and Unigram.`,
     "Export to another format (transformers, onnx), or convert that with llama.cpp's own script and compare the tokens.",
   );
 
@@ -184,8 +187,8 @@ const modern = (digits: string): string =>
   `${CONTRACTIONS}|[^\\r\\n\\p{L}\\p{N}]?\\p{L}+|${digits}| ?[^\\s\\p{L}\\p{N}]+[\\r\\n]*|\\s*[\\r\\n]+|\\s+(?!\\S)|\\s+`;
 const [LLAMA3, QWEN2] = [modern('\\p{N}{1,3}'), modern('\\p{N}')];
 
-/** llama.cpp's name (`tokenizer.ggml.pre`) for how text is cut into words, where it has one. */
-function wordRule(cut: Part | null | undefined, { ignore_merges: whole }: Part) {
+/** llama.cpp's name for the pre-tokenizer (`tokenizer.ggml.pre`), or undefined if it has none. */
+function preTokenizerName(cut: Part | null | undefined, { ignore_merges: whole }: Part) {
   const steps = cut?.type === 'Sequence' ? (cut.pretokenizers as readonly Part[]) : cut == null ? [] : [cut];
   const last = steps.at(-1);
   if (last?.type !== 'ByteLevel' || last.add_prefix_space !== false) return undefined;
@@ -198,7 +201,7 @@ function wordRule(cut: Part | null | undefined, { ignore_merges: whole }: Part) 
   if (first!.type !== 'Split' || first!.behavior !== 'Isolated' || first!.invert === true || ownRule) return undefined;
   const pattern = first!.pattern as Pattern;
   const rule = 'Regex' in pattern ? pattern.Regex : '';
-  // The rule with whole words before merges is Llama 3's, the same without is that of DBRX.
+  // Llama 3 and DBRX share this pattern; only Llama 3 sets `ignore_merges`.
   if (rule === LLAMA3) return whole === true ? 'llama-bpe' : 'dbrx';
   if (rule === QWEN2) return whole === true ? undefined : 'qwen2';
   return rule === GPT2 && whole !== true ? 'gpt-2' : undefined;

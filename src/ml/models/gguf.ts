@@ -14,28 +14,28 @@ const MAGIC = 0x46554747; // "GGUF" read as a little-endian uint32
 const VERSION = 3;
 const ALIGNMENT = 32;
 const TENSOR_TYPE: Readonly<Record<GgufType, number>> = { f32: 0, f16: 1, q8_0: 8 };
-/** `general.file_type`: what most tensors are. */
+/** `general.file_type`: the type of most tensors. */
 const FILE_TYPE: Readonly<Record<GgufType, number>> = { f32: 0, f16: 1, q8_0: 7 };
-/** Numbers that share a scale in Q8_0. */
+/** Values per Q8_0 block. */
 const BLOCK = 32;
 
 const VALUE_TYPE = { uint8: 0, uint32: 4, int32: 5, float32: 6, bool: 7, string: 8, array: 9 } as const;
 
 interface GgufTensor {
   readonly name: string;
-  /** Rows first, as everywhere here; the file has them the other way round. */
+  /** Row-major shape. The file stores the dimensions in reverse order. */
   readonly shape: readonly number[];
   readonly type: GgufType;
   readonly byteLength: number;
-  /** Its numbers in that type, made when they are written. */
+  /** Encodes the data on demand. */
   encode(): Uint8Array;
 }
 
 /**
- * A language model's file piece by piece: its header, then one tensor after the other.
+ * Streams a language model as GGUF: the header, then one tensor at a time.
  *
- * @param type of matrices; vectors stay float32, and matrices whose rows Q8_0 cannot divide become f16
- * @throws HelioError HELIO-1004 when llama.cpp would read text otherwise than the tokenizer does
+ * @param type for matrices. Vectors stay float32, and Q8_0 falls back to f16 if the row length is not a multiple of 32.
+ * @throws HelioError HELIO-1004 if llama.cpp would tokenize differently
  */
 export function encodeGguf(
   model: LanguageConfig,
@@ -57,18 +57,18 @@ export function encodeGguf(
   );
   const tensors = parametersOf(model).map(({ name: own, shape, layout: kept, role }): GgufTensor => {
     const matrix = shape.length === 2;
-    // Matrices are [out, in] here; GPT-2 keeps its own as [in, out].
-    const turned = matrix && role === 'matrix' && kept !== 'out-in';
+    // GGUF matrices are [out, in]; GPT-2 stores [in, out].
+    const transposed = matrix && role === 'matrix' && kept !== 'out-in';
     const rows = (): Float32Array => {
       const data = parameters.get(own)!;
-      return turned ? transpose(data, shape) : (layout.arrange?.(own, data) ?? data);
+      return transposed ? transpose(data, shape) : (layout.arrange?.(own, data) ?? data);
     };
-    return tensorOf(ggufName(own, layout), turned ? shape.toReversed() : shape, rows, matrix ? type : 'f32');
+    return tensorOf(ggufName(own, layout), transposed ? shape.toReversed() : shape, rows, matrix ? type : 'f32');
   });
   return assemble(metadata, [...tensors, ...computed]);
 }
 
-/** What every model has, and then its family's own. */
+/** Common metadata, followed by the family's own. */
 function sizesOf(model: LanguageConfig, layout: GgufLayout): readonly (readonly [string, GgufValue])[] {
   const common = [
     ['context_length', uint32(positionsOf(model))],
@@ -80,14 +80,15 @@ function sizesOf(model: LanguageConfig, layout: GgufLayout): readonly (readonly 
   return [...common, ...layout.metadata].map(([key, value]) => [`${layout.architecture}.${key}`, value]);
 }
 
-/** llama.cpp's name for ours. */
+/** Maps a Hugging Face tensor name to llama.cpp's. */
 const ggufName = (name: string, { names }: GgufLayout): string =>
   names.reduce((text, [pattern, by]) => text.replace(pattern, by), name);
 
 function transpose(data: Float32Array, [rows, columns]: readonly number[]): Float32Array {
-  const turned = new Float32Array(data.length);
-  for (let r = 0; r < rows!; r++) for (let c = 0; c < columns!; c++) turned[c * rows! + r] = data[r * columns! + c]!;
-  return turned;
+  const transposed = new Float32Array(data.length);
+  for (let r = 0; r < rows!; r++)
+    for (let c = 0; c < columns!; c++) transposed[c * rows! + r] = data[r * columns! + c]!;
+  return transposed;
 }
 
 function tensorOf(name: string, shape: readonly number[], rows: () => Float32Array, wanted: GgufType): GgufTensor {
@@ -103,7 +104,7 @@ function tensorOf(name: string, shape: readonly number[], rows: () => Float32Arr
   return { name, shape, type, byteLength, encode };
 }
 
-/** Q8_0: for each 32 numbers a scale in half precision, largest / 127, then a signed byte each. */
+/** Q8_0: each block of 32 values is a float16 scale (maximum magnitude / 127) followed by 32 signed bytes. */
 export function quantize(data: Float32Array): Uint8Array {
   const blocks = data.length / BLOCK;
   const bytes = new Uint8Array(blocks * (2 + BLOCK));
@@ -175,7 +176,7 @@ function writeValue(w: ByteWriter, value: GgufValue): void {
   }
 }
 
-/** Little-endian bytes, one after the other. */
+/** An append-only little-endian buffer. */
 class ByteWriter {
   readonly #chunks: Uint8Array[] = [];
   length = 0;

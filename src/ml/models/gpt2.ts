@@ -10,29 +10,29 @@ import type { ForwardPass } from './forward-pass.ts';
 /** GPT-2 (Radford et al. 2019) in the layout of Hugging Face's `GPT2LMHeadModel`. */
 export interface Gpt2Config extends LanguageSizes {
   readonly architecture: 'gpt2';
-  /** Width inside the MLP; 4 · width where it is left out. */
+  /** Intermediate size of the MLP. Default 4 · width. */
   readonly hiddenWidth?: number;
   /** Whether the output layer shares its weights with the embedding; the default. */
   readonly tied?: boolean;
   readonly normEpsilon?: number;
-  /** false: scores of attention are not divided by √(head width). */
+  /** If false, attention scores are not divided by √(head width). */
   readonly scaledAttention?: boolean;
-  /** Whether scores are divided by the layer's number, from 1 on, too. */
+  /** Whether attention scores are also divided by the 1-based layer index. */
   readonly scaledByLayer?: boolean;
-  /** true: GELU by the error function; otherwise in its tanh form, as GPT-2 has it. */
+  /** Use exact (erf) GELU instead of GPT-2's tanh approximation. */
   readonly exactGelu?: boolean;
 }
 
 const LAYER_NORM_EPSILON = 1e-5;
 const hiddenWidthOf = ({ hiddenWidth, width }: Gpt2Config): number => hiddenWidth ?? 4 * width;
 
-/** @throws HelioError HELIO-1002 when the sizes do not fit together */
+/** @throws HelioError HELIO-1002 if the sizes are inconsistent */
 export function checkGpt2(config: Gpt2Config): void {
   if (config.width % config.heads !== 0) {
     const near = [1, 2, 4, 8, 16].filter((h) => config.width % h === 0).join(', ');
     throw new HelioError(
       'HELIO-1002',
-      `model.width ${config.width} does not divide into model.heads ${config.heads}.`,
+      `model.width ${config.width} is not divisible by model.heads ${config.heads}.`,
       `Choose heads that divide the width (${near}).`,
     );
   }
@@ -44,7 +44,7 @@ export function gpt2Parameters(config: Gpt2Config): readonly ParameterSpec[] {
   const { width, layers, vocabularySize } = config;
   const hidden = hiddenWidthOf(config);
   const normal = { normal: 0.02 };
-  // Projections back into the residual stream start smaller: GPT-2 paper, section 2.3.
+  // Residual projections get a smaller initialization (GPT-2 paper, section 2.3).
   const residual = { normal: 0.02 / Math.sqrt(2 * layers) };
   const norm = (name: string): ParameterSpec[] => [
     { name: `${name}.weight`, shape: [width], initial: 'ones', role: 'vector' },
@@ -125,11 +125,11 @@ function queryScale(
 }
 
 /** Keys that do not change the logits: dropout is set in the run file, and classifier heads are not used. */
-const GPT2_HARMLESS = [
+const IGNORED_GPT2_KEYS = [
   ...HARMLESS,
   ...['attn_pdrop', 'embd_pdrop', 'resid_pdrop', 'n_ctx', 'n_special', 'predict_special_tokens'],
   ...['summary_type', 'summary_use_proj', 'summary_activation', 'summary_proj_to_labels', 'summary_first_dropout'],
-  // The same numbers in float32, which is what is computed in here.
+  // Has no effect in float32.
   'reorder_and_upcast_attn',
 ];
 
@@ -180,12 +180,13 @@ export const gpt2: LanguageFamily<Gpt2Config> = {
       ...(config.flag('scale_attn_weights', true) ? {} : { scaledAttention: false }),
       ...(config.flag('scale_attn_by_inverse_layer_idx', false) ? { scaledByLayer: true } : {}),
       ...(config.value('activation_function') === 'gelu' ? { exactGelu: true } : {}),
-      notes: config.rest(GPT2_HARMLESS),
+      notes: config.rest(IGNORED_GPT2_KEYS),
     };
   },
   gguf(config) {
-    if (config.exactGelu === true) throw noGguf('GELU by the error function');
-    if (config.scaledAttention === false || config.scaledByLayer === true) throw noGguf('another scale of attention');
+    if (config.exactGelu === true) throw noGguf('exact (erf) GELU');
+    if (config.scaledAttention === false || config.scaledByLayer === true)
+      throw noGguf('a non-default attention scale');
     return {
       architecture: 'gpt2',
       metadata: [

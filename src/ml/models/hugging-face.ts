@@ -18,7 +18,7 @@ import {
 import { requireModelFolder } from './model-folder.ts';
 import { readText, SHARD_BYTES, weightFiles, writeShards } from './shards.ts';
 
-/** A model with its weights, as a folder in Hugging Face layout holds it. */
+/** A model config with its weights. */
 export interface SavedModel {
   readonly model: ModelConfig;
   readonly parameters: ParameterArrays;
@@ -32,10 +32,10 @@ export interface OpenedModel extends SavedModel {
 const json = (value: unknown): string => `${JSON.stringify(value, null, 2)}\n`;
 
 /**
- * Writes `config.json` and the weights: `model.safetensors`, or several files with their index where one would be larger than `shardBytes`.
- * Each file is written whole or not at all, and piece by piece. An adapter's base goes without it.
+ * Writes `config.json` and `model.safetensors`, or shards with an index above `shardBytes`. Each file is streamed and
+ * replaced atomically. For a LoRA model, only the base weights are written.
  *
- * @param tokenIds of a language model, those of the tokens that begin and end a text
+ * @param tokenIds a language model's BOS and EOS ids
  */
 export function saveWeights(
   folder: string,
@@ -49,10 +49,10 @@ export function saveWeights(
 }
 
 /**
- * Reads a folder that {@link saveWeights} or `transformers` wrote: one weights file, or several with their index.
+ * Loads a folder written by {@link saveWeights} or `transformers`, sharded or not.
  *
- * @throws HelioError HELIO-3001 when a file is missing, damaged, of another architecture, or when tensors are missing,
- * surplus or of other sizes: all of them are named
+ * @throws HelioError HELIO-3001 if a file is missing or damaged, the architecture is unsupported, or tensors are
+ * missing, unexpected or of the wrong shape
  */
 export function loadWeights(folder: string): SavedModel {
   const { model, parameters, close } = openWeights(folder);
@@ -63,7 +63,7 @@ export function loadWeights(folder: string): SavedModel {
   }
 }
 
-/** The same, but each tensor is read on demand. The files stay open until `close`. */
+/** Like {@link loadWeights}, but reads each tensor on demand. The files stay open until `close`. */
 export function openWeights(folder: string): OpenedModel {
   requireModelFolder(folder);
   const configFile = path.join(folder, 'config.json');
@@ -81,8 +81,8 @@ export function openWeights(folder: string): OpenedModel {
   }
 }
 
-/** Tensors that are no parameters: buffers in old GPT-2 checkpoints, and a copy of the embedding as output layer. */
-const BESIDES = /(^|\.)(attn\.(masked_)?bias|rotary_emb\.inv_freq)$|^lm_head\.weight$/;
+/** Stored tensors to ignore: buffers in old checkpoints, and the copy of a tied embedding. */
+const IGNORED_TENSORS = /(^|\.)(attn\.(masked_)?bias|rotary_emb\.inv_freq)$|^lm_head\.weight$/;
 
 function collect(
   folder: string,
@@ -90,7 +90,7 @@ function collect(
   files: readonly Safetensors[],
 ): ReadonlyMap<string, TensorSource> {
   const holders = new Map(files.flatMap((file) => [...file.shapes.keys()].map((name) => [name, file] as const)));
-  // Older files leave out the model's own prefix.
+  // Older checkpoints omit the model prefix, such as `transformer.`.
   const [prefix] = specs[0]!.name.split('.');
   const plain = specs.every(({ name }) => holders.has(name)) ? '' : `${prefix}.`;
   const stored = (name: string): string =>
@@ -104,20 +104,22 @@ function collect(
     else if (found.join() !== shape.join())
       wrong.push(`${name} is [${found.join(', ')}], and config.json says [${shape.join(', ')}]`);
     else if (!FLOAT_TYPES.includes(holder.types.get(stored(name))!))
-      wrong.push(`${name} is of type ${holder.types.get(stored(name))}, and ${FLOAT_TYPES.join(', ')} are read`);
+      wrong.push(
+        `${name} is of type ${holder.types.get(stored(name))}, but only ${FLOAT_TYPES.join(', ')} are supported`,
+      );
     else parameters.set(name, holder.tensors.get(stored(name))!);
   }
   const expected = new Set(specs.map(({ name }) => stored(name)));
-  for (const name of holders.keys()) if (!expected.has(name) && !BESIDES.test(name)) wrong.push(`${name} is surplus`);
+  for (const name of holders.keys())
+    if (!expected.has(name) && !IGNORED_TENSORS.test(name)) wrong.push(`${name} is unexpected`);
   if (wrong.length > 0) throw foreignModel(folder, summary(wrong));
   return parameters;
 }
 
-/** The first few, and how many more. */
 const summary = (list: readonly string[]): string =>
   list.slice(0, 12).join('; ') + (list.length > 12 ? `; and ${list.length - 12} more` : '');
 
-/** The model that an adapter is for. */
+/** The base model of a LoRA config. */
 export function withoutLora(model: ModelConfig): ModelConfig {
   if (!isLanguage(model) || loraOf(model) === undefined) return model;
   const { lora: _, ...base } = model;

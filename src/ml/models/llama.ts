@@ -13,7 +13,7 @@ export interface LlamaConfig extends DecoderConfig {
   readonly architecture: 'llama';
 }
 
-/** The hidden width that gives a SwiGLU as many parameters as an MLP of 4 · width: 8/3 · width, up to a multiple of 32. */
+/** 8/3 · width, rounded up to a multiple of 32: a SwiGLU of this size has as many parameters as an MLP of 4 · width. */
 export const llamaHiddenWidth = (width: number): number => Math.ceil((8 * width) / 3 / 32) * 32;
 
 export const llama: LanguageFamily<LlamaConfig> = {

@@ -2,26 +2,27 @@ import type { Builder, Value } from '../engine/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 
 /**
- * Low-rank adapters (Hu et al., arXiv 2106.09685) in the names and layout of PEFT: a frozen x · W gets
- * (alpha / rank) · (x · Aᵀ) · Bᵀ added, with A [rank, in] and B [out, rank] trained.
+ * Low-rank adapters (Hu et al., arXiv 2106.09685) with PEFT's names and layout. A frozen layer computes x · W + (alpha
+ * / rank) · (x · Aᵀ) · Bᵀ, with trainable A [rank, in] and B [out, rank].
  */
 export interface LoraConfig {
   readonly rank: number;
   readonly alpha: number;
-  /** Last parts of the names of the layers that get an adapter, as in PEFT: `c_attn`, `q_proj` … */
+  /** Module names to adapt, like PEFT's `target_modules`: `c_attn`, `q_proj` … */
   readonly targets: readonly string[];
 }
 
 export const loraTargets = ({ targets }: LoraConfig, layer: string): boolean =>
   targets.includes(layer.slice(layer.lastIndexOf('.') + 1));
 
-/** The base's parameters, frozen, and the adapters' after them. */
+/** The base's parameters, frozen, followed by the adapters'. */
 export function withLora(base: readonly ParameterSpec[], lora: LoraConfig): readonly ParameterSpec[] {
   const adapters = base.flatMap((spec): readonly ParameterSpec[] => {
     const layer = spec.name.replace(/\.weight$/, '');
     if (spec.role !== 'matrix' || !loraTargets(lora, layer)) return [];
     const [inputs, outputs] = spec.layout === 'out-in' ? spec.shape.toReversed() : spec.shape;
-    // A as PEFT begins it (Kaiming uniform with a = √5 has this deviation), B zero: at first nothing is added.
+    // A has the standard deviation of PEFT's initialization (Kaiming uniform, a = √5). B is zero, so the adapter starts
+    // as a no-op.
     const start = { normal: Math.sqrt(1 / (3 * inputs!)) };
     return [
       { name: loraName(layer, 'A'), shape: [lora.rank, inputs!], initial: start, role: 'matrix', layout: 'out-in' },

@@ -29,8 +29,8 @@ export const mistral: LanguageFamily<MistralConfig> = {
   }),
   readConfig(config) {
     const sizes = readDecoder(config, { keyValueHeads: DEFAULT_KEY_VALUE_HEADS });
-    const said = config.value('sliding_window');
-    const window = said === null ? undefined : config.sizeOr('sliding_window', DEFAULT_WINDOW);
+    const rawWindow = config.value('sliding_window');
+    const window = rawWindow === null ? undefined : config.sizeOr('sliding_window', DEFAULT_WINDOW);
     return {
       architecture: 'mistral',
       ...sizes,
@@ -38,6 +38,6 @@ export const mistral: LanguageFamily<MistralConfig> = {
       notes: config.rest([...DECODER_HARMLESS, 'sliding_window']),
     };
   },
-  // llama.cpp reads Mistral as a Llama; it knows nothing of the window, and the context that is written fits into it.
+  // llama.cpp runs Mistral as Llama, without a sliding window, so the exported context is limited to the window.
   gguf: (config) => decoderGguf(config, 'llama', 'neighbours'),
 };

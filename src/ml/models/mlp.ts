@@ -9,10 +9,10 @@ import type { ForwardPass } from './forward-pass.ts';
  */
 export interface MlpConfig {
   readonly architecture: 'mlp';
-  /** Numbers in one example; an image is laid out flat. */
+  /** Features per example. Images are flattened. */
   readonly inputs: number;
   readonly hidden: readonly number[];
-  /** Classes, or numbers to predict. */
+  /** Number of classes or regression targets. */
   readonly outputs: number;
   readonly task: 'classification' | 'regression';
 }
@@ -48,7 +48,10 @@ function mlpOutputs(pass: ForwardPass, config: MlpConfig, features: Value): Valu
 
 const headOf = ({ hidden }: MlpConfig): string => String(2 * hidden.length);
 
-/** Its `config.json` is our own, as `transformers` has no such model; docs/models.md shows how PyTorch loads the weights. */
+/**
+ * Uses a custom `config.json`, because `transformers` has no such model. docs/models.md shows how to load the weights
+ * in PyTorch.
+ */
 export const mlp: ExampleFamily<MlpConfig> = {
   kind: 'examples',
   title: 'multilayer perceptron',

@@ -2,9 +2,9 @@ import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { foreignModel } from './config-reader.ts';
 
-/** What is often given in the place of a folder in Hugging Face layout, and what to do about it. */
+/** Detects common mistakes in a Hugging Face model folder, and says how to fix them. */
 
-/** @throws HelioError HELIO-3001 when the folder is not there, or has a model in another form */
+/** @throws HelioError HELIO-3001 if the folder is missing or holds a model in another format */
 export function requireModelFolder(folder: string): void {
   const has = (name: string): boolean => existsSync(path.join(folder, name));
   const stat = statSync(folder, { throwIfNoEntry: false });
@@ -12,32 +12,32 @@ export function requireModelFolder(folder: string): void {
     throw foreignModel(
       folder,
       'there is no such folder',
-      'Check its name. A model of the Hugging Face Hub is named OWNER/NAME, and is fetched.',
+      'Check the path. To download a model from the Hugging Face Hub, name it as OWNER/NAME.',
     );
   if (!stat.isDirectory())
     throw foreignModel(folder, 'it is a file', 'Name the folder that holds config.json and model.safetensors.');
   if (!has('config.json') && has('adapter_config.json'))
     throw foreignModel(
       folder,
-      'it holds an adapter alone',
+      'it holds only an adapter',
       `Merge it into its base: ${saved('AutoPeftModelForCausalLM', '.merge_and_unload()')}`,
     );
   const hasWeights = has('model.safetensors') || has('model.safetensors.index.json');
   if (!hasWeights && (has('pytorch_model.bin') || has('pytorch_model.bin.index.json')))
     throw foreignModel(
       folder,
-      'its weights are pickled (pytorch_model.bin), and safetensors are read',
+      'its weights are pickled (pytorch_model.bin), but only safetensors are supported',
       `Convert them: ${saved('AutoModelForCausalLM')}`,
     );
 }
 
-/** @throws HelioError HELIO-3001 when there is no tokenizer, or none in tokenizer.json */
+/** @throws HelioError HELIO-3001 if the folder has no tokenizer.json */
 export function requireTokenizerFile(folder: string): void {
   if (existsSync(path.join(folder, 'tokenizer.json'))) return;
   const other = ['tokenizer.model', 'spiece.model', 'vocab.json', 'vocab.txt'].find((name) =>
     existsSync(path.join(folder, name)),
   );
-  // A model that is saved in Python comes without.
+  // A model's `save_pretrained` does not save its tokenizer.
   if (other === undefined)
     throw foreignModel(
       folder,
@@ -46,10 +46,10 @@ export function requireTokenizerFile(folder: string): void {
     );
   throw foreignModel(
     folder,
-    `its tokenizer is ${other}, and tokenizer.json is read`,
+    `its tokenizer is ${other}, but only tokenizer.json is supported`,
     `Convert it: ${saved('AutoTokenizer')}`,
   );
 }
 
-/** A line of Python that writes again what it loads. */
+/** A line of Python that loads a model or tokenizer and saves it again. */
 const saved = (type: string, then = ''): string => `${type}.from_pretrained("OLD")${then}.save_pretrained("NEW").`;

@@ -6,38 +6,38 @@ import { type ExampleFamily, type GgufLayout, type LanguageFamily, positionsOf }
 import type { ForwardPass } from './forward-pass.ts';
 import { type LoraConfig, withLora } from './lora.ts';
 
-/** Functions on models of any family: each looks the family up in the table and delegates to it. */
+/** The functions of this file dispatch to a config's family in `families.ts`. */
 
 type AnyFamily = (typeof FAMILIES)[keyof typeof FAMILIES];
-/** Models that read token sequences. */
+/** Configs of language models. */
 export type LanguageConfig = AnyFamily extends infer F ? (F extends LanguageFamily<infer C> ? C : never) : never;
-/** Models that read one example of fixed size. */
+/** Configs of models for tables and images. */
 export type ExampleConfig = AnyFamily extends infer F ? (F extends ExampleFamily<infer C> ? C : never) : never;
 export type ModelConfig = LanguageConfig | ExampleConfig;
 
-type Asked = Omit<LanguageFamily<LanguageConfig>, 'kind'> &
+type MergedFamily = Omit<LanguageFamily<LanguageConfig>, 'kind'> &
   Omit<ExampleFamily<ModelConfig>, 'kind'> & { readonly kind: 'language' | 'examples' };
-/** TypeScript cannot tie a config to its family: a config only reaches the family that its `architecture` names. */
-const familyOf = ({ architecture }: ModelConfig): Asked => FAMILIES[architecture] as unknown as Asked;
+/** The cast is safe because a config only reaches the family that its `architecture` names. */
+const familyOf = ({ architecture }: ModelConfig): MergedFamily => FAMILIES[architecture] as unknown as MergedFamily;
 
 export const isLanguage = (config: ModelConfig): config is LanguageConfig => familyOf(config).kind === 'language';
 
-/** What a model is called, as in "a Llama language model". */
+/** Display name, as in "a Llama language model". */
 export const titleOf = (config: ModelConfig): string => familyOf(config).title;
 
 export const loraOf = (config: ModelConfig): LoraConfig | undefined => (isLanguage(config) ? config.lora : undefined);
 
-/** @throws HelioError HELIO-1002 when the sizes do not fit together */
+/** @throws HelioError HELIO-1002 if the sizes are inconsistent */
 export const checkModel = (config: ModelConfig): void => familyOf(config).check(config as never);
 
-/** Every parameter in the model's own order; with LoRA the frozen base, then the adapters. */
+/** All parameters in model order. With LoRA: the frozen base, then the adapters. */
 export function parametersOf(config: ModelConfig): readonly ParameterSpec[] {
   const base = familyOf(config).parameters(config as never);
   const lora = loraOf(config);
   return lora === undefined ? base : withLora(base, lora);
 }
 
-/** Outputs of the forward pass, one row a token or example: logits, or predictions of a regression. */
+/** Builds the forward pass. Returns one row per token or example: logits, or regression predictions. */
 export const outputsOf = (pass: ForwardPass, config: ModelConfig, input: Value): Value =>
   familyOf(config).outputs(pass, config as never, input);
 
@@ -45,7 +45,7 @@ export const outputsOf = (pass: ForwardPass, config: ModelConfig, input: Value):
 export const inputShapeOf = (config: ModelConfig, batch: number): readonly number[] =>
   isLanguage(config) ? [batch, config.contextLength] : familyOf(config).inputShape(config, batch);
 
-/** Weights and biases of the last layer, of a model that reads examples. */
+/** Parameters of the output layer of a table or image model. */
 export function headOf(config: ExampleConfig): readonly ParameterSpec[] {
   const head = familyOf(config).head(config);
   return parametersOf(config).filter(({ name }) => name.startsWith(`${head}.`));
@@ -54,7 +54,7 @@ export function headOf(config: ExampleConfig): readonly ParameterSpec[] {
 export const isRegression = (config: ModelConfig): boolean =>
   config.architecture === 'mlp' && config.task === 'regression';
 
-/** Numbers that one token's keys, or values, take in a layer. */
+/** Size of one token's keys, or values, in one layer. */
 export const keyValueWidth = (config: LanguageConfig): number => familyOf(config).keyValueWidth(config);
 
 /** Layers that get an adapter by default. */
@@ -69,16 +69,16 @@ export const withContext = (config: LanguageConfig, contextLength: number): Lang
   ...(positionsOf(config) === contextLength ? {} : { positions: positionsOf(config) }),
 });
 
-/** Numbers of the tokens that begin and end a text, as `config.json` names them. */
+/** BOS and EOS ids, under their `config.json` keys. */
 export interface TokenIds {
   readonly bos_token_id: number;
   readonly eos_token_id: number;
 }
 
 /**
- * `config.json` as `transformers` reads it: a base's own but for what decides what is computed.
+ * Builds `config.json` for `transformers`. A base's other keys are preserved.
  *
- * @param special of a model that did not begin with a base; a base's special tokens are kept
+ * @param special BOS and EOS ids; a base's own take precedence
  */
 export function huggingFaceConfigOf(config: ModelConfig, special?: TokenIds): Readonly<Record<string, unknown>> {
   const family = familyOf(config);
@@ -87,7 +87,7 @@ export function huggingFaceConfigOf(config: ModelConfig, special?: TokenIds): Re
   return { ...own, ...special, ...config.notes };
 }
 
-/** @throws HelioError HELIO-3001 when the architecture is unknown, or a key can neither be honoured nor left aside */
+/** @throws HelioError HELIO-3001 if the architecture or a key is unsupported */
 export function readModelConfig(config: ConfigReader): ModelConfig {
   const families: readonly AnyFamily[] = Object.values(FAMILIES);
   const family = families.find(({ modelType }) => modelType === config.modelType);

@@ -5,27 +5,27 @@ import { type ExternalWeights, MAX_ONNX_BYTES, toOnnx } from '../engine/onnx.ts'
 import { elementsOf } from '../tensor/parameters.ts';
 import type { LazyArrays, TensorSource } from '../tensor/tensor-source.ts';
 
-/** Where tensors begin: whoever maps the file into memory wants whole pages. */
+/** Tensors are page-aligned so that runtimes can memory-map them. */
 const ALIGNMENT = 4096;
-/** Numbers that are read at a time. */
+/** Elements read at a time. */
 const PIECE_ELEMENTS = 2 ** 24;
 
 /**
- * Writes a graph with its weights: one file, or, where they are more than the format holds, a second one beside it (`FILE.data`), which
- * runtimes load by themselves.
+ * Saves a graph with its weights. Weights above the size limit go to `FILE.data` as ONNX external data, which runtimes
+ * load automatically.
  *
- * @param mostBytes of weights in the first file
+ * @param maxBytes size limit of embedded weights
  */
 export function saveOnnx(
   file: string,
   graph: Graph,
   name: string,
   weights: LazyArrays,
-  mostBytes: number = MAX_ONNX_BYTES,
+  maxBytes: number = MAX_ONNX_BYTES,
 ): void {
   const used = new Map([...weights.sources].filter(([input]) => graph.inputs.some((value) => value.name === input)));
   const bytes = [...used.values()].reduce((sum, source) => sum + 4 * elementsOf(source), 0);
-  if (bytes <= mostBytes) return writeFileAtomic(file, toOnnx(graph, name, undefined, new Map(weights)));
+  if (bytes <= maxBytes) return writeFileAtomic(file, toOnnx(graph, name, undefined, new Map(weights)));
   const external = layOut(`${path.basename(file)}.data`, used);
   writePiecesAtomic(`${file}.data`, piecesOf(used));
   writeFileAtomic(file, toOnnx(graph, name, undefined, undefined, external));

@@ -2,8 +2,8 @@ import type { ParameterArrays } from '../tensor/parameters.ts';
 import type { MlpConfig } from './mlp.ts';
 
 /**
- * A regression is trained on targets around zero. Its last layer, multiplied by their deviation and moved by their mean, predicts in their own
- * units: y = d · (W h + b) + m = (d W) h + (d b + m).
+ * A regression is trained on standardized targets. This folds their standard deviation d and mean m into the last
+ * layer, so that it predicts in the original units: y = d · (W h + b) + m = (d W) h + (d b + m).
  */
 export function inOwnUnits(
   { hidden, outputs }: MlpConfig,

@@ -5,12 +5,12 @@ import { outputsGraph } from '../training/training-graph.ts';
 import { type ExampleConfig, inputShapeOf, parametersOf } from './model.ts';
 
 const MAX_BATCH = 256;
-/** Input values of one batch. The activations of a CNN are many times larger. */
+/** Maximum input values per batch. A CNN's activations are many times larger. */
 const MAX_BATCH_VALUES = 2 ** 18;
 
-/** Runs a model of tables or images forward. It uses the graph that `export --format onnx` writes. */
+/** Inference for table and image models, with the same graph that `export --format onnx` writes. */
 export class Predictor {
-  /** The most examples that one call of {@link run} takes. */
+  /** Examples per forward pass. */
   readonly batch: number;
   readonly inputSize: number;
   readonly #model: ExampleConfig;
@@ -41,7 +41,7 @@ export class Predictor {
 
   /**
    * @param inputs [count, inputSize], standardized as in training
-   * @returns for each example its logits, or its predicted numbers
+   * @returns each example's logits or regression outputs
    */
   async run(inputs: Float32Array | Float64Array): Promise<Float32Array[]> {
     const count = inputs.length / this.inputSize;

@@ -37,15 +37,18 @@ export const qwen2: LanguageFamily<Qwen2Config> = {
     };
   },
   gguf(config) {
-    if (headWidthOf(config) * config.heads !== config.width) throw noGguf('heads of their own width in a Qwen2');
+    if (headWidthOf(config) * config.heads !== config.width) throw noGguf('a Qwen2 model with a custom head_dim');
     return decoderGguf(config, 'qwen2', 'apart');
   },
 };
 
-/** Keys that {@link readQwenWindow} reads; they are saved as the base has them. */
+/** Keys that {@link readQwenWindow} reads. They are saved again unchanged. */
 export const QWEN_WINDOW = ['use_sliding_window', 'sliding_window', 'max_window_layers', 'layer_types'];
 
-/** The window of those layers that have one: `layer_types` names them, or they are all from `max_window_layers` on. */
+/**
+ * The sliding-window size, if any layer uses one: those marked in `layer_types`, or else all from `max_window_layers`
+ * on.
+ */
 export function readQwenWindow(config: ConfigReader, layers: number): number | undefined {
   const window = config.sizeOr('sliding_window', DEFAULT_WINDOW);
   const full = config.number('max_window_layers', DEFAULT_FULL_LAYERS);

@@ -11,7 +11,7 @@ import {
 import type { LanguageFamily } from './family.ts';
 import { QWEN_WINDOW, readQwenWindow } from './qwen2.ts';
 
-/** Qwen3 (arXiv 2505.09388): heads of a width of their own, q and k normalized. In the layout of `Qwen3ForCausalLM`. */
+/** Qwen3 (arXiv 2505.09388): an explicit head dimension and QK normalization, in the layout of `Qwen3ForCausalLM`. */
 export interface Qwen3Config extends DecoderConfig {
   readonly architecture: 'qwen3';
 }
@@ -41,7 +41,7 @@ export const qwen3: LanguageFamily<Qwen3Config> = {
     };
   },
   gguf(config) {
-    if (config.attentionBias !== undefined) throw noGguf('biases in the attention of a Qwen3');
+    if (config.attentionBias !== undefined) throw noGguf('a Qwen3 model with attention biases');
     return decoderGguf(config, 'qwen3', 'apart');
   },
 };

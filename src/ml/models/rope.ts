@@ -2,13 +2,13 @@ import type { Builder, Value } from '../engine/ir.ts';
 import type { ConfigReader } from './config-reader.ts';
 import { float32, type GgufValue, uint32 } from './family.ts';
 
-/** Rotary positions (Su et al., arXiv 2104.09864), and their scaling for contexts longer than in pre-training. */
+/** Scaling of rotary position embeddings (Su et al., arXiv 2104.09864) for contexts longer than in pre-training. */
 export type RopeScaling =
   /** All frequencies divided by `factor` (Chen et al., arXiv 2306.15595). */
   | { readonly kind: 'linear'; readonly factor: number }
-  /** Scales only beyond the original positions, which are never exceeded here: it has no effect. */
+  /** Dynamic NTK scaling. It applies only beyond the original positions, which we never exceed. */
   | { readonly kind: 'dynamic'; readonly factor: number }
-  /** Llama 3.1: low frequencies divided, high ones kept, those between mixed. */
+  /** Llama 3.1: low frequencies are divided by `factor`, high ones are kept, and those in between are interpolated. */
   | {
       readonly kind: 'llama3';
       readonly factor: number;
@@ -16,7 +16,7 @@ export type RopeScaling =
       readonly highFactor: number;
       readonly originalContext: number;
     }
-  /** YaRN (Peng et al., arXiv 2309.00071), with what q and k are multiplied by. */
+  /** YaRN (Peng et al., arXiv 2309.00071). q and k are multiplied by `attentionFactor`. */
   | {
       readonly kind: 'yarn';
       readonly factor: number;
@@ -28,16 +28,16 @@ export type RopeScaling =
     };
 
 export interface Rope {
-  /** Base of the angles. */
+  /** Base of the frequencies. */
   readonly ropeTheta: number;
   readonly ropeScaling?: RopeScaling;
 }
 
-/** Where pairs begin and stop turning, in turns over the original context. */
+/** Bounds of YaRN's interpolation ramp, in rotations over the original context. */
 const [BETA_FAST, BETA_SLOW] = [32, 1];
 const yarnMagnitude = (factor: number, by = 1): number => (factor <= 1 ? 1 : 0.1 * by * Math.log(factor) + 1);
 
-/** Angle a position for each pair of a head, and what cos and sin are multiplied by. */
+/** The angular frequency of each pair in a head, and the factor on cos and sin. */
 function ropeFrequencies({ ropeTheta: theta, ropeScaling: scaling }: Rope, headWidth: number) {
   const plain = Float64Array.from({ length: headWidth / 2 }, (_, i) => theta ** ((-2 * i) / headWidth));
   switch (scaling?.kind) {
@@ -104,7 +104,7 @@ export function readRope(config: ConfigReader, positions: number): Rope {
   const rope = config.inside(key);
   const ropeTheta = positive(rope, 'rope_theta', rope.number('rope_theta', outer));
   rope.expect('partial_rotary_factor', [null, 1]);
-  // `type` is the older name; where both are there, `rope_type` counts.
+  // `type` is the older name; `rope_type` takes precedence.
   const named = ['rope_type', 'type'].find((name) => rope.value(name) !== undefined);
   const kind = named === undefined ? 'default' : rope.text(named, ['default', ...KINDS]);
   const scaling = kind === 'default' ? undefined : readScaling(rope, kind as RopeScaling['kind'], positions, original);
@@ -152,7 +152,7 @@ function readScaling(
   };
 }
 
-/** As every version of transformers reads it. */
+/** RoPE config keys in the form that every version of transformers reads. */
 export function ropeHuggingFaceConfig({ ropeTheta, ropeScaling: s }: Rope): Readonly<Record<string, unknown>> {
   return { rope_theta: ropeTheta, rope_scaling: s === undefined ? null : scalingConfig(s) };
 }
@@ -182,7 +182,7 @@ function scalingConfig(s: RopeScaling): Readonly<Record<string, unknown>> {
   }
 }
 
-/** Its metadata in GGUF; undefined for what llama.cpp does not compute. */
+/** RoPE metadata for GGUF; undefined if llama.cpp does not support the settings. */
 export function ropeGguf(
   rope: Rope,
   headWidth: number,
@@ -205,7 +205,7 @@ export function ropeGguf(
     case 'linear':
       return { metadata: scaled('linear', s.factor) };
     case 'llama3': {
-      // llama.cpp divides each pair's frequency by a number of its own.
+      // llama.cpp takes one divisor per frequency.
       const { frequencies } = ropeFrequencies(rope, headWidth);
       const before = ropeFrequencies({ ropeTheta }, headWidth).frequencies;
       return { metadata: plain, factors: Float32Array.from(frequencies, (f, i) => before[i]! / f) };

@@ -6,9 +6,9 @@ import { writeSafetensors } from '../tensor/safetensors-file.ts';
 import type { TensorSource } from '../tensor/tensor-source.ts';
 import { foreignModel } from './config-reader.ts';
 
-/** Weights in Hugging Face layout: `model.safetensors`, or `model-00001-of-0000N.safetensors` and an index of which tensor is where. */
+/** Hugging Face weight files: `model.safetensors`, or `model-00001-of-0000N.safetensors` shards with an index. */
 
-/** Bytes of one file at most, as `transformers` has it; a tensor that is larger has a file of its own. */
+/** Maximum shard size, as in `transformers`. A larger tensor gets its own shard. */
 export const SHARD_BYTES = 5e9;
 
 const SINGLE = 'model.safetensors';
@@ -17,7 +17,7 @@ const SHARD = /^model-\d{5,}-of-\d{5,}\.safetensors$/;
 
 type Tensors = ReadonlyMap<string, TensorSource>;
 
-/** Writes the files that hold the tensors, the index after them, and removes those that an earlier saving left. */
+/** Writes the shards, then the index, then removes shards left by an earlier save. */
 export function writeShards(folder: string, tensors: Tensors, shardBytes: number): void {
   const shards = cutIntoShards(tensors, shardBytes);
   if (shards.length === 1) {
@@ -40,7 +40,7 @@ export function writeShards(folder: string, tensors: Tensors, shardBytes: number
 const digits = (number: number): string => String(number).padStart(5, '0');
 const bytesOf = (tensor: TensorSource): number => tensor.stored?.byteLength ?? 4 * elementsOf(tensor);
 
-/** Neighbouring tensors, until the next one would make the file too large. */
+/** Fills each shard with consecutive tensors up to the size limit. */
 function cutIntoShards(tensors: Tensors, shardBytes: number): readonly Tensors[] {
   let last = new Map<string, TensorSource>();
   let filled = 0;
@@ -58,13 +58,13 @@ function cutIntoShards(tensors: Tensors, shardBytes: number): readonly Tensors[]
   return shards;
 }
 
-/** What is written over is read no more: the source of a copy may be an open file of the same name. */
+/** Removes stale weight files. Call it last, because the tensors being saved may be read from them. */
 function removeOthers(folder: string, kept: ReadonlySet<string>): void {
   for (const name of readdirSync(folder))
     if ((name === SINGLE || SHARD.test(name)) && !kept.has(name)) rmSync(path.join(folder, name), { force: true });
 }
 
-/** The files of a folder's weights. @throws HelioError HELIO-3001 when its index names what is no file beside it */
+/** Lists a folder's weight files. @throws HelioError HELIO-3001 if the index names a path outside the folder */
 export function weightFiles(folder: string): readonly string[] {
   const index = path.join(folder, INDEX);
   if (!existsSync(index)) return [path.join(folder, SINGLE)];
@@ -80,7 +80,7 @@ export function weightFiles(folder: string): readonly string[] {
   });
 }
 
-/** @throws HelioError HELIO-3001 when it cannot be read */
+/** @throws HelioError HELIO-3001 if the file cannot be read */
 export function readText(file: string): string {
   try {
     return readFileSync(file, 'utf8');

@@ -8,14 +8,14 @@ import type { LanguageConfig, TokenIds } from './model.ts';
 import { requireTokenizerFile } from './model-folder.ts';
 import { readText } from './shards.ts';
 
-/** A tokenizer and its files as they are: they are written again byte for byte. */
+/** A tokenizer with its original files, which are saved again byte for byte. */
 export interface FolderTokenizer {
   readonly tokenizer: Tokenizer;
   readonly tokenizerJson: string;
   readonly beside: FilesBeside;
 }
 
-/** The tokenizer of a folder in Hugging Face layout. @throws HelioError HELIO-3001, HELIO-1004 */
+/** Loads the tokenizer of a Hugging Face model folder. @throws HelioError HELIO-3001, HELIO-1004 */
 export function loadFolderTokenizer(folder: string): FolderTokenizer {
   requireTokenizerFile(folder);
   const file = path.join(folder, 'tokenizer.json');
@@ -24,7 +24,7 @@ export function loadFolderTokenizer(folder: string): FolderTokenizer {
   return { tokenizer: loadTokenizer(tokenizerJson, file, { beside }), tokenizerJson, beside };
 }
 
-/** What lies beside a `tokenizer.json` and belongs to it. */
+/** Reads the companion files of a `tokenizer.json`, such as `tokenizer_config.json`. */
 export function filesBeside(tokenizerFile: string): FilesBeside {
   const places = BESIDE.map((name) => [name, path.join(path.dirname(tokenizerFile), name)] as const);
   return Object.fromEntries(
@@ -34,7 +34,10 @@ export function filesBeside(tokenizerFile: string): FilesBeside {
 
 const json = (value: unknown): string => `${JSON.stringify(value, null, 2)}\n`;
 
-/** Writes what `transformers` needs besides the weights to use a language model: the files that there are, and what is missing. */
+/**
+ * Writes the tokenizer and generation files that `transformers` needs. Existing files are copied and missing ones
+ * generated.
+ */
 export function saveTokenizer(
   folder: string,
   model: LanguageConfig,
@@ -50,13 +53,13 @@ export function saveTokenizer(
     writeFileAtomic(path.join(folder, name), text);
 }
 
-/** The numbers of the tokens that begin and end a text, as `config.json` has them. */
+/** BOS and EOS ids for `config.json`. */
 export function tokenIdsOf({ special, before, endOfTextId, idOf }: Tokenizer): TokenIds {
   const begin = special.bos === undefined ? before[0] : idOf(special.bos);
   return { bos_token_id: begin ?? endOfTextId, eos_token_id: endOfTextId };
 }
 
-/** For a tokenizer of which there is no more than its `tokenizer.json`. */
+/** Generates config files for a tokenizer that has only a `tokenizer.json`. */
 function describe(model: LanguageConfig, { special, before, endOfText, tokenOf }: Tokenizer): Record<string, string> {
   const begin = before[0] === undefined ? endOfText : tokenOf(before[0]);
   const roles = { bos: begin, eos: endOfText, ...special };

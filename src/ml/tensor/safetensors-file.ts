@@ -4,15 +4,13 @@ import { type ByteSource, damaged, openBytes, type Safetensors } from './safeten
 import { layOutSafetensors } from './safetensors-layout.ts';
 import type { TensorSource } from './tensor-source.ts';
 
-/** Safetensors as files on a disk. */
-
-/** Bytes of one read at most: the system takes less than 2 GiB. */
+/** Maximum bytes per read; the system call is limited to 2 GiB. */
 const READ_BYTES = 2 ** 30;
 
 /**
- * Opens a file of any size: its header is read and checked against the file's size, its tensors are not read yet.
+ * Opens a safetensors file of any size. The header is validated now; tensors are read on demand.
  *
- * @throws HelioError HELIO-3001 when it is unreadable, truncated, foreign or holds another type
+ * @throws HelioError HELIO-3001 if the file is unreadable, truncated or malformed
  */
 export function openSafetensors(file: string): Safetensors {
   let descriptor: number;
@@ -43,9 +41,9 @@ export function openSafetensors(file: string): Safetensors {
 }
 
 /**
- * Writes a file whole or not at all, piece by piece.
+ * Streams tensors to a file and replaces it atomically.
  *
- * @throws HelioError HELIO-3002 (no space), HELIO-3003 (no permission), HELIO-3004; and what reading a source throws
+ * @throws HelioError HELIO-3002 (no space), HELIO-3003 (no permission), HELIO-3004, or any error from reading a source
  */
 export function writeSafetensors(
   file: string,

@@ -1,35 +1,36 @@
 import { elementsOf } from './parameters.ts';
 import { inMemory, type TensorSource } from './tensor-source.ts';
 
-/** A tensor that is in memory. */
+/** An in-memory tensor. */
 export interface StoredTensor {
   readonly shape: readonly number[];
   readonly data: Float32Array;
 }
 
-/** Bytes of a piece at most; a whole number of singles. */
+/** Maximum bytes per piece; a multiple of 4. */
 const PIECE_BYTES = 2 ** 26;
 
 /**
- * A safetensors file of float32 tensors (and copied ones of other types) that is written nowhere yet: 8 bytes of header length (little-endian), a JSON header, then the raw
- * tensors. Any part of it can be had without the rest, so that it may be larger than memory.
+ * A virtual safetensors file: 8 bytes of header length (little-endian), a JSON header, then the raw tensors. Tensors
+ * are float32, or copied unchanged in another type. Any byte range can be read on its own, so the file may be larger
+ * than memory.
  */
 export interface SafetensorsLayout {
   readonly length: number;
-  /** A copy of its bytes from `begin` until `end`. */
+  /** Copies bytes [begin, end). */
   subarray(begin: number, end: number): Uint8Array<ArrayBuffer>;
-  /** All of it in order. */
+  /** Streams the whole file. */
   pieces(): Iterable<Uint8Array>;
 }
 
 interface Part {
   readonly begin: number;
   readonly end: number;
-  /** Bytes of the part, counted from its own beginning. */
+  /** Reads a byte range relative to the part's start. */
   read(begin: number, end: number): Uint8Array;
 }
 
-/** @param metadata of strings, by the format's rule */
+/** @param metadata the format allows only string values */
 export function layOutSafetensors(
   tensors: ReadonlyMap<string, TensorSource>,
   metadata: Readonly<Record<string, string>> = { format: 'pt' },
@@ -74,7 +75,7 @@ function encodeHeader(header: Readonly<Record<string, unknown>>): Uint8Array {
   return bytes;
 }
 
-/** The parts that have something between `begin` and `end`, joined. */
+/** Concatenates the bytes [begin, end) from the parts that overlap that range. */
 function cut(parts: readonly Part[], begin: number, end: number): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(Math.max(0, end - begin));
   for (let i = firstEndingAfter(parts, begin); i < parts.length && parts[i]!.begin < end; i++) {
@@ -95,7 +96,7 @@ function firstEndingAfter(parts: readonly Part[], at: number): number {
   return low;
 }
 
-/** Bytes of a tensor, which need not begin or end between two numbers. */
+/** Reads a byte range of a tensor, which need not be aligned to elements. */
 function bytesOf(source: TensorSource, begin: number, end: number): Uint8Array {
   if (source.stored !== undefined) return source.stored.read(begin, end);
   const first = Math.floor(begin / 4);

@@ -4,17 +4,23 @@ import { elementsOf } from './parameters.ts';
 import type { StoredTensor } from './safetensors-layout.ts';
 import type { TensorSource } from './tensor-source.ts';
 
-/** Reading of the safetensors format, wherever its bytes are (`safetensors-layout.ts` writes it, `safetensors-file.ts` has it in files). */
+/**
+ * Reads safetensors from any byte source. `safetensors-layout.ts` writes the format, and `safetensors-file.ts` adds
+ * file I/O.
+ */
 
-/** A file whose header was found to be sound; a tensor's numbers are read when they are asked for. */
+/** A file with a validated header. Tensors are read on demand. */
 export interface Safetensors {
   readonly metadata: Readonly<Record<string, string>>;
   readonly shapes: ReadonlyMap<string, readonly number[]>;
-  /** As the format calls them: F32, BF16, U8 … */
+  /** Safetensors dtype names: F32, BF16, U8 … */
   readonly types: ReadonlyMap<string, string>;
-  /** As float32: halves are widened, doubles rounded. Reading another type throws; listing it does not, as files may hold unused masks. */
+  /**
+   * Float tensors are converted to float32. Other types are listed, because files may hold unused masks, but reading
+   * them throws.
+   */
   readonly tensors: ReadonlyMap<string, TensorSource>;
-  /** A whole tensor. */
+  /** Reads a whole tensor. */
   read(name: string): Float32Array;
   close(): void;
 }
@@ -22,24 +28,24 @@ export interface Safetensors {
 /** The format's own limit on the header. */
 const MAX_HEADER_BYTES = 100_000_000;
 
-/** Numbers of another type that are converted at a time. */
+/** Elements converted to float32 at a time. */
 const WIDEN_ELEMENTS = 2 ** 24;
 
-/** Bytes of a number of each type of the format. */
+/** Element size of each dtype. */
 const BYTES: ReadonlyMap<unknown, number> = new Map([
   ...['F64', 'I64', 'U64', 'C64'].map((type) => [type, 8] as const),
   ...['F32', 'I32', 'U32'].map((type) => [type, 4] as const),
   ...['F16', 'BF16', 'I16', 'U16'].map((type) => [type, 2] as const),
   ...['BOOL', 'U8', 'I8', 'F8_E4M3', 'F8_E5M2', 'F8_E8M0'].map((type) => [type, 1] as const),
 ]);
-/** Types that are read. */
+/** Dtypes that can be read as float32. */
 export const FLOAT_TYPES: readonly string[] = ['F32', 'F16', 'BF16', 'F64'];
 
 /**
- * A file that is in memory; what is read of it is a copy.
+ * Opens an in-memory file. Reads return copies.
  *
  * @param source the file's name, for messages
- * @throws HelioError HELIO-3001 when the file is truncated, foreign or holds another type
+ * @throws HelioError HELIO-3001 if the file is truncated or malformed
  */
 export const readSafetensors = (file: Uint8Array, source: string): Safetensors =>
   openBytes(
@@ -48,7 +54,7 @@ export const readSafetensors = (file: Uint8Array, source: string): Safetensors =
   );
 
 /**
- * Decodes a file of float tensors that is in memory, whole.
+ * Decodes all tensors of an in-memory file.
  *
  * @throws HelioError as {@link readSafetensors}
  */
@@ -61,10 +67,10 @@ export function decodeSafetensors(
   return { tensors, metadata: opened.metadata };
 }
 
-/** Where the bytes of a file are. */
+/** Random access to the bytes of a file. */
 export interface ByteSource {
   readonly length: number;
-  /** A copy. */
+  /** Returns a copy. */
   read(begin: number, end: number): Uint8Array<ArrayBuffer>;
   close(): void;
 }
@@ -77,13 +83,13 @@ interface Entry {
 }
 
 /**
- * Reads and checks the header against the length; tensors are not read yet.
+ * Reads the header and validates it against the file's length.
  *
  * @param source the file's name, for messages
- * @throws HelioError HELIO-3001 when it is truncated, foreign or holds another type
+ * @throws HelioError HELIO-3001 if the file is truncated or malformed
  */
 export function openBytes(bytes: ByteSource, source: string): Safetensors {
-  if (bytes.length < 8) throw damaged(source, `${bytes.length} bytes where the header's length should be`);
+  if (bytes.length < 8) throw damaged(source, `it has ${bytes.length} bytes, too few for a header`);
   const headerBytes = Number(new DataView(bytes.read(0, 8).buffer).getBigUint64(0, true));
   if (headerBytes > MAX_HEADER_BYTES || 8 + headerBytes > bytes.length) {
     throw damaged(source, `its header says ${headerBytes} bytes and the file has ${bytes.length}`);
@@ -106,7 +112,7 @@ export function openBytes(bytes: ByteSource, source: string): Safetensors {
 function tensorAt(bytes: ByteSource, { dtype, shape, begin, end }: Entry, name: string, source: string): TensorSource {
   if (!FLOAT_TYPES.includes(dtype)) {
     const read = (): never => {
-      throw damaged(source, `tensor ${name} has type ${dtype}, and only ${FLOAT_TYPES.join(', ')} are read`);
+      throw damaged(source, `tensor ${name} has type ${dtype}, but only ${FLOAT_TYPES.join(', ')} are supported`);
     };
     const copy = (from: number, to: number): Uint8Array => bytes.read(begin + from, begin + to);
     return { shape, read, stored: { type: dtype, byteLength: end - begin, read: copy } };
@@ -127,7 +133,7 @@ function tensorAt(bytes: ByteSource, { dtype, shape, begin, end }: Entry, name: 
   };
 }
 
-/** Bytes of a number, and how they become float32. */
+/** Element size and decoder of each float dtype other than F32. */
 const OTHER_FLOATS = {
   F16: [2, (buffer: ArrayBuffer) => float16ToFloat32(new Uint16Array(buffer))],
   BF16: [2, (buffer: ArrayBuffer) => bfloat16ToFloat32(new Uint16Array(buffer))],
@@ -143,15 +149,18 @@ function readHeader(json: Uint8Array, body: number, fileBytes: number, source: s
     throw damaged(source, 'its header is not JSON');
   }
   const { __metadata__: metadata = {}, ...rest } = header;
-  if (!isTexts(metadata)) throw damaged(source, 'its metadata are not texts');
+  if (!isTexts(metadata)) throw damaged(source, 'its metadata values are not strings');
   const entries = new Map<string, Entry>();
   for (const [name, entry] of Object.entries(rest)) {
     const { dtype, shape, data_offsets: offsets } = (entry ?? {}) as Readonly<Record<string, unknown>>;
     const width = BYTES.get(dtype);
     if (width === undefined)
-      throw damaged(source, `tensor ${name} has type ${String(dtype)}, and only ${FLOAT_TYPES.join(', ')} are read`);
+      throw damaged(
+        source,
+        `tensor ${name} has type ${String(dtype)}, but only ${FLOAT_TYPES.join(', ')} are supported`,
+      );
     if (!isSizes(shape) || !isSizes(offsets) || offsets.length !== 2)
-      throw damaged(source, `tensor ${name} has no shape or place`);
+      throw damaged(source, `tensor ${name} has no valid shape or data_offsets`);
     const [begin, end] = [body + offsets[0]!, body + offsets[1]!];
     const count = shape.reduce((product, d) => product * d, 1);
     if (end - begin !== width * count)
@@ -168,8 +177,8 @@ function readHeader(json: Uint8Array, body: number, fileBytes: number, source: s
 export const damaged = (source: string, detail: string): HelioError =>
   new HelioError(
     'HELIO-3001',
-    `${source} is not a whole safetensors file: ${detail}.`,
-    'Take an earlier checkpoint, or copy the file again.',
+    `${source} is not a valid safetensors file: ${detail}.`,
+    'Use an earlier checkpoint, or copy the file again.',
   );
 
 const isTexts = (x: unknown): x is Readonly<Record<string, string>> =>

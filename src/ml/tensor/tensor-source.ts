@@ -1,16 +1,16 @@
 import { elementsOf, type ParameterArrays } from './parameters.ts';
 
-/** A float32 tensor, wherever its numbers are: in memory, in a file, or computed when they are asked for. */
+/** A float32 tensor that may be in memory, in a file, or computed on demand. */
 export interface TensorSource {
   readonly shape: readonly number[];
-  /** Its elements from `begin` until `end`, row-major; a view or a copy, not to be changed. */
+  /** Reads elements [begin, end) in row-major order. The result may be a view; do not modify it. */
   read(begin: number, end: number): Float32Array;
-  /** Set for a tensor of a file that is not read as float32, such as integers: it can only be copied. */
+  /** Raw bytes of a stored tensor that is not a float type. Such a tensor can only be copied. */
   readonly stored?: StoredBytes;
 }
 
 export interface StoredBytes {
-  /** As safetensors calls it: I64, BOOL … */
+  /** Safetensors dtype name: I64, BOOL … */
   readonly type: string;
   readonly byteLength: number;
   read(begin: number, end: number): Uint8Array;
@@ -21,14 +21,14 @@ export const inMemory = (shape: readonly number[], data: Float32Array): TensorSo
   read: (begin, end) => data.subarray(begin, end),
 });
 
-/** A tensor that is made when somebody reads it, and let go when another one of the same maker is read. */
+/** Returns a factory of lazily computed tensors. They share a cache that holds only the last one read. */
 export function lazySources(): (shape: readonly number[], make: () => Float32Array) => TensorSource {
   let made: { readonly by: () => Float32Array; readonly data: Float32Array } | undefined;
   return (shape, make) => ({
     shape,
     read(begin, end) {
       if (made?.by !== make) {
-        // The one before is let go first: never two at once.
+        // Release the previous tensor first, to limit peak memory.
         made = undefined;
         made = { by: make, data: make() };
       }
@@ -79,18 +79,18 @@ export class LazyArrays implements ParameterArrays {
   }
 }
 
-/** One of the arrays, in its own shape, without reading it whole where it need not be. */
+/** A source for one array, with the given shape. A lazy array stays lazy. */
 export function sourceOf(arrays: ParameterArrays, name: string, shape: readonly number[]): TensorSource {
   const source = arrays instanceof LazyArrays ? arrays.sources.get(name) : undefined;
   return source === undefined ? inMemory(shape, arrays.get(name)!) : { ...source, shape };
 }
 
-/** All of them, flat where no shape is known. */
+/** Sources for all arrays. Arrays without a known shape are one-dimensional. */
 export const sourcesOf = (arrays: ParameterArrays): Iterable<readonly [string, TensorSource]> =>
   arrays instanceof LazyArrays
     ? arrays.sources
     : [...arrays].map(([name, data]) => [name, inMemory([data.length], data)] as const);
 
-/** The arrays of both; the later one counts where both have a name. */
+/** Merges two sets of arrays; `later` wins on equal names. */
 export const joinArrays = (earlier: ParameterArrays, later: ParameterArrays): LazyArrays =>
   new LazyArrays(new Map([...sourcesOf(earlier), ...sourcesOf(later)]));

@@ -1,9 +1,9 @@
 import { KERNELS_BASE64 } from './adamw-wasm.ts';
 
-/** Numbers that are copied into the kernel's memory at once: they stay in the processor's cache until they are copied back. */
+/** Elements copied into kernel memory at a time; small enough to stay in the CPU cache. */
 const CHUNK = 4096;
 
-/** A parameter, its gradient and its moments: equally long, changed where they lie, but for the gradient. */
+/** Arrays of equal length. The parameter and both moments are updated in place. */
 export interface AdamwArrays {
   readonly parameter: Float32Array;
   readonly gradient: Float32Array;
@@ -11,7 +11,7 @@ export interface AdamwArrays {
   readonly square: Float32Array;
 }
 
-/** The same of SGD; `aside` is what it is pulled towards (FedProx), or what is added to its gradients. */
+/** `anchor` is FedProx's proximal center. `correction` is added to the gradient (SCAFFOLD). */
 export interface SgdArrays {
   readonly parameter: Float32Array;
   readonly gradient: Float32Array;
@@ -27,7 +27,7 @@ interface Kernel {
   readonly places: AdamwArrays;
 }
 
-/** The part of WebAssembly's interface that is needed here. Every runtime has it; TypeScript declares it only with the DOM. */
+/** The subset of the WebAssembly API used here. TypeScript declares it only in the DOM library. */
 declare const WebAssembly: {
   readonly Module: new (bytes: Uint8Array) => object;
   readonly Instance: new (module: object) => { readonly exports: Readonly<Record<string, unknown>> };
@@ -36,9 +36,10 @@ declare const WebAssembly: {
 let shared: Kernel | undefined;
 
 /**
- * AdamW in one pass over memory, where a graph takes thirteen: the same bits as `updateGraph` gives (kernels/adamw.ts).
+ * Fused AdamW (kernels/adamw.ts): one pass over memory instead of the thirteen of `updateGraph`, with bit-identical
+ * results.
  *
- * @param scalars of `updateScalars`
+ * @param scalars from `updateScalars`
  */
 export function updateAdamw(
   arrays: AdamwArrays,
@@ -46,24 +47,25 @@ export function updateAdamw(
   scalars: Readonly<Record<string, number>>,
 ): void {
   shared ??= instantiate();
-  const { adamw, places } = shared;
+  const { adamw, places: buffers } = shared;
   const values = ['fresh1', 'fresh2', 'root', 'floor', 'keep'].map((name) => scalars[name]!);
   const [fresh1, fresh2, ...others] = values as [number, number, ...number[]];
   const { length } = arrays.parameter;
   for (let begin = 0; begin < length; begin += CHUNK) {
     const end = Math.min(length, begin + CHUNK);
     for (const kind of ['parameter', 'gradient', 'mean', 'square'] as const)
-      places[kind].set(arrays[kind].subarray(begin, end));
+      buffers[kind].set(arrays[kind].subarray(begin, end));
     adamw(end - begin, beta1, fresh1, beta2, fresh2, ...others);
     for (const kind of ['parameter', 'mean', 'square'] as const)
-      arrays[kind].set(places[kind].subarray(0, end - begin), begin);
+      arrays[kind].set(buffers[kind].subarray(0, end - begin), begin);
   }
 }
 
 /**
- * SGD in one pass, with the bits of the graph as well. Clients of a federation take many small steps, in which the graph's passes take as long as the gradient.
+ * Fused SGD, bit-identical to `updateGraph`. Federated clients take many small steps, where an unfused update costs as
+ * much as the gradient.
  *
- * @param scalars of `updateScalars`
+ * @param scalars from `updateScalars`
  */
 export function updateSgd(
   arrays: SgdArrays,
@@ -75,27 +77,27 @@ export function updateSgd(
   scalars: Readonly<Record<string, number>>,
 ): void {
   shared ??= instantiate();
-  const { sgd, plainSgd, places } = shared;
+  const { sgd, plainSgd, places: buffers } = shared;
   const aside = arrays.anchor ?? arrays.correction;
   const kind = arrays.anchor !== undefined ? 1 : arrays.correction !== undefined ? 2 : 0;
   const { gradientFactor, rate, keep } = scalars as { gradientFactor: number; rate: number; keep: number };
   const { length } = arrays.parameter;
-  // Without momentum nobody reads what it would be.
+  // With momentum 0 the buffer is never read, so skip it.
   const isPlain = momentum === 0 && aside === undefined;
   for (let begin = 0; begin < length; begin += CHUNK) {
     const end = Math.min(length, begin + CHUNK);
-    places.parameter.set(arrays.parameter.subarray(begin, end));
-    places.gradient.set(arrays.gradient.subarray(begin, end));
+    buffers.parameter.set(arrays.parameter.subarray(begin, end));
+    buffers.gradient.set(arrays.gradient.subarray(begin, end));
     if (isPlain) {
       plainSgd(end - begin, gradientFactor, rate, keep);
-      arrays.parameter.set(places.parameter.subarray(0, end - begin), begin);
+      arrays.parameter.set(buffers.parameter.subarray(0, end - begin), begin);
       continue;
     }
-    places.mean.set(arrays.momentum.subarray(begin, end));
-    if (aside !== undefined) places.square.set(aside.subarray(begin, end));
+    buffers.mean.set(arrays.momentum.subarray(begin, end));
+    if (aside !== undefined) buffers.square.set(aside.subarray(begin, end));
     sgd(end - begin, gradientFactor, rate, keep, momentum, Number(nesterov), kind, proximal);
-    arrays.parameter.set(places.parameter.subarray(0, end - begin), begin);
-    arrays.momentum.set(places.mean.subarray(0, end - begin), begin);
+    arrays.parameter.set(buffers.parameter.subarray(0, end - begin), begin);
+    arrays.momentum.set(buffers.mean.subarray(0, end - begin), begin);
   }
 }
 

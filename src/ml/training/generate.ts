@@ -18,20 +18,17 @@ import { draw, type SamplingOptions } from './sampling.ts';
 
 export interface GenerateOptions extends SamplingOptions {
   readonly prompt: string;
-  /** The prompt is a question to the assistant of a conversation. */
+  /** Format the prompt as a user message with the chat template. */
   readonly chat?: boolean | undefined;
-  /** Tokens to add to the prompt. */
+  /** Maximum number of new tokens. */
   readonly tokens: number;
   readonly seed: number;
   readonly threads: number;
 }
 
-const BLIND = -1e9;
+const MASKED = -1e9;
 
-/**
- * A model that writes token by token. The keys and values of what it has read are kept, so that a token costs one
- * position and not a whole context.
- */
+/** Autoregressive generation with a KV cache, so that each token costs one position instead of the whole context. */
 export class Generator {
   readonly #model: LanguageConfig;
   readonly #weights: Feeds;
@@ -60,15 +57,16 @@ export class Generator {
   }
 
   /**
-   * Continues `ids`, without end. When the context is full, the newer half of it is read anew and it goes on.
+   * Generates tokens after `ids` indefinitely. When the context is full, it keeps the newer half and prefills that
+   * again.
    *
-   * @param ids at least one
+   * @param ids at least one token
    */
   async *continue(ids: readonly number[], options: SamplingOptions, seed: number): AsyncGenerator<number> {
     const { contextLength } = this.#model;
     const random = seededRandom(seed);
     let window = ids.slice(-contextLength);
-    let caches = await this.#read(window.slice(0, -1));
+    let caches = await this.#fillCache(window.slice(0, -1));
     for (;;) {
       const logits = await this.#step(window.at(-1)!, window.length - 1, caches);
       const next = draw(logits, options, random.uniform());
@@ -76,7 +74,7 @@ export class Generator {
       window.push(next);
       if (window.length <= contextLength) continue;
       window = window.slice(-Math.max(1, Math.floor(contextLength / 2)));
-      caches = await this.#read(window.slice(0, -1));
+      caches = await this.#fillCache(window.slice(0, -1));
     }
   }
 
@@ -85,8 +83,8 @@ export class Generator {
     await this.#decode.release();
   }
 
-  /** Keys and values of tokens at the first positions. */
-  async #read(ids: readonly number[]): Promise<Record<string, Tensor>> {
+  /** Prefill: computes the KV cache of `ids`. */
+  async #fillCache(ids: readonly number[]): Promise<Record<string, Tensor>> {
     const tokens = new BigInt64Array(this.#model.contextLength);
     ids.forEach((id, place) => {
       tokens[place] = BigInt(id);
@@ -99,10 +97,10 @@ export class Generator {
     );
   }
 
-  /** Logits after one more token; its keys and values join the caches. */
+  /** Decodes one token: returns the next logits and updates the KV cache. */
   async #step(id: number, position: number, caches: Record<string, Tensor>): Promise<Float32Array> {
     const { contextLength } = this.#model;
-    const visible = new Float32Array(contextLength).fill(BLIND, position + 1);
+    const visible = new Float32Array(contextLength).fill(MASKED, position + 1);
     const results = await this.#decode.run(
       {
         ...this.#weights,
@@ -119,8 +117,8 @@ export class Generator {
 }
 
 /**
- * Continues a prompt piece by piece; stops early at a token that ends a text, or an answer. The pieces together are the text of all tokens
- * together, and each is whole characters.
+ * Streams the continuation of a prompt as text, stopping early at an end-of-text or end-of-turn token. Each piece holds
+ * whole characters, and the pieces concatenate to the decoding of all tokens.
  */
 export async function* generateText(
   generator: Generator,
@@ -142,11 +140,11 @@ export async function* generateText(
   if (rest !== '') yield rest;
 }
 
-const LEAST_ROOM = 64;
+const MIN_CONTEXT = 64;
 
 /**
- * The model with no more context than a prompt and its continuation need: reading a prompt takes as long as reading a whole context. Few sizes, so that what is compiled
- * is the same for most prompts.
+ * Shrinks the model's context to fit the prompt and its continuation, because prefill always costs a full context.
+ * Sizes are powers of two, so most prompts compile to the same graph.
  */
 export function withRoomFor(
   model: LanguageConfig,
@@ -154,11 +152,11 @@ export function withRoomFor(
   options: Pick<GenerateOptions, 'prompt' | 'chat' | 'tokens'>,
 ): LanguageConfig {
   const needed = promptIds(tokenizer, options).length + options.tokens;
-  const room = 2 ** Math.ceil(Math.log2(Math.max(LEAST_ROOM, needed)));
+  const room = 2 ** Math.ceil(Math.log2(Math.max(MIN_CONTEXT, needed)));
   return room < model.contextLength ? withContext(model, room) : model;
 }
 
-/** What a tokenizer puts before a text, and the text; at least one token. */
+/** Encodes a prompt with the tokenizer's prefix tokens. Returns at least one token. */
 export function promptIds(
   tokenizer: Tokenizer,
   { prompt, chat }: Pick<GenerateOptions, 'prompt' | 'chat'>,
@@ -167,7 +165,7 @@ export function promptIds(
   return ids.length > 0 ? ids : [tokenizer.endOfTextId];
 }
 
-/** Which rows of the logits are tokens: a vocabulary may be padded, and have gaps. */
+/** Marks the logits that are real tokens, because a vocabulary may have padding and gaps. */
 const knownTo = (tokenizer: Tokenizer): Uint8Array =>
   Uint8Array.from({ length: tokenizer.vocabularySize }, (_, id) => (tokenizer.tokenOf(id) === undefined ? 0 : 1));
 

@@ -5,12 +5,12 @@ import { keyValueWidth, type LanguageConfig, loraOf, outputsOf, parametersOf } f
 
 export const cacheNames = (layer: number) => ({ key: `key:${layer}`, value: `value:${layer}` });
 
-/** Name of a cache as an output: what goes in under its own name comes out under this one. */
+/** Output name of the updated cache for the input `name`. */
 export const nextCache = (name: string): string => `next:${name}`;
 
 /**
- * Reads a whole prompt at once. Input: `tokens` int64 [1, context]; what stands after the prompt does not matter.
- * Outputs: `next:` keys and values of every layer, [context, key width].
+ * Prefill graph. Input: `tokens` int64 [1, context]; positions after the prompt are padding. Outputs: the `next:` keys
+ * and values of every layer, [context, key width].
  */
 export function prefillGraph(model: LanguageConfig): Graph {
   const graph = new Graph();
@@ -31,9 +31,9 @@ export function prefillGraph(model: LanguageConfig): Graph {
 }
 
 /**
- * One token further. Inputs: `tokens` int64 [1, 1], its `position` int64 [1], `visible` [1, 1, context] (0 for places up
- * to the position, a large negative number after it), keys and values of every layer. Outputs: `logits` [1, vocabulary],
- * and keys and values with this token's own, which may be written where the old ones lie.
+ * Decode graph for one token. Inputs: `tokens` int64 [1, 1], `position` int64 [1], the additive mask `visible` [1, 1,
+ * context], and every layer's KV cache. Outputs: `logits` [1, vocabulary] and the updated caches, which may alias the
+ * inputs.
  */
 export function decodeGraph(model: LanguageConfig): Graph {
   const graph = new Graph();

@@ -2,15 +2,15 @@ import { Graph } from '../engine/graph.ts';
 import type { Builder, Shape, Value } from '../engine/ir.ts';
 import type { ParameterSpec, Role } from '../tensor/parameters.ts';
 
-/** The inner optimizer's settings. Rates are those at the top of the schedule. */
+/** Inner optimizer settings. Learning rates are the schedule's peak values. */
 export type InnerOptimizer =
   | ({ readonly kind: 'adamw' } & AdamSettings & Common)
   | ({
       readonly kind: 'muon';
       readonly momentum: number;
-      /** AdamW's rate, for all parameters but the matrices inside the model, which have `rate`. */
+      /** Learning rate of the AdamW parameters: everything except the hidden matrices, which Muon updates at `rate`. */
       readonly adamRate: number;
-      /** Steps of the iteration that orthogonalizes an update; 3 when left out. */
+      /** Newton–Schulz iterations per update. Default 3. */
       readonly newtonSchulzSteps?: number;
       readonly slowMomentum?: SlowMomentum | undefined;
     } & AdamSettings &
@@ -19,27 +19,30 @@ export type InnerOptimizer =
       readonly kind: 'sgd';
       readonly momentum: number;
       readonly nesterov: boolean;
-      /** Whether a correction is added to each gradient, after clipping (SCAFFOLD): zero until one is given. */
+      /** Add a SCAFFOLD correction to each clipped gradient. The correction starts at zero. */
       readonly corrected?: boolean;
     } & Common);
 
-/** A mean of gradients that outlasts a round, beside Muon's fast one (quasi-hyperbolic, after MT-DAO, arXiv 2510.05361). */
+/**
+ * A second, slow moving average of gradients that spans several rounds, mixed with Muon's momentum (quasi-hyperbolic,
+ * after MT-DAO, arXiv 2510.05361).
+ */
 export interface SlowMomentum {
   readonly halfLifeSteps: number;
-  /** Of what is orthogonalized; the fast one has the rest. */
+  /** Weight of the slow average in the mix that is orthogonalized. */
   readonly share: number;
 }
 
 interface Common {
   readonly rate: number;
   /**
-   * μ of FedProx (Li et al., arXiv 1812.06127, section 3.2): the gradient, after clipping, of μ/2 ‖θ − anchor‖² is added, where
-   * the anchor are the parameters last written from outside. 0 when left out.
+   * μ of FedProx (Li et al., arXiv 1812.06127, section 3.2). The gradient of μ/2 ‖θ − anchor‖² is added after clipping;
+   * the anchor is the last global parameters received. Default 0.
    */
   readonly proximal?: number;
   /**
-   * Decoupled weight decay (Loshchilov and Hutter, arXiv 1711.05101): one number exempts vectors (biases and norms), or
-   * one for each group.
+   * Decoupled weight decay (Loshchilov and Hutter, arXiv 1711.05101). Either one value for all but biases and norms, or
+   * a value per role.
    */
   readonly weightDecay: number | Readonly<Partial<Record<Role, number>>>;
 }
@@ -59,26 +62,27 @@ export function decayOf({ weightDecay }: InnerOptimizer, { role }: ParameterSpec
   return weightDecay[role] ?? 0;
 }
 
-/** What an update reads beside gradient and moments, and never changes; none with most settings. */
+/** The extra read-only input of the update, if any: FedProx's anchor or SCAFFOLD's correction. */
 export function asideOf(optimizer: InnerOptimizer): 'anchor' | 'correction' | undefined {
   if ((optimizer.proximal ?? 0) > 0) return 'anchor';
   return optimizer.kind === 'sgd' && optimizer.corrected === true ? 'correction' : undefined;
 }
 
-/** Moments that a rule keeps, each of the parameter's shape. */
+/** Names of a rule's optimizer state tensors, each shaped like the parameter. */
 export function momentsOf(optimizer: InnerOptimizer, rule: Rule): readonly string[] {
   if (rule === 'adamw') return ['mean', 'square'];
   return optimizer.kind === 'muon' && optimizer.slowMomentum !== undefined ? ['momentum', 'slow'] : ['momentum'];
 }
 
-/** Name of a parameter's moment. */
+/** Key of one optimizer state tensor of a parameter. */
 export const momentName = (parameter: string, moment: string): string => `${parameter}:${moment}`;
 
 /**
- * The scalars that a rule's graph is fed in one step.
+ * Scalar inputs of a rule's update graph for one step.
  *
- * @param factor on the schedule's top rate @param gradientFactor clipping, and what undoes a loss scale
- * @param age updates so far, this one included
+ * @param factor the schedule's multiplier on the peak learning rate
+ * @param gradientFactor clipping factor divided by the loss scale
+ * @param age number of updates including this one, for bias correction
  */
 export function updateScalars(
   optimizer: InnerOptimizer,
@@ -90,7 +94,7 @@ export function updateScalars(
 ): Readonly<Record<string, number>> {
   if (rule === 'adamw' && optimizer.kind !== 'sgd') {
     const [beta1, beta2] = optimizer.betas;
-    // Never quite zero: the update divides by it.
+    // The learning rate is a divisor below, so keep it above zero.
     const rate = Math.max(1e-30, factor * (optimizer.kind === 'muon' ? optimizer.adamRate : optimizer.rate));
     const perRate = (1 - beta1 ** age) / rate;
     const pulled = (optimizer.proximal ?? 0) > 0;
@@ -109,10 +113,10 @@ export function updateScalars(
 }
 
 /**
- * One update as a graph. Inputs: `parameter`, `gradient` and the rule's moments, all of `shape`, and the scalars of
- * {@link updateScalars}. Outputs: `next:parameter` and `next:` moments; each may be written where its input lies.
+ * Builds the graph of one update. Inputs: `parameter`, `gradient` and the rule's state, all of `shape`, and the scalars
+ * of {@link updateScalars}. Outputs: `next:parameter` and the `next:` state, which may alias their inputs.
  *
- * @param shape any for AdamW and SGD, which work by element; [rows, columns] or [matrices, rows, columns] for Muon
+ * @param shape any for the elementwise AdamW and SGD; [rows, columns] or [matrices, rows, columns] for Muon
  */
 export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape, spec: ParameterSpec): Graph {
   const g = new Graph();
@@ -128,8 +132,7 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
     const mean = sum(product(input('mean'), g.scalar(beta1)), product(gradient, scalar('fresh1')));
     const fresh = product(product(gradient, gradient), scalar('fresh2'));
     const square = sum(product(input('square'), g.scalar(beta2)), fresh);
-    // rate · c₁m / (√(c₂v) + ε) with all scalars brought into the denominator, so that each number of the parameter is
-    // touched as few times as possible.
+    // rate · c₁m / (√(c₂v) + ε), with all scalars folded into the denominator to minimize passes over memory.
     const denominator = sum(product(g.one('Sqrt', [square]), scalar('root')), scalar('floor'));
     g.output('next:parameter', g.one('Sub', [product(parameter, scalar('keep')), g.one('Div', [mean, denominator])]));
     g.output('next:mean', mean);
@@ -149,7 +152,10 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
   return g;
 }
 
-/** Moves the slow momentum on, and mixes it with the fast one. @param fast a sum of gradients: 1 − `momentum` times it is a mean, as the slow one is */
+/**
+ * Updates the slow momentum and mixes it with the fast one. @param fast a decayed sum; times 1 − `momentum` it is an
+ * average like the slow one
+ */
 function withSlow(
   g: Graph,
   { halfLifeSteps, share }: SlowMomentum,
@@ -164,7 +170,7 @@ function withSlow(
   return g.one('Add', [times(fast, (1 - share) * (1 - momentum)), times(slow, share)]);
 }
 
-/** The clipped gradient, and with it the pull towards the anchor or the correction. */
+/** The clipped gradient plus the FedProx or SCAFFOLD term. Undefined if there is neither. */
 function shiftedGradient(
   g: Builder,
   optimizer: InnerOptimizer,
@@ -172,17 +178,17 @@ function shiftedGradient(
   parameter: Value,
   scalar: (name: string) => Value,
 ): Value | undefined {
-  const aside = asideOf(optimizer);
-  if (aside === undefined) return undefined;
+  const extra = asideOf(optimizer);
+  if (extra === undefined) return undefined;
   const clipped = g.one('Mul', [input('gradient'), scalar('gradientFactor')]);
-  if (aside === 'correction') return g.one('Add', [clipped, input(aside)]);
-  const pull = g.one('Mul', [g.one('Sub', [parameter, input(aside)]), g.scalar(optimizer.proximal!)]);
+  if (extra === 'correction') return g.one('Add', [clipped, input(extra)]);
+  const pull = g.one('Mul', [g.one('Sub', [parameter, input(extra)]), g.scalar(optimizer.proximal!)]);
   return g.one('Add', [clipped, pull]);
 }
 
 /**
- * Muon (Jordan et al. 2024, kellerjordan.github.io/posts/muon): the nearest semi-orthogonal matrix of the update,
- * scaled by √max(1, out / in). All matrices of a shape are worked on together.
+ * Muon (Jordan et al. 2024, kellerjordan.github.io/posts/muon): the semi-orthogonal matrix nearest to the update,
+ * scaled by √max(1, out / in). Matrices of equal shape are batched.
  */
 function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps: number): Value {
   const { shape } = updates;
@@ -202,17 +208,17 @@ function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps
 
 /** Coefficients of the quintic iteration, from the same source. */
 const [QUINTIC_A, QUINTIC_B, QUINTIC_C] = [3.4445, -4.775, 2.0315] as const;
-/** The source has five; what three cost and save is in docs/design/decisions.md. */
+/** The reference uses five. docs/design/decisions.md has the measurements for three. */
 const NEWTON_SCHULZ_STEPS = 3;
 
-/** From this ratio of sides on the iteration goes by the Gram matrix: its small products then cost less than X's. */
-const LONG = 1.5;
+/** From this aspect ratio on, iterating on the small Gram matrix is cheaper than iterating on X. */
+const MIN_GRAM_ASPECT_RATIO = 1.5;
 
 /**
- * Newton–Schulz: X ← P X with P = aI + bA + cA² and A = XXᵀ drives all singular values of X towards 1. A is the Gram matrix
- * of the shorter side, from the left where X is wide and from the right where it is tall.
+ * Newton–Schulz: X ← P X with P = aI + bA + cA² and A = XXᵀ drives all singular values of X toward 1. A is the Gram
+ * matrix of the shorter side, so a tall X is multiplied from the right.
  *
- * Where X is long, only A is iterated, A ← P A P, and the product of all P multiplies X once, at the end.
+ * For a high aspect ratio, only A is iterated, A ← P A P, and X is multiplied once by the product of all P.
  */
 function orthogonalize(g: Builder, matrices: Value, steps: number): Value {
   const [count, rows, columns] = matrices.shape as readonly [number, number, number];
@@ -230,7 +236,7 @@ function orthogonalize(g: Builder, matrices: Value, steps: number): Value {
     return g.one('Add', [product(gram, inner), aI!]);
   };
   let x = g.one('Div', [matrices, g.one('Reshape', [norm], { shape: [count, 1, 1] })]);
-  if (Math.max(rows, columns) < LONG * side) {
+  if (Math.max(rows, columns) < MIN_GRAM_ASPECT_RATIO * side) {
     for (let i = 0; i < steps; i++) x = apply(polynomial(gramOf(x)), x);
     return x;
   }

@@ -30,44 +30,44 @@ import {
 } from './optimizer.ts';
 import { gradientName, sumName } from './training-graph.ts';
 
-/** Elements that one run of an elementwise update works on: what it needs in between stays in the processor's cache. */
+/** Elements per call of an elementwise update, so that its intermediates stay in the CPU cache. */
 const CHUNK_ELEMENTS = 2 ** 18;
-/** Elements of matrices that Muon works on together. */
+/** Maximum elements in one batch of Muon matrices. */
 const STACK_ELEMENTS = 2 ** 22;
 
-/** Parameters that are updated alike, end to end in one array: by Muon all matrices of a shape, else all of one decay. */
+/** Parameters that share an update rule and weight decay, stored in one flat array. Muon groups also share a shape. */
 interface Group {
   readonly rule: Rule;
   readonly decay: number;
   readonly specs: readonly ParameterSpec[];
-  /** Empty where one of the others is updated without a graph. */
+  /** Empty if a fused kernel updates the group (`adamw` or `sgd`). */
   readonly runs: readonly Run[];
   readonly adamw?: AdamwArrays;
   readonly sgd?: SgdArrays;
 }
 
-/** One call of an update graph: its session, and the tensors it takes by the graph's names. */
+/** One call of an update graph: its session and its input tensors. */
 interface Run {
   readonly session: Session;
   readonly tensors: Record<string, Tensor>;
 }
 
 /**
- * The parameters of a model in training, their gradients and moments.
+ * Holds the parameters, gradients and optimizer state of a model in training.
  *
- * In ordinary memory each kind lies in one array for each group, and is updated where it lies. On a device with memory
- * of its own every parameter is a group, and its tensors are replaced by what an update gives back.
+ * In CPU memory, each group has one flat array of each kind, updated in place. On a device with its own memory, each
+ * parameter is its own group, and updates replace its tensors.
  */
 export class ParameterStore {
   readonly #groups: readonly Group[];
   readonly #optimizer: InnerOptimizer;
   readonly #frozen: Feeds;
-  /** What the gradient graph takes and gives, by its names; on a device replaced with each update. */
+  /** Inputs and outputs of the gradient graph, by name. On a device they are replaced at each update. */
   readonly #parameters = new Map<string, Tensor>();
   readonly #gradients = new Map<string, Tensor>();
   readonly #moments = new Map<string, Tensor>();
-  /** Of FedProx what parameters are pulled towards, of SCAFFOLD what is added to gradients. Empty without them. */
-  readonly #asides = new Map<string, Tensor>();
+  /** FedProx anchors or SCAFFOLD corrections; otherwise empty. */
+  readonly #extraInputs = new Map<string, Tensor>();
   readonly #shared: boolean;
 
   private constructor(
@@ -117,12 +117,12 @@ export class ParameterStore {
     return store;
   }
 
-  /** Parameters, the frozen ones with them, as the gradient graph is fed. */
+  /** All parameters, including frozen ones, as inputs of the gradient graph. */
   get feeds(): Feeds {
     return { ...this.#frozen, ...Object.fromEntries(this.#parameters) };
   }
 
-  /** Gradients of the micro-batches before, as the gradient graph is fed. */
+  /** The gradients accumulated so far, as inputs of the gradient graph. */
   get sums(): Feeds {
     return Object.fromEntries(
       this.#groups.flatMap(({ specs }) =>
@@ -131,7 +131,7 @@ export class ParameterStore {
     );
   }
 
-  /** Where the gradient graph puts gradients: with accumulation, over the sums that it reads. */
+  /** Output buffers of the gradient graph. With accumulation they alias {@link sums}. */
   get gradients(): Feeds {
     return Object.fromEntries(this.#gradients);
   }
@@ -146,7 +146,7 @@ export class ParameterStore {
     }
   }
 
-  /** Gradients that a device gave back instead of the tensors that it was offered. */
+  /** Adopts the gradient tensors that a device returned in place of the output buffers. */
   replaceGradients(results: Feeds): void {
     for (const name of this.#gradients.keys()) this.#gradients.set(name, results[name]!);
     for (const { specs, runs } of this.#groups) {
@@ -154,7 +154,7 @@ export class ParameterStore {
     }
   }
 
-  /** Lets gradients be changed in place, wherever they lie. */
+  /** Applies `change` to each gradient in place, copying from and to the device if necessary. */
   async changeGradients(change: (gradient: Float32Array) => void): Promise<void> {
     const changed: Record<string, Tensor> = {};
     for (const [name, tensor] of this.#gradients) {
@@ -183,7 +183,7 @@ export class ParameterStore {
     }
   }
 
-  /** A copy of parameters or moments as they are now, laid end to end in `packed` in the order of `names`. */
+  /** Copies parameters or optimizer state into `packed`, concatenated in the order of `names`. */
   async read(names: readonly string[], packed: Float32Array): Promise<ParameterArrays> {
     const arrays = new Map<string, Float32Array>();
     let offset = 0;
@@ -196,7 +196,10 @@ export class ParameterStore {
     return arrays;
   }
 
-  /** Overwrites a parameter, but for what is kept of what was there: a share of it, or its difference to what it was. */
+  /**
+   * Overwrites a parameter in CPU memory or on a device. `keep`, which only CPU memory supports, retains a fraction of
+   * the old value or its difference from the given array.
+   */
   write(name: string, data: Float32Array, keep: number | Float32Array = 0): void {
     const tensor = this.#parameters.get(name)!;
     if (!this.#shared) {
@@ -206,7 +209,7 @@ export class ParameterStore {
     mix(tensor.data as Float32Array, data, keep);
   }
 
-  /** As {@link write} for a device, whose own numbers have to be fetched before they can be mixed. */
+  /** Like {@link write}, but also supports `keep` on a device, by downloading the old value. */
   async mix(name: string, data: Float32Array, keep: number | Float32Array): Promise<void> {
     if (this.#shared || keep === 0) return this.write(name, data, keep);
     const own = (await fetchFloats(this.#parameters.get(name)!)).slice();
@@ -214,40 +217,40 @@ export class ParameterStore {
     this.write(name, own);
   }
 
-  /** Overwrites what a parameter is pulled towards; without a proximal term nothing is. */
+  /** Sets a parameter's FedProx anchor. A no-op without a proximal term. */
   anchor(name: string, data: Float32Array): void {
-    this.#setAside('anchor', name, data);
+    this.#setExtraInput('anchor', name, data);
   }
 
-  /** Overwrites what is added to a parameter's gradients, where something is. */
+  /** Sets a parameter's SCAFFOLD correction. A no-op if the optimizer has none. */
   correct(name: string, data: Float32Array): void {
-    this.#setAside('correction', name, data);
+    this.#setExtraInput('correction', name, data);
   }
 
-  #setAside(kind: ReturnType<typeof asideOf>, name: string, data: Float32Array): void {
-    const tensor = this.#asides.get(name);
+  #setExtraInput(kind: ReturnType<typeof asideOf>, name: string, data: Float32Array): void {
+    const tensor = this.#extraInputs.get(name);
     if (tensor === undefined || kind !== asideOf(this.#optimizer)) return;
     if (this.#shared) return (tensor.data as Float32Array).set(data);
     const fresh = floatTensor(data.slice(), tensor.dims);
     this.#groups.find(({ specs }) => specs[0]!.name === name)!.runs[0]!.tensors[kind!] = fresh;
-    this.#asides.set(name, fresh);
+    this.#extraInputs.set(name, fresh);
   }
 
-  /** Moments by `parameter:moment`; in ordinary memory the arrays are the store's own. */
+  /** Optimizer state by `parameter:moment`. In CPU memory the arrays are views, not copies. */
   async moments(): Promise<ParameterArrays> {
     const arrays = new Map<string, Float32Array>();
     for (const [key, tensor] of this.#moments) arrays.set(key, await fetchFloats(tensor));
     return arrays;
   }
 
-  /** Parameters by name; in ordinary memory the arrays are the store's own. */
+  /** Parameters by name. In CPU memory the arrays are views, not copies. */
   async parameters(): Promise<ParameterArrays> {
     const arrays = new Map<string, Float32Array>();
     for (const [name, tensor] of this.#parameters) arrays.set(name, await fetchFloats(tensor));
     return arrays;
   }
 
-  /** Overwrites the moments among `arrays`, as {@link mix} does a parameter. */
+  /** Like {@link mix}, for the optimizer state tensors in `arrays`. */
   async mixMoments(arrays: ParameterArrays, keep: (name: string) => number | Float32Array): Promise<void> {
     for (const [name, tensor] of this.#moments) {
       const data = arrays.get(name);
@@ -291,16 +294,16 @@ export class ParameterStore {
     if (before.location !== 'cpu') before.dispose();
   }
 
-  /** Memory for a group, and the views of it that graphs work on. */
+  /** Allocates a group's flat arrays and the views that the graphs use. */
   #allocate({ rule, decay, specs, shapes }: GroupPlan, compiled: ReadonlyMap<string, Session>): Group {
     const sizes = shapes.map((shape) => elementsOf({ shape }));
     const total = sizes.reduce((sum, size) => sum + size, 0);
-    const aside = asideOf(this.#optimizer);
+    const extra = asideOf(this.#optimizer);
     const kinds = [
       'parameter',
       'gradient',
       ...momentsOf(this.#optimizer, rule),
-      ...(aside === undefined ? [] : [aside]),
+      ...(extra === undefined ? [] : [extra]),
     ];
     const arrays = new Map(kinds.map((kind) => [kind, new Float32Array(total)]));
     let offset = 0;
@@ -310,7 +313,7 @@ export class ParameterStore {
         const tensor = floatTensor(arrays.get(kind)!.subarray(offset, end), spec.shape);
         if (kind === 'parameter') this.#parameters.set(spec.name, tensor);
         else if (kind === 'gradient') this.#gradients.set(gradientName(spec.name), tensor);
-        else if (kind === aside) this.#asides.set(spec.name, tensor);
+        else if (kind === extra) this.#extraInputs.set(spec.name, tensor);
         else this.#moments.set(momentName(spec.name, kind), tensor);
       }
       offset = end;
@@ -330,7 +333,10 @@ export class ParameterStore {
   }
 }
 
-/** Gradients and moments are allocated, but a trainer that only evaluates never writes them. */
+/**
+ * Gradients and optimizer state count as allocated but not resident, because a trainer that only evaluates never writes
+ * them.
+ */
 export function storeMemoryNeed(optimizer: InnerOptimizer, specs: readonly ParameterSpec[]): MemoryNeed {
   const parameters = countParameters(specs);
   const allocated = trainable(specs).reduce(
@@ -340,13 +346,13 @@ export function storeMemoryNeed(optimizer: InnerOptimizer, specs: readonly Param
   return { task: 'The model', parameters, residentBytes: 4 * parameters, allocatedBytes: 4 * allocated };
 }
 
-/** In ordinary memory AdamW and SGD have loops of their own; with FedProx's pull AdamW is a graph. */
+/** In CPU memory, SGD and AdamW use fused kernels. AdamW with FedProx uses a graph. */
 const updatesWithoutGraph = (optimizer: InnerOptimizer, rule: Rule, sharedMemory: boolean): boolean =>
   sharedMemory && (rule === 'sgd' || (rule === 'adamw' && (optimizer.proximal ?? 0) === 0));
 
 function mix(own: Float32Array, data: Float32Array, keep: number | Float32Array): void {
   if (keep === 0) own.set(data);
-  // Where it did not move, exactly the new.
+  // This order gives exactly `data` for elements that have not changed.
   else if (typeof keep !== 'number') for (let i = 0; i < own.length; i++) own[i] = data[i]! + (own[i]! - keep[i]!);
   else for (let i = 0; i < own.length; i++) own[i] = keep * own[i]! + (1 - keep) * data[i]!;
 }
@@ -355,7 +361,7 @@ interface GroupPlan {
   readonly rule: Rule;
   readonly decay: number;
   readonly specs: readonly ParameterSpec[];
-  /** Shapes of the graphs that run over the group's memory, one after the other. */
+  /** Shapes of the consecutive slices that the update graph runs on. */
   readonly shapes: readonly (readonly number[])[];
 }
 
@@ -380,7 +386,7 @@ function planGroups(optimizer: InnerOptimizer, specs: readonly ParameterSpec[], 
   });
 }
 
-/** Equal chunks, the last one as short as what is left. */
+/** Shapes of equal chunks; the last may be shorter. */
 function chunks(elements: number): readonly (readonly number[])[] {
   if (elements <= CHUNK_ELEMENTS) return [[elements]];
   const whole = Math.floor(elements / CHUNK_ELEMENTS);
@@ -389,8 +395,8 @@ function chunks(elements: number): readonly (readonly number[])[] {
   return rest === 0 ? full : [...full, [rest]];
 }
 
-/** Stacks of as many matrices as Muon may work on together. */
+/** Shapes of the batches of matrices for Muon. */
 function stacks(shape: readonly number[], count: number): readonly (readonly number[])[] {
-  const most = Math.max(1, Math.floor(STACK_ELEMENTS / elementsOf({ shape })));
-  return Array.from({ length: Math.ceil(count / most) }, (_, i) => [Math.min(most, count - i * most), ...shape]);
+  const max = Math.max(1, Math.floor(STACK_ELEMENTS / elementsOf({ shape })));
+  return Array.from({ length: Math.ceil(count / max) }, (_, i) => [Math.min(max, count - i * max), ...shape]);
 }

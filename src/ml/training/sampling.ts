@@ -1,23 +1,23 @@
-/** How the next token is drawn from a model's logits. */
+/** Options for sampling the next token. */
 export interface SamplingOptions {
-  /** 0 always takes the likeliest token. */
+  /** 0 is greedy decoding. */
   readonly temperature: number;
-  /** Only the so many likeliest tokens are drawn from; left out, all. */
+  /** Sample only from the k most likely tokens. Default: all. */
   readonly topK?: number;
   /**
-   * Only the fewest likeliest tokens whose probabilities reach this sum are drawn from (nucleus sampling, Holtzman et
-   * al., arXiv 1904.09751); left out or 1, all.
+   * Sample only from the smallest set of tokens with this total probability (nucleus sampling, Holtzman et al., arXiv
+   * 1904.09751). Default 1.
    */
   readonly topP?: number;
-  /** By index, 0 for what is never drawn; what lies beyond is never drawn either. Left out, everything may be. */
+  /** Mask by token id. Ids marked 0 or beyond its length are never sampled. Default: no mask. */
   readonly known?: Uint8Array;
 }
 
 /**
- * Draws an index from softmax(logits / temperature), cut to the likeliest by top-k first and top-p after.
+ * Samples an index from softmax(logits / temperature), applying top-k and then top-p.
  *
- * Vocabularies have tens of thousands of tokens, and this is done for each token that is written: so it goes over them a few times, and puts in
- * order only those about which it is not clear whether they are left out.
+ * This runs once per generated token over a large vocabulary, so it buckets the logits and sorts only the bucket at the
+ * cutoff.
  *
  * @param u uniform in [0, 1)
  */
@@ -27,31 +27,34 @@ export function draw(logits: Float32Array, { temperature, topK, topP = 1, known 
   for (let i = 0; i < count; i++)
     if ((known === undefined || known[i] !== 0) && (best === -1 || logits[i]! > logits[best]!)) best = i;
   if (temperature === 0) return best;
-  const weighed = weigh(logits, count, known, logits[best]!, temperature);
-  let kept = everything(weighed);
-  if (topK !== undefined && topK < count) kept = cut(weighed, kept, (number) => number >= topK);
+  const histogram = weigh(logits, count, known, logits[best]!, temperature);
+  let kept = everything(histogram);
+  if (topK !== undefined && topK < count) kept = cut(histogram, kept, (number) => number >= topK);
   if (topP < 1) {
     const enough = topP * kept.sum;
-    kept = cut(weighed, kept, (_, sum) => sum >= enough);
+    kept = cut(histogram, kept, (_, sum) => sum >= enough);
   }
-  return pick(weighed, kept, u * kept.sum) ?? best;
+  return pick(histogram, kept, u * kept.sum) ?? best;
 }
 
-/** Weights e⁻ˣ by index, x = (highest − logit) / temperature, and what is known of them by bucket: x from k / FINE to (k + 1) / FINE is in bucket k. */
-interface Weighed {
+/**
+ * Unnormalized probabilities e⁻ˣ with x = (highest − logit) / temperature, and their histogram. Bucket k holds x from k
+ * / FINE to (k + 1) / FINE.
+ */
+interface Histogram {
   readonly weights: Float64Array;
-  /** One more than the bucket of each index; 0 of what is never drawn. */
+  /** Each index's bucket plus 1, or 0 if it is excluded. */
   readonly places: Uint16Array;
   readonly counts: Uint32Array;
   readonly sums: Float64Array;
 }
 
-/** Buckets of one unit of x. */
+/** Buckets per unit of x. */
 const FINE = 64;
-/** A weight of e⁻⁴⁸ is lost in the rounding of a sum in which one is 1, also 2¹⁷ of them. */
-const FARTHEST = 48;
-const BUCKETS = FARTHEST * FINE;
-/** e⁻ˣ at the beginning of each bucket. */
+/** Weights below e⁻⁴⁸ are dropped: even 2¹⁷ of them vanish in the rounding of a sum that includes 1. */
+const MAX_X = 48;
+const BUCKETS = MAX_X * FINE;
+/** e⁻ˣ at the start of each bucket. */
 const EXPONENTIALS = Float64Array.from({ length: BUCKETS }, (_, k) => Math.exp(-k / FINE));
 
 function weigh(
@@ -60,7 +63,7 @@ function weigh(
   known: Uint8Array | undefined,
   highest: number,
   temperature: number,
-): Weighed {
+): Histogram {
   const weights = new Float64Array(count);
   const places = new Uint16Array(count);
   const inverse = FINE / temperature;
@@ -70,7 +73,8 @@ function weigh(
     const x = (highest - logits[i]!) * inverse;
     if (!(x < BUCKETS) || (known !== undefined && known[i] === 0)) continue;
     const k = x | 0;
-    // What is left is below 1/64: four terms of the series are exact to 10⁻¹¹, far beyond the logits, in a fifth of the time of Math.exp.
+    // The remainder is below 1/64, so a fourth-order Taylor series is accurate to 10⁻¹¹ and five times faster than
+    // Math.exp.
     const r = (k - x) / FINE;
     const weight = EXPONENTIALS[k]! * (1 + r * (1 + r * (1 / 2 + r * (1 / 6 + r / 24))));
     weights[i] = weight;
@@ -81,44 +85,47 @@ function weigh(
   return { weights, places, counts, sums };
 }
 
-/** What may be drawn: all in the buckets before one, and of that one some, the likeliest first. */
-interface Kept {
+/** The candidates: all indices in buckets before `bucket`, plus `ofBucket` from that bucket, most likely first. */
+interface Candidates {
   readonly bucket: number;
   readonly ofBucket: readonly number[];
-  /** Of the weights. */
+  /** Total weight of the candidates. */
   readonly sum: number;
 }
 
-function everything({ sums }: Weighed): Kept {
+function everything({ sums }: Histogram): Candidates {
   let sum = 0;
   for (let k = 0; k < BUCKETS; k++) sum += sums[k]!;
   return { bucket: BUCKETS, ofBucket: [], sum };
 }
 
-/** The fewest likeliest whose number, or sum, is enough; one at least. Of equally likely ones those of smaller indices. */
-function cut(weighed: Weighed, kept: Kept, isEnough: (number: number, sum: number) => boolean): Kept {
-  const { weights, counts, sums } = weighed;
+/**
+ * Keeps the smallest set of most likely candidates that satisfies `isEnough`, and at least one. Ties go to the lower
+ * index.
+ */
+function cut(histogram: Histogram, kept: Candidates, isEnough: (number: number, sum: number) => boolean): Candidates {
+  const { weights, counts, sums } = histogram;
   let [number, sum, bucket] = [0, 0, 0];
   while (bucket < kept.bucket && !isEnough(number + counts[bucket]!, sum + sums[bucket]!)) {
     number += counts[bucket]!;
     sum += sums[bucket++]!;
   }
   if (bucket === BUCKETS) return kept;
-  const members = bucket === kept.bucket ? kept.ofBucket : membersOf(weighed, bucket);
+  const members = bucket === kept.bucket ? kept.ofBucket : membersOf(histogram, bucket);
   let some = 0;
   while (some < members.length && (number + some === 0 || !isEnough(number + some, sum)))
     sum += weights[members[some++]!]!;
   return { bucket, ofBucket: members.slice(0, some), sum };
 }
 
-function membersOf({ weights, places }: Weighed, bucket: number): readonly number[] {
+function membersOf({ weights, places }: Histogram, bucket: number): readonly number[] {
   const members: number[] = [];
   for (let i = 0; i < places.length; i++) if (places[i] === bucket + 1) members.push(i);
   return members.sort((a, b) => weights[b]! - weights[a]! || a - b);
 }
 
-/** The place at which the running sum of weights passes a target; undefined where no logit is a number. */
-function pick({ weights, places }: Weighed, { bucket, ofBucket }: Kept, target: number): number | undefined {
+/** The index at which the cumulative weight exceeds `target`. Undefined if every logit is NaN. */
+function pick({ weights, places }: Histogram, { bucket, ofBucket }: Candidates, target: number): number | undefined {
   let sum = 0;
   let last: number | undefined;
   for (let i = 0; i < weights.length; i++) {

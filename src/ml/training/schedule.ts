@@ -1,23 +1,27 @@
 /**
- * Learning-rate schedules. All warm up linearly; then
- * `cosine` falls along half a cosine (Loshchilov and Hutter, arXiv 1608.03983, without restarts), `constant` stays,
- * `wsd` stays and falls linearly over the last `decayShare` of the steps (warm-up-stable-decay, Hu et al., arXiv
- * 2404.06395, section 4), and `inverse-time` stays until `holdSteps` and falls as 1 / step from there on, whenever the run ends (Robbins and Monro 1951).
+ * Learning-rate schedules. All start with a linear warm-up.
+ *
+ * - `cosine`: cosine decay without restarts (Loshchilov and Hutter, arXiv 1608.03983).
+ * - `constant`: no decay.
+ * - `wsd`: constant, then linear decay over the last `decayShare` of the steps (warmup-stable-decay, Hu et al., arXiv
+ * 2404.06395, section 4).
+ * - `inverse-time`: constant until `holdSteps`, then proportional to 1 / step, independent of the run's length (Robbins
+ * and Monro 1951).
  */
 export interface Schedule {
   readonly shape?: 'cosine' | 'constant' | 'wsd' | 'inverse-time';
   readonly warmUpSteps: number;
-  /** The step at which the floor is reached; beyond it the rate stays there. */
+  /** The step at which the learning rate reaches its final value. */
   readonly totalSteps: number;
-  /** Floor as a share of the top rate. */
+  /** Final learning rate as a fraction of the peak. */
   readonly finalShare: number;
-  /** For `wsd`: share of the steps over which the rate falls. */
+  /** For `wsd`: fraction of the steps spent decaying. */
   readonly decayShare?: number;
-  /** For `inverse-time`: the step from which on the rate falls. */
+  /** For `inverse-time`: the step at which decay starts. */
   readonly holdSteps?: number;
 }
 
-/** Factor on the top rate for `step`, counted from 1. */
+/** Multiplier on the peak learning rate at `step`, counted from 1. */
 export function scheduleFactor(schedule: Schedule, step: number): number {
   const { shape = 'cosine', warmUpSteps, totalSteps, finalShare, decayShare = 0.2, holdSteps = 150 } = schedule;
   if (step <= warmUpSteps) return step / warmUpSteps;
@@ -38,7 +42,7 @@ export function scheduleFactor(schedule: Schedule, step: number): number {
   }
 }
 
-/** Sum of the factors of the steps after `from`, up to `to`. */
+/** Sum of the multipliers of steps `from` + 1 to `to`. */
 export function summedFactors(schedule: Schedule, from: number, to: number): number {
   let sum = 0;
   for (let step = from + 1; step <= to; step++) sum += scheduleFactor(schedule, step);

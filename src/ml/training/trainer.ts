@@ -35,83 +35,82 @@ export interface TrainerOptions {
   readonly batchSize: number;
   readonly clipNorm: number;
   readonly threads: number;
-  /** Micro-batches that {@link Trainer.step} is given; their gradients are added up. Default 1. */
+  /** Micro-batches per {@link Trainer.step}, for gradient accumulation. Default 1. */
   readonly microBatches?: number;
-  /** Default float32. With float16 the loss is scaled so that small gradients survive (arXiv 1710.03740). */
+  /** Default float32. Float16 uses dynamic loss scaling (arXiv 1710.03740). */
   readonly precision?: FloatType;
-  /** Compute activations again in the backward pass instead of keeping them. Default false. */
+  /** Activation checkpointing. Default false. */
   readonly recompute?: boolean;
   readonly dropout?: number;
   readonly labelSmoothing?: number;
   /** Seed of dropout masks. */
   readonly seed?: number;
-  /** Where ONNX Runtime's own profile of the gradient graph goes. */
+  /** File prefix for ONNX Runtime's profile of the gradient graph. */
   readonly profile?: string;
-  /** Differential privacy of each example: steps are taken on clipped gradients with noise. */
+  /** Enables DP-SGD: per-example clipping and noise. */
   readonly privacy?: NoisyGradients;
 }
 
 /** DP-SGD (Abadi et al., arXiv 1607.00133, algorithm 1). */
 export interface NoisyGradients {
-  /** C: the largest length of an example's own gradient. */
+  /** C: the per-example clipping norm. */
   readonly clip: number;
-  /** Rows of a batch. Steps have as many batches as their examples need. */
+  /** Rows per physical batch. A step uses as many batches as its Poisson sample needs. */
   readonly rows: number;
-  /** Examples that a step has in the mean: what the noisy sum is divided by, as how many there were is no one's business. */
+  /** Expected examples per step. The noisy sum is divided by this, because the actual count is private. */
   readonly expected: number;
-  /** Adds noise to a part of the summed gradients, in place. */
+  /** Adds noise to one summed gradient tensor, in place. */
   addNoise(gradient: Float32Array): void;
 }
 
 export interface StepResult {
-  /** Mean loss (nats a token or example, squared error in a regression) before the step's update. */
+  /** Mean loss before the update: nats per token or example, or squared error for a regression. */
   readonly loss: number;
   /** Global gradient norm before clipping. */
   readonly gradNorm: number;
-  /** Tokens or examples that counted; 0 in a skipped step. */
+  /** Tokens or examples that contributed to the loss; 0 in a skipped step. */
   readonly tokens: number;
-  /** The gradient was not finite, so parameters and moments were left as they were. */
+  /** The gradient was not finite, so parameters and optimizer state are unchanged. */
   readonly skipped: boolean;
 }
 
 export interface Evaluation {
   readonly lossSum: number;
-  /** Tokens or examples that counted. */
+  /** Tokens or examples that contributed to the loss. */
   readonly tokens: number;
-  /** Of a classifier: how many were right. */
+  /** Number of correct predictions, for a classifier. */
   readonly correct?: number;
 }
 
-/** What stays of its own parameters when others are written: a share α of them, or how far they moved from where they were. */
+/** What a trainer keeps when it receives global parameters: a fraction α of its own, or its progress since `from`. */
 export type KeptParameters =
   | { readonly kind: 'share'; readonly share: number }
   | { readonly kind: 'moved'; readonly from: ParameterArrays };
 
-/** All that a trainer needs to go on as if it had never stopped. */
+/** Everything needed to resume training exactly. */
 export interface TrainerState {
-  /** Place in the schedule and in the data. */
+  /** Position in the learning-rate schedule and the data. */
   readonly step: number;
-  /** Updates that the moments have seen. */
+  /** Optimizer updates so far, for bias correction. */
   readonly age: number;
-  /** Power of two that the loss is multiplied by in float16, and good steps since it last changed. */
+  /** The float16 loss scale, a power of two, and the successful steps since the last overflow. */
   readonly lossScale: number;
   readonly goodSteps: number;
   readonly parameters: ParameterArrays;
-  /** Moments by `parameter:moment`. */
+  /** Optimizer state by `parameter:moment`. */
   readonly moments: ParameterArrays;
 }
 
-/** Steps in a row whose gradient is not finite, after which training has diverged. */
+/** Consecutive non-finite steps after which training counts as diverged. */
 const MAX_SKIPPED = 10;
 const FIRST_LOSS_SCALE = 2 ** 15;
 const MAX_LOSS_SCALE = 2 ** 24;
-/** Good steps after which the loss scale is doubled. */
+/** Successful steps after which the loss scale doubles. */
 const GROWTH_STEPS = 200;
 
 /**
- * One model in training on one machine. Each step is two graphs: one for loss and gradients, and after a look at their
- * norm one that updates the parameters where they lie. Calls are carried out one after the other, so what is read or
- * written between steps is of one moment.
+ * Trains one model on one machine. A step runs the loss and gradient graph, clips by the global norm, and updates the
+ * parameters in place. Calls are serialized, so reads and writes happen at step boundaries.
  */
 export class Trainer {
   readonly specs: readonly ParameterSpec[];
@@ -127,7 +126,7 @@ export class Trainer {
   #skippedInARow = 0;
   #seed: number;
   #tail: Promise<unknown> = Promise.resolve();
-  /** The newest parameters that came from outside: what `evaluate` measures. Empty until some did. */
+  /** The latest global parameters, which `evaluate` uses. Empty until the first `write`. */
   #global = new Map<string, Tensor>();
 
   private constructor(
@@ -148,8 +147,8 @@ export class Trainer {
   }
 
   /**
-   * @param parameters every parameter of the model; the trainer copies what it changes
-   * @throws HelioError HELIO-2001 when the runtime refuses the graphs, HELIO-2003 when the model cannot fit in memory
+   * @param parameters all parameters of the model; the trainable ones are copied
+   * @throws HelioError HELIO-2001 if the runtime rejects a graph, HELIO-2003 if the model cannot fit in memory
    */
   static async create(options: TrainerOptions, parameters: ParameterArrays): Promise<Trainer> {
     const { runtime, model, batchSize, threads, microBatches = 1, profile } = options;
@@ -177,36 +176,35 @@ export class Trainer {
     return new Trainer(options, gradients, sites, evaluation, store);
   }
 
-  /** Place in the schedule and in the data: steps taken or skipped. */
+  /** Position in the schedule and the data: steps taken or skipped. */
   get steps(): number {
     return this.#step;
   }
 
-  /** Goes on from another place in schedule and data. */
+  /** Sets the position in the schedule and the data. */
   moveTo(step: number): void {
     this.#step = step;
   }
 
-  /** Draws dropout masks as another island does. */
+  /** Sets the dropout seed, for example to replay another island's steps. */
   reseed(seed: number): void {
     this.#seed = seed;
   }
 
-  /** Moves ahead in schedule and data to where the run is; never back. */
+  /** Advances the position in the schedule and the data to `step`. Never moves back. */
   skipTo(step: number): void {
     this.#step = Math.max(this.#step, step);
   }
 
   /**
-   * Takes one optimizer step on one batch, or on as many micro-batches as the trainer was made for. A step whose
-   * gradient is not finite is skipped and says so.
+   * Takes one optimizer step on `microBatches` batches. A step with a non-finite gradient is skipped.
    *
-   * @throws HelioError HELIO-2002 when too many in a row were
+   * @throws HelioError HELIO-2002 after too many consecutive skipped steps
    */
   step(...batches: readonly Batch[]): Promise<StepResult> {
     const { privacy } = this.#options;
-    if (privacy !== undefined) return this.#inTurn(() => this.#noisyStep(batches, privacy));
-    return this.#inTurn(async () => {
+    if (privacy !== undefined) return this.#serialized(() => this.#noisyStep(batches, privacy));
+    return this.#serialized(async () => {
       const tokens = batches.reduce((sum, batch) => sum + batch.count, 0);
       const { loss, squares } = await this.#accumulate(batches, Math.max(1, tokens));
       const gradNorm = Math.sqrt(squares) / this.#lossScale;
@@ -222,25 +220,27 @@ export class Trainer {
   }
 
   /**
-   * A copy of parameters at a step boundary.
+   * Copies parameters at a step boundary.
    *
-   * @param names in the order in which they are laid end to end
-   * @param packed where to put them; of their elements' number. With it, names may be those of moments too
+   * @param names the tensors to concatenate, in order
+   * @param packed output buffer of their total size; required if `names` includes optimizer state
    */
   read(names: readonly string[], packed?: Float32Array): Promise<ParameterArrays> {
     const sizes = new Map(this.specs.map((spec) => [spec.name, spec.shape.reduce((a, b) => a * b, 1)]));
     const target = packed ?? new Float32Array(names.reduce((sum, name) => sum + sizes.get(name)!, 0));
-    return this.#inTurn(() => this.#store.read(names, target));
+    return this.#serialized(() => this.#store.read(names, target));
   }
 
   /**
-   * Takes parameters from outside as the newest global ones. The arrays are kept, and are not to be changed. Moments among them are taken alike.
+   * Applies new global parameters, and any optimizer state among them. The trainer keeps the arrays, so do not modify
+   * them.
    *
-   * @param kept a share α of the trainer's own (Streaming DiLoCo, section 2.2), 0 replaces; or how far it moved from there
+   * @param kept a fraction α of the local parameters (Streaming DiLoCo, section 2.2), or the local progress since a
+   * snapshot; default none
    */
   write(parameters: ParameterArrays, kept: KeptParameters = { kind: 'share', share: 0 }): Promise<void> {
     const keptOf = (name: string) => (kept.kind === 'share' ? kept.share : kept.from.get(name)!);
-    return this.#inTurn(async () => {
+    return this.#serialized(async () => {
       for (const { name, shape } of this.specs) {
         const data = parameters.get(name);
         if (data === undefined) continue;
@@ -252,16 +252,16 @@ export class Trainer {
     });
   }
 
-  /** What is added to the gradients of these parameters from now on, after clipping: for SGD that is made for it. */
+  /** Sets the SCAFFOLD corrections that are added to the clipped gradients. Requires SGD with `corrected`. */
   correct(corrections: ParameterArrays): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#serialized(async () => {
       for (const [name, data] of corrections) this.#store.correct(name, data);
     });
   }
 
-  /** Summed loss on held-out batches, of the parameters that were last written, or of its own where none were. */
+  /** Summed loss on held-out batches. Uses the last global parameters, or the local ones before the first `write`. */
   evaluate(batches: Iterable<Batch> | AsyncIterable<Batch>): Promise<Evaluation> {
-    return this.#inTurn(async () => {
+    return this.#serialized(async () => {
       let [lossSum, tokens, correct] = [0, 0, 0];
       let classifier = false;
       for await (const batch of batches) {
@@ -277,18 +277,21 @@ export class Trainer {
     });
   }
 
-  /** The parameters that {@link evaluate} measures, the trained ones. In ordinary memory they may be the trainer's own: use them before the next step. */
+  /**
+   * The trainable parameters that {@link evaluate} uses. In CPU memory they may be views: use them before the next
+   * step.
+   */
   measured(): Promise<ParameterArrays> {
-    return this.#inTurn(async () => {
+    return this.#serialized(async () => {
       const own = await this.#store.parameters();
       const global = [...this.#global].map(([name, { data }]) => [name, data as Float32Array] as const);
       return new Map([...own, ...global]);
     });
   }
 
-  /** Everything of this moment. In ordinary memory the arrays are the trainer's own: use them before the next step. */
+  /** The current state. In CPU memory the arrays are views: use them before the next step. */
   save(): Promise<TrainerState> {
-    return this.#inTurn(async () => ({
+    return this.#serialized(async () => ({
       step: this.#step,
       age: this.#age,
       lossScale: this.#lossScale,
@@ -298,12 +301,9 @@ export class Trainer {
     }));
   }
 
-  /**
-   * Restores what {@link save} gave; without parameters, only moments and place. The global parameters stay those last
-   * written.
-   */
+  /** Restores a state from {@link save}. Its parameters may be omitted. The global parameters are unchanged. */
   load(state: TrainerState): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#serialized(async () => {
       this.#step = state.step;
       this.#age = state.age;
       this.#lossScale = state.lossScale;
@@ -314,21 +314,21 @@ export class Trainer {
   }
 
   async release(): Promise<void> {
-    await this.#inTurn(async () => {
+    await this.#serialized(async () => {
       await this.#gradients.release();
       await this.#evaluation.release();
       await this.#store.release();
     });
   }
 
-  /** A step that tells no more than its noise allows: neither a loss nor how many examples it had. */
+  /** A DP-SGD step. It reports neither the loss nor the actual batch size, because the noise does not protect them. */
   async #noisyStep(batches: readonly Batch[], { expected, addNoise }: NoisyGradients): Promise<StepResult> {
     this.#store.clearGradients();
     for (const [part, batch] of batches.entries()) await this.#addGradients(batch, part, 1);
     let squares = 0;
     await this.#store.changeGradients((gradient) => {
       addNoise(gradient);
-      // An iterator would take as long as the rest of the step.
+      // An indexed loop: an iterator here would double the step time.
       for (let i = 0; i < gradient.length; i++) squares += gradient[i]! ** 2;
     });
     const gradNorm = Math.sqrt(squares) / expected;
@@ -342,7 +342,9 @@ export class Trainer {
     return { loss: 0, gradNorm, tokens, skipped: false };
   }
 
-  /** Loss and gradients of all micro-batches together; the gradients stay in the store. */
+  /**
+   * Accumulates the gradients of all micro-batches in the store, and returns the loss and the squared gradient norm.
+   */
   async #accumulate(
     batches: readonly Batch[],
     tokens: number,
@@ -377,7 +379,7 @@ export class Trainer {
 
   #skip(loss: number, gradNorm: number): StepResult {
     if (this.#lossScale > 1) {
-      // In float16 an overflow is nothing bad: the next step is tried with half the scale.
+      // Overflow is expected in float16: halve the loss scale and continue.
       this.#lossScale /= 2;
       this.#goodSteps = 0;
       return { loss, gradNorm, tokens: 0, skipped: true };
@@ -398,7 +400,7 @@ export class Trainer {
     if (this.#goodSteps % GROWTH_STEPS === 0) this.#lossScale = Math.min(MAX_LOSS_SCALE, this.#lossScale * 2);
   }
 
-  /** Residues of every dropout place: they follow from seed, step and micro-batch alone. */
+  /** Random inputs of every dropout call, determined by seed, step and micro-batch. */
   #dropoutFeeds(part: number): Feeds {
     const feeds: Record<string, Tensor> = {};
     this.#sites.forEach(({ rows, columns }, site) => {
@@ -412,7 +414,7 @@ export class Trainer {
     return feeds;
   }
 
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+  #serialized<T>(work: () => Promise<T>): Promise<T> {
     const mine = this.#tail.then(work);
     this.#tail = mine.catch(() => {});
     return mine;

@@ -19,29 +19,29 @@ import { trainable } from '../tensor/parameters.ts';
 
 export interface GradientGraphOptions {
   readonly batchSize: number;
-  /** What matrix products compute in; parameters and their gradients are float32 all the same. */
+  /** Precision of matrix products. Parameters and gradients are always float32. */
   readonly precision: FloatType;
-  /** Blocks keep only their input and are computed again in the backward pass. */
+  /** Activation checkpointing of each block. */
   readonly recompute: boolean;
-  /** Share of activations that is dropped. */
+  /** Dropout probability. */
   readonly dropout: number;
   readonly labelSmoothing: number;
-  /** Adds to the gradients of the micro-batches before. */
+  /** Add to the gradients of earlier micro-batches. */
   readonly accumulate: boolean;
-  /** Rows of a language model whose logits are there at once; as many as {@link rowsAtOnce} says when left out. */
+  /** Rows per block of a language model's loss. Default: {@link rowsAtOnce}. */
   readonly lossRows?: number;
-  /** The largest length of an example's own gradient; longer ones are scaled down to it before they are added up. */
+  /** Per-example clipping norm, for DP-SGD. */
   readonly clipExamples?: number | undefined;
 }
 
-/** A place where activations are dropped: lengths of the two vectors of residues that it is fed. */
+/** One dropout call in a model, with the lengths of its two random input vectors. */
 export interface DropoutSite {
   readonly rows: number;
   readonly columns: number;
 }
 
 export const gradientName = (parameter: string): string => `gradient:${parameter}`;
-/** The sum of a gradient over the micro-batches before. */
+/** Input name of a gradient accumulated over earlier micro-batches. */
 export const sumName = (parameter: string): string => `sum:${parameter}`;
 export const dropoutNames = (site: number) => ({ rows: `dropout:${site}:rows`, columns: `dropout:${site}:columns` });
 export { DROPOUT_PRIME };
@@ -49,10 +49,12 @@ export { DROPOUT_PRIME };
 /**
  * Forward and backward pass of one micro-batch.
  *
- * Inputs: `input`, `targets`, `weights` (one for each target; 0 leaves it out), `lossWeight` (a scalar: what the summed
- * loss is multiplied by before it is differentiated), every parameter, with `accumulate` also `sum:` every trained
- * one, and the residues of each {@link DropoutSite}.
- * Outputs: `lossSum` (Σ weight · loss), `squares` (Σ of all gradients' squares), `gradient:` every trained parameter.
+ * Inputs: `input`, `targets`, `weights` (one per target; 0 ignores it), the scalar `lossWeight` that scales the
+ * gradients, every parameter, and the vectors of each {@link DropoutSite}. With `accumulate`, also `sum:NAME` for each
+ * trainable parameter.
+ *
+ * Outputs: `lossSum` (Σ weight · loss), `squares` (squared global gradient norm), and `gradient:NAME` for each
+ * trainable parameter.
  */
 export function gradientGraph(
   model: ModelConfig,
@@ -61,7 +63,8 @@ export function gradientGraph(
   const sites = new Sites(options.dropout);
   const graph = new Graph({
     precision: options.precision,
-    // Blocks, or of each the inside of attention alone where it is large, as FlashAttention does it (arXiv 2205.14135, section 3.1).
+    // Recompute whole blocks, or else only large attention scores, as FlashAttention does (arXiv 2205.14135, section
+    // 3.1).
     segment(g, kind, inputs, build) {
       const again = options.recompute ? kind === 'block' : kind === 'attention' && !keepsScores(inputs[0]!);
       return again ? recomputed(g, inputs, sites.replayed(build)) : build(inputs);
@@ -69,14 +72,14 @@ export function gradientGraph(
   });
   sites.graph = graph;
   const lossWeight = graph.input('lossWeight', 'float32', []);
-  const { batchSize, labelSmoothing: smoothing, clipExamples: longest } = options;
-  // In blocks of rows a loss has its gradients before any example's length is known.
-  const { lossRows = longest === undefined ? undefined : Number.POSITIVE_INFINITY } = options;
+  const { batchSize, labelSmoothing: smoothing, clipExamples: maxNorm } = options;
+  // The blockwise loss sums its gradients before per-example norms are known, so DP-SGD cannot use it.
+  const { lossRows = maxNorm === undefined ? undefined : Number.POSITIVE_INFINITY } = options;
   const { lossSum, parameters } = lossGraph(graph, model, batchSize, { smoothing, lossWeight, sites, lossRows });
   const specs = trainable(parametersOf(model));
   const trained = specs.map((spec) => parameters.get(spec.name)!);
   const whole = differentiate(graph, lossSum, trained, lossWeight);
-  const summed = longest === undefined ? whole : clipExamples(graph, whole, batchSize, longest);
+  const summed = maxNorm === undefined ? whole : clipExamples(graph, whole, batchSize, maxNorm);
   const gradients = summed.map((gradient, i) => {
     if (!options.accumulate) return gradient;
     const before = graph.input(sumName(specs[i]!.name), 'float32', specs[i]!.shape);
@@ -84,8 +87,8 @@ export function gradientGraph(
   });
   const squares = gradients.map((gradient) => sumOfSquares(graph, gradient));
   graph.output('lossSum', lossSum);
-  // The loss first, then the last layer's gradients to the first one's: the runtime works in the order of this sum, each
-  // gradient is computed where the backward pass meets it, and activations are free as early as they can be.
+  // The runtime schedules nodes in the order of this sum. Summing from the last layer to the first follows the backward
+  // pass, which frees activations as early as possible.
   graph.output(
     'squares',
     squares.reduceRight((sum, square) => graph.one('Add', [sum, square]), graph.one('Mul', [lossSum, graph.scalar(0)])),
@@ -97,12 +100,12 @@ export function gradientGraph(
 }
 
 /**
- * Whether attention's scores are few enough to keep: with a sequence of at most eight head widths they take a quarter of the
- * memory that the rest of a layer does, and computing them again takes a sixteenth of a step.
+ * Whether to store attention scores instead of recomputing them. Up to a sequence length of eight head widths they add
+ * a quarter to a layer's memory, while recomputing them costs a sixteenth of a step.
  */
 const keepsScores = ({ shape: [, , sequence, headWidth] }: Value): boolean => sequence! <= 8 * headWidth!;
 
-/** Forward pass alone: `lossSum`, and for classifiers `correct`, the summed weight of rows that were right. */
+/** Forward pass with outputs `lossSum` and, for classifiers, `correct`: the weighted count of correct predictions. */
 export function evaluationGraph(model: ModelConfig, batchSize: number): Graph {
   const graph = new Graph();
   const { lossSum, outputs, targets, weights } = lossGraph(graph, model, batchSize, {});
@@ -111,7 +114,7 @@ export function evaluationGraph(model: ModelConfig, batchSize: number): Graph {
   return graph;
 }
 
-/** Forward pass alone, with other names on request: `outputs` are logits [rows, classes] or predictions. */
+/** Forward pass whose output is the logits [rows, classes] or regression predictions. */
 export function outputsGraph(
   model: ModelConfig,
   batchSize: number,
@@ -123,7 +126,7 @@ export function outputsGraph(
   return graph;
 }
 
-/** Inputs `targets` and `weights`, and how many rows of output there are. */
+/** Shape of the `targets` input. */
 export function targetShapeOf(model: ModelConfig, batchSize: number): readonly number[] {
   if (isLanguage(model)) return [batchSize * model.contextLength];
   return isRegression(model) ? [batchSize, (model as { outputs: number }).outputs] : [batchSize];
@@ -131,7 +134,7 @@ export function targetShapeOf(model: ModelConfig, batchSize: number): readonly n
 
 interface LossOptions {
   readonly smoothing?: number;
-  /** What the loss will be differentiated with. */
+  /** Upstream gradient of the loss. */
   readonly lossWeight?: Value;
   readonly sites?: Sites;
   readonly lossRows?: number | undefined;
@@ -149,7 +152,7 @@ function lossGraph(graph: Graph, model: ModelConfig, batchSize: number, options:
   return { outputs, parameters, targets, weights, lossSum };
 }
 
-/** Cross-entropy, in blocks of rows where the logits of all would be large. */
+/** Cross-entropy, computed in blocks of rows if the full logits would be large. */
 function classLoss(
   graph: Graph,
   logits: Value,
@@ -177,7 +180,7 @@ function forward(graph: Graph, model: ModelConfig, batchSize: number, sites?: Si
   return { outputs: outputsOf(pass, model, input), parameters };
 }
 
-/** The dropout places of a model in the order in which it is built; a segment that is built again has the same ones. */
+/** Records a model's dropout calls in order, so that a recomputed segment reuses the same masks. */
 class Sites {
   readonly rate: number;
   readonly list: DropoutSite[] = [];

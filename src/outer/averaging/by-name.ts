@@ -1,4 +1,7 @@
-/** Every rule by its name in the run file (`outer.averaging`). A new one is a file of this folder and a line here (docs/design/extending.md). */
+/**
+ * Averaging rules by their run-file name (`outer.averaging`).
+ * To add one, add a file to this folder and a line here (docs/design/extending.md).
+ */
 
 export { coordinateMedian as median, trimmedMean as 'trimmed-mean' } from './coordinate.ts';
 export { geometricMedian as 'geometric-median' } from './geometric-median.ts';

@@ -2,9 +2,9 @@ import { weightedMean } from './mean.ts';
 import type { HandedIn } from './rule.ts';
 import { distance } from './vectors.ts';
 
-/** Iterations of Weiszfeld's algorithm: the paper finds that a few do. */
+/** Iterations of Weiszfeld's algorithm. The paper finds that a few suffice. */
 const ITERATIONS = 8;
-/** Smallest distance that is divided by, as a share of the mean one. */
+/** Lower bound on a distance used as a divisor, as a fraction of the mean distance. */
 const SMOOTHING = 1e-3;
 
 /**

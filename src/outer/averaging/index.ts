@@ -5,24 +5,24 @@ import type { HandedIn, Rule } from './rule.ts';
 
 export const AVERAGINGS = named<Rule>('outer.averaging', byName);
 
-/** How a rule is set: which, and the share of islands that it is to survive. */
+/** The name of an averaging rule, and the fraction of Byzantine islands that it must tolerate. */
 export interface AveragingRule {
   readonly averaging: string;
   readonly faultyShare: number;
-  /** μ of the outer optimizer; 0 when left out. */
+  /** Momentum μ of the outer optimizer. Default 0. */
   readonly momentum?: number;
 }
 
-/** The average of the islands' pseudo-gradients, packed, by a rule. */
+/** Averages the islands' packed pseudo-gradients with the named rule. */
 export function average(
   fragment: Fragment,
-  handedIn: Omit<HandedIn, 'fragment' | 'faulty' | 'momentumDecay'>,
+  updates: Omit<HandedIn, 'fragment' | 'faulty' | 'momentumDecay'>,
   { averaging, faultyShare, momentum: momentumDecay = 0 }: AveragingRule,
 ): Float32Array {
   const into = new Float32Array(fragment.elements);
-  const count = handedIn.deltas.length;
+  const count = updates.deltas.length;
   const faulty = Math.min(Math.ceil(faultyShare * count), Math.floor((count - 1) / 2));
-  const use = (rule: Rule) => rule(into, { ...handedIn, fragment, faulty, momentumDecay });
+  const use = (rule: Rule) => rule(into, { ...updates, fragment, faulty, momentumDecay });
   AVERAGINGS.call(averaging, use, () => [into]);
   return into;
 }

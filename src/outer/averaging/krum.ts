@@ -7,11 +7,12 @@ export const krum: Rule = (into, { deltas, faulty }) => meanOfBest(into, deltas,
 export const multiKrum: Rule = (into, { deltas, faulty }) => meanOfBest(into, deltas, faulty, deltas.length - faulty);
 
 /**
- * Krum and Multi-Krum (Blanchard et al., Machine Learning with Adversaries, NeurIPS 2017): an island's score is the sum of
- * squared distances to its n − f − 2 nearest others; the best `chosen` are averaged, alike. Whoever stands far from the
- * crowd is not among them.
+ * Krum and Multi-Krum (Blanchard et al., Machine Learning with Adversaries, NeurIPS 2017). An update's score is the sum
+ * of squared distances to its n − f − 2 nearest neighbors. The `chosen` lowest-scoring updates are averaged with equal
+ * weights, which excludes outliers.
  *
- * @param faulty f: how many islands may be lying; the paper asks for n > 2f + 2, with fewer it is a heuristic
+ * @param faulty f, the number of Byzantine islands. The paper's guarantee needs n > 2f + 2; below that this is a
+ * heuristic.
  */
 function meanOfBest(into: Float32Array, deltas: readonly Float32Array[], faulty: number, chosen: number): void {
   const count = deltas.length;

@@ -3,7 +3,7 @@ import { length } from './vectors.ts';
 
 export const mean: Rule = (into, { deltas, shares }) => weightedMean(into, deltas, shares);
 
-/** Embeddings by their plain mean, as in the paper. */
+/** Embeddings use the plain mean, as in the paper. */
 export const radialDirectionalMean = eachTensor((into, { deltas, shares }, role) =>
   role === 'embedding' ? weightedMean(into, deltas, shares) : radialDirectional(into, deltas, shares),
 );
@@ -18,22 +18,22 @@ export function weightedMean(into: Float32Array, deltas: readonly Float32Array[]
 }
 
 /**
- * Radial–directional averaging (Decoupled DiLoCo, arXiv 2604.21428): the mean length along the mean direction, so that a
- * step does not shrink as islands' nearly orthogonal pseudo-gradients are averaged. Islands that did not move, and mean
- * directions that cancel out, fall back to the plain mean.
+ * Radial–directional averaging (Decoupled DiLoCo, arXiv 2604.21428): the mean norm along the mean direction, so that
+ * averaging nearly orthogonal pseudo-gradients does not shrink the step. Falls back to the plain mean if the updates
+ * are zero or their directions cancel.
  */
 function radialDirectional(into: Float32Array, deltas: readonly Float32Array[], shares: readonly number[]): void {
-  const lengths = deltas.map(length);
-  const meanLength = lengths.reduce((sum, l, m) => sum + shares[m]! * l, 0);
+  const norms = deltas.map(length);
+  const meanNorm = norms.reduce((sum, l, m) => sum + shares[m]! * l, 0);
   weightedMean(
     into,
     deltas,
-    shares.map((share, m) => (lengths[m] === 0 ? 0 : share / lengths[m]!)),
+    shares.map((share, m) => (norms[m] === 0 ? 0 : share / norms[m]!)),
   );
-  const directionLength = length(into);
-  if (directionLength < 1e-6) weightedMean(into, deltas, shares);
+  const directionNorm = length(into);
+  if (directionNorm < 1e-6) weightedMean(into, deltas, shares);
   else {
-    const scale = meanLength / directionLength;
+    const scale = meanNorm / directionNorm;
     for (let i = 0; i < into.length; i++) into[i]! *= scale;
   }
 }

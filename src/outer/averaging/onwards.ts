@@ -3,8 +3,8 @@ import { eachTensor } from './rule.ts';
 import { dot } from './vectors.ts';
 
 /**
- * The mean of Δₘ without what points against the outer momentum: whoever is late, or learns from other data, turns the run round less. After HeLoCo (arXiv 2606.00271),
- * of which this is the simplest part; `heloco.ts` has all of its correction.
+ * Mean of Δₘ after removing from each the component that opposes the outer momentum, so that stale or non-IID updates
+ * undo less progress. This is the simplest part of HeLoCo (arXiv 2606.00271); `heloco.ts` has the full correction.
  */
 export const onwardsMean = eachTensor((into, { deltas, shares, momentum }) => {
   weightedMean(into, deltas, shares);

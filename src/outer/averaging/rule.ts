@@ -1,36 +1,36 @@
 import type { Fragment } from '../fragments.ts';
 import { unpack } from '../fragments.ts';
 
-/** What a merge has of its islands: one fragment, all its numbers in one array each. */
+/** Input of an averaging rule: the islands' updates to one fragment, each as a flat array. */
 export interface HandedIn {
   readonly fragment: Fragment;
-  /** Δₘ of each island: what it moved by, and in which direction to step back. */
+  /** Each island's pseudo-gradient Δₘ = θ − θₘ. */
   readonly deltas: readonly Float32Array[];
-  /** Each one's share of the weight, together 1. */
+  /** Normalized weights; they sum to 1. */
   readonly shares: readonly number[];
-  /** How many of them are to be survived if they lie. */
+  /** Number of Byzantine islands to tolerate. */
   readonly faulty: number;
-  /** v of the outer optimizer: which way the merges before went. */
+  /** Momentum buffer v of the outer optimizer. */
   readonly momentum: Float32Array;
-  /** μ: how much of it stays from one merge to the next. */
+  /** Momentum coefficient μ. */
   readonly momentumDecay: number;
 }
 
-/** Writes an average of Δₘ into `into`, which is zero. */
-export type Rule = (into: Float32Array, handedIn: HandedIn) => void;
+/** Writes an average of Δₘ into `into`, which starts as zeros. */
+export type Rule = (into: Float32Array, updates: HandedIn) => void;
 
-/** The same tensor by tensor, for rules that look at lengths and directions where the paper does. */
+/** Applies a rule to each tensor separately, for rules defined on per-tensor norms and directions. */
 export const eachTensor =
   (rule: (into: Float32Array, part: HandedIn, role: Fragment['tensors'][number]['role']) => void): Rule =>
-  (into, handedIn) => {
-    const { fragment, deltas, momentum } = handedIn;
+  (into, updates) => {
+    const { fragment, deltas, momentum } = updates;
     const roles = new Map(fragment.tensors.map(({ name, role }) => [name, role]));
     const parts = deltas.map((delta) => unpack(fragment, delta));
     const momenta = unpack(fragment, momentum);
     for (const [name, place] of unpack(fragment, into))
       rule(
         place,
-        { ...handedIn, deltas: parts.map((part) => part.get(name)!), momentum: momenta.get(name)! },
+        { ...updates, deltas: parts.map((part) => part.get(name)!), momentum: momenta.get(name)! },
         roles.get(name)!,
       );
   };

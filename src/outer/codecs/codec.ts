@@ -2,70 +2,73 @@ import type { CodecName } from '../../protocol/codec-names.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * How the float32 numbers of one fragment travel. Every codec is specified to the bit, with test vectors, in docs/reference/protocol.md.
- * Payloads are read and written a chunk at a time, so that beside the payload itself no more memory is needed than a chunk's.
+ * The wire encoding of one fragment's float32 values. docs/reference/protocol.md specifies every codec bit for bit, with test
+ * vectors. Payloads are processed in chunks, so extra memory is limited to one chunk.
  */
 export interface Codec {
   readonly name: CodecName;
-  /** Numbers of the fragment. */
+  /** Number of elements in the fragment. */
   readonly elements: number;
-  /** From this index on, a payload has the values of running statistics and not differences. Left out where there are none. */
+  /** Index from which a payload holds running statistics as values, not differences. Absent if there are none. */
   readonly statisticsOffset?: number;
-  /** Bytes that a payload may have; for most codecs always the same. */
+  /** Minimum and maximum payload size; equal for most codecs. */
   readonly leastBytes: number;
   readonly mostBytes: number;
-  /** Numbers that a sender keeps from one payload to the next beside its residual ({@link Codec.send}). */
+  /** Size of the codec state that a sender keeps between payloads, not counting the residual. */
   readonly memoryElements: number;
   /**
    * Encodes sign · (parameters − base) + residual.
    *
-   * @throws HelioError HELIO-2002 when a number is not finite
+   * @throws HelioError HELIO-2002 if a value is not finite
    */
   send(update: Update): Sent;
   /**
-   * Shows the numbers of a payload from first to last, a chunk at a time; a chunk is valid only until the visitor returns.
+   * Decodes a payload in order, one chunk at a time. A chunk is valid only until `visit` returns.
    *
-   * @throws HelioError HELIO-4004 when the payload is not one of this codec
+   * @throws HelioError HELIO-4004 if the payload is malformed
    */
   read(payload: Uint8Array, visit: Visitor): void;
 }
 
 export type Visitor = (chunk: Float32Array, offset: number) => void;
 
-/** A fragment as it is, as its reader knows it, and what earlier updates have left over. All packed. */
+/** Input of an encoder, as flat arrays: the current parameters, the receiver's copy (`base`), and the residual. */
 export interface Update {
   readonly parameters: Float32Array;
   readonly base: Float32Array;
-  /** Error feedback (Seide et al. 2014; Karimireddy et al., arXiv 1901.09847): nothing is lost, only late. */
+  /**
+   * Error feedback (Seide et al. 2014; Karimireddy et al., arXiv 1901.09847): earlier compression error, added to this
+   * update.
+   */
   readonly residual: Float32Array;
   /** −1 for a pseudo-gradient base − parameters, 1 for an update parameters − base. */
   readonly sign: 1 | -1;
-  /** What the codec kept from the last payload; of {@link Codec.memoryElements}, zeros at first. */
+  /** Codec state from the previous payload: {@link Codec.memoryElements} values, initially zero. */
   readonly memory: Float32Array;
-  /** Whether what arrives is written over `base`, and what is left over over `residual`: a large fragment's memory is not touched anew for each. */
+  /** Overwrite `base` and `residual` with the results, which avoids allocating two large arrays per update. */
   readonly inPlace?: boolean;
 }
 
 export interface Sent {
   readonly payload: Uint8Array<ArrayBuffer>;
-  /** base + sign · what was encoded: what the reader will have, to the bit. */
+  /** base + sign · decoded payload: bit-identical to what the receiver computes. */
   readonly arrives: Float32Array;
   readonly residual: Float32Array;
   readonly memory: Float32Array;
 }
 
-/** Numbers that share one scale. */
+/** Number of values that share one quantization scale. */
 export const BLOCK = 256;
 
 export const wholeBlocks = (elements: number): number => BLOCK * Math.ceil(elements / BLOCK);
 
 export const notFinite = (): HelioError =>
-  new HelioError('HELIO-2002', 'A number to be sent is not finite.', 'Training diverged: lower inner.rate.');
+  new HelioError('HELIO-2002', 'An update is not finite (NaN or infinity).', 'Training diverged: lower inner.rate.');
 
 export const malformed = (detail: string): HelioError =>
   new HelioError(
     'HELIO-4004',
-    `A fragment cannot be read: ${detail}.`,
+    `A fragment cannot be decoded: ${detail}.`,
     'Both sides must run the same version and the same run.',
   );
 
@@ -78,13 +81,13 @@ export function wantedOf({ parameters, base, residual, sign }: Update): Float32A
   return wanted;
 }
 
-/** Where a codec puts what arrives and what is left over. */
+/** Output arrays for the receiver's parameters and the new residual. */
 export function placesFor({ base, residual, inPlace = false }: Update): Pick<Sent, 'arrives' | 'residual'> {
   if (inPlace) return { arrives: base, residual };
   return { arrives: new Float32Array(base.length), residual: new Float32Array(base.length) };
 }
 
-/** What a codec that encodes whole fragments gives back. */
+/** Builds the result of `send` from the values to encode (`wanted`) and their decoded approximation. */
 export function settled(
   update: Update,
   wanted: Float32Array,
@@ -101,7 +104,7 @@ export function settled(
   return { payload, arrives, residual, memory };
 }
 
-/** All numbers of a payload. */
+/** Decodes a whole payload. */
 export function decodeAll(codec: Codec, payload: Uint8Array): Float32Array<ArrayBuffer> {
   const all = new Float32Array(codec.elements);
   codec.read(payload, (chunk, offset) => all.set(chunk, offset));

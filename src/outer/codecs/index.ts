@@ -10,7 +10,7 @@ import { withStatisticsCodec } from './with-statistics.ts';
 export { type Codec, decodeAll, malformed, type Sent, type Update } from './codec.ts';
 export { addChunk, addDifference, differenceTo, squaresOf } from './sums.ts';
 
-/** The codec of that name for a fragment. */
+/** Creates the named codec for a fragment. */
 export function codecFor(name: CodecName, fragment: Fragment): Codec {
   if (fragment.tensors.at(-1)?.statistic !== undefined) {
     const [parameters, statistics] = splitStatistics(fragment);

@@ -1,12 +1,17 @@
 import { KERNELS_BASE64 } from './kernels-wasm.ts';
 
-/** Numbers that the kernels work on at once: a multiple of a block, small enough for a processor's cache. */
+/** Elements per kernel call: a multiple of the block size that fits the CPU cache. */
 export const CHUNK = 32_768;
 
-/** The compiled inner loops (kernels/codecs.ts) and the memory that they work on. Nothing in it outlives a call of the codecs. */
+/**
+ * The compiled inner loops (kernels/codecs.ts) and views of their scratch memory, which is valid only during one codec
+ * call.
+ */
 export interface Kernels {
   readonly loops: Loops;
-  /** Sign · (parameters − base) + residual: what is to be sent; parameters before {@link Loops.prepare}. */
+  /**
+   * The values to encode, sign · (parameters − base) + residual. Holds the parameters until {@link Loops.prepare} runs.
+   */
   readonly wanted: Float32Array;
   readonly base: Float32Array;
   readonly residual: Float32Array;
@@ -16,7 +21,7 @@ export interface Kernels {
   readonly scales: Uint8Array;
 }
 
-/** Counts are multiples of a block; encoders and `finite` answer 0 where a number is not finite. */
+/** `count` is a multiple of the block size. The encoders and `finite` return 0 if a value is not finite. */
 export interface Loops {
   prepare(count: number, sign: number): void;
   settle(count: number, sign: number): void;
@@ -33,14 +38,14 @@ export interface Loops {
   decodeInt4(count: number): void;
   encodeE3m0(count: number): number;
   decodeE3m0(count: number): void;
-  /** @param elements those of the chunk that are not filled up */
+  /** @param elements number of values in the chunk, without padding */
   encodeInt2(count: number, elements: number): number;
   decodeInt2(count: number): void;
   encodeSign(count: number, elements: number): number;
   decodeSign(count: number): void;
 }
 
-/** The part of WebAssembly's interface that is needed here. Every runtime has it; TypeScript declares it only with the DOM. */
+/** The subset of the WebAssembly API used here. TypeScript declares it only in the DOM library. */
 declare const WebAssembly: {
   readonly Module: new (bytes: Uint8Array) => object;
   readonly Instance: new (module: object) => { readonly exports: Readonly<Record<string, unknown>> };
@@ -48,7 +53,7 @@ declare const WebAssembly: {
 
 let shared: Kernels | undefined;
 
-/** The kernels of this thread, compiled at the first call. */
+/** Returns this thread's kernels, compiling them on first use. */
 export function kernels(): Kernels {
   shared ??= instantiate();
   return shared;

@@ -4,16 +4,16 @@ import { type Codec, malformed, type Sent, settled, type Update, type Visitor, w
 import { encodedBytes, encodeNumbers, readNumbers } from './numbers.ts';
 
 /**
- * Matrices as products of two thin ones: PowerSGD (Vogels et al., arXiv 1905.13727, algorithm 1), one step of subspace
- * iteration from where the last payload ended. The rank follows the spectrum, as in DiLoCoX (arXiv 2506.21263, section 3.3):
- * as many columns travel as hold 99 % of what the iteration found. The rest stays in the residual. Vectors, and matrices that
- * their factors would not make smaller, travel whole.
+ * Low-rank compression: PowerSGD (Vogels et al., arXiv 1905.13727, algorithm 1), with one step of subspace iteration
+ * warm-started from the previous payload. The rank adapts as in DiLoCoX (arXiv 2506.21263, section 3.3): the codec
+ * sends enough columns to cover 99% of the energy found, and the rest stays in the residual. Vectors, and matrices too
+ * small to benefit, are sent unfactored.
  */
 
-/** Share of the found energy (sum of squared singular values) that has to travel. */
+/** Fraction of the energy found (sum of squared singular values) that must be sent. */
 const ENERGY = 0.99;
 
-/** A tensor of the fragment: where it begins, and how its factors are laid out; rank 0 when it travels whole. */
+/** A tensor's offset in the fragment and its factor shapes. Rank 0 means unfactored. */
 interface Part {
   readonly offset: number;
   readonly rows: number;
@@ -21,11 +21,11 @@ interface Part {
   readonly rank: number;
 }
 
-function partsOf(fragment: Pick<Fragment, 'tensors'>, most: number): readonly Part[] {
+function partsOf(fragment: Pick<Fragment, 'tensors'>, maxRank: number): readonly Part[] {
   let offset = 0;
   return fragment.tensors.map(({ elements, rows = 1 }) => {
     const columns = elements / rows;
-    const rank = Math.min(most, rows, columns);
+    const rank = Math.min(maxRank, rows, columns);
     const smaller = rows > 1 && columns > 1 && 2 * rank * (rows + columns) <= elements;
     offset += elements;
     return { offset: offset - elements, rows, columns, rank: smaller ? rank : 0 };
@@ -94,13 +94,14 @@ interface Factor {
 }
 
 /**
- * M ≈ Σ leftⱼ rightⱼᵀ, the strongest first. Both factors of a column are of one size, so that they share a block's scale well.
+ * M ≈ Σ leftⱼ rightⱼᵀ, largest component first. Both factors of a component get the same magnitude, so that they
+ * quantize well under one block scale.
  *
- * @param start the right factors of last time, by column of the factor; overwritten with those of this time
+ * @param start the previous right factors, [rank, columns]; overwritten with the new ones
  */
 function factorize(matrix: Float32Array, { rows, columns, rank }: Part, start: Float32Array): readonly Factor[] {
   const right = Float64Array.from(start);
-  for (let j = 0; j < rank; j++) renew(right.subarray(j * columns, (j + 1) * columns), j);
+  for (let j = 0; j < rank; j++) initializeIfZero(right.subarray(j * columns, (j + 1) * columns), j);
   const left = new Float64Array(rank * rows);
   for (let j = 0; j < rank; j++) multiply(matrix, rows, columns, right, j * columns, left, j * rows);
   orthonormalize(left, rank, rows);
@@ -115,7 +116,7 @@ function factorize(matrix: Float32Array, { rows, columns, rank }: Part, start: F
   for (const j of order) {
     if (energies[j] === 0 || found >= ENERGY * total) break;
     found += energies[j]!;
-    // ‖left‖ is 1: with this balance both have the same root mean square.
+    // ‖left‖ is 1. This scale gives both factors the same RMS.
     const balance = Math.sqrt(Math.sqrt((energies[j]! * rows) / columns));
     factors.push({
       left: Float32Array.from(left.subarray(j * rows, (j + 1) * rows), (x) => x * balance),
@@ -125,8 +126,8 @@ function factorize(matrix: Float32Array, { rows, columns, rank }: Part, start: F
   return factors;
 }
 
-/** A column that has nothing in it begins as noise, the same everywhere (a multiplicative hash of its place). */
-function renew(column: Float64Array, j: number): void {
+/** Initializes an all-zero column with deterministic noise (a multiplicative hash of the index). */
+function initializeIfZero(column: Float64Array, j: number): void {
   if (column.some((x) => x !== 0)) return;
   for (let i = 0; i < column.length; i++) {
     const hash = Math.imul(Math.imul(i + 1, 0x9e3779b1) ^ Math.imul(j + 1, 0x85ebca6b), 0xc2b2ae35);
@@ -167,7 +168,7 @@ function multiplyTransposed(
   }
 }
 
-/** Gram–Schmidt, each column twice against those before it; a column that lies in them becomes zero. */
+/** Gram–Schmidt with one reorthogonalization pass. A linearly dependent column becomes zero. */
 function orthonormalize(columns: Float64Array, count: number, length: number): void {
   for (let j = 0; j < count; j++) {
     const before = dot(columns, j * length, columns, j * length, length);
@@ -195,7 +196,7 @@ function read(parts: readonly Part[], numbers: NumberCodecName, payload: Uint8Ar
   const header = new DataView(payload.buffer, payload.byteOffset, payload.byteLength);
   const ranks = new Map(factored.map((part, i) => [part, header.getUint16(2 * i, true)]));
   for (const [part, used] of ranks) {
-    if (used > part.rank) throw malformed(`a matrix has rank ${used} where ${part.rank} is the most`);
+    if (used > part.rank) throw malformed(`a matrix has rank ${used}, but the maximum is ${part.rank}`);
   }
   const total = parts.reduce((sum, part) => sum + numbersOf(part, ranks.get(part) ?? 0), 0);
   const values = new Float32Array(total);
@@ -212,7 +213,7 @@ function read(parts: readonly Part[], numbers: NumberCodecName, payload: Uint8Ar
   }
 }
 
-/** Σ leftⱼ rightⱼᵀ in float32, one column after the other. */
+/** Σ leftⱼ rightⱼᵀ, accumulated in float32 in order of j. */
 function product(factors: Float32Array, rows: number, columns: number, rank: number): Float32Array {
   const matrix = new Float32Array(rows * columns);
   for (let j = 0; j < rank; j++) {

@@ -13,18 +13,18 @@ import {
 import { CHUNK, kernels, type Loops } from './kernels.ts';
 
 /**
- * Codecs that treat all numbers alike: f32, f16 and bf16 each by itself, int8, int4, e3m0, int2 and sign in blocks of 256 with one scale. A
- * block of zeros comes back as zeros. Scales stand in front of all codes.
+ * Dense codecs. f32, f16 and bf16 encode each value separately. int8, int4, e3m0, int2 and sign quantize blocks of 256
+ * values with one scale each; an all-zero block decodes to zeros. A payload holds all scales, then all codes.
  */
 
 interface NumberCoder {
-  /** Codes of the chunk in `wanted`, of so many `elements`, filled up to `count`: false when a number is not finite. */
+  /** Encodes `wanted`, which has `elements` values zero-padded to `count`. Returns false if a value is not finite. */
   encode(count: number, elements: number): boolean;
-  /** What a reader of these codes will have, in `decoded`. */
+  /** Decodes the codes just written by `encode` into `decoded`. */
   echo(count: number): void;
-  /** Codes that have come, in `decoded`. */
+  /** Decodes received codes into `decoded`. */
   decode(count: number): void;
-  /** Where codes are left by `encode`, and where `decode` looks for them. */
+  /** Output buffer of `encode`, and input buffer of `decode`. */
   readonly written: Uint8Array;
   readonly expected: Uint8Array;
 }
@@ -88,7 +88,7 @@ const SCALED = {
   sign: true,
 } as const;
 
-/** Bytes of scales in front, and of everything. */
+/** Size in bytes of the leading scales, and of the whole payload. */
 function sizesOf(name: NumberCodecName, elements: number): { readonly front: number; readonly all: number } {
   const front = SCALED[name] ? (4 * wholeBlocks(elements)) / BLOCK : 0;
   return { front, all: front + Math.ceil((elements * BITS[name]) / 8) };
@@ -96,14 +96,14 @@ function sizesOf(name: NumberCodecName, elements: number): { readonly front: num
 
 export const encodedBytes = (name: NumberCodecName, elements: number): number => sizesOf(name, elements).all;
 
-/** Encodes numbers as they are. @throws HelioError HELIO-2002 when one is not finite */
+/** Encodes values directly, without a base or residual. @throws HelioError HELIO-2002 if one is not finite */
 export function encodeNumbers(name: NumberCodecName, values: Float32Array): Uint8Array<ArrayBuffer> {
   const payload = new Uint8Array(encodedBytes(name, values.length));
   encodeInto(name, values, payload);
   return payload;
 }
 
-/** As {@link encodeNumbers}, into memory that is there. @param payload of {@link encodedBytes} */
+/** Like {@link encodeNumbers}, into an existing buffer of {@link encodedBytes} bytes. */
 export function encodeInto(name: NumberCodecName, values: Float32Array, payload: Uint8Array): void {
   const { wanted } = kernels();
   encodeChunks(name, values.length, payload, (offset, count) => load(wanted, values, offset, count), nothing);
@@ -111,11 +111,11 @@ export function encodeInto(name: NumberCodecName, values: Float32Array, payload:
 
 const nothing = (): void => {};
 
-/** Shows a payload's numbers a chunk at a time. @throws HelioError HELIO-4004 when its size is wrong */
+/** Decodes a payload one chunk at a time. @throws HelioError HELIO-4004 if its size is wrong */
 export function readNumbers(name: NumberCodecName, elements: number, payload: Uint8Array, visit: Visitor): void {
   const { front, all } = sizesOf(name, elements);
   if (payload.length !== all)
-    throw malformed(`it has ${payload.length} bytes where ${elements} elements in ${name} take ${all}`);
+    throw malformed(`it has ${payload.length} bytes, but ${elements} elements in ${name} need ${all}`);
   const { decoded, scales } = kernels();
   const coder = coderOf(name);
   for (let offset = 0; offset < elements; offset += CHUNK) {
@@ -130,9 +130,10 @@ export function readNumbers(name: NumberCodecName, elements: number, payload: Ui
 }
 
 /**
- * The payload of some of a payload's numbers, as if they alone had been encoded.
+ * Slices a payload. The result equals the encoding of elements [begin, end) alone.
  *
- * @param begin where a block begins @param end where one ends, or the last number
+ * @param begin a block boundary
+ * @param end a block boundary, or the number of elements
  */
 export function cutNumbers(
   name: NumberCodecName,
@@ -151,7 +152,7 @@ export function cutNumbers(
   return cut;
 }
 
-/** The codec of that name for fragments of so many numbers. */
+/** Creates a dense codec for fragments of `elements` values. */
 export function numberCodec(name: NumberCodecName, elements: number): Codec {
   const bytes = encodedBytes(name, elements);
   return {
@@ -165,7 +166,7 @@ export function numberCodec(name: NumberCodecName, elements: number): Codec {
   };
 }
 
-/** Difference, encoding, and what is left over, all while a chunk is in the cache. */
+/** Computes the difference, the codes and the residual in one pass, while each chunk is in the CPU cache. */
 function sendNumbers(name: NumberCodecName, update: Update): Sent {
   const { parameters, base, residual, sign, memory } = update;
   const { length } = parameters;
@@ -188,7 +189,10 @@ function sendNumbers(name: NumberCodecName, update: Update): Sent {
   return { payload, arrives, residual: left, memory };
 }
 
-/** @param prepare puts a chunk's numbers, and zeros up to a whole block, into `wanted`; @param settle is told when it is encoded */
+/**
+ * @param prepare fills `wanted` with a chunk, zero-padded to whole blocks
+ * @param settle called after each chunk is encoded
+ */
 function encodeChunks(
   name: NumberCodecName,
   elements: number,
@@ -209,12 +213,12 @@ function encodeChunks(
     payload.set(coder.written.subarray(0, Math.ceil((count * BITS[name]) / 8)), start);
     settle(offset, count);
   }
-  // What filled the last byte up is cleared, so that equal numbers are equal bytes.
+  // Clear the padding bits of the last byte, so that equal values give equal payloads.
   const bits = (elements * BITS[name]) % 8;
   if (bits > 0) payload[payload.length - 1]! &= 2 ** bits - 1;
 }
 
-/** Puts a part of an array into the kernels' memory, and zeros behind it up to a whole block. */
+/** Copies a slice into kernel memory and zero-pads it to whole blocks. */
 function load(into: Float32Array, from: Float32Array, offset: number, count: number): void {
   into.set(from.subarray(offset, offset + count));
   into.fill(0, count, wholeBlocks(count));

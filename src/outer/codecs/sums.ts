@@ -21,7 +21,10 @@ export function addDifference(
   });
 }
 
-/** Puts each part of a chunk and of the sum that it belongs to before a loop, and keeps what it made of the sum. */
+/**
+ * For each slice of the chunk: copies it and the matching slice of `sum` into kernel memory, calls `add`, and copies
+ * the sum back.
+ */
 function eachSum(
   sum: Float32Array,
   chunk: Float32Array,
@@ -50,7 +53,7 @@ export function differenceTo(base: Float32Array, chunk: Float32Array, offset: nu
   });
 }
 
-/** The sum of a chunk's squares; not finite when one of its numbers is not. */
+/** Squared L2 norm of a chunk; not finite if any value is not. */
 export function squaresOf(chunk: Float32Array): number {
   let sum = 0;
   eachPart(chunk, (part, _, count) => {
@@ -62,7 +65,7 @@ export function squaresOf(chunk: Float32Array): number {
   return sum;
 }
 
-/** Copies a part, unless it is there already: what a codec decodes lies where the loops look for it. */
+/** Skips the copy if a codec has just decoded `part` into the same kernel memory. */
 function load(into: Float32Array, part: Float32Array): void {
   if (part.buffer !== into.buffer || part.byteOffset !== into.byteOffset) into.set(part);
 }

@@ -3,13 +3,14 @@ import { type Codec, malformed, notFinite, type Sent, settled, type Update, type
 import { encodedBytes, encodeNumbers, readNumbers } from './numbers.ts';
 
 /**
- * Top-k with error feedback, as SparseLoCo has it (arXiv 2508.15706, section 3): of every 4,096 numbers those of the largest
- * magnitude travel, in a codec of their own, with the gaps between their places; the others stay in the residual.
+ * Top-k sparsification with error feedback, as in SparseLoCo (arXiv 2508.15706, section 3). From each group of 4,096
+ * values, the largest in magnitude are sent in a dense codec, followed by their delta-encoded indices. The rest stays
+ * in the residual.
  */
 
 const GROUP = 4_096;
 
-/** Numbers of a group of `length` that travel. */
+/** k for a group of `length` values. */
 const keptOf = (length: number, oneIn: number): number => Math.ceil(length / oneIn);
 
 function keptInAll(elements: number, oneIn: number): number {
@@ -24,7 +25,7 @@ export function topCodec(oneIn: number, numbers: NumberCodecName, elements: numb
     name: `top-1/${oneIn}+${numbers}`,
     elements,
     leastBytes: front + kept,
-    // A gap is below 4,096: two bytes of seven bits.
+    // An index gap is below 4,096, so its varint has at most two bytes.
     mostBytes: front + 2 * kept,
     memoryElements: 0,
     send: (update) => send(oneIn, numbers, kept, update),
@@ -34,20 +35,20 @@ export function topCodec(oneIn: number, numbers: NumberCodecName, elements: numb
 
 function send(oneIn: number, numbers: NumberCodecName, kept: number, update: Update): Sent {
   const wanted = wantedOf(update);
-  const places = new Uint32Array(kept);
+  const indices = new Uint32Array(kept);
   const values = new Float32Array(kept);
   const gaps = new Uint8Array(2 * kept);
   let [count, bytes] = [0, 0];
   for (let start = 0; start < wanted.length; start += GROUP) {
     const group = wanted.subarray(start, start + GROUP);
     let next = 0;
-    for (const place of largest(group, keptOf(group.length, oneIn))) {
-      const gap = place - next;
+    for (const index of largest(group, keptOf(group.length, oneIn))) {
+      const gap = index - next;
       if (gap >= 128) gaps[bytes++] = 128 | (gap & 127);
       gaps[bytes++] = gap >= 128 ? gap >> 7 : gap;
-      next = place + 1;
-      places[count] = start + place;
-      values[count++] = group[place]!;
+      next = index + 1;
+      indices[count] = start + index;
+      values[count++] = group[index]!;
     }
   }
   const front = encodeNumbers(numbers, values);
@@ -56,34 +57,34 @@ function send(oneIn: number, numbers: NumberCodecName, kept: number, update: Upd
   payload.set(gaps.subarray(0, bytes), front.length);
   const decoded = new Float32Array(wanted.length);
   readNumbers(numbers, kept, front, (chunk, offset) => {
-    for (let i = 0; i < chunk.length; i++) decoded[places[offset + i]!] = chunk[i]!;
+    for (let i = 0; i < chunk.length; i++) decoded[indices[offset + i]!] = chunk[i]!;
   });
   return settled(update, wanted, decoded, payload, update.memory);
 }
 
-/** Places of the `kept` largest magnitudes, rising; among equals the first ones. */
+/** Indices of the `kept` largest magnitudes, ascending. Ties go to the lower index. */
 function largest(group: Float32Array, kept: number): readonly number[] {
   const bits = new Uint32Array(group.length);
   const numbers = new Uint32Array(group.buffer, group.byteOffset, group.length);
   for (let i = 0; i < bits.length; i++) {
-    // Bits of magnitudes are in the order of their numbers; beyond infinity's is no number.
+    // Non-negative floats sort like their bit patterns. Patterns from 0x7f800000 up are infinity and NaN.
     bits[i] = numbers[i]! & 0x7fffffff;
     if (bits[i]! >= 0x7f800000) throw notFinite();
   }
   const threshold = ranked(bits, kept);
   let ties = kept;
   for (let i = 0; i < bits.length; i++) if (bits[i]! > threshold) ties--;
-  const places: number[] = [];
+  const indices: number[] = [];
   for (let i = 0; i < bits.length; i++) {
-    if (bits[i]! > threshold || (bits[i] === threshold && ties-- > 0)) places.push(i);
+    if (bits[i]! > threshold || (bits[i] === threshold && ties-- > 0)) indices.push(i);
   }
-  return places;
+  return indices;
 }
 
-/** Bits of a magnitude that choose its bin: exponent and three of the mantissa. */
+/** A histogram bin is selected by the exponent and the top three mantissa bits. */
 const BIN_SHIFT = 20;
 
-/** The `rank`-th largest number: by a histogram first, so that only one bin is sorted. */
+/** Returns the `rank`-th largest value. A histogram pass means that only one bin is sorted. */
 function ranked(bits: Uint32Array, rank: number): number {
   const bins = new Uint16Array(2 ** 31 / 2 ** BIN_SHIFT);
   for (let i = 0; i < bits.length; i++) bins[bits[i]! >>> BIN_SHIFT]!++;
@@ -102,7 +103,7 @@ function read(
   visit: Visitor,
 ): void {
   const front = encodedBytes(numbers, kept);
-  if (payload.length < front) throw malformed(`it has ${payload.length} bytes where its values alone take ${front}`);
+  if (payload.length < front) throw malformed(`it has ${payload.length} bytes, but its values alone need ${front}`);
   const values = new Float32Array(kept);
   readNumbers(numbers, kept, payload.subarray(0, front), (chunk, offset) => values.set(chunk, offset));
   const group = new Float32Array(GROUP);
@@ -110,16 +111,16 @@ function read(
   for (let start = 0; start < elements; start += GROUP) {
     const length = Math.min(GROUP, elements - start);
     group.fill(0);
-    let place = -1;
+    let index = -1;
     for (let k = keptOf(length, oneIn); k > 0; k--) {
       const first = payload[at++] ?? 0;
       const second = first >= 128 ? (payload[at++] ?? 0) : 0;
-      if (second >= 128 || (first >= 128 && second === 0)) throw malformed('a gap between its places is none');
-      place += 1 + (first & 127) + (second << 7);
-      if (place >= length) throw malformed('it names places beyond its group');
-      group[place] = values[count++]!;
+      if (second >= 128 || (first >= 128 && second === 0)) throw malformed('an index gap is not a valid varint');
+      index += 1 + (first & 127) + (second << 7);
+      if (index >= length) throw malformed('an index is outside its group');
+      group[index] = values[count++]!;
     }
     visit(group.subarray(0, length), start);
   }
-  if (at !== payload.length) throw malformed(`it has ${payload.length} bytes where its places end at ${at}`);
+  if (at !== payload.length) throw malformed(`it has ${payload.length} bytes, but its indices end at byte ${at}`);
 }

@@ -2,10 +2,11 @@ import { type Codec, malformed, notFinite, placesFor } from './codec.ts';
 import { encodeNumbers, readNumbers } from './numbers.ts';
 
 /**
- * The codec of a fragment that ends with running statistics: the payload of its parameters, then the statistics' own values in float32.
+ * Wraps a codec for a fragment that ends with running statistics. The payload holds the encoded parameters, then the
+ * statistics as float32 values.
  *
- * @param inner the codec of the parameters alone
- * @param count number of statistics
+ * @param inner codec for the parameters
+ * @param count number of statistics elements
  */
 export function withStatisticsCodec(inner: Codec, count: number): Codec {
   const offset = inner.elements;
@@ -37,9 +38,9 @@ export function withStatisticsCodec(inner: Codec, count: number): Codec {
     },
     read(payload, visit) {
       const end = payload.length - bytes;
-      if (end < 0) throw malformed(`it has ${payload.length} bytes, and its statistics alone take ${bytes}`);
+      if (end < 0) throw malformed(`it has ${payload.length} bytes, but its statistics alone need ${bytes}`);
       inner.read(payload.subarray(0, end), visit);
-      // A copy, as the statistics need not be aligned.
+      // Copy, because the statistics may be unaligned.
       readNumbers('f32', count, new Uint8Array(payload.subarray(end)), (chunk, at) => visit(chunk, offset + at));
     },
   };

@@ -1,9 +1,9 @@
 import type { Optimizer } from './optimizer.ts';
 
 /**
- * Delayed Nesterov (Liu et al., Asynchronous Local-SGD Training for Language Modeling, arXiv 2401.09135, algorithm 3, with
- * c = 0): single islands' Δ move θ by ηΔ/N as they come, and every N-th time the momentum, v ← μv + ΣΔ/N, moves it by ημv. So
- * N islands one by one have the momentum of one round together, and not of N.
+ * Delayed Nesterov (Liu et al., Asynchronous Local-SGD Training for Language Modeling, arXiv 2401.09135, algorithm 3,
+ * with c = 0). Each island's Δ moves θ by ηΔ/N on arrival. Every N-th step updates the momentum, v ← μv + ΣΔ/N, and
+ * also moves θ by ημv. N asynchronous updates thus accumulate the momentum of one synchronous round, not of N.
  */
 export const delayedNesterov: Optimizer = {
   secondAtFirst: () => 0,

@@ -1,35 +1,43 @@
-/** A fragment as the coordinator keeps it: θ and what the outer optimizer remembers, all packed. */
+/** The coordinator's copy of a fragment: parameters θ and outer optimizer state, as flat arrays. */
 export interface GlobalFragment {
   readonly parameters: Float32Array;
-  /** v of momentum, m of the adaptive optimizers; zeros at first. */
+  /** Momentum buffer v, or the first moment m of the adaptive optimizers. Initially zero. */
   readonly velocity: Float32Array;
-  /** v of the adaptive optimizers, the sum since the last momentum step of delayed Nesterov; empty for the others. */
+  /**
+   * Second moment of the adaptive optimizers, or delayed Nesterov's sum since its last momentum step. Otherwise empty.
+   */
   readonly second: Float32Array;
   /** Outer steps taken. */
   readonly steps: number;
 }
 
-/** Where a step puts its results; may be the arrays that it starts from. Memory of a large fragment costs more to touch anew than to compute. */
+/**
+ * Output arrays of a step. They may alias its input, because allocating a large fragment costs more than the
+ * arithmetic.
+ */
 export type Target = Pick<GlobalFragment, 'parameters' | 'velocity' | 'second'>;
 
 export interface Rates {
-  /** η */
+  /** Learning rate η. */
   readonly rate: number;
-  /** μ of momentum, β₁ of the adaptive optimizers. */
+  /** Momentum μ, or β₁ of the adaptive optimizers. */
   readonly momentum: number;
-  /** N of delayed Nesterov: outer steps from one momentum step to the next. */
+  /** N of delayed Nesterov: outer steps between momentum updates. */
   readonly momentumPeriod: number;
   /** β₂ and τ of the adaptive optimizers. */
   readonly secondMomentum: number;
   readonly adaptivity: number;
 }
 
-/** One that steps along the averaged pseudo-gradient Δ. */
+/** An outer optimizer. It treats the averaged pseudo-gradient Δ as its gradient. */
 export interface Optimizer {
-  /** Writes all of `into`. */
+  /** Must write every element of `into`. */
   step(current: GlobalFragment, delta: Float32Array, rates: Rates, into: Target): void;
-  /** What `second` begins with; left out: it keeps no second array. */
+  /** Initial value of `second`. Omit it if the optimizer has no second state array. */
   secondAtFirst?(rates: Pick<Rates, 'adaptivity'>): number;
-  /** How far the model moves along Δ in the long run, where each Δ has the correlation ρ with the one before; left out: it scales each number on its own. */
+  /**
+   * Effective long-run step size along Δ, given the correlation ρ of consecutive Δ. Omit it for per-element learning
+   * rates.
+   */
   along?(rates: Rates, correlation: number): number;
 }

@@ -1,15 +1,19 @@
 /**
- * How much all sums of a run say about any one site. Each sum has Gaussian noise of `noise` times the longest update, so it has 1 / (2 noise²) of zero-concentrated
- * differential privacy, and those of several add up (Bun and Steinke, arXiv 1605.02065, proposition 1.6 and lemma 1.7).
+ * Site-level privacy accounting. Each sum has Gaussian noise of `noise` times the clipping norm, so it satisfies 1 / (2
+ * noise²)-zCDP (zero-concentrated differential privacy), which composes additively (Bun and Steinke, arXiv 1605.02065,
+ * proposition 1.6 and lemma 1.7).
  */
 export interface NoisySums {
-  /** z: the noise's standard deviation over the largest length of an update. */
+  /** Noise multiplier z: standard deviation divided by the clipping norm. */
   readonly noise: number;
-  /** δ: how likely the promise may fail. */
+  /** δ of (ε, δ)-differential privacy. */
   readonly delta: number;
 }
 
-/** ε after so many sums: the least over all orders α (Canonne, Kamath and Steinke, arXiv 2004.00010, proposition 12). */
+/**
+ * ε after `sums` sums, minimized over the Rényi order α (Canonne, Kamath and Steinke, arXiv 2004.00010, proposition
+ * 12).
+ */
 export function epsilonOf({ noise, delta }: NoisySums, sums: number): number {
   const rho = sums / (2 * noise * noise);
   if (rho === 0) return 0;
@@ -17,7 +21,7 @@ export function epsilonOf({ noise, delta }: NoisySums, sums: number): number {
     const order = 1 + above;
     return rho * order + Math.log(above / order) - Math.log(delta * order) / above;
   };
-  // It falls and then rises with the order: the interval around its minimum shrinks by a third each time.
+  // Ternary search: the bound is unimodal in the order.
   let [low, high] = [Math.log(1e-6), Math.log(1e9)];
   for (let i = 0; i < 80; i++) {
     const third = (high - low) / 3;
@@ -27,7 +31,7 @@ export function epsilonOf({ noise, delta }: NoisySums, sums: number): number {
   return Math.max(0, bound(Math.exp(low)));
 }
 
-/** The least noise with which so many sums stay within ε, to three digits. */
+/** The smallest noise multiplier that keeps `sums` sums within ε, rounded up to three significant digits. */
 export function noiseFor(epsilon: number, delta: number, sums: number): number {
   let [low, high] = [1e-3, 1e6];
   for (let i = 0; i < 60; i++) {

@@ -1,27 +1,31 @@
 /**
- * A clip that follows the length of updates, as nobody knows that beforehand and it falls during training: sites also tell whether theirs was within it, under noise of its own (Andrew et al.,
- * Differentially private learning with adaptive clipping, arXiv 1905.03871, section 2).
+ * Adaptive clipping, because update norms are unknown in advance and fall during training. Each site also reports, with
+ * separate noise, whether its update was within the clipping norm (Andrew et al., Differentially private learning with
+ * adaptive clipping, arXiv 1905.03871, section 2).
  */
 
-/** Part of a sum's privacy that is spent on that. */
+/** Fraction of each sum's privacy budget spent on that report. */
 const SHARE = 0.05;
-/** γ and η: half of the updates are to be within, and by how much the clip changes where all are or none is. */
-const WITHIN = 0.5;
+/** γ, the target fraction of unclipped updates, and η, the learning rate of the clipping norm. */
+const TARGET_QUANTILE = 0.5;
 const RATE = 0.2;
 
-/** z of the updates and of what is said about them; both together say as much as one sum with the noise z (theorem 1 there). */
+/**
+ * Noise multipliers for the update and for the unclipped indicator. Together they cost the same privacy as one sum with
+ * multiplier `noise` (theorem 1).
+ */
 export const splitNoise = (noise: number) => ({
   ofUpdate: noise / Math.sqrt(1 - SHARE),
   ofWithin: noise / (2 * Math.sqrt(SHARE)),
 });
 
-/** @param within share of the updates, as far as noise lets it be seen */
+/** @param within noisy estimate of the fraction of unclipped updates */
 export const nextClip = (scale: number, within: number): number =>
-  Math.min(MOST, Math.max(1 / MOST, scale * Math.exp(-RATE * (within - WITHIN))));
+  Math.min(MOST, Math.max(1 / MOST, scale * Math.exp(-RATE * (within - TARGET_QUANTILE))));
 
-/** How many times larger or smaller than at first a clip can be. */
+/** Maximum factor by which the clipping norm can differ from its initial value. */
 export const MOST = 1e6;
 
-/** Standard deviation of what is seen of that share. */
+/** Standard deviation of the estimated fraction of unclipped updates. */
 export const withinError = (noise: number, sites: number, minSites: number): number =>
   splitNoise(noise).ofWithin / Math.sqrt(sites * minSites);

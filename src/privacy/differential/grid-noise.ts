@@ -1,41 +1,43 @@
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * Gaussian noise for many numbers at once: 200,000 in a few milliseconds. They are rounded to a grid, and the noise is made of whole steps of it, as noise of floating
- * point gives away what it hides (Mironov, CCS 2012).
+ * Fast Gaussian noise for DP-SGD: 200,000 values in a few milliseconds. Values are rounded to a grid and the noise is
+ * an integer number of grid steps, because floating-point noise leaks the value that it hides (Mironov, CCS 2012).
  *
- * A step number is x + m y + m² z, each of the three a small discrete Gaussian of σ₀ = 2 m. Their sum is one of σ = σ₀ √(1 + m² + m⁴): every number has its probability but for
- * a factor of 1 ± 10⁻³⁰ (convolution; Micciancio and Walter, CRYPTO 2017, eprint 2017/259). What 10¹⁵ such numbers say beyond a true one's is below any δ.
+ * A sample is x + m y + m² z, where x, y and z are discrete Gaussians with σ₀ = 2 m. The sum matches a discrete
+ * Gaussian with σ = σ₀ √(1 + m² + m⁴) to within a factor of 1 ± 10⁻³⁰ per probability (Micciancio and Walter, CRYPTO
+ * 2017, eprint 2017/259). Over 10¹⁵ samples, the extra privacy loss is below any practical δ.
  *
- * The small ones come from a table. Most are decided by 16 random bits, others need 48, and in the rarest of cases 128: so many digits the table's probabilities have.
+ * x, y and z come from a cumulative table with 128-bit precision. Most lookups need 16 random bits, some 48, and very
+ * few all 128.
  */
 
-/** Bytes that nobody can foresee. */
+/** Fills a buffer with cryptographically secure random bytes. */
 export type RandomBytes = (into: Uint8Array<ArrayBuffer>) => void;
 
 export const SMALL_DEVIATION = 256;
 export const MULTIPLIER = 128;
-/** σ in steps of the grid. */
+/** σ in grid steps. */
 const DEVIATION_STEPS = SMALL_DEVIATION * Math.sqrt(1 + MULTIPLIER ** 2 + MULTIPLIER ** 4);
 
 /**
- * The deviation that makes `noise` times the largest length of an example's part.
+ * Standard deviation for noise multiplier `noise` and clipping norm `longest`, allowing for rounding to the grid.
  *
- * @param count numbers: rounding each of them can lengthen a part by a step
- * @throws HelioError HELIO-1002 where that would be more than the part itself
+ * @param count number of values; rounding can change each by one grid step
+ * @throws HelioError HELIO-1002 if the rounding error would exceed the clipping norm
  */
 export function deviationFor(noise: number, longest: number, count: number): number {
   const rounding = (noise * Math.sqrt(count)) / DEVIATION_STEPS;
   if (rounding >= 0.5)
     throw new HelioError(
       'HELIO-1002',
-      `Noise ${noise} hides all that ${count} parameters could learn.`,
+      `Noise multiplier ${noise} is too large to train ${count} parameters.`,
       'Choose a larger epsilon, or train fewer parameters (model.lora).',
     );
   return (noise * longest) / (1 - rounding);
 }
 
-/** Rounds numbers to the grid and adds noise of this deviation, in place. */
+/** Rounds values to the grid and adds noise with this standard deviation, in place. */
 export function addNoise(numbers: Float32Array, deviation: number, random: RandomBytes): void {
   table ??= makeTable();
   const step = deviation / DEVIATION_STEPS;
@@ -48,7 +50,7 @@ export function addNoise(numbers: Float32Array, deviation: number, random: Rando
   }
 }
 
-/** @param bits three for each number */
+/** @param bits three random 16-bit words per value */
 function addSteps(numbers: Float32Array, step: number, bits: Uint16Array, known: Table, more: MoreBits): void {
   const { decided } = known;
   const perStep = 1 / step;
@@ -63,10 +65,10 @@ function addSteps(numbers: Float32Array, step: number, bits: Uint16Array, known:
     numbers[i] = (Math.floor(numbers[i]! * perStep + 0.5) + noise) * step;
   }
 }
-/** Web Crypto gives 64 KiB in one go. */
+/** Web Crypto returns at most 64 KiB per call. */
 const NUMBERS_AT_ONCE = 10_000;
 
-/** 16 at a time, for those that need more than their first ones. */
+/** Supplies extra 16-bit words for lookups that the first 16 bits do not decide. */
 class MoreBits {
   readonly #random: RandomBytes;
   readonly #words = new Uint16Array(1024);
@@ -86,18 +88,21 @@ class MoreBits {
 }
 
 interface Table {
-  /** By the first 16 bits; where several values begin with them the place of the first one, on top of {@link UNDECIDED}. */
+  /**
+   * The sample for each 16-bit prefix. For an ambiguous prefix, {@link UNDECIDED} plus the table index of the first
+   * candidate.
+   */
   readonly decided: Int16Array;
-  /** Of each value −{@link END} … END: the chance of it or a smaller one, rounded down to 48 bits, and to 128. */
+  /** The CDF at −{@link END} … END, rounded down to 48 bits and to 128 bits. */
   readonly upTo48: Float64Array;
   readonly upTo128: readonly bigint[];
 }
 const UNDECIDED = 2 ** 14;
-/** Beyond are less than 2⁻¹³⁰ of all. */
+/** The probability mass beyond this value is below 2⁻¹³⁰. */
 const END = 14 * SMALL_DEVIATION;
 let table: Table | undefined;
 
-/** The first value whose share of all numbers below one ends above the one that the bits begin. */
+/** Inverse CDF lookup for an ambiguous 16-bit prefix, drawing more random bits as needed. */
 function decide(first: number, { decided, upTo48, upTo128 }: Table, source: MoreBits): number {
   const drawn = first * 2 ** 32 + source.next() * 2 ** 16 + source.next();
   let place = decided[first]! - UNDECIDED;
@@ -113,7 +118,7 @@ const DIGITS = 256n;
 function makeTable(): Table {
   const one = 1n << DIGITS;
   const times = (a: bigint, b: bigint): bigint => (a * b) >> DIGITS;
-  // exp(−1 / 2σ₀²), by its series; then exp(−x² / 2σ₀²) from one x to the next.
+  // Compute exp(−1 / 2σ₀²) by its Taylor series, then exp(−x² / 2σ₀²) by a recurrence in x.
   const exponent = one / BigInt(2 * SMALL_DEVIATION ** 2);
   let [ratio, term] = [one, one];
   for (let i = 1n; term !== 0n; i++) {

@@ -2,52 +2,58 @@ import { type Complex, fourier } from './fourier.ts';
 import { lossBound, type NoisySteps } from './sampled-gaussian.ts';
 
 /**
- * ε at δ of steps on the same data, nearly exactly: by the distribution of their privacy loss, ln of how much likelier an outcome is with an example than without it. Losses of
- * steps add up, so their distributions are convolved, by Fourier transforms (Koskela, Jälkö and Honkela, arXiv 1906.03049).
+ * Tight ε at δ by privacy loss distribution (PLD) accounting. The privacy loss is the log-likelihood ratio of an
+ * outcome with and without one example. Losses add across steps, so their distributions are convolved by FFT (Koskela,
+ * Jälkö and Honkela, arXiv 1906.03049).
  *
- * Losses are put on a grid in a way that never says less than the truth: what lies between two places is shared among them so that its chance with the example stays, and the one
- * without it ("connecting the dots", Doroshenko et al., arXiv 2207.04380).
+ * The discretization is pessimistic: mass between two grid points is split between them so that its probability is
+ * preserved both with and without the example ("connect the dots", Doroshenko et al., arXiv 2207.04380).
  */
 export function nearlyExactEpsilon(done: readonly NoisySteps[], delta: number): number {
   const steps = done.filter(({ rate, steps: count }) => rate > 0 && count > 0);
   if (steps.length === 0) return 0;
-  // Losses beyond are so rare that they are counted as whole breaches.
-  const most = lossBound(steps, RARE * delta);
-  const spacing = (2 * most) / PLACES;
+  // Larger losses are rare enough to be charged to δ in full.
+  const maxLoss = lossBound(steps, RARE * delta);
+  const spacing = (2 * maxLoss) / GRID_POINTS;
   const either = ['taken out', 'added'].map((example) => {
     const sum = composed(steps, example === 'taken out', spacing);
     return epsilonOf(sum, spacing, (1 - 2 * RARE) * delta);
   });
   return Math.max(...either);
 }
-const PLACES = 2 ** 15;
+const GRID_POINTS = 2 ** 15;
 const RARE = 1e-4;
 
-/** A distribution of losses: chances of those on the grid, from −`PLACES` / 2 on, and of what is beyond it. */
+/**
+ * A privacy loss distribution: probabilities at the grid points from −`GRID_POINTS` / 2 upward, and the mass above the
+ * grid.
+ */
 interface Losses {
   readonly chances: Float64Array;
   readonly beyond: number;
 }
 
-function composed(done: readonly NoisySteps[], isTakenOut: boolean, spacing: number): Losses {
-  const product: Complex = { real: new Float64Array(PLACES).fill(1), imaginary: new Float64Array(PLACES) };
+function composed(done: readonly NoisySteps[], isRemoved: boolean, spacing: number): Losses {
+  const product: Complex = { real: new Float64Array(GRID_POINTS).fill(1), imaginary: new Float64Array(GRID_POINTS) };
   let beyond = 0;
   for (const { noise, rate, steps } of done) {
-    const one = lossesOfStep(noise, rate, isTakenOut, spacing);
+    const one = lossesOfStep(noise, rate, isRemoved, spacing);
     beyond += steps * one.beyond;
-    // A loss of 0 has to stand at place 0, so that places add up as losses do.
-    const transformed = { real: turned(one.chances), imaginary: new Float64Array(PLACES) };
+    // Move loss 0 to index 0, so that indices add like losses under convolution.
+    const transformed = { real: fftShift(one.chances), imaginary: new Float64Array(GRID_POINTS) };
     fourier(transformed);
     multiplyByPower(product, transformed, steps);
   }
   fourier(product);
   const { real } = product;
-  const chances = turned(Float64Array.from(real, (_, i) => Math.max(0, real[(PLACES - i) % PLACES]! / PLACES)));
+  const chances = fftShift(
+    Float64Array.from(real, (_, i) => Math.max(0, real[(GRID_POINTS - i) % GRID_POINTS]! / GRID_POINTS)),
+  );
   return { chances, beyond };
 }
 
-/** Both halves change places. */
-function turned(numbers: Float64Array): Float64Array {
+/** Swaps the two halves of an array. */
+function fftShift(numbers: Float64Array): Float64Array {
   const half = numbers.length / 2;
   const result = new Float64Array(numbers.length);
   result.set(numbers.subarray(half), 0);
@@ -56,7 +62,7 @@ function turned(numbers: Float64Array): Float64Array {
 }
 
 function multiplyByPower(product: Complex, factor: Complex, power: number): void {
-  for (let i = 0; i < PLACES; i++) {
+  for (let i = 0; i < GRID_POINTS; i++) {
     const length = Math.hypot(factor.real[i]!, factor.imaginary[i]!) ** power;
     const angle = Math.atan2(factor.imaginary[i]!, factor.real[i]!) * power;
     const [x, y] = [length * Math.cos(angle), length * Math.sin(angle)];
@@ -67,12 +73,12 @@ function multiplyByPower(product: Complex, factor: Complex, power: number): void
 }
 
 /**
- * Of a step whose outcome is x ~ N(0, z²) without an example, and with it N(1, z²) with the chance q of being drawn. The loss ln(1 − q + q exp((2x − 1) / 2z²)) grows with x: each
- * place of the grid has its x.
+ * PLD of one step. The outcome is x ~ N(0, z²) without the example; with it, x ~ N(1, z²) with sampling probability q.
+ * The loss ln(1 − q + q exp((2x − 1) / 2z²)) is monotonic in x, so each grid point maps to one x.
  */
-function lossesOfStep(noise: number, rate: number, isTakenOut: boolean, spacing: number): Losses {
-  const chances = new Float64Array(PLACES);
-  const half = PLACES / 2;
+function lossesOfStep(noise: number, rate: number, isRemoved: boolean, spacing: number): Losses {
+  const chances = new Float64Array(GRID_POINTS);
+  const half = GRID_POINTS / 2;
   const outcomeAt = (loss: number): number => {
     const odds = (Math.expm1(loss) + rate) / rate;
     return odds <= 0 ? Number.NEGATIVE_INFINITY : noise * noise * Math.log(odds) + 0.5;
@@ -80,15 +86,15 @@ function lossesOfStep(noise: number, rate: number, isTakenOut: boolean, spacing:
   let beyond = 0;
   let before = Number.NEGATIVE_INFINITY;
   for (let place = -half; place <= half; place++) {
-    // What is above the last place has no end.
+    // The last interval is unbounded.
     const x = place === half ? Number.POSITIVE_INFINITY : outcomeAt(place * spacing);
     if (x === before) continue;
     const without = normalMass(before / noise, x / noise);
     const given = (1 - rate) * without + rate * normalMass((before - 1) / noise, (x - 1) / noise);
     before = x;
-    const [own, other] = isTakenOut ? [given, without] : [without, given];
-    const lower = isTakenOut ? place - 1 : -place;
-    // Below the first place a loss counts as the first one, and above the last one as a breach.
+    const [own, other] = isRemoved ? [given, without] : [without, given];
+    const lower = isRemoved ? place - 1 : -place;
+    // Losses below the grid are rounded up to its first point. Losses above it count as infinite.
     if (lower < -half) chances[0]! += own;
     else if (lower + 1 >= half) beyond += own;
     else {
@@ -101,15 +107,15 @@ function lossesOfStep(noise: number, rate: number, isTakenOut: boolean, spacing:
   return { chances, beyond };
 }
 
-/** The least ε whose δ, Σ over losses l > ε of their chance times 1 − exp(ε − l), is no more than this. */
+/** The smallest ε for which δ(ε) = Σ over losses l > ε of P(l) (1 − exp(ε − l)) is at most `delta`. */
 function epsilonOf({ chances, beyond }: Losses, spacing: number, delta: number): number {
-  const half = PLACES / 2;
-  // From the largest loss down: Σ chance and Σ chance · exp(−l) of all that are larger.
+  const half = GRID_POINTS / 2;
+  // Scan from the largest loss down, accumulating Σ P(l) and Σ P(l) exp(−l).
   let [sum, weighted] = [beyond, 0];
   for (let place = half - 1; place >= 0; place--) {
     const loss = place * spacing;
     if (sum - Math.exp(loss) * weighted > delta) {
-      // Between this place and the next one δ falls as sum − exp(ε) · weighted.
+      // Between this grid point and the next, δ(ε) = sum − exp(ε) · weighted.
       return Math.log((sum - delta) / weighted);
     }
     sum += chances[place + half]!;
@@ -118,7 +124,7 @@ function epsilonOf({ chances, beyond }: Losses, spacing: number, delta: number):
   return 0;
 }
 
-/** Of a standard normal number between two others. */
+/** P(from < x < to) for a standard normal x. */
 function normalMass(from: number, to: number): number {
   if (from >= 0) return upperTail(from) - upperTail(to);
   return to <= 0 ? upperTail(-to) - upperTail(-from) : 1 - upperTail(-from) - upperTail(to);

@@ -1,27 +1,27 @@
 import { nearlyExactEpsilon } from './loss-distribution.ts';
 import { epsilonByStep, type NoisySteps, noiseForSteps } from './sampled-gaussian.ts';
 
-/** How somebody trains within ε, for so many steps of the same kind. */
+/** A DP-SGD noise multiplier and step limit that stay within a privacy budget. */
 export interface NoisePlan {
   readonly noise: number;
-  /** That may be taken. */
+  /** Maximum number of steps. */
   readonly steps: number;
-  /** What is said after the last one. */
+  /** ε after the last step. */
   readonly epsilon: number;
-  /** What is said after so many of them, at most: quick, and up to a fifth too much before the last one. */
+  /** A fast upper bound on ε after `steps` steps. Before the last step it may be up to 20% too high. */
   epsilonAfter(steps: number): number;
 }
 
 export interface Wanted {
   readonly epsilon: number;
   readonly delta: number;
-  /** Left out: the least with which all steps fit. */
+  /** Noise multiplier. Default: the smallest that lets all steps fit the budget. */
   readonly noise?: number | undefined;
 }
 
 /**
- * @param before what was said about the same examples already
- * @returns undefined where not even one step fits
+ * @param before earlier training on the same examples, which counts against the budget
+ * @returns undefined if not even one step fits
  */
 export function planNoise(
   wanted: Wanted,
@@ -29,21 +29,21 @@ export function planNoise(
   before: readonly NoisySteps[] = [],
 ): NoisePlan | undefined {
   const { delta } = wanted;
-  const noise = wanted.noise ?? leastNoise(wanted, { rate, steps }, before);
+  const noise = wanted.noise ?? minNoise(wanted, { rate, steps }, before);
   if (noise === undefined) return undefined;
   const exact = (taken: number): number => nearlyExactEpsilon([...before, { noise, rate, steps: taken }], delta);
   const quick = epsilonByStep({ noise, rate }, delta, before);
   const fits = (taken: number): boolean => exact(taken) <= wanted.epsilon;
-  // The quick way never allows more than the exact one, and not much less.
-  const sure = mostSteps((taken) => quick(taken) <= wanted.epsilon, 0, steps + 1);
-  const fitting = fits(steps) ? steps : mostSteps(fits, sure, steps);
+  // The fast Rényi bound allows slightly fewer steps than the PLD accountant, so start the search there.
+  const sure = maxSteps((taken) => quick(taken) <= wanted.epsilon, 0, steps + 1);
+  const fitting = fits(steps) ? steps : maxSteps(fits, sure, steps);
   if (fitting === 0) return undefined;
   const epsilon = exact(fitting);
   return { noise, steps: fitting, epsilon, epsilonAfter: (taken) => Math.min(epsilon, quick(taken)) };
 }
 
-/** Between a number that fits and one that does not; looked for near the former first. */
-function mostSteps(fits: (steps: number) => boolean, few: number, many: number): number {
+/** The largest step count that fits, given that `few` fits and `many` does not. Gallops up from `few`, then bisects. */
+function maxSteps(fits: (steps: number) => boolean, few: number, many: number): number {
   let [fitting, over] = [few, many];
   for (let ahead = 1 + Math.ceil(few / 8); fitting + ahead < over; ahead *= 2) {
     if (!fits(fitting + ahead)) over = fitting + ahead;
@@ -57,8 +57,11 @@ function mostSteps(fits: (steps: number) => boolean, few: number, many: number):
   return fitting;
 }
 
-/** From the noise that Rényi's way asks for, which is always enough, down along ln ε over ln noise, which is nearly straight. */
-function leastNoise(
+/**
+ * Starts at the Rényi accountant's noise, which always suffices, and lowers it by secant steps on ln ε against ln
+ * noise, which is nearly linear.
+ */
+function minNoise(
   { epsilon, delta }: Wanted,
   steps: Omit<NoisySteps, 'noise'>,
   before: readonly NoisySteps[],
@@ -68,9 +71,9 @@ function leastNoise(
   const shareOf = (noise: number): number =>
     Math.log(nearlyExactEpsilon([...before, { ...steps, noise }], delta) / epsilon);
   let share = shareOf(enough);
-  let slope = STEEP;
-  for (let tries = 0; tries < MOST_TRIES && share < -CLOSE && Number.isFinite(share); tries++) {
-    const next: number = threeDigits(enough * Math.exp((share + CLOSE / 2) / slope));
+  let slope = INITIAL_SLOPE;
+  for (let tries = 0; tries < MAX_TRIES && share < -TOLERANCE && Number.isFinite(share); tries++) {
+    const next: number = threeDigits(enough * Math.exp((share + TOLERANCE / 2) / slope));
     if (next >= enough) break;
     const found: number = shareOf(next);
     slope = Math.max(0.5, (found - share) / Math.log(enough / next));
@@ -78,10 +81,10 @@ function leastNoise(
   }
   return enough;
 }
-/** ε falls with noise as its power, by one and a half to three. */
-const STEEP = 2;
-const CLOSE = 0.005;
-const MOST_TRIES = 5;
+/** Initial slope: ε falls roughly as noise^−p, with p between 1.5 and 3. */
+const INITIAL_SLOPE = 2;
+const TOLERANCE = 0.005;
+const MAX_TRIES = 5;
 
 function threeDigits(noise: number): number {
   const digit = 10 ** (Math.floor(Math.log10(noise)) - 2);

@@ -1,10 +1,10 @@
 import type { RandomBytes } from './grid-noise.ts';
 
 /**
- * Poisson sampling: each of `count` examples is drawn with the same chance, on its own, so that some draws have more than others. The accountant counts on exactly that, and on nobody
- * else knowing who was drawn.
+ * Poisson sampling: includes each of `count` examples independently with the same probability, so batch sizes vary. The
+ * privacy accountant assumes exactly this, and that the sample stays secret.
  *
- * @param chance in 2⁻³²: whole numbers, so that it is as exact as the accountant takes it
+ * @param chance probability in units of 2⁻³²; an integer, so that the accountant uses the exact value
  */
 export function poissonSample(count: number, chance: number, random: RandomBytes): readonly number[] {
   const drawn: number[] = [];
@@ -16,9 +16,9 @@ export function poissonSample(count: number, chance: number, random: RandomBytes
   }
   return drawn;
 }
-/** 64 KiB, as much as Web Crypto gives in one go. */
+/** 64 KiB, the most that Web Crypto returns per call. */
 const WORDS_AT_ONCE = 2 ** 14;
 
-/** The chance with which a draw has `expected` examples in the mean: all of them where there are no more. */
+/** The sampling probability, in units of 2⁻³², for a mean batch size of `expected`. At most 1. */
 export const chanceOf = (expected: number, count: number): number =>
   Math.round(2 ** 32 * Math.min(1, expected / count));

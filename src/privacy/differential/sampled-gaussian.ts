@@ -1,24 +1,25 @@
 /**
- * What training with noise says about any one example: the sampled Gaussian mechanism by Rényi differential privacy (Mironov, Talwar and Zhang, arXiv 1908.10530).
- * Each step draws every example with the same chance, on its own, and adds noise to the sum of what they give, which is of length one at most.
+ * Example-level privacy accounting for DP-SGD: Rényi differential privacy of the sampled Gaussian mechanism (Mironov,
+ * Talwar and Zhang, arXiv 1908.10530). Each step samples examples independently and adds noise to the sum of their
+ * clipped gradients.
  */
 export interface NoisySteps {
-  /** z: the noise's standard deviation over the largest length of an example's part. */
+  /** Noise multiplier z: standard deviation divided by the clipping norm. */
   readonly noise: number;
-  /** q: the chance of an example to be in a step. */
+  /** Sampling probability q of each example. */
   readonly rate: number;
   readonly steps: number;
 }
 
-/** α from 1.04 to 1,024, close enough that the best among them is within 0.1 % of the best of all. */
+/** Rényi orders α from 1.04 to 1,024, dense enough to come within 0.1% of the optimum. */
 const ORDERS = Array.from({ length: 465 }, (_, i) => 1 + 2 ** ((i - 144) / 32));
 
-/** ε at δ after all of these steps, on the same data: what they say adds up order by order. */
+/** ε at δ after all these steps on the same data. Rényi divergences add at each order. */
 export function epsilonOfSteps(done: readonly NoisySteps[], delta: number): number {
-  return leastEpsilon(divergencesOf(done), delta);
+  return minEpsilon(divergencesOf(done), delta);
 }
 
-/** The same for ever more steps of one kind. */
+/** Returns ε as a function of the number of further identical steps. */
 export function epsilonByStep(
   { noise, rate }: Omit<NoisySteps, 'steps'>,
   delta: number,
@@ -27,16 +28,16 @@ export function epsilonByStep(
   const earlier = divergencesOf(before);
   const each = divergencesOf([{ noise, rate, steps: 1 }]);
   return (steps: number): number =>
-    leastEpsilon(
+    minEpsilon(
       earlier.map((sum, i) => sum + steps * each[i]!),
       delta,
     );
 }
 
 /**
- * The least noise with which so many steps stay within ε, to three digits.
+ * The smallest noise multiplier that keeps the steps within ε, rounded up to three significant digits.
  *
- * @returns undefined where what was said before is too much already
+ * @returns undefined if `before` has already used up the budget
  */
 export function noiseForSteps(
   epsilon: number,
@@ -48,13 +49,13 @@ export function noiseForSteps(
   const suffices = (noise: number): boolean => {
     const own = divergencesOf([{ noise, rate, steps }]);
     return (
-      leastEpsilon(
+      minEpsilon(
         own.map((sum, i) => sum + earlier[i]!),
         delta,
       ) <= epsilon
     );
   };
-  let [low, high] = [LEAST_NOISE, MOST_NOISE];
+  let [low, high] = [MIN_NOISE, MAX_NOISE];
   if (!suffices(high)) return undefined;
   while (high / low > 1.0005) {
     const middle = Math.sqrt(low * high);
@@ -64,10 +65,13 @@ export function noiseForSteps(
   const digit = 10 ** (Math.floor(Math.log10(high)) - 2);
   return Number((Math.ceil(high / digit) * digit).toPrecision(3));
 }
-/** Below, the integrals grow long and ε has no meaning. */
-export const [LEAST_NOISE, MOST_NOISE] = [0.2, 1e5];
+/** Search range of the noise multiplier. Below it, integration is slow and ε is too large to be meaningful. */
+export const [MIN_NOISE, MAX_NOISE] = [0.2, 1e5];
 
-/** Order by order. They never fall, and those of high orders take long: where one is beyond any use, so are all above it. */
+/**
+ * Total Rényi divergence at each order. Divergence grows with the order and high orders are slow to compute, so they
+ * are skipped once it is too large to matter.
+ */
 function divergencesOf(done: readonly NoisySteps[], orders = ORDERS): readonly number[] {
   let last = 0;
   return orders.map((order) => {
@@ -78,7 +82,9 @@ function divergencesOf(done: readonly NoisySteps[], orders = ORDERS): readonly n
 }
 const USELESS = 1e4;
 
-/** The privacy loss of all steps together that is exceeded with this chance at most, by Markov's inequality on its moments. */
+/**
+ * A bound that the total privacy loss exceeds with probability at most `chance`, by Markov's inequality on its moments.
+ */
 export function lossBound(done: readonly NoisySteps[], chance: number): number {
   const divergences = divergencesOf(done, FEW_ORDERS);
   return Math.min(...FEW_ORDERS.map((order, i) => divergences[i]! - Math.log(chance) / (order - 1)));
@@ -86,7 +92,7 @@ export function lossBound(done: readonly NoisySteps[], chance: number): number {
 const FEW_ORDERS = ORDERS.filter((_, i) => i % 16 === 0);
 
 /** Canonne, Kamath and Steinke, arXiv 2004.00010, proposition 12. */
-function leastEpsilon(divergences: readonly number[], delta: number): number {
+function minEpsilon(divergences: readonly number[], delta: number): number {
   if (divergences.every((sum) => sum === 0)) return 0;
   const bounds = ORDERS.map(
     (order, i) => divergences[i]! + Math.log1p(-1 / order) - Math.log(delta * order) / (order - 1),
@@ -95,8 +101,9 @@ function leastEpsilon(divergences: readonly number[], delta: number): number {
 }
 
 /**
- * D_α = ln(A) / (α − 1) of one step, where A is the mean over x ~ N(0, z²) of ((1 − q) + q exp((2x − 1) / 2z²))^α (section 3.1, which also shows that the other
- * direction is never more). The trapezoidal rule converges exponentially on such integrals, for whole and for fractional α.
+ * D_α = ln(A) / (α − 1) of one step, where A is the mean over x ~ N(0, z²) of ((1 − q) + q exp((2x − 1) / 2z²))^α
+ * (section 3.1, which also shows that the reverse divergence is never larger). The trapezoidal rule converges
+ * exponentially on such integrals, for integer and fractional α.
  */
 function renyi(order: number, noise: number, rate: number): number {
   const variance = noise * noise;
@@ -107,12 +114,12 @@ function renyi(order: number, noise: number, rate: number): number {
   // The mass lies around 0 and around α.
   for (let x = -REACH * noise; x <= order + REACH * noise; x += step) {
     const above = (2 * x - 1) / (2 * variance);
-    // ln(1 − q + q eᵃ), where eᵃ may be too large for a number.
+    // ln(1 − q + q eᵃ), computed so that eᵃ cannot overflow.
     const logMix =
       above > 0 ? above + Math.log(rate + (1 - rate) * Math.exp(-above)) : Math.log1p(rate * Math.expm1(above));
     exponents.push((-x * x) / (2 * variance) + order * logMix);
   }
-  const highest = exponents.reduce((most, exponent) => Math.max(most, exponent), Number.NEGATIVE_INFINITY);
+  const highest = exponents.reduce((max, exponent) => Math.max(max, exponent), Number.NEGATIVE_INFINITY);
   const sum = exponents.reduce((all, exponent) => all + Math.exp(exponent - highest), 0);
   const logMean = highest + Math.log((sum * step) / (noise * Math.sqrt(2 * Math.PI)));
   return Math.max(0, logMean) / (order - 1);

@@ -11,11 +11,11 @@ import {
 } from './measures.ts';
 import { edgeOf } from './tally.ts';
 
-/** What a question's host learns: the totals of all sites, read as counts, means and bins. */
+/** Turns the totals of all sites into the counts, means and histograms that the host reports. */
 
-/** A number, and by how much noise has moved it at most, in 95 of 100 cases: 0 without noise. */
+/** A value with the half-width of its 95% confidence interval under the added noise; 0 without noise. */
 export interface Estimate {
-  /** Null where too few rows have one to show it. */
+  /** Null if suppressed because too few rows contribute. */
   readonly value: number | null;
   readonly plusMinus: number;
 }
@@ -23,7 +23,7 @@ export interface Estimate {
 export interface Quantile {
   readonly at: number;
   readonly value: number | null;
-  /** Where it lies for certain, or with noise in 95 of 100 cases: at the ends of bins. */
+  /** Bin edges that enclose the true quantile: always without noise, and with 95% confidence with noise. */
   readonly from: number;
   readonly to: number;
 }
@@ -31,12 +31,12 @@ export interface Quantile {
 export interface NumbersAnswer {
   readonly column: string;
   readonly range: readonly [number, number];
-  /** Rows that have a number, also beyond the range. */
+  /** Rows with a numeric value, including those outside the range. */
   readonly count: Estimate;
   readonly below: Estimate;
   readonly above: Estimate;
   readonly missing: Estimate;
-  /** Rows with something that is no number. */
+  /** Rows with a non-numeric value. */
   readonly unreadable: Estimate;
   readonly mean?: Estimate;
   readonly deviation?: Estimate;
@@ -49,7 +49,7 @@ export interface CategoriesAnswer {
   /** Rows that have a value. */
   readonly count: Estimate;
   readonly missing: Estimate;
-  /** The last one is all others together. */
+  /** The last entry groups all unlisted categories. */
   readonly categories: readonly {
     readonly name: string | null;
     readonly count: Estimate;
@@ -59,23 +59,23 @@ export interface CategoriesAnswer {
 
 export interface Answer {
   readonly sites: number;
-  /** Counts below this are not shown. */
+  /** Counts below this are suppressed. */
   readonly minCount: number;
-  /** What all of it together says about any one row at most; left out where there is no noise. */
+  /** Row-level privacy guarantee of the whole answer. Absent without noise. */
   readonly privacy?: { readonly epsilon: number; readonly delta: number };
   readonly columns: readonly (NumbersAnswer | CategoriesAnswer)[];
 }
 
-/** Standard deviations that a number is away from its mean in 5 of 100 cases. */
-const OF_95 = 1.96;
+/** Half-width of a 95% confidence interval, in standard deviations. */
+const Z_95 = 1.96;
 
-/** The totals of one measure, in their own units, and how far noise has moved each. */
+/** The totals of one measure in their original units, and the 95% noise bound of each. */
 interface Totals {
   readonly cells: readonly number[];
   readonly error: number;
 }
 
-/** @param totals of the sites that are in the sum, number by number as {@link measuresOf} has them */
+/** @param totals the sum over sites, laid out by {@link measuresOf} */
 export function answerOf(question: Question, totals: Float64Array): Answer {
   const measures = measuresOf(question);
   const added = noiseOf(question, measures);
@@ -86,18 +86,18 @@ export function answerOf(question: Question, totals: Float64Array): Answer {
     const deviation = added === undefined ? 0 : siteDeviation(added.noise, measure, question.minSites);
     return {
       cells: Array.from(totals.subarray(first, first + cells), (steps) => steps / scale),
-      error: (OF_95 * deviation * Math.sqrt(sites)) / scale,
+      error: (Z_95 * deviation * Math.sqrt(sites)) / scale,
     };
   };
-  const least = question.minCount;
+  const minCount = question.minCount;
   return {
     sites,
-    minCount: least,
+    minCount,
     ...(added === undefined ? {} : { privacy: { epsilon: added.epsilon, delta: added.delta } }),
     columns: Object.entries(question.columns).map(([name, column]) =>
       isNumericColumn(column)
-        ? numbersAnswer(name, column, least, (kind) => totalsOf(name, kind))
-        : categoriesAnswer(name, column.categories, least, totalsOf(name, 'categories')),
+        ? numbersAnswer(name, column, minCount, (kind) => totalsOf(name, kind))
+        : categoriesAnswer(name, column.categories, minCount, totalsOf(name, 'categories')),
     ),
   };
 }
@@ -107,7 +107,7 @@ type NumberColumn = Extract<QuestionColumn, { readonly range: unknown }>;
 function numbersAnswer(
   name: string,
   column: NumberColumn,
-  least: number,
+  minCount: number,
   totalsOf: (kind: Measure['kind']) => Totals,
 ): NumbersAnswer {
   const { range, bins } = column;
@@ -115,18 +115,18 @@ function numbersAnswer(
   const cell = (of: (typeof COUNTED)[number]): number => counted.cells[COUNTED.indexOf(of)]!;
   const count = cell('inside') + cell('below') + cell('above');
   const countError = counted.error * Math.sqrt(3);
-  const shown = (of: (typeof COUNTED)[number]): Estimate => estimate(cell(of), counted.error, least);
+  const shown = (of: (typeof COUNTED)[number]): Estimate => estimate(cell(of), counted.error, minCount);
   return {
     column: name,
     range,
-    count: estimate(count, countError, least),
+    count: estimate(count, countError, minCount),
     below: shown('below'),
     above: shown('above'),
     missing: shown('missing'),
     unreadable: shown('unreadable'),
     ...(column.mean
       ? moments(
-          { count, countError, isShown: count >= Math.max(least, 2 * countError, 1) },
+          { count, countError, isShown: count >= Math.max(minCount, 2 * countError, 1) },
           range,
           totalsOf('sum'),
           hasDeviation(column) ? totalsOf('squares') : undefined,
@@ -134,18 +134,18 @@ function numbersAnswer(
       : {}),
     ...(bins === undefined
       ? {}
-      : distribution(column, bins, least, totalsOf('bins'), [cell('below'), cell('above')], counted.error)),
+      : distribution(column, bins, minCount, totalsOf('bins'), [cell('below'), cell('above')], counted.error)),
   };
 }
 
-/** Of how many rows, and whether they are enough for a mean of them. */
+/** The row count, and whether it is large enough to report a mean. */
 interface Rows {
   readonly count: number;
   readonly countError: number;
   readonly isShown: boolean;
 }
 
-/** Mean and standard deviation from Σ(x − c) and Σ(x − c)², whose errors are carried on to the first order. */
+/** Mean and standard deviation from Σ(x − c) and Σ(x − c)², with first-order error propagation. */
 function moments(
   { count, countError, isShown }: Rows,
   range: readonly [number, number],
@@ -171,23 +171,23 @@ function moments(
   return { mean, deviation: { value, plusMinus: Math.min(high - low, plusMinus) } };
 }
 
-/** Histogram and quantiles. What lies beyond the range counts for these at its ends. */
+/** Histogram and quantiles. For quantiles, out-of-range values are clamped to the range. */
 function distribution(
   { range, quantiles = [0.25, 0.5, 0.75] }: NumberColumn,
   bins: number,
-  least: number,
+  minCount: number,
   { cells, error }: Totals,
   [below, above]: readonly [number, number],
   beyondError: number,
 ): Pick<NumbersAnswer, 'histogram' | 'quantiles'> {
   const [low, high] = range;
   const edges = Array.from({ length: bins + 1 }, (_, i) => edgeOf(range, bins, i));
-  const shown = withoutSmall(cells, error, least);
-  // Noise may make a count negative; a distribution has none.
+  const shown = withoutSmall(cells, error, minCount);
+  // Noise can make a count negative.
   const [under, ...rest] = [below, ...cells, above].map((count) => Math.max(0, count));
   const total = rest.reduce((sum, count) => sum + count, under!);
-  /** Where so many rows are below: within a bin as if they lay evenly in it. */
-  const placeOf = (rows: number): { readonly value: number; readonly bin: number } => {
+  /** The value that has `rows` rows below it, interpolated linearly within its bin. */
+  const valueAtRank = (rows: number): { readonly value: number; readonly bin: number } => {
     let sum = under!;
     if (rows <= sum && sum > 0) return { value: low, bin: -1 };
     for (let bin = 0; bin < bins; bin++) {
@@ -202,11 +202,11 @@ function distribution(
   return {
     quantiles: quantiles.map((at) => {
       const target = at * total;
-      const first = placeOf(Math.max(0, target - moved)).bin;
-      const last = placeOf(Math.min(total, target + moved)).bin;
+      const first = valueAtRank(Math.max(0, target - moved)).bin;
+      const last = valueAtRank(Math.min(total, target + moved)).bin;
       return {
         at,
-        value: total < Math.max(1, least) ? null : placeOf(target).value,
+        value: total < Math.max(1, minCount) ? null : valueAtRank(target).value,
         from: edges[Math.max(0, first)]!,
         to: edges[Math.min(bins, last + 1)]!,
       };
@@ -218,16 +218,16 @@ function distribution(
 function categoriesAnswer(
   column: string,
   categories: readonly string[],
-  least: number,
+  minCount: number,
   { cells, error }: Totals,
 ): CategoriesAnswer {
   const given = cells.slice(0, -1);
   const count = given.reduce((sum, rows) => sum + rows, 0);
   return {
     column,
-    count: estimate(count, error * Math.sqrt(given.length), least),
-    missing: estimate(cells.at(-1)!, error, least),
-    categories: withoutSmall(given, error, least).map((rows, i) => ({
+    count: estimate(count, error * Math.sqrt(given.length), minCount),
+    missing: estimate(cells.at(-1)!, error, minCount),
+    categories: withoutSmall(given, error, minCount).map((rows, i) => ({
       name: categories[i] ?? null,
       count: rows,
       share: rows.value === null || count < 1 ? null : Math.min(1, rows.value / count),
@@ -235,15 +235,17 @@ function categoriesAnswer(
   };
 }
 
-/** A count: small ones are not shown, as they are of few people; with noise there is nothing to hide. */
-function estimate(count: number, plusMinus: number, least: number): Estimate {
+/** Suppresses small exact counts, which could identify individuals. Noisy counts need no suppression. */
+function estimate(count: number, plusMinus: number, minCount: number): Estimate {
   const rows = Math.max(0, Math.round(count));
-  return { value: plusMinus === 0 && rows > 0 && rows < least ? null : rows, plusMinus };
+  return { value: plusMinus === 0 && rows > 0 && rows < minCount ? null : rows, plusMinus };
 }
 
-/** Of counts that add up to one that is shown, a single hidden one would follow from the others: the next larger one is hidden as well. */
-function withoutSmall(counts: readonly number[], error: number, least: number): readonly Estimate[] {
-  const shown = counts.map((count) => estimate(count, error, least));
+/**
+ * Complementary suppression: a single hidden count could be derived from the total, so the next smallest is hidden too.
+ */
+function withoutSmall(counts: readonly number[], error: number, minCount: number): readonly Estimate[] {
+  const shown = counts.map((count) => estimate(count, error, minCount));
   if (shown.filter(({ value }) => value === null).length !== 1) return shown;
   const others = shown.flatMap(({ value }) => (value === null || value === 0 ? [] : [value]));
   const next = shown.findIndex(({ value }) => value === Math.min(...others));

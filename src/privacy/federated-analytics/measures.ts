@@ -2,34 +2,35 @@ import { isNumericColumn, type Question, type QuestionColumn } from '../../proto
 import { epsilonOf, noiseFor } from '../differential/accountant.ts';
 
 /**
- * A question as whole numbers that can be added up: each row adds to them, each site to those of the others, and the answer is read off the totals. All of it follows from
- * the question, so host and sites agree on what each number means.
+ * Maps a question to a vector of integers that can be summed over rows and sites. The layout depends only on the
+ * question, so the host and all sites agree on it.
  */
 
-/** Numbers of one column that one row changes together, and by how much at most: the unit in which noise is measured. */
+/** One statistic of one column: a range of cells in the vector, with the sensitivity that calibrates its noise. */
 export interface Measure {
   readonly column: string;
   readonly kind: 'count' | 'sum' | 'squares' | 'bins' | 'categories';
-  /** Its place among all numbers, and how many it has. */
+  /** Index of its first cell, and its number of cells. */
   readonly first: number;
   readonly cells: number;
-  /** Steps from 0 to 1: a whole number is so many times what it stands for. */
+  /** Fixed-point scale: a cell holds the value times this. */
   readonly scale: number;
-  /** Steps by which a row that is added or taken out moves it: in one of its cells. */
+  /** Largest change, in fixed-point steps, from adding or removing one row. A row affects only one cell. */
   readonly sensitivity: number;
 }
 
-/** Cells of the count of a column of numbers. */
+/** Cells of a numeric column's `count` measure. */
 export const COUNTED = ['inside', 'below', 'above', 'missing', 'unreadable'] as const;
-/** Behind a column's categories. */
+/** Cells that follow a column's categories. */
 export const OTHERWISE = ['other', 'missing'] as const;
 
-/** The first number of all says how many sites are in a sum. */
+/** Index of the cell that counts the sites in a sum. */
 export const SITES = 0;
 
 /**
- * Binary digits of what a row adds at most. A table has up to 2²⁴ rows, so the numbers of a site stay below 2⁴⁸, which two numbers of single precision hold exactly. Noise
- * is drawn in steps below 2³², and hides more than its own rounding: there are fewer digits beside it.
+ * Maximum bits that one row adds to a cell. With up to 2²⁴ rows, a site's totals stay below 2⁴⁸, which a pair of
+ * float32 values holds exactly. Noisy questions use fewer bits: σ must stay below 2³² steps, and the noise dominates
+ * the rounding error anyway.
  */
 const DIGITS = { exact: 24, noisy: 16 } as const;
 export const MOST_ROWS = 2 ** 24;
@@ -40,10 +41,10 @@ export function measuresOf({ columns, differentialPrivacy }: Question): readonly
   const digits = differentialPrivacy === undefined ? DIGITS.exact : DIGITS.noisy;
   const measures: Measure[] = [];
   let first = SITES + 1;
-  const add = (column: string, kind: Measure['kind'], cells: number, most: number): void => {
-    // A power of two: what is a whole number in a table, or halves or quarters, stays exact.
-    const scale = kind === 'sum' || kind === 'squares' || digits === DIGITS.noisy ? scaleFor(most, digits) : 1;
-    measures.push({ column, kind, first, cells, scale, sensitivity: Math.round(most * scale) });
+  const add = (column: string, kind: Measure['kind'], cells: number, max: number): void => {
+    // A power-of-two scale keeps integers, halves and quarters exact.
+    const scale = kind === 'sum' || kind === 'squares' || digits === DIGITS.noisy ? scaleFor(max, digits) : 1;
+    measures.push({ column, kind, first, cells, scale, sensitivity: Math.round(max * scale) });
     first += cells;
   };
   for (const [name, column] of Object.entries(columns)) {
@@ -52,7 +53,7 @@ export function measuresOf({ columns, differentialPrivacy }: Question): readonly
       continue;
     }
     const [low, high] = column.range;
-    // Measured from the middle of the range a value is at most half of it.
+    // Values are centered on the middle of the range, which halves the sensitivity.
     const half = (high - low) / 2;
     add(name, 'count', COUNTED.length, 1);
     if (column.mean) add(name, 'sum', 1, half);
@@ -65,22 +66,25 @@ export function measuresOf({ columns, differentialPrivacy }: Question): readonly
 export const hasDeviation = (column: QuestionColumn): boolean =>
   isNumericColumn(column) && (column.deviation ?? column.mean);
 
-const scaleFor = (most: number, digits: number): number => 2 ** (digits - Math.ceil(Math.log2(most)));
+const scaleFor = (max: number, digits: number): number => 2 ** (digits - Math.ceil(Math.log2(max)));
 
 export const numbersIn = (measures: readonly Measure[]): number => {
   const last = measures.at(-1)!;
   return last.first + last.cells;
 };
 
-/** How much noise a question has, and what it promises by that. */
+/** A question's noise multiplier and the resulting privacy guarantee. */
 export interface QuestionNoise {
-  /** z: the standard deviation of a measure's noise over its sensitivity, the same for all: ε is shared out evenly. */
+  /**
+   * Noise multiplier z: standard deviation divided by sensitivity. All measures use the same, so the budget is split
+   * evenly.
+   */
   readonly noise: number;
   readonly epsilon: number;
   readonly delta: number;
 }
 
-/** The least noise with which all measures together stay within ε; undefined where there is none. */
+/** The smallest noise that keeps all measures together within ε. Undefined without differential privacy. */
 export function noiseOf({ differentialPrivacy }: Question, measures: readonly Measure[]): QuestionNoise | undefined {
   if (differentialPrivacy === undefined) return undefined;
   const { epsilon, delta } = differentialPrivacy;
@@ -88,6 +92,8 @@ export function noiseOf({ differentialPrivacy }: Question, measures: readonly Me
   return { noise, epsilon: epsilonOf({ noise, delta }, measures.length), delta };
 }
 
-/** Of the noise that one site adds, in steps: as many sites as a sum has at least make all of it together. */
+/**
+ * Standard deviation of one site's noise, in fixed-point steps. Any `minSites` sites together supply the full noise.
+ */
 export const siteDeviation = (noise: number, { sensitivity }: Measure, minSites: number): number =>
   Math.ceil((noise * sensitivity) / Math.sqrt(minSites));

@@ -2,12 +2,12 @@ import { isNumericColumn, type Question } from '../../protocol/run-file/question
 import { DiscreteGaussian } from '../differential/discrete-gaussian.ts';
 import { COUNTED, centreOf, type Measure, measuresOf, noiseOf, numbersIn, SITES, siteDeviation } from './measures.ts';
 
-/** The values of one column: null where one is missing; in a column of numbers NaN for what is none. */
+/** One column's values. Null is a missing value; in a numeric column, NaN is a non-numeric one. */
 export type Values = readonly (number | string | null)[];
 
 type NumberColumn = Extract<Question['columns'][string], { readonly range: unknown }>;
 
-/** What a site's rows add up to, number by number as {@link measuresOf} has them: whole numbers below 2⁴⁸, without noise. */
+/** A site's totals without noise, laid out by {@link measuresOf}. All are integers below 2⁴⁸. */
 export function tally(question: Question, columns: ReadonlyMap<string, Values>): Float64Array<ArrayBuffer> {
   const measures = measuresOf(question);
   const numbers = new Float64Array(numbersIn(measures));
@@ -33,7 +33,7 @@ function addNumbers(
   const centre = centreOf(range);
   for (const value of values) {
     if (kind === 'count') {
-      cells[placeOf(value, range)]! += scale;
+      cells[cellOf(value, range)]! += scale;
       continue;
     }
     if (value === null || !Number.isFinite(value)) continue;
@@ -42,28 +42,28 @@ function addNumbers(
       continue;
     }
     const from = Math.max(low, Math.min(high, value)) - centre;
-    // Each row is rounded by itself: what one adds is then at most the sensitivity, and their order is of no account.
+    // Rounding each row separately bounds its effect by the sensitivity, and makes the sum independent of row order.
     cells[0]! += Math.round((kind === 'sum' ? from : from * from) * scale);
   }
 }
 
-/** Its cell in {@link COUNTED}. */
-function placeOf(value: number | null, [low, high]: readonly [number, number]): number {
+/** The value's index in {@link COUNTED}. */
+function cellOf(value: number | null, [low, high]: readonly [number, number]): number {
   const cell = (name: (typeof COUNTED)[number]): number => COUNTED.indexOf(name);
   if (value === null) return cell('missing');
   if (!Number.isFinite(value)) return cell('unreadable');
   return cell(value < low ? 'below' : value > high ? 'above' : 'inside');
 }
 
-/** Where a bin begins, and the one before ends. */
+/** Lower edge of a bin. */
 export const edgeOf = ([low, high]: readonly [number, number], bins: number, bin: number): number =>
   bin === bins ? high : low + ((high - low) * bin) / bins;
 
-/** The bin that begins at or below a value; the end of the range belongs to the last one. */
+/** The bin that contains a value. Bins are half-open, except that the last includes its upper edge. */
 function binOf(value: number, range: readonly [number, number], bins: number): number {
   const [low, high] = range;
   const near = Math.min(bins - 1, Math.floor(((value - low) / (high - low)) * bins));
-  // The division may round to the other side of an edge.
+  // The division may round across an edge.
   if (value < edgeOf(range, bins, near)) return near - 1;
   return near < bins - 1 && value >= edgeOf(range, bins, near + 1) ? near + 1 : near;
 }
@@ -80,9 +80,10 @@ function addCategories(
 }
 
 /**
- * A site's numbers with its part of the noise: what it hands in, under masks. It is drawn once for a question, so that numbers that are asked for again say nothing new.
+ * Adds a site's share of the noise to its totals, before masking. Call it once per question and reuse the result, so
+ * that a repeated request reveals nothing new.
  *
- * @param random uniform bytes that nobody can foresee
+ * @param random returns cryptographically secure random bytes
  */
 export function withNoise(
   question: Question,

@@ -2,31 +2,34 @@ import { sha256 } from '@noble/hashes/sha2.js';
 import { MAX_COMMITTEE, type ShareHolders, type Sum, sumText } from '../../protocol/secure-sum.ts';
 import { type Ring, ringOf } from './ring.ts';
 
-/** What a secure sum is about, and who can take the masks off it. All follows from what every site is told. */
+/** Public parameters of one secure sum. Every site derives the same values from the coordinator's announcement. */
 export interface SumContext {
   readonly sites: Sum['sites'];
-  /** Of run, fragment, version, session and sites: 32 bytes. */
+  /** SHA-256 of run, fragment, version, session and sites. */
   readonly hash: Uint8Array;
-  /** Places of the sites that hold shares of the seeds. */
+  /** Indices of the sites that hold secret shares of the mask seeds. */
   readonly committee: readonly number[];
-  /** How many of them have to answer. */
+  /** Number of committee members needed to reconstruct a seed. */
   readonly threshold: number;
-  /** Who has masks with whom, in a large sum; otherwise all with all. */
+  /** The neighbor graph of a large sum. Undefined if every pair of sites shares a mask. */
   readonly ring: Ring | undefined;
-  /** How many sites have to sign what is added up before the committee answers; none where all are asked anyway. */
+  /**
+   * Signatures on the contributor list that the committee requires before releasing shares. 0 if every site is a
+   * member.
+   */
   readonly witnesses: number;
 }
 
 /**
- * More than two thirds have to answer: a coordinator that tells two groups two stories would need a third of them on its side (Bonawitz et al., CCS 2017,
- * section 6.2; Ma et al., Flamingo, S&P 2023, section 4).
+ * More than two thirds. To show two groups different contributor lists, a coordinator would need a third of the members
+ * to collude (Bonawitz et al., CCS 2017, section 6.2; Ma et al., Flamingo, S&P 2023, section 4).
  */
 export const thresholdOf = (members: number): number => Math.floor((2 * members) / 3) + 1;
 
-/** More than three fifths: for two lists a fifth of all sites would have to sign both. */
+/** More than three fifths, so two different contributor lists would need a fifth of all sites to sign both. */
 export const witnessesOf = (sites: number): number => Math.floor((3 * sites) / 5) + 1;
 
-/** @param holders as the run says (`outer.secureAggregation.committee`) */
+/** @param holders the run's `outer.secureAggregation.committee` */
 export function contextOf(
   run: string,
   fragment: number,
@@ -38,7 +41,8 @@ export function contextOf(
   const { sites } = sum;
   const ring = ringOf(hash, sites.length);
   const about = { sites, hash, ring };
-  // Two lists need a fifth of all sites, so half of a large committee is enough: 30 % of it may have vanished.
+  // The witnesses already prevent conflicting lists, so a majority of a large committee suffices. This tolerates 30%
+  // dropouts.
   if (ring !== undefined)
     return {
       ...about,
@@ -47,7 +51,7 @@ export function contextOf(
       witnesses: witnessesOf(sites.length),
     };
   const members = holders === 'all' ? sites.length : Math.min(sites.length, MAX_COMMITTEE);
-  // The hash chooses where it begins, so that it is others each time.
+  // The hash selects the first member, so the committee rotates between sums.
   const first = new DataView(hash.buffer, hash.byteOffset).getUint32(0, true) % Math.max(1, sites.length);
   return {
     ...about,

@@ -4,10 +4,12 @@ import { hkdf } from '@noble/hashes/hkdf.js';
 import { sha256 } from '@noble/hashes/sha2.js';
 import { base64url, fromBase64 } from '../../protocol/identity.ts';
 
-/** Uniform bytes that nobody can foresee, as many as it is asked for. */
+/** Returns cryptographically secure random bytes. */
 export type Random = (bytes: number) => Uint8Array;
 
-/** An island's pair of X25519 keys (RFC 7748), and what it has agreed on with others: a multiplication each, so it is kept. */
+/**
+ * An island's X25519 key pair (RFC 7748), with a cache of shared secrets because each costs a scalar multiplication.
+ */
 export interface MaskingKeys {
   readonly secret: Uint8Array;
   /** In base64url. */
@@ -20,7 +22,7 @@ export function newMaskingKeys(random: Random): MaskingKeys {
   return { secret, public: base64url(x25519.getPublicKey(secret)), agreed: new Map() };
 }
 
-/** Whether others can agree on anything with it: a point of low order would stop them all. */
+/** Whether a public key is usable. A low-order point would make key agreement fail at every other site. */
 export function isMaskingKey(key: string): boolean {
   try {
     x25519.getSharedSecret(new Uint8Array(32).fill(1), fromBase64(key));
@@ -30,25 +32,25 @@ export function isMaskingKey(key: string): boolean {
   }
 }
 
-/** Agreements that are kept: those of a few sums with other islands. */
-const MOST_AGREED = 4_096;
+/** Cache size: enough for a few sums with different islands. */
+const MAX_CACHED_SECRETS = 4_096;
 
 function agreedWith({ secret, agreed }: MaskingKeys, other: string): Uint8Array {
   const known = agreed.get(other);
   if (known !== undefined) return known;
-  if (agreed.size >= MOST_AGREED) agreed.clear();
+  if (agreed.size >= MAX_CACHED_SECRETS) agreed.clear();
   const shared = x25519.getSharedSecret(secret, fromBase64(other));
   agreed.set(other, shared);
   return shared;
 }
 
-/** A key that two islands alone can make, for one purpose in one sum: HKDF-SHA256 (RFC 5869) with the sum's hash as salt. */
+/** Derives a pairwise key for one purpose in one sum: HKDF-SHA256 (RFC 5869) with the sum's hash as salt. */
 export const keyFor = (own: MaskingKeys, other: string, context: Uint8Array, purpose: string): Uint8Array =>
   hkdf(sha256, agreedWith(own, other), context, new TextEncoder().encode(purpose), 32);
 
 export const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
-/** By how much a sealed message is longer. */
+/** Overhead of an encrypted message. */
 export const SEAL_BYTES = NONCE_BYTES + TAG_BYTES;
 
 /** ChaCha20-Poly1305 (RFC 8439): nonce, ciphertext, tag. */
@@ -60,7 +62,7 @@ export function seal(key: Uint8Array, plain: Uint8Array, random: Random): Uint8A
   return sealed;
 }
 
-/** @returns undefined when it was not sealed with this key, or was changed */
+/** @returns undefined if authentication fails: wrong key or modified message */
 export function unseal(key: Uint8Array, sealed: Uint8Array): Uint8Array | undefined {
   if (sealed.length < SEAL_BYTES) return undefined;
   try {

@@ -5,31 +5,31 @@ import { addMasks, type Mask } from './masks.ts';
 import { fixedPointOf, type SumRule } from './sum-rule.ts';
 import { packWhole } from './whole-numbers.ts';
 
-/** Updates under masks as they travel, and what comes out of their sum. Both are large: this is done in threads of their own. */
+/** Masks updates and decodes their sum. The arrays are large, so callers run this in worker threads. */
 
-/** What a site hides its update with. */
+/** Parameters for masking one site's update. */
 export interface Hiding {
   readonly masks: readonly Mask[];
   readonly rule: SumRule;
   readonly sites: number;
   /** From 0 to 1. */
   readonly weight: number;
-  /** 32 random bytes, for noise where the rule has some. */
+  /** 32 random bytes for differential privacy noise. */
   readonly seed: Uint8Array;
-  /** Of an adaptive clip; 1 where it is left out. */
+  /** Scale of the adaptive clipping norm. Default 1. */
   readonly clipScale?: number | undefined;
 }
 
 export interface MaskedUpdate {
   readonly encoded: MaskedFragment;
-  /** Numbers that were beyond the range, and were cut off there. */
+  /** Number of values clamped to the fixed-point range. */
   readonly clipped: number;
 }
 
-/** Bytes of a masked update of so many numbers. */
+/** Size in bytes of a masked update with `numbers` values. */
 export const maskedBytes = (numbers: number): number => 4 * wordsOf(numbers);
 
-/** @throws HelioError HELIO-2002 when a number is not finite */
+/** @throws HelioError HELIO-2002 if a value is not finite */
 export function packMasked(
   update: Float32Array,
   { masks, rule, sites, weight, seed, clipScale }: Hiding,
@@ -45,10 +45,10 @@ export function packMasked(
 }
 
 /**
- * The weighted mean of updates, of which no single one is ever in the clear.
+ * Computes the weighted mean of masked updates without revealing any single one.
  *
- * @param payloads of all whose masks are taken off, read one at a time
- * @param masks that are left in their sum, or those added up
+ * @param payloads the contributors' payloads, loaded one at a time
+ * @param masks the masks that did not cancel, or their precomputed sum
  */
 export function openSum(
   payloads: readonly (() => Uint8Array)[],
@@ -59,7 +59,10 @@ export function openSum(
   return meanOf(addedUp(payloads, numbers, masks), fixed).mean;
 }
 
-/** The same where all weigh alike, and tell in place of that whether their update was within an adaptive clip: with the share of those that were. */
+/**
+ * Like {@link openSum} for adaptive clipping, where all weights are 1 and the last word indicates whether an update was
+ * unclipped. `within` is the fraction of unclipped updates.
+ */
 export function openWithinClip(
   payloads: readonly (() => Uint8Array)[],
   numbers: number,
@@ -68,8 +71,8 @@ export function openWithinClip(
 ): { readonly mean: Float32Array<ArrayBuffer>; readonly within: number } {
   const sum = addedUp(payloads, numbers, masks);
   const whole = payloads.length * stepsOf(fixed);
-  const said = new Int32Array(sum.buffer)[numbers]!;
-  return { mean: meanOf(sum, fixed, whole).mean, within: Math.min(1, Math.max(0, 0.5 + said / whole)) };
+  const indicatorSum = new Int32Array(sum.buffer)[numbers]!;
+  return { mean: meanOf(sum, fixed, whole).mean, within: Math.min(1, Math.max(0, 0.5 + indicatorSum / whole)) };
 }
 
 function addedUp(
@@ -86,7 +89,7 @@ function addedUp(
   return sum;
 }
 
-/** Where they lie, if they can be read there. */
+/** Views bytes as words, copying only if they are unaligned. */
 function wordsIn(bytes: Uint8Array): Uint32Array {
   const { buffer, byteOffset, length } = bytes.byteOffset % 4 === 0 ? bytes : bytes.slice();
   return new Uint32Array(buffer, byteOffset, length / 4);

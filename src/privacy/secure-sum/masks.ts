@@ -1,25 +1,25 @@
 import { KERNELS_BASE64 } from './masks-wasm.ts';
 
-/** What hides an island's numbers: the keystream of a seed, added or taken away. */
+/** A pseudorandom mask: the keystream of a seed, added or subtracted. */
 export interface Mask {
-  /** 32 bytes, of use for one sum. */
+  /** 32 bytes, used for one sum only. */
   readonly seed: Uint8Array;
   readonly sign: 1 | -1;
 }
 
-/** Words that all masks are added to before the next: a multiple of four blocks, small enough for a processor's cache. */
+/** Words processed per pass over all masks: a multiple of four ChaCha20 blocks that fits the CPU cache. */
 export const MASK_CHUNK = 16_384;
 const WORDS_AT_ONCE = 64;
-const WORDS_A_BLOCK = 16;
+const WORDS_PER_BLOCK = 16;
 
-/** The compiled loop (kernels/masks.ts) and the memory that it works on. */
+/** The compiled loop (kernels/masks.ts) and views of its memory. */
 interface Kernel {
   readonly mask: (count: number, counter: number, isAdded: boolean) => void;
   readonly seed: Uint8Array;
   readonly words: Uint32Array;
 }
 
-/** The part of WebAssembly's interface that is needed here. Every runtime has it; TypeScript declares it only with the DOM. */
+/** The subset of the WebAssembly API used here. TypeScript declares it only in the DOM library. */
 declare const WebAssembly: {
   readonly Module: new (bytes: Uint8Array) => object;
   readonly Instance: new (module: object) => { readonly exports: Readonly<Record<string, unknown>> };
@@ -40,10 +40,10 @@ function instantiate(): Kernel {
 }
 
 /**
- * words ← words + Σ sign · ChaCha20(seed) modulo 2³²: the keystream of RFC 8439 with a nonce of zeros, as every seed is used once, from block 0 on, as little-endian
- * words.
+ * words ← words + Σ sign · ChaCha20(seed) modulo 2³². The keystream (RFC 8439) starts at block 0 and is read as
+ * little-endian words. The nonce is zero, because each seed is used once.
  *
- * @param first the place of the first word, where these are a part of all: a multiple of {@link MASK_CHUNK}
+ * @param first offset of `words` in the whole vector; a multiple of {@link MASK_CHUNK}
  */
 export function addMasks(words: Uint32Array, masks: readonly Mask[], first = 0): void {
   shared ??= instantiate();
@@ -54,11 +54,11 @@ export function addMasks(words: Uint32Array, masks: readonly Mask[], first = 0):
     chunk.set(part);
     for (const { seed: key, sign } of masks) {
       seed.set(key);
-      mask(count, (first + begin) / WORDS_A_BLOCK, sign === 1);
+      mask(count, (first + begin) / WORDS_PER_BLOCK, sign === 1);
     }
     part.set(chunk.subarray(0, part.length));
   }
-  // Nothing secret stays behind.
+  // Wipe secrets from the kernel's memory.
   seed.fill(0);
   chunk.fill(0);
 }

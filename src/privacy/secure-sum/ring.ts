@@ -2,45 +2,48 @@ import { sha256 } from '@noble/hashes/sha2.js';
 import { type Contributor, MAX_COMPLETE_SITES } from '../../protocol/secure-sum.ts';
 
 /**
- * Who has masks with whom in a large sum: only with its neighbours (Bell et al., Secure single-server aggregation with (poly)logarithmic overhead, CCS 2020). Sites
- * stand in a ring, in an order that follows from the hash of all that the sum is about; each has a mask with the `reach` before and the `reach` after it (a Harary
- * graph).
+ * The sparse masking graph of a large sum (Bell et al., Secure single-server aggregation with (poly)logarithmic
+ * overhead, CCS 2020). The sum's hash orders the sites in a ring. Each shares a mask with the `reach` sites on either
+ * side (a Harary graph).
  */
 export interface Ring {
-  /** Places of the sites, in the order of the ring. */
+  /** Site indices in ring order. */
   readonly order: readonly number[];
-  /** Where in it each site stands. */
+  /** Ring position of each site: the inverse of `order`. */
   readonly standings: readonly number[];
   readonly reach: number;
 }
 
 /**
- * 8 ⌈log₂ n⌉: that many neighbours on each side, and members of the committee. A tenth of the sites may conspire with the coordinator, and 30 % vanish; what is
- * left to chance is computed in `test/privacy/large-sum.test.ts`, and told in docs/design/security.md.
+ * Neighbors on each side, and committee size: 8 ⌈log₂ n⌉. This tolerates 10% of sites colluding with the coordinator
+ * and 30% dropping out. `test/privacy/large-sum.test.ts` computes the failure probability; see docs/design/security.md.
  */
 export const reachOf = (sites: number): number => 8 * Math.ceil(Math.log2(sites));
 
-/** Of the `reach` sites after each contributor so many have to have handed in, too: more than conspire, so that one of them is honest. */
+/**
+ * Minimum contributors among the `reach` sites after each contributor. It exceeds the likely number of colluders, so
+ * one of them is honest.
+ */
 export const fewestInReach = (reach: number): number => Math.ceil((2 * reach) / 5);
 
-/** Undefined where all have masks with all. */
+/** Returns undefined for a small sum, in which every pair of sites shares a mask. */
 export function ringOf(hash: Uint8Array, sites: number): Ring | undefined {
   if (sites <= MAX_COMPLETE_SITES) return undefined;
   const reach = reachOf(sites);
   const input = new Uint8Array(hash.length + 4);
   input.set(hash);
-  const lot = (site: number): bigint => {
+  const sortKey = (site: number): bigint => {
     new DataView(input.buffer).setUint32(hash.length, site, true);
     return new DataView(sha256(input).buffer).getBigUint64(0);
   };
-  const lots = Array.from({ length: sites }, (_, site) => lot(site));
-  const order = lots.map((_, site) => site).toSorted((a, b) => (lots[a]! < lots[b]! ? -1 : 1));
+  const sortKeys = Array.from({ length: sites }, (_, site) => sortKey(site));
+  const order = sortKeys.map((_, site) => site).toSorted((a, b) => (sortKeys[a]! < sortKeys[b]! ? -1 : 1));
   const standings = new Array<number>(sites);
-  for (const [standing, site] of order.entries()) standings[site] = standing;
+  for (const [position, site] of order.entries()) standings[site] = position;
   return { order, standings, reach };
 }
 
-/** Whom a site has seeds with, itself among them, in the order of the sites. */
+/** The sites with which `site` shares a seed, including itself, in ascending order. */
 export function partnersOf(site: number, sites: number, ring: Ring | undefined): readonly number[] {
   if (ring === undefined) return Array.from({ length: sites }, (_, other) => other);
   const { order, standings, reach } = ring;
@@ -49,8 +52,9 @@ export function partnersOf(site: number, sites: number, ring: Ring | undefined):
 }
 
 /**
- * Whether masks that cancel out hold all honest contributors together: otherwise a coordinator could leave out the neighbours of one, and see its update. Each has an
- * honest contributor after it as long as fewer of any `reach` sites conspire than have to be there; the ring falls apart only where that fails twice.
+ * Whether pairwise masks connect all honest contributors. Otherwise a coordinator could drop one site's neighbors and
+ * see its update. Each contributor has an honest successor unless {@link fewestInReach} of `reach` adjacent sites
+ * collude, and the ring disconnects only if that happens in two places.
  */
 export function holdsTogether(contributors: readonly Contributor[], ring: Ring | undefined): boolean {
   if (ring === undefined) return true;

@@ -1,10 +1,10 @@
 /**
- * Shamir's secret sharing (How to share a secret, CACM 1979), byte by byte over GF(2⁸) with the polynomial of AES: any `threshold` shares give the secret, and
- * fewer say nothing of it.
+ * Shamir's secret sharing (How to share a secret, CACM 1979), bytewise over GF(2⁸) with the AES polynomial. Any
+ * `threshold` shares determine the secret; fewer reveal nothing.
  */
 
 const POLYNOMIAL = 0x11b;
-/** Powers of the generator 3, twice over, and their logarithms. */
+/** Powers of the generator 3, repeated to avoid a modulo, and their logarithms. */
 const POWERS = new Uint8Array(510);
 const LOGARITHMS = new Uint8Array(256);
 for (let exponent = 0, power = 1; exponent < 255; exponent++) {
@@ -18,15 +18,16 @@ for (let exponent = 0, power = 1; exponent < 255; exponent++) {
 const times = (a: number, b: number): number => (a === 0 || b === 0 ? 0 : POWERS[LOGARITHMS[a]! + LOGARITHMS[b]!]!);
 const over = (a: number, b: number): number => (a === 0 ? 0 : POWERS[LOGARITHMS[a]! + 255 - LOGARITHMS[b]!]!);
 
-/** A share, and the place of who holds it, from 1 to 255. */
+/** A share and its holder's x coordinate, 1 to 255. */
 export interface Share {
   readonly holder: number;
   readonly bytes: Uint8Array;
 }
 
 /**
- * @param holders how many shares are made, for the places 1, 2, … @param random uniform bytes, as many as it is asked for
- * @returns the shares in the order of their holders, each as long as the secret
+ * @param holders number of shares, for x = 1, 2, …
+ * @param random returns uniformly random bytes
+ * @returns the shares in holder order, each as long as the secret
  */
 export function split(
   secret: Uint8Array,
@@ -34,7 +35,7 @@ export function split(
   holders: number,
   random: (bytes: number) => Uint8Array,
 ): readonly Uint8Array[] {
-  // The polynomial's coefficients after the secret itself, one row each.
+  // The polynomial's coefficients after the constant term, which is the secret.
   const rows = Array.from({ length: threshold - 1 }, () => random(secret.length));
   return Array.from({ length: holders }, (_, place) => {
     const share = new Uint8Array(secret.length);
@@ -48,15 +49,15 @@ export function split(
 }
 
 /**
- * The value that a polynomial has at another place, from as many of its values as its threshold; bytes that say nothing where one of them is false.
+ * Lagrange interpolation at x = `at` from `threshold` shares. A wrong share gives a wrong result without an error.
  *
- * @param at none of those in `shares`
+ * @param at must differ from every holder in `shares`
  */
 export function valueAt(shares: readonly Share[], at: number): Uint8Array {
   const value = new Uint8Array(shares[0]!.bytes.length);
   const products = new Uint8Array(256);
   for (const { holder, bytes } of shares) {
-    // Lagrange's polynomial of this holder.
+    // This holder's Lagrange basis polynomial.
     const factor = shares.reduce(
       (product, other) =>
         other.holder === holder ? product : times(product, over(other.holder ^ at, other.holder ^ holder)),
@@ -68,5 +69,5 @@ export function valueAt(shares: readonly Share[], at: number): Uint8Array {
   return value;
 }
 
-/** The secret, where there are as many true shares as its threshold; otherwise bytes that say nothing. */
+/** Reconstructs the secret from at least `threshold` correct shares. Other input gives meaningless bytes. */
 export const combine = (shares: readonly Share[]): Uint8Array => valueAt(shares, 0);

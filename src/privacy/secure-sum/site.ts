@@ -8,32 +8,34 @@ import { partnersOf } from './ring.ts';
 import { split, valueAt } from './shamir.ts';
 
 /**
- * A site's part in a secure sum. Its numbers are hidden by a mask of its own and by one with every other site, or in a large sum with its neighbours, which cancel
- * out in the sum (Bonawitz et al., CCS 2017; Bell et al., CCS 2020). It hands in once and may vanish then: a committee holds shares of all seeds, and gives those of
- * a site's own mask if it handed in, or those that it shares with a site that did not (Ma et al., Flamingo, S&P 2023, figure 3). Of no site it gives both.
+ * The site's side of secure aggregation. An update is hidden by a self mask and by pairwise masks that cancel in the
+ * sum, shared with every other site or, in a large sum, with its neighbors (Bonawitz et al., CCS 2017; Bell et al., CCS
+ * 2020). A site uploads once and may then disconnect, because a committee holds shares of all seeds. For each site the
+ * committee releases either the self-mask seed, if the site contributed, or its pairwise seeds, if it dropped out, but
+ * never both (Ma et al., Flamingo, S&P 2023, figure 3).
  */
 
 export interface Masking {
-  /** They stay here. */
+  /** Secret; never sent. */
   readonly masks: readonly Mask[];
-  /** SHA-256 of each seed, end to end, in the order of the sites: its own at its own place, those with others at theirs. */
+  /** Concatenated SHA-256 of each seed, in site order. The self-mask seed is at the site's own position. */
   readonly commitments: Uint8Array;
-  /** Of each member of the committee what it alone can read: its shares of the seeds, in the same order. */
+  /** For each committee member, its encrypted shares of the seeds, in the same order. */
   readonly sealed: readonly Uint8Array[];
 }
 
-/** What a site hands in, and how it came to it. */
+/** The round and model that an update belongs to. */
 export interface Part {
-  /** Of its work. */
   readonly round: number;
   /**
-   * Names all that it was given to train on. Masks of sites that were given different models do not cancel out: otherwise a coordinator could give all but one a
-   * model that they cannot learn from, and the sum would be the update of that one (Pasquini et al., CCS 2022).
+   * Identifies the model that the site trained from. It enters the mask keys, so masks cancel only between sites with
+   * the same model. Otherwise a coordinator could give all but one site a model with zero gradients and read that
+   * site's update from the sum (Pasquini et al., CCS 2022).
    */
   readonly model: string;
 }
 
-/** @param me its place among the sites */
+/** @param me this site's index in the sum */
 export function maskingOf(
   own: MaskingKeys,
   me: number,
@@ -49,11 +51,11 @@ export function maskingOf(
   return {
     masks: seeds.map((seed, i) => ({ seed, sign: signOf(me, partners[i]!) })),
     commitments: joined(seeds.map((seed) => sha256(seed))),
-    sealed: (drawnShares(context) > 0 ? mostlyDrawn : allSealed)(own, me, context, round, seeds, random),
+    sealed: (derivedShares(context) > 0 ? partlyDerived : allSealed)(own, me, context, round, seeds, random),
   };
 }
 
-/** Each member's key with a site, for what that hands in of one round. */
+/** The key for the shares that one site sends to one committee member in one round. */
 const shareKey = (
   own: MaskingKeys,
   other: string,
@@ -84,19 +86,19 @@ const allSealed: SealedShares = (own, me, context, round, seeds, random) => {
 };
 
 /**
- * All but one of the values that fix a polynomial may be any. So the first members of a large committee draw their shares from a key that they have with this site,
- * and are sent nothing but a nonce: only the others' have to travel.
+ * `threshold` − 1 shares can be chosen freely. In a large committee, that many members derive their shares from a
+ * pairwise key and receive only a nonce, which saves bandwidth.
  */
-const drawnShares = ({ committee, threshold }: Pick<SumContext, 'committee' | 'threshold'>): number =>
+const derivedShares = ({ committee, threshold }: Pick<SumContext, 'committee' | 'threshold'>): number =>
   committee.length > MAX_COMMITTEE ? threshold - 1 : 0;
 
 const draw = (key: Uint8Array, nonce: Uint8Array, bytes: number): Uint8Array =>
   chacha20(key, nonce, new Uint8Array(bytes));
 
-const mostlyDrawn: SealedShares = (own, me, context, round, seeds, random) => {
+const partlyDerived: SealedShares = (own, me, context, round, seeds, random) => {
   const { sites, committee } = context;
   const nonce = random(NONCE_BYTES);
-  const drawn = committee.slice(0, drawnShares(context)).map((to) => {
+  const drawn = committee.slice(0, derivedShares(context)).map((to) => {
     const key = shareKey(own, sites[to]!.masking, context, 'drawn', { from: me, to, round });
     return draw(key, nonce, SEED_BYTES * seeds.length);
   });
@@ -112,11 +114,11 @@ const mostlyDrawn: SealedShares = (own, me, context, round, seeds, random) => {
   );
 };
 
-/** Bytes that a member is sent by each site, at its place in the committee. */
+/** Bytes that each site sends to the committee member at position `place`. */
 export const sealedBytes = (context: SumContext, place: number, seeds: number): number =>
-  place < drawnShares(context) ? NONCE_BYTES : SEED_BYTES * seeds + SEAL_BYTES;
+  place < derivedShares(context) ? NONCE_BYTES : SEED_BYTES * seeds + SEAL_BYTES;
 
-/** Of two sites one adds their mask and the other takes it away; its own mask a site adds. */
+/** In each pair, the site with the lower index adds the mask and the other subtracts it. A self mask is added. */
 export const signOf = (site: number, other: number): 1 | -1 => (other >= site ? 1 : -1);
 
 export const joined = (parts: readonly Uint8Array[]): Uint8Array => {
@@ -129,13 +131,14 @@ export const joined = (parts: readonly Uint8Array[]): Uint8Array => {
   return all;
 };
 
-/** What a member is asked for: who handed in, and what each of them has sealed for it. */
+/** A contributor, with the shares that it encrypted for one committee member. */
 export type Sealed = Contributor & { readonly sealed: Uint8Array };
 
 /**
- * What a member of the committee gives: of each contributor, in their order, its share of the site's own seed, then of the seeds with those that did not hand in.
+ * A committee member's response. For each contributor in order: the share of its self-mask seed, then the shares of its
+ * pairwise seeds with dropped sites.
  *
- * @returns undefined when something was not sealed for it in this sum: shares of another sum, round or site
+ * @returns undefined if a share fails to decrypt, for example because it belongs to another sum, round or site
  */
 export function sharesOf(
   own: MaskingKeys,
@@ -144,33 +147,35 @@ export function sharesOf(
   contributors: readonly Sealed[],
 ): Uint8Array | undefined {
   const { sites, committee } = context;
-  const isDrawn = committee.indexOf(me) < drawnShares(context);
+  const isDerived = committee.indexOf(me) < derivedShares(context);
   const given: Uint8Array[] = [];
   for (const [i, { seeds, partners }] of seedsToOpen(context, contributors).entries()) {
     const { site, round, sealed } = contributors[i]!;
     const bytes = SEED_BYTES * partners;
-    const key = shareKey(own, sites[site]!.masking, context, isDrawn ? 'drawn' : 'shares', {
+    const key = shareKey(own, sites[site]!.masking, context, isDerived ? 'drawn' : 'shares', {
       from: site,
       to: me,
       round,
     });
-    if (isDrawn && sealed.length !== NONCE_BYTES) return undefined;
-    const shares = isDrawn ? draw(key, sealed, bytes) : unseal(key, sealed);
+    if (isDerived && sealed.length !== NONCE_BYTES) return undefined;
+    const shares = isDerived ? draw(key, sealed, bytes) : unseal(key, sealed);
     if (shares?.length !== bytes) return undefined;
     for (const { place } of seeds) given.push(shares.subarray(SEED_BYTES * place, SEED_BYTES * (place + 1)));
   }
   return joined(given);
 }
 
-/** Seeds of one contributor that a sum needs. */
+/** The seeds of one contributor that are needed to unmask a sum. */
 export interface SeedsToOpen {
-  /** With whom, and at which place among all of its seeds. One with itself is its own. */
+  /**
+   * Each seed's partner, and its position among the contributor's seeds. The self mask has the contributor as partner.
+   */
   readonly seeds: readonly { readonly with: number; readonly place: number }[];
-  /** How many seeds it has in all. */
+  /** The contributor's total number of seeds. */
   readonly partners: number;
 }
 
-/** Of each contributor in their order, and in the order in which shares are given. */
+/** Lists the needed seeds per contributor, in the order in which committee members send their shares. */
 export function seedsToOpen(
   { sites, ring }: Pick<SumContext, 'sites' | 'ring'>,
   contributors: readonly Contributor[],

@@ -1,6 +1,6 @@
 import type { FixedPoint } from './fixed-point.ts';
 
-/** What a run's settings say of its sums. Both sides make the same fixed point of it. */
+/** A run's secure aggregation settings, from which sites and coordinator derive the same fixed-point format. */
 export interface SumRule {
   readonly secureAggregation: { readonly minSites: number; readonly range: number; readonly whole?: true | undefined };
   readonly differentialPrivacy?:
@@ -8,10 +8,10 @@ export interface SumRule {
     | undefined;
 }
 
-/** Standard deviations that noise may be away: one number in 10¹⁵ is further. */
+/** Headroom for noise, in standard deviations. About one value in 10¹⁵ exceeds it. */
 const DEVIATIONS = 8;
 
-/** No number of an update is larger than the whole update may be long. */
+/** With differential privacy the range is the clipping norm, which also bounds every element. */
 export function fixedPointOf({ secureAggregation, differentialPrivacy }: SumRule, sites: number): FixedPoint {
   const { minSites, range } = secureAggregation;
   if (differentialPrivacy === undefined) return { range, sites, headroom: 0 };

@@ -6,27 +6,30 @@ import type { Mask } from './masks.ts';
 import { combine, type Share } from './shamir.ts';
 import { seedsToOpen, signOf } from './site.ts';
 
-/** What members of the committee gave, by their place in it. */
+/** Committee members' responses, by position in the committee. */
 export type Answers = ReadonlyMap<number, Uint8Array>;
 
-/** Bytes that an answer has. */
+/** Expected size of a response. */
 export const answerBytes = (context: SumContext, contributors: readonly Contributor[]): number =>
   SEED_BYTES * seedsToOpen(context, contributors).reduce((sum, { seeds }) => sum + seeds.length, 0);
 
 export type Unmasking =
-  /** The masks that are left in the sum of all contributors, to be added to it. */
+  /** `masks` must be added to the sum to remove the masks that did not cancel. */
   | { readonly kind: 'open'; readonly masks: readonly Mask[] }
-  /** Fewer answers than the threshold. */
+  /** Fewer responses than the threshold. */
   | { readonly kind: 'waiting' }
-  /** No choice of answers gives the seed that this contributor has committed to: some members lie, or it does. */
+  /**
+   * No subset of responses matches this contributor's commitment. Either it or some committee members are malicious.
+   */
   | { readonly kind: 'unfit'; readonly contributor: number };
 
 /**
- * Puts the seeds of all masks together that do not cancel out. Each is checked against what its site has committed to; where a member lies, others' shares are tried.
+ * The coordinator's side of secure aggregation: reconstructs the seeds of all masks that do not cancel. Each seed is
+ * checked against its commitment; on a mismatch, other subsets of shares are tried.
  *
- * @param commitments of each contributor, in their order
- * @param answers each of {@link answerBytes}
- * @param random chooses whose shares are tried in a large committee, so that liars cannot foresee it
+ * @param commitments one per contributor, in order
+ * @param answers each {@link answerBytes} long
+ * @param random picks the subsets of a large committee, so that malicious members cannot predict them
  */
 export function unmask(
   context: SumContext,
@@ -39,7 +42,7 @@ export function unmask(
   if (answers.size < threshold) return { kind: 'waiting' };
   const members = [...answers.keys()];
   const masks: Mask[] = [];
-  // Whose shares fitted last are tried first, so that a liar costs one search.
+  // Try the last good subset first, so that a malicious member costs only one search.
   let trusted: readonly number[] = members.slice(0, threshold);
   let begin = 0;
   for (const [contributor, { seeds }] of seedsToOpen(context, contributors).entries()) {
@@ -75,13 +78,16 @@ function firstOf<T>(items: Iterable<T>, isWanted: (item: T) => boolean): T | und
   return undefined;
 }
 
-/** Of a large committee so many choices are tried: one in 1,500 has no liar where 8 of 72 lie and 41 are needed. */
-const MOST_TRIES = 4_000;
+/**
+ * Random subsets tried in a large committee. If 8 of 72 members are malicious and 41 are needed, one subset in 1,500 is
+ * all honest.
+ */
+const MAX_TRIES = 4_000;
 
-/** Of a committee of ten all 120 choices, of a larger one some. */
+/** Yields all subsets of a small committee (120 for ten members), or random subsets of a large one. */
 function* choices(members: readonly number[], count: number, random: Random): Generator<readonly number[]> {
   if (members.length <= MAX_COMMITTEE) return yield* subsets(members, count);
-  for (let i = 0; i < MOST_TRIES; i++) {
+  for (let i = 0; i < MAX_TRIES; i++) {
     const lots = random(2 * members.length);
     const lot = new Uint16Array(lots.buffer, lots.byteOffset, members.length);
     yield members

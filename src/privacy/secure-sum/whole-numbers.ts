@@ -3,14 +3,14 @@ import { wordsOf } from './fixed-point.ts';
 import { addMasks, type Mask } from './masks.ts';
 
 /**
- * Whole numbers in a secure sum, added up exactly: modulo 2⁶⁴, two words each. One modulus for all of a number matters: the sums of its digits would say more than its own.
- * A run keeps tensors of single precision, so there a number is a pair: its nearest one, and what is left.
+ * Exact secure sums of integers, modulo 2⁶⁴ in two words each. Summing digits separately would reveal more than the
+ * total. Runs store float32 tensors, so an integer is stored as a pair: the nearest float32 and the remainder.
  */
 
-/** A number of a site is cut off here, so that the sum of all sites never wraps. */
-const MOST = 2 ** 55;
+/** Each site's values are clamped to this magnitude, so that the sum cannot overflow. */
+const MAX_MAGNITUDE = 2 ** 55;
 
-/** The pairs of whole numbers: exact up to 2⁴⁸. */
+/** Splits integers into float32 pairs. Exact up to 2⁴⁸. */
 export function toPairs(numbers: Float64Array): Float32Array<ArrayBuffer> {
   const pairs = new Float32Array(2 * numbers.length);
   numbers.forEach((number, i) => {
@@ -23,7 +23,7 @@ export function toPairs(numbers: Float64Array): Float32Array<ArrayBuffer> {
 export const fromPairs = (pairs: Float32Array): Float64Array<ArrayBuffer> =>
   Float64Array.from({ length: pairs.length / 2 }, (_, i) => pairs[2 * i]! + pairs[2 * i + 1]!);
 
-/** @returns pairs under masks as they travel, and how many numbers were cut off */
+/** @returns the masked payload, and the number of values that were clamped */
 export function packWhole(
   pairs: Float32Array,
   masks: readonly Mask[],
@@ -32,8 +32,8 @@ export function packWhole(
   const wide = wideOf(words);
   let clipped = 0;
   fromPairs(pairs).forEach((number, i) => {
-    // Also for what is not finite: nothing of it may stop the others.
-    const within = Math.abs(number) <= MOST ? number : Math.sign(number) * MOST || 0;
+    // Clamp non-finite values too, so that one site cannot fail the whole sum.
+    const within = Math.abs(number) <= MAX_MAGNITUDE ? number : Math.sign(number) * MAX_MAGNITUDE || 0;
     if (within !== number) clipped++;
     wide[i] = BigInt(Math.round(within));
   });
@@ -42,10 +42,10 @@ export function packWhole(
 }
 
 /**
- * The sum of what all sites handed in, as pairs.
+ * Unmasks the sum of all sites and returns it as pairs.
  *
- * @param payloads of all whose masks are taken off
- * @param masks that are left in their sum
+ * @param payloads the contributors' payloads
+ * @param masks the masks that did not cancel
  */
 export function openWhole(
   payloads: readonly (() => Uint8Array)[],
@@ -61,11 +61,11 @@ export function openWhole(
   return toPairs(Float64Array.from(sum, (number) => Number(BigInt.asIntN(64, number))));
 }
 
-/** All but the last word, which stands for a weight elsewhere. */
+/** Views the words as 64-bit integers, without the last word (the unused weight). */
 const wideOf = (words: Uint32Array<ArrayBuffer>): BigUint64Array<ArrayBuffer> =>
   new BigUint64Array(words.buffer, 0, (words.length - 1) / 2);
 
-/** wide ← wide + sign · keystream modulo 2⁶⁴, which an array of such words does by itself. */
+/** wide ← wide + sign · keystream. BigUint64Array wraps modulo 2⁶⁴. */
 function addWideMask(wide: BigUint64Array, { seed, sign }: Mask): void {
   const stream = new Uint32Array(2 * wide.length);
   addMasks(stream, [{ seed, sign: 1 }]);

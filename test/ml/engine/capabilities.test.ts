@@ -7,7 +7,7 @@ import { nodeProviders, nodeRuntime } from '../../../src/ml/engine/node-runtime.
 import { operators } from '../../../src/ml/engine/operators/index.ts';
 
 describe('capabilities', () => {
-  it('name the operators that onnxruntime-web has no WebGPU kernel for', () => {
+  it('list the operators that onnxruntime-web has no WebGPU kernel for', () => {
     const entry = createRequire(import.meta.url).resolve('onnxruntime-web');
     const table = readFileSync(path.join(path.dirname(entry), '../docs/webgpu-operators.md'), 'utf8');
     const onGpu = new Set([...table.matchAll(/^\| (\w+) \|/gm)].map(([, name]) => name));
@@ -17,7 +17,7 @@ describe('capabilities', () => {
     expect(operatorsOnProcessor('cpu')).toEqual([]);
   });
 
-  it('say which device is not installed, and which are', () => {
+  it('report a missing device and list the installed ones', () => {
     expect(nodeProviders()).toContain('cpu');
     expect(() => nodeRuntime('coreml')).toThrow(/device coreml is not installed here: ONNX Runtime has cpu/);
   });

@@ -48,7 +48,8 @@ export async function worstGradientError(
         return floatsOf((await run(moved)).loss!)[0]!;
       };
       const step = 1e-2;
-      // Richardson's extrapolation takes the second-order error out, so that a large step beats rounding.
+      // Richardson extrapolation removes the second-order error, which allows a step large enough to avoid rounding
+      // noise.
       const coarse = ((await shifted(step)) - (await shifted(-step))) / (2 * step);
       const fine = ((await shifted(step / 2)) - (await shifted(-step / 2))) / step;
       const numeric = (4 * fine - coarse) / 3;

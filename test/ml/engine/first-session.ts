@@ -1,4 +1,7 @@
-/** What `node-runtime.test.ts` runs in a process of its own: a session, in this thread or, with `thread`, in another. */
+/**
+ * Subprocess of `node-runtime.test.ts`: creates a session in the main thread or, with the argument `thread`, in a
+ * worker.
+ */
 import { isMainThread } from 'node:worker_threads';
 import { Graph } from '../../../src/ml/engine/graph.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';

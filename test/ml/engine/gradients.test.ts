@@ -28,7 +28,7 @@ import { worstGradientError } from './finite-differences.ts';
 
 interface Case {
   readonly name: string;
-  /** Operators whose gradient this case is the test of. */
+  /** Operators whose gradient this case tests. */
   readonly covers: readonly string[];
   readonly shapes: readonly Shape[];
   readonly build: (g: Graph, inputs: readonly Value[]) => Value;
@@ -64,7 +64,7 @@ const cases: readonly Case[] = [
     covers: ['Cast'],
     shapes: [[3, 4]],
     build: (g, [x]) => castTo(g, castTo(g, x!, 'float16'), 'float32'),
-    // A half has three digits, and the finite difference has their rounding.
+    // Float16 has three significant digits, which limits the finite difference.
     tolerance: 3e-2,
   },
   unary('Reciprocal', [0.5, 2]),
@@ -161,7 +161,7 @@ const cases: readonly Case[] = [
   },
   { name: 'sumOfSquares', covers: ['ReduceSumSquare'], shapes: [[3, 4]], build: (g, [x]) => sumOfSquares(g, x!) },
   ...[0, 0.3].map((smoothing) => ({
-    name: `crossEntropySum with a row that does not count, smoothing ${smoothing}`,
+    name: `crossEntropySum with an ignored row, smoothing ${smoothing}`,
     covers: [],
     shapes: [[3, 5]],
     build: (g: Graph, [x]: readonly Value[]) =>
@@ -249,7 +249,7 @@ const cases: readonly Case[] = [
     name: 'maxPool2',
     covers: [],
     shapes: [[2, 2, 4, 6]],
-    // Numbers far apart, so that a small step does not change which is the largest.
+    // Well-separated values, so that a small step does not change the maximum.
     build: (g, [x]) => {
       const apart = Float32Array.from({ length: 96 }, (_, i) => ((i * 37) % 96) / 2);
       return maxPool2(g, g.one('Add', [x!, g.constant(apart, [2, 2, 4, 6])]));
@@ -297,7 +297,7 @@ describe('gradients against central finite differences', () => {
     expect(await worstGradientError(shapes, build, range)).toBeLessThan(tolerance);
   });
 
-  it('gives the same attention in blocks as in one piece', async () => {
+  it('gives the same attention with and without blocks', async () => {
     const g = new Graph();
     const [q, k, v] = [
       [1, 2, 6, 3],

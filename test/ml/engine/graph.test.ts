@@ -8,7 +8,7 @@ import { recomputed } from '../../../src/ml/engine/recompute.ts';
 import { floatsOf, floatTensor } from '../../../src/ml/engine/session.ts';
 
 describe('graph', () => {
-  it('names the shapes that do not fit', () => {
+  it('names the incompatible shapes', () => {
     const g = new Graph();
     const a = g.input('a', 'float32', [2, 3]);
     const b = g.input('b', 'float32', [4, 5]);
@@ -19,7 +19,7 @@ describe('graph', () => {
     expect(() => g.input('a', 'float32', [1])).toThrow(/the name a is taken/);
   });
 
-  it('refuses to differentiate what does not depend on a parameter, or has no gradient', () => {
+  it('rejects an unused parameter, a non-differentiable operator and a non-scalar loss', () => {
     const g = new Graph();
     const a = g.input('a', 'float32', [2]);
     const b = g.input('b', 'float32', [2]);
@@ -40,7 +40,7 @@ describe('graph', () => {
     await session.release();
   });
 
-  it('leaves out of the file what no output needs', () => {
+  it('omits dead nodes from the ONNX file', () => {
     const g = new Graph();
     const x = g.input('x', 'float32', [2]);
     g.output('y', g.one('Neg', [x]));
@@ -49,7 +49,7 @@ describe('graph', () => {
     expect(toOnnx(g, 'test')).toHaveLength(before);
   });
 
-  it('computes a segment again in the backward pass, with the same gradients and with fewer values kept', async () => {
+  it('recomputes a segment in the backward pass, with the same gradients', async () => {
     const build = (g: Graph) => {
       const [x, w] = [g.input('x', 'float32', [2, 3]), g.input('w', 'float32', [3, 3])];
       const y = g.segment('block', [x], ([v]) =>
@@ -90,7 +90,7 @@ describe('graph', () => {
     expect(dw!.dtype).toBe('float32');
   });
 
-  it('writes an output where the caller wants it, also over the input that it was made of', async () => {
+  it('writes an output into the given buffer, even if that aliases an input', async () => {
     const g = new Graph();
     const [x, y] = [g.input('x', 'float32', [3]), g.input('y', 'float32', [3])];
     g.output('next', g.one('Add', [g.one('Mul', [x, g.scalar(2)]), y]));

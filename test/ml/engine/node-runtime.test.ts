@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 
-/** What a process that computes leaves in its home and temporary folder. */
+/** Files that a process leaves in its home and temporary folders after creating a session. */
 function leftBehind(where: 'main' | 'thread'): readonly string[] {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-first-session-'));
   const { ORT_DISABLE_TELEMETRY: _, XDG_CACHE_HOME: __, ...environment } = process.env;
@@ -21,11 +21,11 @@ function leftBehind(where: 'main' | 'thread'): readonly string[] {
 }
 
 describe('ONNX Runtime in Node', () => {
-  it('collects no data about its owner: no database in the home folder, no log in the temporary one', () => {
+  it('writes no telemetry database or log', () => {
     expect(leftBehind('main')).toEqual([]);
   });
 
-  it('collects none in a thread either', () => {
+  it('writes no telemetry from a worker thread', () => {
     expect(leftBehind('thread')).toEqual([]);
   });
 });

@@ -13,8 +13,8 @@ import { Trainer } from '../../../src/ml/training/trainer.ts';
 import { IS_SOAK } from '../../soak.ts';
 
 /**
- * The same bits with any number of threads. Sizes are beyond those from which ONNX Runtime divides an operator's work among
- * threads, with odd remainders; places repeat as words do in text.
+ * Results must be bit-identical for any thread count. The sizes are large enough for ONNX Runtime to parallelize, with
+ * odd remainders. Indices repeat like words in text.
  */
 const THREADS = [1, 2, 4];
 const REPEATS = IS_SOAK ? 3 : 1;
@@ -27,7 +27,7 @@ interface Case {
 }
 
 const sizeOf = (shape: Shape): number => shape.reduce((product, d) => product * d, 1);
-/** Numbers of all magnitudes around 1, so that the order of a sum shows in its bits. */
+/** Values of mixed magnitude, so that the summation order affects the result. */
 const NUMBERS = new Float32Array(3 * 1031 * 4099).map((_, i) => Math.sin(i * 12.9898) * (1 + ((i * 7919) % 1013) / 97));
 const floats = (...shape: number[]): Tensor => floatTensor(NUMBERS.slice(0, sizeOf(shape)), shape);
 const positive = (...shape: number[]): Tensor => floatTensor(floatsOf(floats(...shape)).map(Math.abs), shape);
@@ -36,7 +36,7 @@ const places = (of: number, shape: readonly number[], at: (i: number) => number)
     BigInt64Array.from({ length: sizeOf(shape) }, (_, i) => BigInt(at(i) % of)),
     shape,
   );
-/** Ranks drawn by Zipf's law: a few of them very often. */
+/** Zipf-distributed indices: a few occur very often. */
 const zipf = (of: number, count: number): Tensor =>
   places(of, [count, 1], (i) => Math.floor(Math.exp((((i * 7919) % 10_007) / 10_007) * Math.log(of + 1))) - 1);
 
@@ -58,11 +58,11 @@ const gemms = [
   [3, 515, 1027],
   [257, 131, 1029],
   [517, 1033, 3],
-  // Wider than tall, and few columns for each thread.
+  // Wide results with few columns per thread.
   [64, 784, 128],
   [7, 300, 64],
   [100, 784, 512],
-  // One column alone has a kernel of its own.
+  // A single column uses a separate kernel.
   [1031, 259, 1],
   [4099, 67, 1],
 ] as const;
@@ -112,13 +112,13 @@ const cases: readonly Case[] = [
   op('LayerNormalization', [floats(8209, 131), floats(131), floats(131)], { epsilon: 1e-5 }),
   op('Gather', [floats(4099, 259), zipf(4099, 4099)]),
   op('GatherElements', [floats(4099, 259), places(259, [4099, 1], (i) => i * 7)]),
-  op('AddRows', [floats(8192, 512), zipf(8192, 2048), floats(2048, 512)], {}, 'at places that repeat'),
+  op('AddRows', [floats(8192, 512), zipf(8192, 2048), floats(2048, 512)], {}, 'with repeated indices'),
   op('AddElements', [floats(8209, 131), pairs(8209, 131), floats(8209)]),
   op('SetRows', [floats(8192, 259), places(8192, [4096, 1], (i) => 2 * i), floats(4096, 259)]),
   op('Conv', [floats(5, 17, 33, 31), floats(19, 17, 3, 3)]),
 ];
 
-/** A different place in each row. */
+/** One distinct [row, column] index per row. */
 function pairs(rows: number, columns: number): Tensor {
   return places(Number.MAX_SAFE_INTEGER, [rows, 2], (i) => (i % 2 === 0 ? i / 2 : (i * 7) % columns));
 }
@@ -152,10 +152,10 @@ async function sameBits(of: Case, repeats = REPEATS): Promise<void> {
   expect(others).toEqual(others.map(() => first));
 }
 
-describe('the same bits with any number of threads', () => {
+describe('bit-identical results for any thread count', () => {
   it.each(cases)('$name', (of) => sameBits(of));
 
-  it('adds rows that repeat as one loop does, in their order', async () => {
+  it('accumulates repeated rows in sequential order', async () => {
     const [vocabulary, width, count] = [8192, 512, 2048];
     const [ids, rows] = [zipf(vocabulary, count), floats(count, width)];
     const expected = new Float32Array(vocabulary * width);
@@ -232,7 +232,7 @@ describe('the same bits with any number of threads', () => {
     for (const threads of [2, 2, 4]) expect(await trained(threads)).toBe(alone);
   });
 
-  it('is asked of every operator', () => {
+  it('covers every operator', () => {
     const covered = new Set(cases.flatMap(({ covers }) => covers));
     expect(Object.keys(operators).filter((name) => !covered.has(name))).toEqual([]);
   });

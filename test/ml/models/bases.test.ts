@@ -17,11 +17,11 @@ import {
 import { FIXTURES } from './reference.ts';
 
 const ROOT = path.resolve(FIXTURES, '../..');
-/** Forms that llama.cpp has no words for. */
+/** Variants that GGUF cannot represent. */
 const NO_GGUF = ['gpt2-by-layer', 'gpt2-erf', 'gpt2-unscaled', 'llama-yarn-set', 'qwen2-yarn', 'qwen3-biases'];
 
-describe.each(BASE_NAMES)('the base %s that transformers made', (name) => {
-  it('computes, trains, adapts, is saved, exported and generates as it should', { timeout: 120_000 }, async () => {
+describe.each(BASE_NAMES)('the base model %s from transformers', (name) => {
+  it('matches transformers in training, LoRA, saving, export and generation', { timeout: 120_000 }, async () => {
     const { whole, lora, onnx, gguf, savedAgain, next } = await measureBase(name);
     const { model } = openBase(name);
     expect(whole.logits).toBeLessThan(1e-4);
@@ -32,7 +32,7 @@ describe.each(BASE_NAMES)('the base %s that transformers made', (name) => {
     expect(onnx).toBeLessThan(1e-4);
     expect(savedAgain).toBe(true);
     expect(next[0]).toBe(next[1]);
-    if (NO_GGUF.includes(name)) return expect(gguf).toMatch(/A GGUF file cannot say/);
+    if (NO_GGUF.includes(name)) return expect(gguf).toMatch(/A GGUF file cannot represent/);
     if (typeof gguf === 'string') throw new Error(gguf);
     const computed = name.includes('llama3') ? ['rope_freqs.weight'] : [];
     expect(gguf.tensors).toHaveLength(parametersOf(model).length + computed.length);
@@ -40,7 +40,7 @@ describe.each(BASE_NAMES)('the base %s that transformers made', (name) => {
     expect(new Set(gguf.tensors).size).toBe(gguf.tensors.length);
   });
 
-  it('keeps every key of its config.json, or says the same in another', () => {
+  it('preserves every config.json key, apart from renamed ones', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-base-'));
     saveForTransformers(name, folder);
     const config = (place: string) =>
@@ -53,7 +53,7 @@ describe.each(BASE_NAMES)('the base %s that transformers made', (name) => {
   });
 });
 
-/** Every name that llama.cpp gives to a tensor of these architectures. */
+/** Matches llama.cpp's tensor names for these architectures. */
 const GGUF_NAME =
   /^(token_embd|position_embd|output_norm|output|blk\.\d+\.(attn_norm|ffn_norm|attn_(q|k|v|qkv|output|q_norm|k_norm)|ffn_(gate|up|down)))\.(weight|bias)$/;
 
@@ -62,7 +62,7 @@ describe('transformers and PEFT', () => {
     (p) => p !== undefined && spawnSync(p, ['-c', 'import transformers, peft'], { stdio: 'ignore' }).status === 0,
   );
   it.skipIf(python === undefined)(
-    'compute the same with the bases and adapters that were saved here',
+    'reproduce the logits from the bases and adapters that we saved',
     () => {
       const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-bases-'));
       for (const name of BASE_NAMES) saveForTransformers(name, path.join(folder, name));
@@ -85,22 +85,18 @@ describe('transformers and PEFT', () => {
 
 describe('llama.cpp', () => {
   const library = path.join(ROOT, '.heliotrope/llama-cpp/node_modules/node-llama-cpp');
-  it.skipIf(!existsSync(library))(
-    'loads every file that is exported, and computes the same',
-    { timeout: 300_000 },
-    () => {
-      const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-gguf-'));
-      const names = BASE_NAMES.filter((name) => !NO_GGUF.includes(name));
-      for (const name of names) saveForLlamaCpp(name, folder);
-      const script = path.join(FIXTURES, 'check_gguf.mjs');
-      const { status, stdout, stderr } = spawnSync(process.execPath, [script, library, folder], { encoding: 'utf8' });
-      rmSync(folder, { recursive: true });
-      expect(status, stderr).toBe(0);
-      const lines = stdout.split('\n').filter((line) => line.startsWith('{'));
-      const results = lines.map((line) => JSON.parse(line) as { base: string; tokens: number; furthest: number });
-      expect(results.map(({ base }) => base).toSorted()).toEqual(names);
-      // It keeps keys and values in half precision.
-      expect(results.filter(({ tokens, furthest }) => tokens !== 257 || furthest > 1e-3)).toEqual([]);
-    },
-  );
+  it.skipIf(!existsSync(library))('loads every exported file and reproduces the logits', { timeout: 300_000 }, () => {
+    const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-gguf-'));
+    const names = BASE_NAMES.filter((name) => !NO_GGUF.includes(name));
+    for (const name of names) saveForLlamaCpp(name, folder);
+    const script = path.join(FIXTURES, 'check_gguf.mjs');
+    const { status, stdout, stderr } = spawnSync(process.execPath, [script, library, folder], { encoding: 'utf8' });
+    rmSync(folder, { recursive: true });
+    expect(status, stderr).toBe(0);
+    const lines = stdout.split('\n').filter((line) => line.startsWith('{'));
+    const results = lines.map((line) => JSON.parse(line) as { base: string; tokens: number; furthest: number });
+    expect(results.map(({ base }) => base).toSorted()).toEqual(names);
+    // llama.cpp stores its KV cache in float16.
+    expect(results.filter(({ tokens, furthest }) => tokens !== 257 || furthest > 1e-3)).toEqual([]);
+  });
 });

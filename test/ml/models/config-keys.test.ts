@@ -9,14 +9,14 @@ import { folderOf } from './bases.ts';
 type Config = Readonly<Record<string, unknown>>;
 const read = (config: Config) => readModelConfig(objectReader(config, 'config.json')) as unknown as Config;
 
-/** Another value of the same kind, or of none. */
+/** A different value, of the same type where possible. */
 function other(value: unknown): unknown {
   if (typeof value === 'boolean') return !value;
   if (typeof value === 'number') return value === 0 ? 1 : value * 2;
   return typeof value === 'string' ? 'other' : 3;
 }
 
-/** What another value of a key does: the model is another, it is refused, or nothing changes but what is noted. */
+/** Whether changing a key changes the model, is rejected, or only changes the preserved notes. */
 function effectOf(config: Config, key: string): 'honoured' | 'refused' | 'noted' {
   try {
     const { notes: _, ...before } = read(config);
@@ -28,7 +28,7 @@ function effectOf(config: Config, key: string): 'honoured' | 'refused' | 'noted'
   }
 }
 
-/** Every key that transformers 5.24 writes for a family and that may say what it likes. */
+/** Keys that transformers 5.24 writes and that may have any value. */
 const EVERYWHERE = ['architectures', 'bos_token_id', 'dtype', 'eos_token_id', 'initializer_range', 'pad_token_id'];
 const NOTED: Readonly<Record<string, readonly string[]>> = {
   gpt2: [
@@ -37,7 +37,7 @@ const NOTED: Readonly<Record<string, readonly string[]>> = {
   ],
   llama: ['attention_dropout', 'pretraining_tp'],
   mistral: ['attention_dropout'],
-  // A window that is off may be of any width; these models have fewer layers than would use one.
+  // A disabled window may have any size, and these models have too few layers to use one.
   qwen2: ['attention_dropout', 'max_window_layers', 'sliding_window', 'use_sliding_window'],
   qwen3: ['attention_dropout', 'max_window_layers', 'sliding_window', 'use_sliding_window'],
 };
@@ -46,15 +46,17 @@ describe.each(Object.keys(NOTED))('every key of the config of a %s', (family) =>
   const config = JSON.parse(readFileSync(path.join(folderOf(family), 'config.json'), 'utf8')) as Config;
   const of = (effect: string) => Object.keys(config).filter((key) => effectOf(config, key) === effect);
 
-  it('is honoured or refused, but for those that decide nothing', () => {
+  it('is applied or rejected, unless it does not affect the output', () => {
     const noted = [...EVERYWHERE, 'transformers_version', 'use_cache', ...NOTED[family]!];
     expect(of('noted').toSorted()).toEqual(noted.toSorted());
     expect(of('refused')).toContain('model_type');
     expect(of('honoured').length).toBeGreaterThan(6);
   });
 
-  it('is refused where nobody knows it', () => {
-    expect(() => read({ ...config, attention_sinks: true })).toThrow(/attention_sinks is true, and what this changes/);
+  it('is rejected if it is unknown', () => {
+    expect(() => read({ ...config, attention_sinks: true })).toThrow(
+      /attention_sinks is true, but this key is not supported/,
+    );
     expect(() => read({ ...config, attention_sinks: null, _name_or_path: '/elsewhere' })).not.toThrow();
   });
 });
@@ -64,21 +66,25 @@ describe('rotary positions', () => {
   const stretched = (rope: object) => () => read({ ...config, rope_parameters: { rope_theta: 100, ...rope } });
 
   it.each([
-    ['longrope', { rope_type: 'longrope', factor: 4 }, /rope_type is "longrope", and default or linear or dynamic/],
-    ['no factor', { rope_type: 'linear' }, /factor is missing, and a number is needed/],
-    ['a factor of nothing', { rope_type: 'linear', factor: 0 }, /factor is 0, and a number above 0/],
-    ['a part of a head', { rope_type: 'default', partial_rotary_factor: 0.5 }, /partial_rotary_factor is 0.5/],
-    ['one for each kind of layer', { full_attention: { rope_type: 'default' } }, /full_attention is .*not known/],
+    [
+      'longrope',
+      { rope_type: 'longrope', factor: 4 },
+      /rope_type is "longrope", but must be default or linear or dynamic/,
+    ],
+    ['no factor', { rope_type: 'linear' }, /factor is missing, but must be a number/],
+    ['a factor of zero', { rope_type: 'linear', factor: 0 }, /factor is 0, but must be a number above 0/],
+    ['partial rotation', { rope_type: 'default', partial_rotary_factor: 0.5 }, /partial_rotary_factor is 0.5/],
+    ['per-layer-type settings', { full_attention: { rope_type: 'default' } }, /full_attention is .*not supported/],
     [
       'bounds in the wrong order',
       { rope_type: 'llama3', factor: 2, low_freq_factor: 4, high_freq_factor: 1 },
-      /high_freq_factor is 1, and a number above low_freq_factor 4/,
+      /high_freq_factor is 1, but must be a number above low_freq_factor 4/,
     ],
-  ])('are refused with %s', (_, rope, message) => {
+  ])('are rejected with %s', (_, rope, message) => {
     expect(stretched(rope)).toThrow(message);
   });
 
-  it('count from where the first training ended, inside or beside the scaling', () => {
+  it('read the original context length from inside or outside the scaling object', () => {
     const rope = { rope_type: 'llama3', factor: 2, low_freq_factor: 1, high_freq_factor: 4 };
     expect(stretched(rope)().ropeScaling).toMatchObject({ originalContext: 16 });
     expect(stretched({ ...rope, original_max_position_embeddings: 8 })().ropeScaling).toMatchObject({

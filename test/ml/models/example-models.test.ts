@@ -36,7 +36,7 @@ describe.each([
     expect(disagreeing(gradient, expected.gradients)).toEqual([]);
   });
 
-  it('comes back from its folder as it was', () => {
+  it('is unchanged by saving and loading', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-models-'));
     saveWeights(folder, { model, parameters });
     expect(loadWeights(folder)).toEqual({
@@ -46,7 +46,7 @@ describe.each([
   });
 });
 
-describe('sizes that do not fit together', () => {
+describe('inconsistent sizes', () => {
   const llama: LlamaConfig = {
     architecture: 'llama',
     vocabularySize: 64,
@@ -64,20 +64,24 @@ describe('sizes that do not fit together', () => {
     [
       'heads of an odd width',
       () => decoder.check({ ...llama, heads: 8 }),
-      /width 24 does not divide into model\.heads 8 of an even width.*1, 2, 4/,
+      /width 24 divided by model\.heads 8 must be an even integer.*1, 2, 4/,
     ],
     [
       'key heads that do not divide',
       () => decoder.check({ ...llama, keyValueHeads: 3 }),
-      /heads 4 is no multiple of model\.keyValueHeads 3/,
+      /heads 4 is not a multiple of model\.keyValueHeads 3/,
     ],
     [
       'images that cannot be halved',
       () => checkCnn({ ...cnn, height: 6 } as never),
       /6 × 12 cannot be halved 2 times.*multiples of 4/,
     ],
-    ['channels that make no groups', () => checkCnn({ ...cnn, stages: [8, 17] } as never), /stage of 17 channels/],
-  ])('are refused: %s', (_, check, message) => {
+    [
+      'channels that do not divide into groups',
+      () => checkCnn({ ...cnn, stages: [8, 17] } as never),
+      /stage of 17 channels/,
+    ],
+  ])('are rejected: %s', (_, check, message) => {
     expect(check).toThrow(message);
   });
 });

@@ -22,7 +22,7 @@ const entriesOf = (tokenizer: FolderTokenizer): ReadonlyMap<string, unknown> =>
     ]),
   );
 
-/** The tokenizer of Llama 2's kind, or another, with other parts. */
+/** Loads a fixture tokenizer after editing its JSON. */
 function changed(parts: (json: Record<string, Record<string, unknown>>) => void, kind = 'llama2'): FolderTokenizer {
   const { tokenizerJson, beside } = folderOf(kind);
   const json = JSON.parse(tokenizerJson) as Record<string, Record<string, unknown>>;
@@ -31,7 +31,7 @@ function changed(parts: (json: Record<string, Record<string, unknown>>) => void,
   return { tokenizer: loadTokenizer(text, 'test', { beside }), tokenizerJson: text, beside };
 }
 
-it('a tokenizer whose file does not name its kind, as GPT-2’s own, is known by its keys', () => {
+it('infers the model type of a tokenizer.json that omits it, as GPT-2’s does', () => {
   for (const kind of ['gpt2', 'llama2', 't5']) {
     const unnamed = changed(({ model }) => {
       delete model!.type;
@@ -41,7 +41,7 @@ it('a tokenizer whose file does not name its kind, as GPT-2’s own, is known by
 });
 
 describe('a SentencePiece tokenizer in GGUF', () => {
-  it('has a score for each merge, the tokens of bytes, and what stands before a text', () => {
+  it('has merge scores, byte tokens and the prefix settings', () => {
     const entries = entriesOf(folderOf('llama2'));
     expect(Object.fromEntries(entries)).toMatchObject({
       model: 'llama',
@@ -59,7 +59,7 @@ describe('a SentencePiece tokenizer in GGUF', () => {
     const scores = entries.get('scores') as readonly number[];
     const { merges } = (JSON.parse(folderOf('llama2').tokenizerJson) as { model: { merges: [string, string][] } })
       .model;
-    // What is merged first has the higher score.
+    // Earlier merges have higher scores.
     const scoreOf = (pair: readonly string[]): number => scores[tokens.indexOf(pair.join(''))]!;
     for (let i = 1; i < merges.length; i++) expect(scoreOf(merges[i]!)).toBeLessThanOrEqual(scoreOf(merges[i - 1]!));
     expect(entriesOf(folderOf('gemma')).get('add_space_prefix')).toBe(false);
@@ -67,16 +67,16 @@ describe('a SentencePiece tokenizer in GGUF', () => {
 
   it.each<[string, Parameters<typeof changed>[0], RegExp]>([
     [
-      'merges in an order that no scores say',
+      'a merge order that scores cannot express',
       ({ model }) => {
-        // Of a token that two merges make, one of them comes last of all.
+        // Move one of two merges that produce the same token to the end.
         const merges = model!.merges as [string, string][];
         const twice = merges.findIndex((pair, i) => pair.join('') === merges[i + 1]?.join(''));
         merges.push(...merges.splice(twice, 1));
       },
-      /order of merges/,
+      /merge order/,
     ],
-    ['a merge that is missing', ({ model }) => (model!.merges as unknown[]).splice(40, 1), /order of merges/],
+    ['a merge that is missing', ({ model }) => (model!.merges as unknown[]).splice(40, 1), /merge order/],
     [
       'no token for some byte',
       ({ model }) => {
@@ -88,25 +88,25 @@ describe('a SentencePiece tokenizer in GGUF', () => {
       /without a token for every byte/,
     ],
     [
-      'a normalizer that llama.cpp has not',
+      'a normalizer that llama.cpp lacks',
       (json) => {
         json.normalizer = { type: 'Sequence', normalizers: [{ type: 'NFKC' }, json.normalizer] };
       },
       /normalizer Sequence/,
     ],
-  ])('is refused with %s', (_, change, message) => {
+  ])('is rejected with %s', (_, change, message) => {
     expect(() => entriesOf(changed(change))).toThrow(message);
   });
 
-  it('of Unigram has its own scores, and the table that normalizes text', () => {
+  it('keeps Unigram scores and the normalization table', () => {
     const entries = entriesOf(folderOf('t5'));
     expect(Object.fromEntries(entries)).toMatchObject({ model: 't5', remove_extra_whitespaces: true });
     const { model } = JSON.parse(folderOf('t5').tokenizerJson) as { model: { vocab: [string, number][] } };
     expect(entries.get('scores')).toEqual(model.vocab.map(([, score]) => score));
   });
 
-  it('of Unigram with tokens of bytes is refused', () => {
-    expect(() => entriesOf(folderOf('xglm'))).toThrow(/The tokenizer is Unigram with tokens of bytes/);
+  it('is rejected for Unigram with byte fallback', () => {
+    expect(() => entriesOf(folderOf('xglm'))).toThrow(/The tokenizer is Unigram with byte fallback/);
   });
 });
 
@@ -117,12 +117,12 @@ const { texts, tokenizers } = JSON.parse(readFileSync(`${FIXTURES}/tokenizers/re
 };
 
 describe.skipIf(!existsSync(library))('llama.cpp', { timeout: 120_000 }, () => {
-  it('makes the ids of texts that Hugging Face’s tokenizers make, but for what is said at the export', () => {
+  it('tokenizes like Hugging Face’s tokenizers, except where the export warns', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-gguf-tokens-'));
     writeFileSync(path.join(folder, 'texts.json'), JSON.stringify(texts));
     const published = ['gpt2', 'llama2', 'llama3', 'mistral', 'gemma', 'qwen', 'smollm', 't5'];
     const sources = new Map(published.map((kind) => [kind, folderOf(kind)]));
-    // Runs of spaces are made one by the normalizer here, and by the pre-tokenizer in T5.
+    // XGLM collapses spaces in the normalizer, and T5 in the pre-tokenizer.
     sources.set(
       'xglm-without-bytes',
       changed(({ model }) => delete model!.byte_fallback, 'xglm'),

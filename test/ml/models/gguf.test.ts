@@ -68,13 +68,13 @@ describe('GGUF, read by @huggingface/gguf', () => {
     expect(tensors).toHaveLength(2 * 9 + 3);
     expect(tensors.find((t) => t.name === 'blk.1.ffn_gate.weight')!.shape.map(Number)).toEqual([24, 40]);
     expect(floats('blk.0.ffn_down.weight')).toEqual(parameters.get('model.layers.0.mlp.down_proj.weight'));
-    // Rows of q: pairs half a head apart come to lie side by side. A head is 6 rows of 24.
+    // RoPE pairs of q change from half-split to interleaved. A head is 6 rows of 24.
     const [q, ours] = [floats('blk.0.attn_q.weight'), parameters.get('model.layers.0.self_attn.q_proj.weight')!];
     const row = (data: Float32Array, i: number) => data.slice(i * language.width, (i + 1) * language.width);
     expect([0, 1, 2, 3, 4, 5].map((i) => row(q, 6 + i))).toEqual([0, 3, 1, 4, 2, 5].map((i) => row(ours, 6 + i)));
   });
 
-  it('has a GPT-2’s matrices turned, as llama.cpp keeps them [out, in]', async () => {
+  it('transposes GPT-2’s matrices to llama.cpp’s [out, in]', async () => {
     const { metadata, tensors, floats, parameters } = await roundTrip('gpt2', 'f32');
     expect(metadata).toMatchObject({ 'general.architecture': 'gpt2', 'gpt2.feed_forward_length': 64 });
     expect(tensors.map((t) => t.name)).toContain('position_embd.weight');
@@ -109,7 +109,7 @@ describe('GGUF, read by @huggingface/gguf', () => {
     expect(new Set(quantize(new Float32Array(32)))).toEqual(new Set([0]));
   });
 
-  it('refuses a tokenizer that it cannot express', () => {
+  it('rejects an unsupported tokenizer', () => {
     const { model, parameters } = loadWeights(`${FIXTURES}/transformers-gpt2`);
     const wordPiece = loadFolderTokenizer(`${FIXTURES}/tokenizers/bert`);
     expect(() => encodeGguf(model as LanguageConfig, parameters, wordPiece, 'x', 'f32')).toThrow(

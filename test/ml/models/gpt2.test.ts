@@ -37,8 +37,8 @@ describe('GPT-2 sizes', () => {
     expect(countParameters(gpt2Parameters(small))).toBe(124_439_808);
   });
 
-  it('says which heads would divide the width', () => {
+  it('suggests head counts that divide the width', () => {
     const odd = { ...referenceModel, width: 130, heads: 4 };
-    expect(() => checkGpt2(odd)).toThrow(/model\.width 130 does not divide into model\.heads 4.*1, 2/);
+    expect(() => checkGpt2(odd)).toThrow(/model\.width 130 is not divisible by model\.heads 4.*1, 2/);
   });
 });

@@ -17,7 +17,7 @@ const fixture = (name: string): string => path.join(FIXTURES, name);
 const weightsOf = (folder: string, file = 'model.safetensors') =>
   decodeSafetensors(readFileSync(path.join(folder, file)), file).tensors;
 
-/** A safetensors file whose tensor `name` says to be of another type: its last bytes are not its own any more. */
+/** Changes the declared dtype and byte range of one tensor in a safetensors file. */
 function retyped(file: Uint8Array, name: string, type: string): Uint8Array {
   const length = Number(new DataView(file.buffer, file.byteOffset).getBigUint64(0, true));
   const header = JSON.parse(new TextDecoder().decode(file.subarray(8, 8 + length)));
@@ -45,7 +45,7 @@ describe.each(['llama', 'gpt2'] as const)('a %s that transformers saved', (archi
     expect(disagreeing(gradient, expected.gradients)).toEqual([]);
   });
 
-  it('is saved again with the same tensors and with every setting that decides what is computed', () => {
+  it('is saved again with the same tensors and architecture settings', () => {
     const saved = temporary();
     saveWeights(saved, loadWeights(folder));
     expect(weightsOf(saved)).toEqual(weightsOf(folder));
@@ -66,7 +66,7 @@ describe('a LoRA adapter that PEFT saved', () => {
   const base = loadWeights(fixture('transformers-gpt2'));
   const adapter = () => loadAdapter(fixture('peft-gpt2'), base.model as LanguageConfig);
 
-  it('computes what PEFT computes, and only its own gradients', async () => {
+  it('matches PEFT, with gradients only for the adapters', async () => {
     const { model, parameters } = adapter();
     const all = new Map([...base.parameters, ...parameters]);
     const { logits, loss, gradient } = await compute(model, all, tokens(), models.targets);
@@ -86,20 +86,20 @@ describe('a LoRA adapter that PEFT saved', () => {
     );
   });
 
-  it('computes the same when it is folded into its base', async () => {
+  it('gives the same logits after merging into the base', async () => {
     const { model, parameters } = adapter();
     const merged = mergeAdapters(model, new Map([...base.parameters, ...parameters]));
     const { logits } = await compute(withoutLora(model), merged, tokens(), models.targets);
     expect(relativeError(logits, unpackFloats(models.lora.logits))).toBeLessThan(1e-5);
   });
 
-  it('is refused for a base of another width', () => {
+  it('is rejected for a base of another width', () => {
     const wider = { ...(base.model as LanguageConfig), width: 32 };
     expect(() => loadAdapter(fixture('peft-gpt2'), wider)).toThrow(/lora_A\.weight is \[3, 16\].*base needs \[3, 32\]/);
   });
 });
 
-describe('a folder that does not fit', () => {
+describe('an invalid model folder', () => {
   const broken = (change: (folder: string) => void): (() => unknown) => {
     const folder = temporary();
     cpSync(fixture('transformers-gpt2'), folder, { recursive: true });
@@ -113,7 +113,7 @@ describe('a folder that does not fit', () => {
       writeFileSync(file, JSON.stringify({ ...config, [key]: value }));
     });
 
-  it('names every tensor that is missing, surplus or of another shape', () => {
+  it('names every missing, unexpected or misshapen tensor', () => {
     const load = broken((folder) => {
       const tensors = new Map(weightsOf(folder));
       const bias = tensors.get('transformer.ln_f.bias')!;
@@ -123,30 +123,27 @@ describe('a folder that does not fit', () => {
       writeFileSync(path.join(folder, 'model.safetensors'), encodeSafetensors(tensors));
     });
     expect(load).toThrow(
-      /transformer\.ln_f\.weight is \[4, 4\], and config\.json says \[16\]; transformer\.ln_f\.bias is missing; transformer\.extra is surplus/,
+      /transformer\.ln_f\.weight is \[4, 4\], and config\.json says \[16\]; transformer\.ln_f\.bias is missing; transformer\.extra is unexpected/,
     );
   });
 
-  it.each(['F32', 'U8', 'BOOL'])(
-    'takes names without the prefix, and the masks of type %s that old checkpoints carry',
-    (type) => {
-      const load = broken((folder) => {
-        const tensors = [...weightsOf(folder)].map(([name, t]) => [name.replace('transformer.', ''), t] as const);
-        const mask = { shape: [1, 1, 2, 2], data: new Float32Array(4) };
-        const file = encodeSafetensors(new Map([...tensors, ['h.0.attn.bias', mask] as const]));
-        writeFileSync(path.join(folder, 'model.safetensors'), retyped(file, 'h.0.attn.bias', type));
-      });
-      expect(load).not.toThrow();
-    },
-  );
+  it.each(['F32', 'U8', 'BOOL'])('accepts unprefixed names and the %s masks of old checkpoints', (type) => {
+    const load = broken((folder) => {
+      const tensors = [...weightsOf(folder)].map(([name, t]) => [name.replace('transformer.', ''), t] as const);
+      const mask = { shape: [1, 1, 2, 2], data: new Float32Array(4) };
+      const file = encodeSafetensors(new Map([...tensors, ['h.0.attn.bias', mask] as const]));
+      writeFileSync(path.join(folder, 'model.safetensors'), retyped(file, 'h.0.attn.bias', type));
+    });
+    expect(load).not.toThrow();
+  });
 
-  it('refuses weights of a type that is no float', () => {
+  it('rejects non-float weights', () => {
     const name = 'transformer.ln_f.bias';
     const load = broken((folder) => {
       const file = encodeSafetensors(weightsOf(folder));
       writeFileSync(path.join(folder, 'model.safetensors'), retyped(file, name, 'I8'));
     });
-    expect(load).toThrow(/transformer\.ln_f\.bias is of type I8, and F32, F16, BF16, F64 are read/);
+    expect(load).toThrow(/transformer\.ln_f\.bias is of type I8, but only F32, F16, BF16, F64 are supported/);
   });
 
   it.each([
@@ -154,21 +151,21 @@ describe('a folder that does not fit', () => {
       'an unknown architecture',
       'model_type',
       'bert',
-      /model_type is "bert", and llama, gpt2, mistral, qwen2, qwen3, heliotrope-mlp/,
+      /model_type is "bert", but must be llama, gpt2, mistral, qwen2, qwen3, heliotrope-mlp/,
     ],
-    ['another activation', 'activation_function', 'relu', /activation_function is "relu", and "gelu_new"/],
-    ['a size that is no size', 'n_layer', -3, /n_layer is -3, and a whole number from 1 to 1024/],
-    ['an untied head that is not there', 'tie_word_embeddings', false, /lm_head\.weight is missing/],
-    ['more layers than a list may have', 'n_layer', 2e9, /n_layer is 2000000000, and a whole number from 1 to 1024/],
+    ['another activation', 'activation_function', 'relu', /activation_function is "relu", but must be "gelu_new"/],
+    ['a negative size', 'n_layer', -3, /n_layer is -3, but must be a whole number from 1 to 1024/],
+    ['a missing untied head', 'tie_word_embeddings', false, /lm_head\.weight is missing/],
+    ['too many layers', 'n_layer', 2e9, /n_layer is 2000000000, but must be a whole number from 1 to 1024/],
     [
       'quantized weights',
       'quantization_config',
       { bits: 4 },
-      /quantization_config is \{"bits":4\}, and what this changes/,
+      /quantization_config is \{"bits":4\}, but this key is not supported/,
     ],
-    ['a key that nobody knows', 'attention_sinks', true, /attention_sinks is true, .*Remove attention_sinks from it/],
-    ['attention to another sequence', 'add_cross_attention', true, /add_cross_attention is true/],
-  ])('refuses %s', (_, key, value, message) => {
+    ['an unknown key', 'attention_sinks', true, /attention_sinks is true, .*Remove attention_sinks from the file/],
+    ['cross-attention', 'add_cross_attention', true, /add_cross_attention is true/],
+  ])('rejects %s', (_, key, value, message) => {
     expect(withConfig(key, value)).toThrow(message);
   });
 
@@ -177,7 +174,7 @@ describe('a folder that does not fit', () => {
     expect(load).toThrow(/\/config\.json .*cannot be read \(ENOENT\)/);
   });
 
-  it('says how to get a model that has the name of one to download', () => {
+  it('explains how to name a Hub model', () => {
     expect(() => loadWeights('HuggingFaceTB/SmolLM2-135M')).toThrow(/there is no such folder\. .*OWNER\/NAME/);
   });
 
@@ -188,15 +185,15 @@ describe('a folder that does not fit', () => {
       /weights are pickled .*AutoModelForCausalLM\.from_pretrained/,
     ],
     [
-      'an adapter alone',
+      'an adapter without its base',
       (folder) => renameSync(path.join(folder, 'config.json'), path.join(folder, 'adapter_config.json')),
-      /an adapter alone.*merge_and_unload/,
+      /only an adapter.*merge_and_unload/,
     ],
   ])('says how to convert %s', (_, change, message) => {
     expect(broken(change)).toThrow(message);
   });
 
-  it('says how to convert a tokenizer of another form', () => {
+  it('says how to convert a tokenizer in another format', () => {
     const folder = temporary();
     writeFileSync(path.join(folder, 'tokenizer.model'), '');
     expect(() => loadFolderTokenizer(folder)).toThrow(/its tokenizer is tokenizer\.model.*AutoTokenizer/);

@@ -23,14 +23,14 @@ describe.each(['llama', 'gpt2'])('a %s as ONNX', (architecture) => {
     return logits!.data as Float32Array;
   };
 
-  it('is one file where its weights fit, with the bytes of one that is made whole', () => {
+  it('is a single file, identical to toOnnx’s output, if the weights fit', () => {
     const file = path.join(folder, 'whole.onnx');
     saveOnnx(file, graph, 'a', parameters);
     expect(readFileSync(file)).toEqual(Buffer.from(toOnnx(graph, 'a', undefined, new Map(parameters))));
     expect(readdirSync(folder)).not.toContain('whole.onnx.data');
   });
 
-  it('has its weights beside it where they do not, and ONNX Runtime computes the same', async () => {
+  it('uses external data otherwise, with the same logits in ONNX Runtime', async () => {
     const [whole, parted] = ['whole.onnx', 'parted.onnx'].map((name) => path.join(folder, name)) as [string, string];
     saveOnnx(whole, graph, 'a', parameters);
     saveOnnx(parted, graph, 'a', parameters, 0);

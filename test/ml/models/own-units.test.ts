@@ -23,7 +23,7 @@ function predictions(of: ReadonlyMap<string, Float32Array>): number[] {
   });
 }
 
-it('gives predictions back in the units of each target', () => {
+it('predicts in each target’s original units', () => {
   const scaling = { mean: [7, -2e5], deviation: [3, 1e5] };
   const [scaled, own] = [predictions(parameters), predictions(inOwnUnits(model, parameters, scaling))];
   scaled.forEach((y, i) => {

@@ -12,8 +12,8 @@ const saved = loadWeights(original);
 const weights = (folder: string) => readdirSync(folder).filter((name) => name.startsWith('model'));
 const INDEX = 'model.safetensors.index.json';
 
-describe('weights that are larger than one file may be', () => {
-  it('are saved as transformers saves them, and loaded again as they were', () => {
+describe('sharded weights', () => {
+  it('are saved in the layout of transformers, and load unchanged', () => {
     const folder = temporary();
     saveWeights(folder, saved, undefined, 2_000);
     const index = JSON.parse(readFileSync(path.join(folder, INDEX), 'utf8'));
@@ -33,7 +33,7 @@ describe('weights that are larger than one file may be', () => {
     expect(loadWeights(folder)).toEqual(saved);
   });
 
-  it('are the same bytes in one file when there is room for it, whether they come from memory or from files', () => {
+  it('give the same single file whether saved from memory or from shards', () => {
     const [whole, sharded, copied] = [temporary(), temporary(), temporary()];
     saveWeights(whole, saved);
     saveWeights(sharded, saved, undefined, 1_000);
@@ -46,7 +46,7 @@ describe('weights that are larger than one file may be', () => {
     );
   });
 
-  it('leave nothing of an earlier saving behind that would be loaded instead', () => {
+  it('leave no stale files from an earlier save', () => {
     const folder = temporary();
     const changed = {
       ...saved,
@@ -73,11 +73,11 @@ describe('weights that are larger than one file may be', () => {
   });
 
   it.each([
-    ['a file elsewhere', { weight_map: { a: '../model.safetensors' } }, /it names \.\.\/model\.safetensors/],
-    ['no file', { weight_map: { a: 7 } }, /it names 7/],
-    ['a file that is not there', { weight_map: { a: 'gone.safetensors' } }, /gone\.safetensors.*ENOENT/],
+    ['a file outside the folder', { weight_map: { a: '../model.safetensors' } }, /it names \.\.\/model\.safetensors/],
+    ['a number', { weight_map: { a: 7 } }, /it names 7/],
+    ['a missing file', { weight_map: { a: 'gone.safetensors' } }, /gone\.safetensors.*ENOENT/],
     ['nothing', {}, /has no weight_map/],
-  ])('are refused when their index names %s', (_, index, message) => {
+  ])('are rejected if their index names %s', (_, index, message) => {
     const folder = temporary();
     saveWeights(folder, saved, undefined, 1_000);
     writeFileSync(path.join(folder, INDEX), JSON.stringify(index));

@@ -28,7 +28,7 @@ describe('the files of a tokenizer', () => {
     ]);
   });
 
-  it('keep the template of chats, the roles of tokens and how they are set to generate', () => {
+  it('keep the chat template, special tokens and generation config', () => {
     const folder = mkdtempSync(path.join(home, 'base-'));
     for (const [name, text] of filesOf(`${fixtures}/llama3`)) writeFileSync(path.join(folder, name), text);
     writeFileSync(path.join(folder, 'generation_config.json'), '{"eos_token_id": [1, 4]}');
@@ -41,7 +41,7 @@ describe('the files of a tokenizer', () => {
     expect(filesOf(saved)).toEqual(filesOf(folder));
   });
 
-  it('are made where there is no more than a tokenizer.json: roles are those that are known', () => {
+  it('are generated from a lone tokenizer.json, with the known special tokens', () => {
     const folder = mkdtempSync(path.join(home, 'bare-'));
     const tokenizerJson = readFileSync(`${fixtures}/llama2/tokenizer.json`, 'utf8');
     saveTokenizer(folder, model, { tokenizer: loadTokenizer(tokenizerJson, 'bare'), tokenizerJson, beside: {} });
@@ -53,33 +53,33 @@ describe('the files of a tokenizer', () => {
   });
 });
 
-describe('the token that ends a text', () => {
+describe('the end-of-text token', () => {
   const bare = JSON.stringify({ ...trainBpe(['to be or not to be'], 258), added_tokens: [] }).replace(
     ',"<|endoftext|>":257',
     '',
   );
 
-  it('is added to a tokenizer without any, for a model that begins here', () => {
+  it('is added to a tokenizer that has none, for a new model', () => {
     expect(() => loadTokenizer(bare, 'x.json')).toThrow(/nothing says which token ends a text.*eos_token/);
     const mended = loadTokenizer(withEndOfText(bare, 'x.json'), 'x.json');
     expect(mended).toMatchObject({ endOfText: '<|endoftext|>', endOfTextId: 257, vocabularySize: 258 });
     expect(mended.decode(mended.encode('to be'))).toBe('to be');
   });
 
-  it('is another than <|endoftext|> where the tokenizer has its own', () => {
+  it('is the tokenizer’s own if it has one', () => {
     const json = readFileSync(`${fixtures}/llama2/tokenizer.json`, 'utf8');
     expect(withEndOfText(json, 'x.json')).toBe(json);
     expect(loadTokenizer(json, 'x.json').endOfText).toBe('</s>');
   });
 
-  it('is added behind those that the configuration declares', () => {
+  it('is added after the tokens that the configuration declares', () => {
     const declared = { 257: { content: '<|pad|>', special: true } };
     const beside = { 'tokenizer_config.json': JSON.stringify({ added_tokens_decoder: declared }) };
     const mended = loadTokenizer(withEndOfText(bare, 'x.json', beside), 'x.json', { beside });
     expect([mended.tokenOf(257), mended.tokenOf(258), mended.endOfTextId]).toEqual(['<|pad|>', '<|endoftext|>', 258]);
   });
 
-  it('that the configuration names has to be there', () => {
+  it('must exist if the configuration names it', () => {
     const beside = { 'tokenizer_config.json': '{"eos_token": "<|nowhere|>"}' };
     expect(() => loadTokenizer(bare, 'x.json', { beside })).toThrow(/it has no <\|nowhere\|> token/);
   });
@@ -99,11 +99,11 @@ describe('a tokenizer in GGUF', () => {
     ['llama3', { pre: 'llama-bpe', bos_token_id: 0, eos_token_id: 4, add_bos_token: true }],
     ['qwen', { pre: 'qwen2', bos_token_id: 2, eos_token_id: 2, padding_token_id: 0, add_bos_token: false }],
     ['smollm', { pre: 'smollm', bos_token_id: 0, eos_token_id: 0, add_bos_token: false }],
-  ])('like that of %s has its rule for words and its own tokens', (kind, expected) => {
+  ])('in the style of %s has its pre-tokenizer and special tokens', (kind, expected) => {
     expect(entriesOf(kind, 512)).toMatchObject(expected);
   });
 
-  it('fills up rows beyond its tokens as llama.cpp’s converter does', () => {
+  it('pads the vocabulary as llama.cpp’s converter does', () => {
     const { tokens, token_type: kinds } = entriesOf('gpt2', 512) as Record<string, readonly unknown[]>;
     const { vocabularySize } = loadFolderTokenizer(`${fixtures}/gpt2`).tokenizer;
     expect([tokens!.length, kinds!.length]).toEqual([512, 512]);
@@ -115,13 +115,13 @@ describe('a tokenizer in GGUF', () => {
     expect([kinds![0], kinds![1]]).toEqual([3, 1]);
   });
 
-  // Its pieces, scores and kinds: gguf-tokenizer.test.ts.
-  it.each(['llama2', 'mistral', 'gemma'])('is one of SentencePiece: %s', (kind) => {
+  // gguf-tokenizer.test.ts checks the tokens, scores and types.
+  it.each(['llama2', 'mistral', 'gemma'])('is exported as SentencePiece: %s', (kind) => {
     const { model, tokens, scores } = entriesOf(kind, 1024) as Record<string, unknown>;
     expect([model, (tokens as unknown[]).length, (scores as unknown[]).length]).toEqual(['llama', 1024, 1024]);
   });
 
-  it.each(['xglm', 'bert', 'roberta', 'odd'])('is refused where llama.cpp would read text otherwise: %s', (kind) => {
-    expect(() => entriesOf(kind, 1024)).toThrow(/GGUF is written for byte-level BPE/);
+  it.each(['xglm', 'bert', 'roberta', 'odd'])('is rejected if llama.cpp would tokenize differently: %s', (kind) => {
+    expect(() => entriesOf(kind, 1024)).toThrow(/GGUF export supports byte-level BPE/);
   });
 });

@@ -21,7 +21,10 @@ const tensors = fc
 const sources = (stored: ReadonlyMap<string, StoredTensor>) =>
   new Map([...stored].map(([name, { shape, data }]) => [name, inMemory(shape, data)]));
 
-/** The format's own words, whole in memory: 8 bytes of length, the header padded to 8 with spaces, then all tensors. */
+/**
+ * Reference encoder from the format's specification: 8 bytes of length, the header padded to 8 with spaces, then the
+ * tensors.
+ */
 function whole(stored: ReadonlyMap<string, StoredTensor>, metadata: Record<string, string>): Buffer {
   const header: Record<string, unknown> = { __metadata__: metadata };
   let offset = 0;
@@ -36,8 +39,8 @@ function whole(stored: ReadonlyMap<string, StoredTensor>, metadata: Record<strin
   return Buffer.concat([length, padded, ...[...stored.values()].map(({ data }) => Buffer.from(data.buffer))]);
 }
 
-describe('a safetensors file that is made piece by piece', () => {
-  it('has the bytes of one that is made whole, as a file, in one array, and in any part', () => {
+describe('a streamed safetensors file', () => {
+  it('matches the reference encoder as a file, as an array and in any byte range', () => {
     fc.assert(
       fc.property(tensors, fc.nat(), fc.nat(), (stored, a, b) => {
         const expected = whole(stored, { of: 'a test' });
@@ -53,7 +56,7 @@ describe('a safetensors file that is made piece by piece', () => {
     );
   });
 
-  it('is read tensor by tensor, and any part of a tensor, with the numbers of reading it whole', () => {
+  it('gives the same values when read whole, by tensor or by range', () => {
     fc.assert(
       fc.property(tensors, fc.nat(), fc.nat(), (stored, a, b) => {
         writeSafetensors(file, sources(stored));
@@ -71,7 +74,7 @@ describe('a safetensors file that is made piece by piece', () => {
     );
   });
 
-  it('widens halves of any part alike', () => {
+  it('converts any range of float16 and bfloat16 values', () => {
     const header = JSON.stringify({
       a: { dtype: 'F16', shape: [3], data_offsets: [0, 6] },
       b: { dtype: 'BF16', shape: [2], data_offsets: [6, 10] },
@@ -89,7 +92,7 @@ describe('a safetensors file that is made piece by piece', () => {
     opened.close();
   });
 
-  it('is not there at all when a tensor cannot be read in the middle of it', () => {
+  it('leaves no file if reading a tensor fails midway', () => {
     const broken = { shape: [2], read: () => { throw new Error('the disk is gone'); } }; // biome-ignore format: one line
     expect(() =>
       writeSafetensors(
@@ -104,25 +107,22 @@ describe('a safetensors file that is made piece by piece', () => {
   });
 
   it.each([
-    ['metadata that are no texts', { __metadata__: { a: 1 } }],
-    ['metadata that are nothing', { __metadata__: null }],
+    ['non-string metadata', { __metadata__: { a: 1 } }],
+    ['null metadata', { __metadata__: null }],
     ['the type "constructor"', { a: { dtype: 'constructor', shape: [], data_offsets: [0, 0] } }],
-    [
-      'a shape whose product is beyond every number',
-      { a: { dtype: 'F32', shape: Array(16).fill(2 ** 50), data_offsets: [0, 0] } },
-    ],
-  ])('refuses %s', (_, header) => {
+    ['a shape whose size overflows', { a: { dtype: 'F32', shape: Array(16).fill(2 ** 50), data_offsets: [0, 0] } }],
+  ])('rejects %s', (_, header) => {
     const json = Buffer.from(JSON.stringify(header));
     const length = Buffer.alloc(8);
     length.writeBigUInt64LE(BigInt(json.length));
-    expect(() => decodeSafetensors(Buffer.concat([length, json]), 'f')).toThrow(/not a whole safetensors file/);
+    expect(() => decodeSafetensors(Buffer.concat([length, json]), 'f')).toThrow(/not a valid safetensors file/);
   });
 });
 
-describe('arrays that are read when they are asked for', () => {
+describe('lazy arrays', () => {
   const one = () => Float32Array.of(1, 2);
 
-  it('are made once for all parts of a reading, and again for the next one', () => {
+  it('are cached until another tensor is read', () => {
     let made = 0;
     const lazy = lazySources();
     const a = lazy([2], () => {
@@ -136,7 +136,7 @@ describe('arrays that are read when they are asked for', () => {
     expect(made).toBe(2);
   });
 
-  it('are joined as maps are, and keep a shape that somebody knows', () => {
+  it('merge like maps, and accept a shape', () => {
     const earlier = new LazyArrays(
       new Map([
         ['a', inMemory([2], one())],

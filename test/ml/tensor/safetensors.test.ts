@@ -25,18 +25,18 @@ const tensors = fc
   );
 
 describe('safetensors', () => {
-  it('gives back what was written', () => {
+  it('round-trips', () => {
     fc.assert(
       fc.property(tensors, (written) => {
         const file = encodeSafetensors(written);
         expect(decodeSafetensors(file, 'f').tensors).toEqual(written);
-        // A Buffer, as files are read into, shares its memory when it is sliced.
+        // Files are read into Buffers, whose slices share memory.
         expect(decodeSafetensors(Buffer.concat([Buffer.from('xxx'), file]).subarray(3), 'f').tensors).toEqual(written);
       }),
     );
   });
 
-  it('is laid out as the format says', () => {
+  it('follows the format’s specification', () => {
     const file = encodeSafetensors(new Map([['a', { shape: [1, 2], data: Float32Array.of(1, -2) }]]));
     const headerBytes = Number(new DataView(file.buffer).getBigUint64(0, true));
     expect(headerBytes % 8).toBe(0);
@@ -47,16 +47,16 @@ describe('safetensors', () => {
     expect([...file.subarray(8 + headerBytes)]).toEqual([0, 0, 128, 63, 0, 0, 0, 192]);
   });
 
-  it('refuses every truncation of a file and says so', () => {
+  it('rejects every truncation of a file', () => {
     const file = encodeSafetensors(new Map([['a', { shape: [4], data: Float32Array.of(1, 2, 3, 4) }]]));
     for (let length = 0; length < file.length; length++) {
       expect(() => decodeSafetensors(file.subarray(0, length), 'w.safetensors')).toThrow(
-        /w\.safetensors is not a whole safetensors file/,
+        /w\.safetensors is not a valid safetensors file/,
       );
     }
   });
 
-  it('never fails otherwise than with its own error on foreign bytes', () => {
+  it('throws only HELIO-3001 on arbitrary bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         try {
@@ -68,7 +68,7 @@ describe('safetensors', () => {
     );
   });
 
-  /** A file with a header of our choosing over `bytes` of zeros. */
+  /** A file with the given header, followed by `bytes` zeros. */
   const withHeader = (header: unknown, bytes: number): Uint8Array => {
     const json = new TextEncoder().encode(typeof header === 'string' ? header : JSON.stringify(header));
     const file = new Uint8Array(8 + json.length + bytes);
@@ -79,16 +79,24 @@ describe('safetensors', () => {
 
   it.each([
     ['tensors that overlap', { a: f32([2], 0, 8), b: f32([2], 4, 12) }, /tensor b overlaps another/],
-    ['a shape that is not its bytes', { a: f32([1000, 1000, 1000], 0, 8) }, /shape \[1000, 1000, 1000\] has 8 bytes/],
-    ['a place beyond the file', { a: f32([1000], 0, 4000) }, /ends at byte \d+ of \d+/],
-    ['another type', { a: { ...f32([1], 0, 8), dtype: 'C64' } }, /type C64, and only F32, F16, BF16, F64 are read/],
+    [
+      'a shape that does not match its size',
+      { a: f32([1000, 1000, 1000], 0, 8) },
+      /shape \[1000, 1000, 1000\] has 8 bytes/,
+    ],
+    ['offsets beyond the file', { a: f32([1000], 0, 4000) }, /ends at byte \d+ of \d+/],
+    [
+      'another type',
+      { a: { ...f32([1], 0, 8), dtype: 'C64' } },
+      /type C64, but only F32, F16, BF16, F64 are supported/,
+    ],
     ['a header that is a list', '[1]x', /header is not JSON/],
-    ['a tensor that is nothing', { a: null }, /tensor a has type undefined/],
-  ])('refuses %s', (_, header, message) => {
+    ['a null tensor', { a: null }, /tensor a has type undefined/],
+  ])('rejects %s', (_, header, message) => {
     expect(() => decodeSafetensors(withHeader(header, 12), 'f')).toThrow(message);
   });
 
-  it('checks what a header claims against the size of the file before it reads anything of it', () => {
+  it('checks the header length against the file size before allocating', () => {
     const file = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-safetensors-')), 'claims.safetensors');
     const claims = new Uint8Array(20);
     new DataView(claims.buffer).setBigUint64(0, 90_000_000n, true);
@@ -105,7 +113,7 @@ describe('safetensors', () => {
     expect(readSafetensors(file, 'f').read('a')).toEqual(Float32Array.from(numbers));
   });
 
-  it('widens halves of both kinds', () => {
+  it('converts float16 and bfloat16', () => {
     const file = withHeader(
       { a: { dtype: 'F16', shape: [2], data_offsets: [0, 4] }, b: { dtype: 'BF16', shape: [2], data_offsets: [4, 8] } },
       8,

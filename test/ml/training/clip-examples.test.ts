@@ -38,7 +38,7 @@ const llama: LanguageConfig = {
 const lora: LoraConfig = { rank: 2, alpha: 6, targets: ['q_proj', 'down_proj'] };
 const mlp: ModelConfig = { architecture: 'mlp', inputs: 7, hidden: [9, 6], outputs: 3, task: 'classification' };
 
-/** A batch of one example or several, cut out of the same random one. */
+/** Examples `from` to `from` + `count` of one fixed random batch. */
 function batchOf(model: ModelConfig, from: number, count: number): Readonly<Record<string, Tensor>> {
   const part = (shape: readonly number[], below: number | null, seed: number): Tensor => {
     const random = seededRandom(seed);
@@ -72,13 +72,13 @@ describe('the sum of clipped gradients', () => {
     ['a GPT-2 with a large vocabulary', { ...gpt2, vocabularySize: 3_000 }, {}],
     ['a GPT-2 with more positions than its context', { ...gpt2, positions: 9, tied: false }, { labelSmoothing: 0.1 }],
     ['a Llama', { ...llama, contextLength: 16 }, {}],
-    ['a Llama that is computed again', llama, { recompute: true }],
+    ['a Llama with recomputation', llama, { recompute: true }],
     ['a Qwen3', { ...llama, architecture: 'qwen3', queryKeyNorm: true, attentionBias: 'all', tied: true }, {}],
     ['adapters of a Llama', { ...llama, lora }, {}],
-  ])('is that of examples one by one, for %s', async (_, model, more) => {
+  ])('matches clipping each example separately, for %s', async (_, model, more) => {
     const specs = trainable(parametersOf(model));
     const random = seededRandom(3);
-    // No zeros, behind which gradients vanish.
+    // Zero weights would make upstream gradients vanish.
     const parameters = new Map(
       [...initializeParameters(parametersOf(model), 1)].map(
         ([name, data]) => [name, data.map((x) => x + 0.1 * random.normal())] as const,
@@ -97,22 +97,20 @@ describe('the sum of clipped gradients', () => {
       const results = await alone.run({ ...fed, ...batchOf(model, i, 1) });
       each.push(specs.map(({ name }) => floatsOf(results[gradientName(name)]!).slice()));
     }
-    const lengths = each.map((gradient) =>
-      Math.sqrt(gradient.flatMap((g) => [...g]).reduce((sum, x) => sum + x * x, 0)),
-    );
-    // Some are longer, some shorter.
-    const longest = lengths.toSorted((a, b) => a - b)[2]! * 1.01;
+    const norms = each.map((gradient) => Math.sqrt(gradient.flatMap((g) => [...g]).reduce((sum, x) => sum + x * x, 0)));
+    // Clip near the median norm, so that some examples are clipped and some are not.
+    const maxNorm = norms.toSorted((a, b) => a - b)[2]! * 1.01;
     const expected = specs.map((spec, p) => {
       const sum = new Float32Array(elementsOf(spec));
       each.forEach((gradient, i) => {
         gradient[p]!.forEach((x, j) => {
-          sum[j]! += x * Math.min(1, longest / lengths[i]!);
+          sum[j]! += x * Math.min(1, maxNorm / norms[i]!);
         });
       });
       return sum;
     });
 
-    const { graph } = gradientGraph(model, { ...options, ...more, batchSize: EXAMPLES, clipExamples: longest });
+    const { graph } = gradientGraph(model, { ...options, ...more, batchSize: EXAMPLES, clipExamples: maxNorm });
     const together = await runtime.compile(graph, 'clipped', { threads: 1 });
     const results = await together.run({ ...fed, ...batchOf(model, 0, EXAMPLES) });
 

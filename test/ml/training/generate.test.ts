@@ -11,12 +11,12 @@ import { outputsGraph } from '../../../src/ml/training/training-graph.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { FIXTURES, feedsOf, runOnce } from '../models/reference.ts';
 
-describe.each(['llama', 'gpt2'])('a %s that writes token by token', (architecture) => {
+describe.each(['llama', 'gpt2'])('generation with a %s', (architecture) => {
   const { model, parameters } = loadWeights(`${FIXTURES}/transformers-${architecture}`);
   const language = model as LanguageConfig;
   const context = language.contextLength;
 
-  /** The likeliest token after `ids`, by the whole forward pass. */
+  /** The most likely token after `ids`, by a full forward pass. */
   async function likeliest(ids: readonly number[]): Promise<number> {
     const tokens = new BigInt64Array(context);
     ids.forEach((id, i) => {
@@ -32,7 +32,7 @@ describe.each(['llama', 'gpt2'])('a %s that writes token by token', (architectur
     );
   }
 
-  it('says with its cache what the whole forward pass says, also past the end of the context', async () => {
+  it('matches the full forward pass with its KV cache, also past the end of the context', async () => {
     const generator = await Generator.create(nodeRuntime(), language, parameters, 1);
     const ids = [3, 14, 15];
     let window = [...ids];
@@ -61,20 +61,20 @@ describe('drawing', () => {
     expect(draw(logits, { temperature: 0 }, 0.99)).toBe(1);
   });
 
-  it('leaves out all but the k likeliest', () => {
+  it('keeps only the top k', () => {
     expect(share({ topK: 2 })).toEqual([0, 0.57, 0.43, 0]);
     expect(share({ topK: 1 })).toEqual([0, 1, 0, 0]);
   });
 
-  it('leaves out what is beyond the nucleus of probability p', () => {
+  it('keeps only the nucleus of probability p', () => {
     expect(share({ topP: 0.6 })).toEqual([0, 0.57, 0.43, 0]);
     expect(share({ topP: 0.71 })).toEqual([0, 0.44, 0.33, 0.22]);
     expect(share({ topP: 0 })).toEqual([0, 1, 0, 0]);
   });
 });
 
-describe('drawing from a vocabulary that is padded and has gaps', () => {
-  it('draws what is known, whatever the others say', () => {
+describe('sampling from a vocabulary with padding and gaps', () => {
+  it('never samples a masked id, however high its logit', () => {
     const logits = Float32Array.of(1, 99, 2, 3, 99, 99);
     const known = Uint8Array.of(1, 0, 1, 1);
     for (const more of [{}, { topK: 3 }, { topP: 0.9 }, { topK: 2, topP: 0.99 }])
@@ -83,7 +83,7 @@ describe('drawing from a vocabulary that is padded and has gaps', () => {
     expect(draw(logits, { temperature: 0, known }, 0)).toBe(3);
   });
 
-  it.each([0.5, 4])('draws from 49,152 tokens what softmax says, of logits that spread by %d', (spread) => {
+  it.each([0.5, 4])('matches softmax over 49,152 logits with standard deviation %d', (spread) => {
     const random = seededRandom(11);
     const logits = Float32Array.from({ length: 49_152 }, () => spread * random.normal());
     const weights = Float64Array.from(logits, (x) => Math.exp(x / 0.7));
@@ -97,17 +97,17 @@ describe('drawing from a vocabulary that is padded and has gaps', () => {
     }
   });
 
-  it('leaves the likeliest alone where all are alike', () => {
+  it('applies top-k and top-p to equal logits', () => {
     const logits = new Float32Array(1_000).fill(2);
     const drawn = (options: { topK?: number; topP?: number }): Set<number> =>
       new Set(Array.from({ length: 200 }, (_, i) => draw(logits, { temperature: 1, ...options }, i / 200)));
-    // Of equally likely ones those of smaller indices.
+    // Ties go to the lower index.
     expect(drawn({ topK: 3 })).toEqual(new Set([0, 1, 2]));
     expect(drawn({ topP: 0.0035 })).toEqual(new Set([0, 1, 2, 3]));
     expect(drawn({ topK: 4, topP: 0.5 })).toEqual(new Set([0, 1]));
   });
 
-  it('draws as it does from a sorted list', () => {
+  it('matches top-k and top-p on a sorted list', () => {
     const random = seededRandom(7);
     const logits = Float32Array.from({ length: 500 }, () => 3 * random.uniform());
     const sorted = [...logits.keys()].sort((a, b) => logits[b]! - logits[a]! || a - b);
@@ -130,8 +130,8 @@ describe('drawing from a vocabulary that is padded and has gaps', () => {
 });
 
 describe('generating text', () => {
-  it('says no token that its tokenizer has not', async () => {
-    // 20 words for a model of 48 rows, one id without a word among them.
+  it('never generates an id that the tokenizer lacks', async () => {
+    // 20 tokens for a model with 48 rows, with a gap at id 9.
     const vocab = Object.fromEntries(['[SEP]', ...'abcdefghijklmnopqrs'].map((word, i) => [word, i < 9 ? i : i + 1]));
     const json = { added_tokens: [], model: { type: 'WordPiece', vocab, unk_token: '[SEP]' }, decoder: null };
     const tokenizer = loadTokenizer(JSON.stringify(json), 'test', { endOfText: '[SEP]' });
@@ -141,10 +141,10 @@ describe('generating text', () => {
     expect(text).toMatch(/^a( [a-s])+$/);
   });
 
-  it('yields whole characters, though a token may hold a part of one', async () => {
+  it('yields whole characters, even if a token holds part of one', async () => {
     const tokenizer = loadTokenizer(JSON.stringify(trainBpe(['ééééé'], 257)), 'test');
     const { model, parameters } = loadWeights(`${FIXTURES}/transformers-gpt2`);
-    // A vocabulary of bytes on a model of 48 tokens: only the first 48 can be drawn, all of them printable.
+    // A byte vocabulary on a model with 48 rows: only the first 48 tokens can be sampled, and all are printable.
     const options = { prompt: '!"', tokens: 20, temperature: 1, seed: 3, threads: 1 };
     const text = await generate(nodeRuntime(), model as LanguageConfig, parameters, tokenizer, options);
     expect(text.startsWith('!"')).toBe(true);

@@ -21,7 +21,7 @@ const matrix = (shape: readonly number[], more: Partial<ParameterSpec> = {}): Pa
   role: 'matrix',
   ...more,
 });
-/** Runs one update with its scalars at the top of the schedule. */
+/** Runs one update at the peak learning rate. */
 async function update(
   optimizer: InnerOptimizer,
   rule: Rule,
@@ -39,7 +39,7 @@ async function update(
 }
 
 describe('Muon', () => {
-  it('takes PyTorch’s step on a wide and a tall matrix', async () => {
+  it('matches PyTorch on a wide and a tall matrix', async () => {
     for (const { shape, weight, momentum } of reference.muon) {
       const arrays = { parameter: formula(60, 1), momentum: formula(60, 2), gradient: formula(60, 3) };
       const next = await update(muon, 'muon', [1, ...shape], matrix(shape), arrays);
@@ -48,7 +48,7 @@ describe('Muon', () => {
     }
   });
 
-  it('takes the same step on matrices together as on each alone', async () => {
+  it('gives the same step for batched and single matrices', async () => {
     const parts = [3, 5].map((k) => ({
       parameter: formula(60, 1),
       momentum: formula(60, 2),
@@ -66,13 +66,13 @@ describe('Muon', () => {
     expect(relativeError(together['next:parameter']!, expected)).toBeLessThan(1e-5);
   });
 
-  it('orthogonalizes q, k and v each on its own', async () => {
+  it('orthogonalizes q, k and v separately', async () => {
     const gradient = Float32Array.from({ length: 48 }, (_, i) => Math.sin(i * i));
     const zeros = new Float32Array(48);
     const plain: InnerOptimizer = { ...muon, rate: 1, momentum: 0, weightDecay: 0 };
     const spec = matrix([4, 12], { columnBlocks: 3 });
     const next = await update(plain, 'muon', [1, 4, 12], spec, { parameter: zeros, momentum: zeros, gradient });
-    // Each 4 × 4 block is near orthogonal, so its squared norm is near 4; together as one matrix it would be 4 in all.
+    // A nearly orthogonal 4 × 4 block has a squared norm near 4. Orthogonalized as one matrix, all three would total 4.
     for (const block of [0, 1, 2]) {
       const inBlock = (i: number): boolean => Math.floor((i % 12) / 4) === block;
       const squared = next['next:parameter']!.reduce((sum, v, i) => (inBlock(i) ? sum + v * v : sum), 0);
@@ -94,11 +94,11 @@ describe('Muon', () => {
   });
 });
 
-describe('AdamW without a graph', () => {
+describe('fused AdamW', () => {
   const adamw: InnerOptimizer = { kind: 'adamw', rate: 1e-3, ...adam };
   const scalars = updateScalars(adamw, 'adamw', 0.1, 0.5, 0.7, 3);
 
-  it('gives the bits of the graph, whatever the length', async () => {
+  it('is bit-identical to the graph for any length', async () => {
     for (const length of [1, 4095, 4096, 12_291]) {
       const wave = (k: number, scale: number) =>
         Float32Array.from({ length }, (_, i) => (i % 11 === k ? 0 : scale * Math.sin(i * 12.9898 * k)));
@@ -119,7 +119,7 @@ describe('AdamW without a graph', () => {
     }
   });
 
-  it('lets moments without a gradient fade to zero, and not into numbers that processors are slow with', () => {
+  it('flushes decaying moments to zero instead of denormals', () => {
     const one = () => Float32Array.of(1e-37);
     const arrays = { parameter: Float32Array.of(1), gradient: new Float32Array(1), mean: one(), square: one() };
     for (let i = 0; i < 60; i++) updateAdamw(arrays, adam.betas, scalars);
@@ -131,9 +131,9 @@ describe('SGD', () => {
   it.each([
     ['plain', { momentum: 0, nesterov: true }],
     ['with momentum', { momentum: 0.9, nesterov: false }],
-    ['with Nesterov momentum and a pull', { momentum: 0.9, nesterov: true, proximal: 0.1 }],
+    ['with Nesterov momentum and a proximal term', { momentum: 0.9, nesterov: true, proximal: 0.1 }],
     ['with a correction', { momentum: 0, nesterov: true, corrected: true }],
-  ])('without a graph gives the bits of the graph: %s', async (_, settings) => {
+  ])('is bit-identical when fused: %s', async (_, settings) => {
     const sgd: InnerOptimizer = { kind: 'sgd', rate: 0.1, weightDecay: 0.1, ...settings };
     const scalars = updateScalars(sgd, 'sgd', 0.1, 0.5, 0.7, 3);
     const length = 4_099;
@@ -156,7 +156,7 @@ describe('SGD', () => {
       expect(arrays[kind]).toEqual(floatsOf(results[`next:${kind}`]!));
   });
 
-  it('takes the steps of torch.optim.SGD with Nesterov momentum, and decays apart from them', async () => {
+  it('matches torch.optim.SGD with Nesterov momentum, with decoupled weight decay', async () => {
     const { rate, momentum, weightDecay, parameters } = models.sgd;
     const sgd: InnerOptimizer = { kind: 'sgd', rate, momentum, nesterov: true, weightDecay };
     const wave = (factor: number, k: number) =>
@@ -174,7 +174,7 @@ describe('SGD', () => {
 });
 
 describe('weight decay', () => {
-  it('leaves biases and norms out, or is what each group says', () => {
+  it('exempts biases and norms, or is set per role', () => {
     const spec = (role: ParameterSpec['role']) => matrix([2, 2], { role });
     expect(['matrix', 'embedding', 'kernel', 'vector'].map((r) => decayOf(muon, spec(r as 'matrix')))).toEqual([
       0.1, 0.1, 0.1, 0,
@@ -188,22 +188,22 @@ describe('schedule', () => {
   const at = (schedule: Parameters<typeof scheduleFactor>[0], ...steps: readonly number[]): readonly number[] =>
     steps.map((step) => Number(scheduleFactor(schedule, step).toFixed(4)));
 
-  it('warms up linearly, then falls to its floor along half a cosine', () => {
+  it('warms up linearly, then follows a cosine to the final rate', () => {
     const schedule = { warmUpSteps: 10, totalSteps: 110, finalShare: 0.1 };
     expect(at(schedule, 1, 5, 10, 60, 110, 500)).toEqual([0.1, 0.5, 1, 0.55, 0.1, 0.1]);
   });
 
-  it('stays after the warm-up when it is constant', () => {
+  it('constant: stays at the peak after the warm-up', () => {
     const schedule = { shape: 'constant', warmUpSteps: 10, totalSteps: 110, finalShare: 0.1 } as const;
     expect(at(schedule, 5, 11, 110, 500)).toEqual([0.5, 1, 1, 1]);
   });
 
-  it('stays, and falls as one over the step, whenever the run ends', () => {
+  it('inverse-time: holds, then decays as 1 / step', () => {
     const schedule = { shape: 'inverse-time', warmUpSteps: 10, totalSteps: 1e9, finalShare: 0.05 } as const;
     expect(at(schedule, 5, 150, 300, 1_500, 150_000)).toEqual([0.5, 1, 0.5, 0.1, 0.001]);
   });
 
-  it('stays, and falls linearly over the last part (warm-up-stable-decay)', () => {
+  it('wsd: holds, then decays linearly at the end', () => {
     const schedule = { shape: 'wsd', warmUpSteps: 10, totalSteps: 100, finalShare: 0, decayShare: 0.2 } as const;
     expect(at(schedule, 5, 50, 80, 90, 100, 200)).toEqual([0.5, 1, 1, 0.5, 0, 0]);
   });

@@ -1,6 +1,6 @@
 /**
- * Prints the most memory that this process had, in bytes, before and after a gradient of a small model with a large
- * vocabulary: `node peak-memory.ts ROWS_AT_ONCE`.
+ * Prints this process's peak memory in bytes before and after one backward pass of a small model with a large
+ * vocabulary. Usage: `node peak-memory.ts ROWS_PER_BLOCK`.
  */
 import { readFileSync } from 'node:fs';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';

@@ -54,7 +54,7 @@ const all = async (trainer: Trainer): Promise<Float32Array> => {
   );
   return packed;
 };
-/** Where three steps lead. */
+/** The parameters after three steps. */
 const threeSteps = async (more: Partial<TrainerOptions>, ...batches: readonly Batch[]): Promise<Float32Array> => {
   const trainer = await create(more);
   for (let i = 0; i < 3; i++) await trainer.step(...(batches.length === 0 ? [batch] : batches));
@@ -64,14 +64,14 @@ const threeSteps = async (more: Partial<TrainerOptions>, ...batches: readonly Ba
 };
 
 describe('Trainer', () => {
-  it.each([1, 2])('takes the steps of PyTorch’s AdamW with clipping, on %i threads', async (threads) => {
+  it.each([1, 2])('matches PyTorch’s AdamW with clipping, on %i threads', async (threads) => {
     const trainer = await create({ threads });
     for (const [i, loss] of reference.adamw.losses.entries()) {
       const result = await trainer.step(batch);
       expect(result.loss).toBeCloseTo(loss, 4);
       expect(result.gradNorm / reference.adamw.gradNorms[i]!).toBeCloseTo(1, 4);
     }
-    // The key bias has no gradient (softmax does not see it), so Adam scales rounding noise there: it is left out.
+    // Softmax is invariant to the key bias, so its gradient is rounding noise that Adam amplifies. Skip it.
     const names = Object.keys(reference.adamw.parameters).filter((name) => !name.endsWith('c_attn.bias'));
     for (const name of names) {
       const mine = (await trainer.read([name])).get(name)!;
@@ -84,7 +84,7 @@ describe('Trainer', () => {
     ['AdamW', options],
     ['Muon', muon],
     ['SGD', sgd],
-  ] as const)('goes on from a saved state to the same bits (%s)', async (_, choice) => {
+  ] as const)('resumes bit-identically from a saved state (%s)', async (_, choice) => {
     const straight = await create(choice);
     for (let i = 0; i < 4; i++) await straight.step(batch);
     const first = await create(choice);
@@ -95,7 +95,7 @@ describe('Trainer', () => {
     expect(await second.save()).toEqual(await straight.save());
   });
 
-  it('changes nothing, and breaks nothing, at a rate of zero', async () => {
+  it('leaves the parameters unchanged at learning rate zero', async () => {
     const trainer = await create({ schedule: { warmUpSteps: 0, totalSteps: 1, finalShare: 0 } });
     await trainer.step(batch);
     for (const [name, data] of referenceParameters()) {
@@ -110,7 +110,7 @@ describe('Trainer', () => {
     expect(given).toEqual(referenceParameters());
   });
 
-  it('evaluates the global parameters and not its own, once there are some', async () => {
+  it('evaluates the global parameters once it has received some', async () => {
     const trainer = await create();
     const before = await trainer.evaluate([batch]);
     await trainer.step(batch);
@@ -123,7 +123,7 @@ describe('Trainer', () => {
     expect(before.lossSum / before.tokens).toBeCloseTo(reference.loss, 4);
   });
 
-  it('mixes in a merged fragment by the share of its own that it keeps', async () => {
+  it('mixes a merged fragment with a fraction of its local parameters', async () => {
     const trainer = await create();
     const name = 'transformer.ln_f.weight';
     const own = (await trainer.read([name])).get(name)!.slice();
@@ -131,7 +131,7 @@ describe('Trainer', () => {
     expect([...(await trainer.read([name])).get(name)!]).toEqual([...own.map((x) => Math.fround(0.25 * x + 0.75))]);
   });
 
-  it('keeps how far it moved on top of a merged fragment, and where it did not move has exactly that', async () => {
+  it('adds its local progress to a merged fragment, exactly for unchanged elements', async () => {
     const trainer = await create();
     const name = 'transformer.ln_f.weight';
     const own = (await trainer.read([name])).get(name)!.slice();
@@ -143,7 +143,7 @@ describe('Trainer', () => {
     expect(rest).toEqual([...merged.subarray(1)]);
   });
 
-  it('reads parameters of one moment while it trains', async () => {
+  it('reads consistent snapshots while training', async () => {
     const trainer = await create();
     const name = 'transformer.wte.weight';
     const alone = await create();
@@ -152,7 +152,7 @@ describe('Trainer', () => {
       await alone.step(batch);
       boundaries.push((await alone.read([name])).get(name)!.slice());
     }
-    // All asked for at once: a read falls between two steps, never into one.
+    // Concurrent calls: each read must fall between two steps.
     const [a, , b, , , c] = await Promise.all([
       trainer.read([name]),
       trainer.step(batch),
@@ -164,13 +164,13 @@ describe('Trainer', () => {
     expect([a, b, c].map((read) => read.get(name))).toEqual([boundaries[0], boundaries[1], boundaries[3]]);
   });
 
-  it('takes the same step in micro-batches as in one', async () => {
+  it('takes the same step with gradient accumulation', async () => {
     const whole = await threeSteps({});
     const parts = await threeSteps({ batchSize: 1, microBatches: 2 }, rows(0, 1), rows(1, 2));
     expect(relativeError(parts, whole)).toBeLessThan(1e-5);
   });
 
-  it('weighs micro-batches by the targets that count', async () => {
+  it('weights micro-batches by their unmasked targets', async () => {
     const padded = (part: Batch, counted: number): Batch => {
       const weights = part.weights.map((_, i) => (i < counted ? 1 : 0));
       return { ...part, weights, count: counted };
@@ -182,7 +182,7 @@ describe('Trainer', () => {
     expect(relativeError(parts, whole)).toBeLessThan(1e-5);
   });
 
-  it('takes no notice of what stands at places that do not count', async () => {
+  it('ignores masked targets', async () => {
     const weights = batch.weights.map((_, i) => (i % 3 === 0 ? 0 : 1));
     const masked: Batch = { ...batch, weights, count: weights.reduce((a, b) => a + b, 0) };
     const other: Batch = {
@@ -192,7 +192,7 @@ describe('Trainer', () => {
     expect(await threeSteps({}, other)).toEqual(await threeSteps({}, masked));
   });
 
-  it('computes the same with activations computed again, also where some are dropped', async () => {
+  it('gives the same result with recomputation, also with dropout', async () => {
     const dropped = { dropout: 0.3, seed: 7 };
     expect(relativeError(await threeSteps({ recompute: true }), await threeSteps({}))).toBeLessThan(1e-6);
     expect(relativeError(await threeSteps({ ...dropped, recompute: true }), await threeSteps(dropped))).toBeLessThan(
@@ -200,7 +200,7 @@ describe('Trainer', () => {
     );
   });
 
-  it('drops the same activations for the same seed and step, and others for another', async () => {
+  it('derives dropout masks from the seed and the step', async () => {
     const [a, b, other, none] = [
       await threeSteps({ dropout: 0.3, seed: 7 }),
       await threeSteps({ dropout: 0.3, seed: 7 }),
@@ -212,7 +212,7 @@ describe('Trainer', () => {
     expect(relativeError(none, a)).toBeGreaterThan(1e-3);
   });
 
-  it('pulls towards the parameters last written from outside with a proximal term (FedProx)', async () => {
+  it('pulls toward the last global parameters with a proximal term (FedProx)', async () => {
     const plain = { kind: 'sgd', rate: 0.1, momentum: 0, nesterov: false, weightDecay: 0 } as const;
     const stepsLeadTo = async (steps: number, proximal: number): Promise<Float32Array> => {
       const trainer = await create({ optimizer: { ...plain, proximal } });
@@ -223,14 +223,14 @@ describe('Trainer', () => {
     };
     const anchor = await stepsLeadTo(0, 0);
     const first = await stepsLeadTo(1, 0);
-    // At the anchor there is no pull; one step on it is μ (θ − anchor), which the rate of 0.1 takes back.
+    // The term is zero at the anchor. After one step it is μ (θ − anchor), applied at learning rate 0.1.
     expect(await stepsLeadTo(1, 0.5)).toEqual(first);
     const [free, pulled] = [await stepsLeadTo(2, 0), await stepsLeadTo(2, 0.5)];
     for (let i = 0; i < free.length; i++)
       expect(pulled[i]! - free[i]!).toBeCloseTo(-0.1 * 0.5 * (first[i]! - anchor[i]!), 5);
   });
 
-  it('moves less far from there with every inner optimizer the stronger the pull', async () => {
+  it('moves less with a proximal term, for every inner optimizer', async () => {
     const start = await threeSteps({
       schedule: { warmUpSteps: 0, totalSteps: 10, finalShare: 0, shape: 'constant' },
       optimizer: { ...options.optimizer, rate: 1e-30 },
@@ -244,7 +244,7 @@ describe('Trainer', () => {
     }
   });
 
-  it('goes on with the same dropped activations from a saved state', async () => {
+  it('resumes with the same dropout masks', async () => {
     const dropped = { dropout: 0.3, seed: 7 };
     const first = await create(dropped);
     await first.step(batch);
@@ -254,7 +254,7 @@ describe('Trainer', () => {
     expect(await all(second)).toEqual(await threeSteps(dropped));
   });
 
-  it('computes nearly the same in float16, with the loss scaled', async () => {
+  it('gives nearly the same results in float16 with loss scaling', async () => {
     const trainer = await create({ precision: 'float16' });
     const exact = await create();
     for (let i = 0; i < 3; i++) {
@@ -266,7 +266,7 @@ describe('Trainer', () => {
     expect((await trainer.save()).lossScale).toBe(2 ** 15);
   });
 
-  it('halves the loss scale where float16 overflows, and leaves the parameters as they were', async () => {
+  it('halves the loss scale and skips the update on float16 overflow', async () => {
     const trainer = await create({ precision: 'float16' });
     const state = await trainer.save();
     await trainer.load({ ...state, lossScale: 2 ** 40 });
@@ -277,7 +277,7 @@ describe('Trainer', () => {
     expect((await trainer.save()).lossScale).toBe(2 ** 39);
   });
 
-  it('skips a step whose gradient is not finite, keeps parameters and moments, and gives up after ten in a row', async () => {
+  it('skips a step with a non-finite gradient, and fails after ten in a row', async () => {
     const trainer = await create();
     await trainer.step(batch);
     const good = structuredClone(await trainer.save());
@@ -296,7 +296,7 @@ describe('Trainer', () => {
     );
   });
 
-  it('trains adapters alone, and leaves their base as it is', async () => {
+  it('trains only the adapters, and leaves the base unchanged', async () => {
     const base = loadWeights(`${FIXTURES}/transformers-gpt2`);
     const adapter = loadAdapter(`${FIXTURES}/peft-gpt2`, base.model as LanguageConfig);
     const parameters = new Map([...base.parameters, ...adapter.parameters]);

@@ -47,7 +47,7 @@ describe('constants of a training graph', () => {
     ['SmolLM-135M at 2,047, which blocks do not divide', { ...smol, contextLength: 2047 }, true, 2],
     ['Llama-2-7B at 4,096', llama2, false, 5],
     ['Llama-2-7B at 4,096, recomputed', llama2, true, 5],
-  ] as const)('are a few MB for %s, for masks are there once', (_, model, recompute, most) => {
+  ] as const)('take a few MB for %s, because masks are shared', (_, model, recompute, most) => {
     const { graph } = gradientGraph(model, { ...options, recompute });
     const bytes = graph.constants.reduce((sum, { data }) => sum + data.byteLength, 0);
     expect(bytes / 1e6).toBeLessThan(most);
@@ -55,7 +55,7 @@ describe('constants of a training graph', () => {
   });
 });
 
-describe('the loss in blocks of rows', () => {
+describe('the blockwise loss', () => {
   const gpt2: LanguageConfig = {
     architecture: 'gpt2',
     vocabularySize: 307,
@@ -95,9 +95,9 @@ describe('the loss in blocks of rows', () => {
 
   it.each([
     ['a tied head', gpt2],
-    ['a head of its own', untied],
+    ['an untied head', untied],
     ['a frozen head', adapted],
-  ] as const)('is the same, and so are all gradients (%s)', async (_, model) => {
+  ] as const)('matches the unblocked loss and gradients (%s)', async (_, model) => {
     for (const smoothing of [0, 0.1]) {
       const whole = await results(model, smoothing, 300);
       for (const block of [128, 100, 299]) {
@@ -109,7 +109,7 @@ describe('the loss in blocks of rows', () => {
     expect(floatsOf((await results(model, 0, 128)).squares!)[0]).toBeGreaterThan(0);
   });
 
-  it('leaves a small vocabulary as it was, and takes a large one in parts', () => {
+  it('is used only for a large vocabulary', () => {
     const heads = (model: LanguageConfig): readonly number[][] =>
       [gradientGraph(model, options).graph, evaluationGraph(model, 2)].map(({ nodes }) =>
         nodes.filter(({ op }) => op === 'Head').map(({ outputs }) => outputs[0]!.shape[0]!),
@@ -117,14 +117,14 @@ describe('the loss in blocks of rows', () => {
     expect(heads(gpt2)).toEqual([[300], [300]]);
     const long = { ...gpt2, vocabularySize: 49_152, contextLength: 1024 };
     expect(rowsAtOnce(49_152)).toBe(640);
-    // The first is there for whoever wants all logits, and not emitted.
+    // The first Head node computes the full logits. It is unused, and is not emitted.
     expect(heads(long)).toEqual([
       [2048, 640, 640, 640, 128],
       [2048, 640, 640, 640, 128],
     ]);
   });
 
-  it('never has the logits whole: memory grows by less than one copy, and by more than two without blocks', () => {
+  it('needs less memory than one copy of the logits, against more than two without blocks', () => {
     const grows = (...rows: readonly string[]): number => {
       const script = path.join(import.meta.dirname, 'peak-memory.ts');
       const said = execFileSync(process.execPath, ['--disable-warning=ExperimentalWarning', script, ...rows], {

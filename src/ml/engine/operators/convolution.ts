@@ -1,10 +1,7 @@
 import { type Builder, ints, type Operator, type Value } from '../ir.ts';
 import { misfit, show } from '../shape.ts';
 
-/**
- * Convolution with stride 1 and as much zero padding as keeps the image's size:
- * (x [N, C, H, W], kernel [O, C, k, k], k odd) → [N, O, H, W].
- */
+/** Convolution with stride 1 and "same" zero padding: (x [N, C, H, W], kernel [O, C, k, k], k odd) → [N, O, H, W]. */
 const Conv: Operator = {
   infer([x, kernel]) {
     const [batch, channels, height, width] = x!.shape as readonly [number, number, number, number];
@@ -21,12 +18,12 @@ const Conv: Operator = {
   gradient(g, node, [dy]) {
     if (dy === undefined) return [];
     const [x, kernel] = node.inputs;
-    return [g.one('Conv', [dy, turned(g, kernel!)]), kernelGradient(g, x!, kernel!, dy)];
+    return [g.one('Conv', [dy, flippedKernel(g, kernel!)]), kernelGradient(g, x!, kernel!, dy)];
   },
 };
 
-/** [O, C, k, k] → [C, O, k, k], turned by half a circle: the convolution that carries gradients back to the image. */
-function turned(g: Builder, kernel: Value): Value {
+/** [O, C, k, k] → [C, O, k, k], rotated by 180°: the kernel that computes the input gradient. */
+function flippedKernel(g: Builder, kernel: Value): Value {
   const [outputs, channels, size] = kernel.shape as readonly [number, number, number, number];
   const sites = size * size;
   const flat = g.one('Reshape', [kernel], { shape: [outputs, channels, sites] });

@@ -26,7 +26,7 @@ function unary(rule?: Rule): Operator {
 
 const negative = (g: Builder, x: Value): Value => g.one('Neg', [x]);
 
-/** Arithmetic with broadcasting, and functions of one variable. */
+/** Broadcasting arithmetic and unary functions. */
 export const elementwise: Readonly<Record<string, Operator>> = {
   Add: binary('Add', (_g, dy) => [dy, dy]),
   Sub: binary('Sub', (g, dy) => [dy, negative(g, dy)]),
@@ -36,7 +36,7 @@ export const elementwise: Readonly<Record<string, Operator>> = {
     const da = g.one('Div', [dy, b!]);
     return [da, negative(g, g.one('Mul', [da, y]))];
   }),
-  /** Passes its last input on. */
+  /** Forwards its last input. */
   Identity: { infer: (inputs) => [{ dtype: inputs.at(-1)!.dtype, shape: inputs.at(-1)!.shape }] },
   Cast: {
     infer: ([x], { to }) => [{ dtype: typeOfCode(Number(to)), shape: x!.shape }],
@@ -50,7 +50,7 @@ export const elementwise: Readonly<Record<string, Operator>> = {
   Exp: unary((g, dy, _x, y) => [g.one('Mul', [dy, y])]),
   Log: unary((g, dy, [x]) => [g.one('Div', [dy, x!])]),
   Relu: unary((g, dy, _x, y) => [g.one('Mul', [dy, castTo(g, g.one('Less', [g.scalar(0), y]), 'float32')])]),
-  /** GELU in its tanh form; `functions.ts` gives it its gradient. */
+  /** Tanh approximation of GELU. Its gradient is defined in `functions.ts`. */
   Gelu: {
     infer: ([x]) => [{ dtype: x!.dtype, shape: x!.shape }],
     emit: (_, { fastGelu }) =>

@@ -8,7 +8,7 @@ import { linear } from './linear.ts';
 import { normalization } from './normalization.ts';
 import { reduction } from './reduction.ts';
 
-/** The one table of operators; everything else is composed of them (`functions.ts`). */
+/** All primitive operators. `functions.ts` composes everything else from them. */
 export const operators: Readonly<Record<string, Operator>> = {
   ...elementwise,
   ...linear,

@@ -2,12 +2,12 @@ import { castTo } from '../autocast.ts';
 import { type Builder, int, type Operator, text, type Value } from '../ir.ts';
 import { sizeOf, wholeNumbers } from '../shape.ts';
 
-/** Up to so many rows a product with one-hot vectors is faster than adding row by row, and exact in any order. */
+/** Up to this table size, a one-hot matrix product is faster than a scatter-add, and is deterministic. */
 const ONE_HOT_ROWS = 2048;
 
 /**
- * Rows of a table by int64 indices: (table [V, C], indices […]) → […, C].
- * The gradient of a small table is OneHotᵀ · dy, a matrix product; that of a large one adds row by row.
+ * Embedding lookup: (table [V, C], int64 indices […]) → […, C]. The gradient is OneHotᵀ · dy for a small table and a
+ * scatter-add for a large one.
  */
 const Gather: Operator = {
   infer: ([table, indices]) => [{ dtype: table!.dtype, shape: [...indices!.shape, ...table!.shape.slice(1)] }],
@@ -25,24 +25,24 @@ const Gather: Operator = {
   },
 };
 
-/** [count, depth] with a single 1 in each row. Made of operators that every provider has. */
+/** One-hot matrix [count, depth], built from operators that every provider supports. */
 function oneHot(g: Builder, indices: Value, depth: number): Value {
   const column = g.one('Reshape', [indices], { shape: [sizeOf(indices.shape), 1] });
   const classes = g.shared(`classes ${depth}`, () => g.constant(wholeNumbers(depth), [1, depth]));
   return castTo(g, g.one('Equal', [column, classes]), 'float32');
 }
 
-/** One element of each row: (x [R, C], column indices [R, 1]) → [R, 1]. Only used where its gradient is given. */
+/** One element of each row: (x [R, C], column indices [R, 1]) → [R, 1]. Used only under a custom gradient. */
 const GatherElements: Operator = {
   infer: ([x, indices]) => [{ dtype: x!.dtype, shape: indices!.shape }],
   emit: () => ({ opType: 'GatherElements', attributes: { axis: int(1) } }),
 };
 
 /**
- * Adds rows, also several at one place: (data [S, C], int64 places [N, 1], rows [N, C]) → data's shape.
+ * Scatter-add of rows; indices may repeat: (data [S, C], int64 indices [N, 1], rows [N, C]) → [S, C].
  *
- * ONNX Runtime's ScatterND divides its places among threads of the processor, and loses sums where two threads add at the
- * same place. Its ScatterElements is one loop in the order of the places: the same bits with any number of threads.
+ * On the CPU, ONNX Runtime's ScatterND is multithreaded and loses updates at repeated indices. ScatterElements is
+ * sequential, so its result is the same for any thread count.
  */
 const AddRows: Operator = {
   infer: ([data]) => [{ dtype: data!.dtype, shape: data!.shape }],
@@ -56,13 +56,13 @@ const AddRows: Operator = {
         },
 };
 
-/** Adds to single elements, each at most once: (data, int64 places [N, K] that all differ, updates [N]) → data's shape. */
+/** Scatter-add of elements: (data, distinct int64 indices [N, K], updates [N]) → data's shape. */
 const AddElements: Operator = {
   infer: ([data]) => [{ dtype: data!.dtype, shape: data!.shape }],
   emit: () => ({ opType: 'ScatterND', attributes: { reduction: text('add') } }),
 };
 
-/** Overwrites rows: (data [S, C], int64 places [N, 1] that all differ, rows [N, C]). */
+/** Overwrites rows: (data [S, C], distinct int64 indices [N, 1], rows [N, C]). */
 const SetRows: Operator = {
   infer: ([data]) => [{ dtype: data!.dtype, shape: data!.shape }],
   emit: () => ({ opType: 'ScatterND', attributes: {} }),

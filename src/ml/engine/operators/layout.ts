@@ -30,7 +30,7 @@ const Split: Operator = {
   infer([x], { axis, sizes }) {
     const along = Number(axis);
     if (x!.shape[along] !== list(sizes).reduce((sum, s) => sum + s, 0)) {
-      throw misfit('Split', `${show(x!.shape)} has not the sizes ${show(list(sizes))} on axis ${along}`);
+      throw misfit('Split', `${show(x!.shape)} cannot be split into ${show(list(sizes))} on axis ${along}`);
     }
     return list(sizes).map((size) => ({ dtype: x!.dtype, shape: x!.shape.with(along, size) }));
   },
@@ -66,7 +66,8 @@ const Slice: Operator = {
     list(axes).forEach((axis, i) => {
       shape[axis] = list(ends)[i]! - list(starts)[i]!;
     });
-    if (shape.some((d, i) => d < 1 || d > x!.shape[i]!)) throw misfit('Slice', `${show(x!.shape)} has no such part`);
+    if (shape.some((d, i) => d < 1 || d > x!.shape[i]!))
+      throw misfit('Slice', `the range is outside ${show(x!.shape)}`);
     return [{ dtype: x!.dtype, shape }];
   },
   emit: ({ attributes: { starts, ends, axes } }) => ({
@@ -87,7 +88,7 @@ const Slice: Operator = {
   },
 };
 
-/** Zeros around: `begin` and `end` elements more on each axis. */
+/** Zero padding: `begin` and `end` extra elements on each axis. */
 const Pad: Operator = {
   infer: ([x], { begin, end }) => [
     { dtype: x!.dtype, shape: x!.shape.map((d, i) => d + list(begin)[i]! + list(end)[i]!) },
@@ -105,5 +106,5 @@ const Pad: Operator = {
   },
 };
 
-/** Moves and cuts of data; no arithmetic. */
+/** Operators that rearrange data without arithmetic. */
 export const layout: Readonly<Record<string, Operator>> = { Reshape, Transpose, Split, Concat, Slice, Pad };

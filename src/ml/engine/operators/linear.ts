@@ -10,15 +10,15 @@ const matrix = (op: string, shape: Shape, transposed: boolean): readonly [number
   return transposed ? [columns, rows] : [rows, columns];
 };
 
-/** Numbers that the processor's Gemm adds up in one go, and columns that it works on at once. */
+/** Block size of the CPU's Gemm, along both the inner dimension and the columns. */
 const GEMM_BLOCK = 128;
 
 /**
- * Whether the first operand is transposed in memory before the processor's Gemm reads it the other way round.
+ * Whether to transpose the first operand in memory and flip its `transA` flag, for determinism or speed on the CPU.
  *
- * Results that are wider than tall are divided among threads by columns. Where A is read as it lies, a thread with few columns adds
- * longer sums in one go, and gives other bits; where A is read transposed, it never does. But then A is transposed anew for every
- * block of columns: moved once before, a product is up to a sixth faster.
+ * Threads split a wide result by columns. With an untransposed A, a thread that has few columns accumulates longer
+ * blocks, so the result depends on the thread count; with `transA` it does not. But `transA` transposes A again for
+ * every column block, so with many columns one explicit transpose is up to a sixth faster.
  */
 function transposedInMemory({ inputs: [a], outputs: [y], attributes }: Node, threads: number): boolean {
   const [rows, columns] = y!.shape.slice(-2) as [number, number];
@@ -30,8 +30,8 @@ function transposedInMemory({ inputs: [a], outputs: [y], attributes }: Node, thr
 }
 
 /**
- * Y = alpha · op(A) · op(B) + beta · C on matrices, op being the transpose where `transA`, `transB` say so.
- * Written as one kernel, so that neither the gradient nor Newton–Schulz ever transposes in memory.
+ * Y = alpha · op(A) · op(B) + beta · C on matrices, where `transA` and `transB` make op a transpose. A single kernel
+ * lets gradients and Newton–Schulz iterations avoid explicit transposes.
  */
 const Gemm: Operator = {
   infer([a, b, c], { transA = 0, transB = 0 }) {
@@ -76,9 +76,9 @@ const Gemm: Operator = {
 };
 
 /**
- * The head of a language model, x · Wᵀ with x [rows, width] and W [vocabulary, width]. In the backward pass the gradient of W
- * comes first and that of x waits for it: the logits' gradient, the largest value of all, is then free at once. A loss that
- * finds a head before it may take the rows in blocks (`cross-entropy.ts`).
+ * Language-model head x · Wᵀ, with x [rows, width] and W [vocabulary, width]. The backward pass computes dW before dx,
+ * so that the logits' gradient, the largest tensor, is freed early. The loss can replace this node with a blockwise
+ * version (`cross-entropy.ts`).
  */
 const Head: Operator = {
   infer: (inputs) => Gemm.infer(inputs, { transB: 1 }),
@@ -94,8 +94,8 @@ const Head: Operator = {
 };
 
 /**
- * op(A) · op(B) over the last two axes, op swapping them where `transA`, `transB` say so; leading axes broadcast.
- * Where the runtime has a kernel that reads an operand transposed, nothing is moved in memory.
+ * Batched op(A) · op(B) over the last two axes, where `transA` and `transB` make op a transpose. Leading axes
+ * broadcast. With FusedMatMul, no explicit transpose is needed.
  */
 const MatMul: Operator = {
   infer([a, b], { transA = 0, transB = 0 }) {
@@ -109,7 +109,7 @@ const MatMul: Operator = {
   emit(node, { fusedMatMul, gemmThreads }) {
     const { transA = 0, transB = 0 } = node.attributes;
     const asRow = columnAsRow(node);
-    // Moving what is read transposed gains nothing in a batch of small products.
+    // An explicit transpose does not speed up a batch of small products.
     const moved = transA === 0 && transposedInMemory(node, gemmThreads);
     const plain = transA === 0 && transB === 0 && asRow === undefined && !moved;
     if (plain || !fusedMatMul || node.inputs[0]!.dtype !== 'float32') {
@@ -139,8 +139,8 @@ const MatMul: Operator = {
 };
 
 /**
- * ONNX Runtime's kernel for A · b with a single column b gives other bits where threads divide A's rows. The column read as
- * a transposed row, which lies in memory as the column does, takes the ordinary kernel, whose bits are always the same.
+ * ONNX Runtime's kernel for A · b with a single column b gives results that depend on the thread count. Passing b as a
+ * transposed row, which has the same memory layout, selects the general, deterministic kernel.
  */
 function columnAsRow({ inputs: [, b], attributes: { transA = 0, transB = 0 } }: Node) {
   const [rows, columns] = lastTwo(b!.shape, false);

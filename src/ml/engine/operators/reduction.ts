@@ -30,7 +30,7 @@ const ReduceSumSquare: Operator = {
   },
 };
 
-/** Largest over `axes`. Equal ones share the gradient whole: give it to a maximum of which only one counts. */
+/** Maximum over `axes`. Tied maxima each get the full gradient, so it is exact only for a unique maximum. */
 const ReduceMax: Operator = {
   infer: ReduceSum.infer,
   emit: (node) => emitReduction('ReduceMax', node),

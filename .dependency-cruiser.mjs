@@ -46,8 +46,8 @@ const rules = [
     name: 'pure-modules',
     comment: 'Time, randomness and I/O are passed in as arguments.',
     from: {
-      path: '^src/(outer|protocol|energy|formats|market/core|privacy|plan|simulate|coordinator/core|island/core)/',
-      pathNot: '^src/energy/sources/|^src/formats/table-file\\.ts$',
+      path: '^src/(outer|protocol|energy|formats|market/core|privacy|plan|simulate|coordinator/(core|features)|island/core)/',
+      pathNot: '^src/energy/sources/|^src/formats/table-file\\.ts$|/features/[^/]+/server[^/]*\\.ts$',
     },
     to: { dependencyTypes: ['core'], pathNot: '^(node:)?crypto$' },
   },
@@ -67,7 +67,7 @@ const rules = [
   {
     name: 'core-imports-no-feature',
     comment: 'A plain DiLoCo merge can be read without the optional features.',
-    from: { path: '^src/(coordinator|island)/core/' },
+    from: { path: '^src/(coordinator/(core|server)|island/core)/' },
     to: { path: '^src/[^/]+/features/' },
   },
   {

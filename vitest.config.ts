@@ -13,7 +13,10 @@ Object.assign(process.env, {
 });
 
 /** Tests that leave no process, timer or global behind. They share workers, so that each module is loaded once. */
-const SHARING = 'test/{coordinator,energy,island,market,ml,outer,plan,privacy,protocol,simulate}/**/*.test.ts';
+const SHARING = [
+  'test/{coordinator,data,energy,island,meters,ml,outer,plan,privacy,protocol,provider,simulate}/**/*.test.ts',
+  'test/market/*.test.ts',
+];
 /** Tests against third-party programs that take long to install: `npm run test:real`. */
 const REAL = 'test/real/**/*.test.ts';
 
@@ -30,8 +33,8 @@ export default defineConfig({
     expect: { poll: { timeout: 20_000 } },
     hookTimeout: 120_000,
     projects: [
-      { extends: true, test: { name: 'unit', include: [SHARING], isolate: false } },
-      { extends: true, test: { name: 'system', include: ['test/**/*.test.ts'], exclude: [SHARING, REAL] } },
+      { extends: true, test: { name: 'unit', include: SHARING, isolate: false } },
+      { extends: true, test: { name: 'system', include: ['test/**/*.test.ts'], exclude: [...SHARING, REAL] } },
       { extends: true, test: { name: 'real', include: [REAL], fileParallelism: false } },
     ],
   },

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { encodeSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
-import { takePart } from '../host/external/scripted-island.ts';
+import { takePart } from '../run/model-upload/scripted-island.ts';
 import { type Running, reportIn, run, scratch, start } from './command.ts';
 
 /** Not as JSON.stringify writes them: they have to come out byte for byte. */

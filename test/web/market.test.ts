@@ -10,7 +10,7 @@ import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { newRuns, writeRun } from '../host/api/fixtures.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { rentFor } from '../host/market/rented-run.ts';
+import { rentFor } from '../market/services/rented-run.ts';
 import { OFFER } from '../market/world.ts';
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');

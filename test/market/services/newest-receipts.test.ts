@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { newestReceipts } from '../../../src/market/agents/tenant/merged-tokens.ts';
-import { receiptOf } from '../../market/world.ts';
+import { receiptOf } from '../world.ts';
 
 it('selects the receipts that the market lacks, oldest first', () => {
   const signed = (key: string, merged: number, fragment = 0) => ({

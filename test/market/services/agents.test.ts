@@ -15,9 +15,9 @@ import { addressOfUrl, requestJson } from '../../../src/net/http-client.ts';
 import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';
 import { receiptText } from '../../../src/protocol/receipts.ts';
 import { HelioError } from '../../../src/util/errors.ts';
-import { OFFER, receiptOf, WANTS } from '../../market/world.ts';
-import { newRuns } from '../api/fixtures.ts';
-import { hostOptions } from '../host-options.ts';
+import { newRuns } from '../../host/api/fixtures.ts';
+import { hostOptions } from '../../host/host-options.ts';
+import { OFFER, receiptOf, WANTS } from '../world.ts';
 
 const OPERATOR = { kind: 'token', name: 'a test', role: 'operator', run: null, island: null } as const;
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { Rental } from '../../../src/market/server/schema.ts';
-import { apiOver, newRuns, writeRun } from '../api/fixtures.ts';
+import { apiOver, newRuns, writeRun } from '../../host/api/fixtures.ts';
 import { rentFor } from './rented-run.ts';
 
 it('the rental view is shown only to operators, and omits invitations', async () => {

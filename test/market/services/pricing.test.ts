@@ -6,7 +6,7 @@ import { loadOrCreateIdentity } from '../../../src/config/identity-file.ts';
 import type { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { LeasedIsland } from '../../../src/market/agents/provider/leased-island.ts';
 import type { Command } from '../../../src/market/core/model/commands.ts';
-import { receiptOf } from '../../market/world.ts';
+import { receiptOf } from '../world.ts';
 import { VirtualMarket } from './virtual-market.ts';
 
 /** The provider asks 0.036 credits an hour, and estimates 1,000 tokens a second: 0.01 credits per million. */

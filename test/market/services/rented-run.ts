@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { participantViewOf } from '../../../src/market/server/views.ts';
 import { writeRental } from '../../../src/run/folder/rental-file.ts';
-import { bidTerms, keyOf, OFFER, World } from '../../market/world.ts';
+import { bidTerms, keyOf, OFFER, World } from '../world.ts';
 
 /** A run's folder as its tenant leaves it: one island is rented, and another provider bids. @returns ids */
 export function rentFor(runs: string, run: string): Readonly<Record<'deployment' | 'lease' | 'bid', string>> {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { GUESSES_PER_DAY, type Guess, GuessLimiter, isLocal } from '../../src/net/lan/guess-limiter.ts';
-import { CODE_BITS, CODE_PATTERN, newCode } from '../../src/net/lan/join-code.ts';
+import { GUESSES_PER_DAY, type Guess, GuessLimiter, isLocal } from '../../../src/net/lan/guess-limiter.ts';
+import { CODE_BITS, CODE_PATTERN, newCode } from '../../../src/net/lan/join-code.ts';
 
 const SECOND = 1_000;
 const DAY = 86_400 * SECOND;

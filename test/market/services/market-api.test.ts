@@ -6,8 +6,8 @@ import { MarketHost, marketFolder } from '../../../src/market/server/market-host
 import type { ParticipantView } from '../../../src/market/server/schema.ts';
 import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';
 import { type Receipt, receiptText } from '../../../src/protocol/receipts.ts';
-import { BEGIN_S, bidTerms, OFFER, receiptOf, WANTS } from '../../market/world.ts';
-import { apiOver, newRuns } from '../api/fixtures.ts';
+import { apiOver, newRuns } from '../../host/api/fixtures.ts';
+import { BEGIN_S, bidTerms, OFFER, receiptOf, WANTS } from '../world.ts';
 
 /** A market behind its host's API, with a manual clock. */
 async function opened(runs = newRuns()) {

@@ -5,7 +5,7 @@ import { signInvitation, writeLink } from '../../../src/protocol/invitation.ts';
 import { explainedStatus } from '../../../src/protocol/status.ts';
 import { islandsOfLease } from '../../../src/run/market/invitations.ts';
 import { HelioError } from '../../../src/util/errors.ts';
-import { BEGIN_S, keyOf, World } from '../../market/world.ts';
+import { BEGIN_S, keyOf, World } from '../world.ts';
 import { type Script, VirtualMarket } from './virtual-market.ts';
 
 const JOINING: SeenIsland = { standing: explainedStatus('joining', 'new', null), tokens: 0 };

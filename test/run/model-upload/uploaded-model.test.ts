@@ -12,8 +12,8 @@ import { newIdentity } from '../../../src/protocol/identity.ts';
 import { readLink } from '../../../src/protocol/invitation.ts';
 import { islandPath } from '../../../src/protocol/messages.ts';
 import { Relay } from '../../../src/relay/relay.ts';
+import { hostOptions } from '../../host/host-options.ts';
 import { relayOptions } from '../../relay/relay-options.ts';
-import { hostOptions } from '../host-options.ts';
 import { takePart } from './scripted-island.ts';
 
 /** A run file without weights, so the first island uploads the model. */

@@ -1,6 +1,6 @@
 import type { ResponsePacket } from 'multicast-dns';
 import { describe, expect, it } from 'vitest';
-import { recordsOf, runsIn } from '../../src/net/lan/discovery.ts';
+import { recordsOf, runsIn } from '../../../src/net/lan/discovery.ts';
 
 const SERVICE = '_heliotrope._tcp.local';
 type Said = Pick<ResponsePacket, 'answers' | 'additionals'>;

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { MAX_LIST_LENGTH } from '../../../src/market/server/schema.ts';
 import { participantViewOf } from '../../../src/market/server/views.ts';
-import { keyOf, OFFER, World } from '../../market/world.ts';
+import { keyOf, OFFER, World } from '../world.ts';
 
 it('a participant sees its active lease, however many newer ones are closed', () => {
   const world = new World();

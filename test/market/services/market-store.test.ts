@@ -9,8 +9,8 @@ import type { CommandResult } from '../../../src/market/core/market.ts';
 import { type Market, newMarket, restore, TABLES } from '../../../src/market/core/model/state.ts';
 import { MarketStore } from '../../../src/market/server/market-store.ts';
 import { storePlaces } from '../../coordinator/places.ts';
-import { checkMarket, moves, play } from '../../market/histories.ts';
-import { keyOf, World } from '../../market/world.ts';
+import { checkMarket, moves, play } from '../histories.ts';
+import { keyOf, World } from '../world.ts';
 
 const here = storePlaces();
 

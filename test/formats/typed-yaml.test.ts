@@ -2,9 +2,9 @@ import { lstatSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { parseRunFile, readRunFile, resolveRunFile, writeRunFile } from '../src/config/run-file.ts';
-import { parseSite } from '../src/energy/site/site-file.ts';
-import { changeMode, readSiteFile } from '../src/provider/site-file.ts';
+import { parseRunFile, readRunFile, resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
+import { parseSite } from '../../src/energy/site/site-file.ts';
+import { changeMode, readSiteFile } from '../../src/provider/site-file.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'typed-yaml-'));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -11,7 +11,7 @@ import type { OfferTerms, OrderRequirements } from '../../../src/market/core/mod
 import { Watchers } from '../../../src/market/server/long-polls.ts';
 import type { MarketSummary, ParticipantView } from '../../../src/market/server/schema.ts';
 import { participantViewOf, planOf } from '../../../src/market/server/views.ts';
-import { BEGIN_S, HOST, keyOf, OFFER, WANTS, World } from '../../market/world.ts';
+import { BEGIN_S, HOST, keyOf, OFFER, WANTS, World } from '../world.ts';
 import { useVirtualTime } from './virtual-timers.ts';
 
 /**

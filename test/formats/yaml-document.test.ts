@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { z } from 'zod';
-import { describeFault, firstFault, parseYaml } from '../src/formats/yaml-document.ts';
-import { HelioError } from '../src/util/errors.ts';
+import { describeFault, firstFault, parseYaml } from '../../src/formats/yaml-document.ts';
+import { HelioError } from '../../src/util/errors.ts';
 
 const errorOf = (schema: z.ZodType, source: string): HelioError => {
   try {

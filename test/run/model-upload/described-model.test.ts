@@ -11,7 +11,7 @@ import { readLink } from '../../../src/protocol/invitation.ts';
 import { descriptionFault, type ModelDescription, type SavedTensor } from '../../../src/protocol/model-description.ts';
 import { matchWeights } from '../../../src/run/prepare/external/match-weights.ts';
 import { openWeightFiles } from '../../../src/run/prepare/external/open-model.ts';
-import { hostOptions } from '../host-options.ts';
+import { hostOptions } from '../../host/host-options.ts';
 import { takePart } from './scripted-island.ts';
 
 /** The host's side of a described model. python/tests/torch/test_saved_model.py checks both sides against the real libraries. */

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../../schema/world.schema.json
-# Decoupled DiLoCo (arXiv 2604.21428): 1.2 million chips in eight islands. Somewhere a chip fails every 26 seconds, and its island begins again:
+# Decoupled DiLoCo (arXiv 2604.21428): 1.2 million chips in eight islands. A chip fails every 26 seconds, which restarts its island:
 #   heliotrope simulate examples/worlds/chips.yaml
 run:
   parameters: 12000000000
@@ -14,5 +14,5 @@ islands:
     tokensPerS: 4000000
     uplinkMbitPerS: 1000000
     roundTripMs: 30
-    failsEveryH: 0.0584 # each of its 150,000 chips once a year
+    failsEveryH: 0.0584 # 150,000 chips that each fail once a year
     backAfterMin: 0.32

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../../schema/world.schema.json
-# A hundred clients learn to read digits, ten of them each round. Each has seen but two or three of the ten:
+# A hundred clients train a digit classifier, ten per round. Each client has only two or three of the ten digits:
 #   heliotrope simulate examples/worlds/clients.yaml
 train: # as in a run file
   model: { architecture: mlp, hidden: [64] }

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../../schema/world.schema.json
-# Four data centers on three continents train a model of 10 B parameters. Each takes power of its own grid:
+# Four data centers on three continents train a model of 10 B parameters. Each is on a different grid:
 #   heliotrope simulate examples/worlds/data-centers.yaml
 run: { parameters: 10000000000, steps: 1000, tokensPerStep: 4000000, outer: { strategy: decoupled, innerSteps: 100 } }
 host: { uplinkMbitPerS: 40000, downlinkMbitPerS: 40000 }

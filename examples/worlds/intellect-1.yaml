@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../../schema/world.schema.json
-# INTELLECT-1 (arXiv 2412.01152): fourteen nodes of eight H100 on three continents train 10 B parameters. Here machines also fail:
+# INTELLECT-1 (arXiv 2412.01152): fourteen nodes of eight H100 on three continents train 10 B parameters. This simulation adds machine failures:
 #   heliotrope simulate examples/worlds/intellect-1.yaml
 run:
   parameters: 10200000000

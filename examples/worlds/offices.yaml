@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../../schema/world.schema.json
-# Three offices of twenty machines each. What they exchange crosses the thin link of each office once, as a relay stands there:
+# Three offices of twenty machines each. Each office has a relay, so a merge crosses its slow link only once:
 #   heliotrope simulate examples/worlds/offices.yaml
 run: { parameters: 135000000, steps: 400, tokensPerStep: 8192, outer: { innerSteps: 40, graceS: 300 } }
 host: { uplinkMbitPerS: 1000, downlinkMbitPerS: 1000 }

@@ -5,7 +5,7 @@ from: 2026-01-01T00:00Z
 run:
   parameters: 3000000000
   steps: 100000
-  days: 14 # 365 take some minutes to simulate
+  days: 14 # 365 days take a few minutes to simulate
   tokensPerStep: 4000000
   outer: { strategy: fedavg, innerSteps: 8, upCodec: int4, sampling: { sites: 100, spare: 0.3, deadlineS: 14400 } }
   leaseS: 1800
@@ -15,7 +15,7 @@ islands:
     name: germany
     count: 16000
     skies: 4
-    tokensPerS: 3700 # one graphics card
+    tokensPerS: 3700 # one GPU
     uplinkMbitPerS: 40
     downlinkMbitPerS: 250
     roundTripMs: 30

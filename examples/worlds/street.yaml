@@ -7,7 +7,7 @@ host: { uplinkMbitPerS: 1000, downlinkMbitPerS: 1000 }
 islands:
   - name: home
     count: 8
-    tokensPerS: 12000 # a graphics card
+    tokensPerS: 12000 # one GPU
     uplinkMbitPerS: 20
     downlinkMbitPerS: 100
     roundTripMs: 30

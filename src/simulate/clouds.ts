@@ -1,20 +1,19 @@
 import { uniform } from './uniform.ts';
 
-/** Clouds over a simulated place: a seeded process whose value at any moment needs no other, so that every process that asks sees the same sky. */
+/** Seeded cloud cover (value noise). It is a pure function of time, so all processes see the same weather. */
 
 const HOUR_MS = 3_600_000;
-/** Weather fronts, and single clouds. */
+/** Two time scales: weather fronts and single clouds. */
 const OCTAVES = [
   { stepMs: 5 * HOUR_MS, share: 0.65 },
   { stepMs: 0.5 * HOUR_MS, share: 0.35 },
 ] as const;
-/** What comes through the thickest cloud. */
-const DARKEST = 0.12;
+/** Fraction of irradiance that passes through the thickest cloud. */
+const MIN_CLOUD_FACTOR = 0.12;
 
 /**
- * Global irradiance over that of a clear sky, 0.12 to 1.
- *
- * @param cloudiness 0: never a cloud; 1: hardly ever the sun
+ * Global irradiance relative to clear sky, from 0.12 to 1.
+ * @param cloudiness 0 is always clear; 1 is almost always overcast
  */
 export function cloudFactor(seed: number, atMs: number, cloudiness: number): number {
   let cover = 0;
@@ -24,7 +23,7 @@ export function cloudFactor(seed: number, atMs: number, cloudiness: number): num
     const smooth = part * part * (3 - 2 * part);
     cover += share * ((1 - smooth) * uniform(seed, i, slot) + smooth * uniform(seed, i, slot + 1));
   }
-  // More cloudiness moves the whole distribution, and leaves some of both.
+  // Cloudiness shifts the distribution, so both sunny and overcast periods remain.
   const covered = Math.min(1, Math.max(0, (cover - (1 - cloudiness)) / 0.45 + 0.1));
-  return 1 - (1 - DARKEST) * covered;
+  return 1 - (1 - MIN_CLOUD_FACTOR) * covered;
 }

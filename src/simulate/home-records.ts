@@ -3,7 +3,10 @@ import { type BySource, type EnergyInterval, reportOf } from '../energy/accounti
 import { importWh } from '../energy/home/index.ts';
 import type { HomeSpan } from './home.ts';
 
-/** What a simulated home did in a quarter of an hour, as a line of `day.jsonl`: its day curve. Energies in Wh, powers are means. What it emitted is in `energy.jsonl`. */
+/**
+ * One line of `day.jsonl`: 15 minutes of a simulated home. Energies are in Wh and powers are means. Emissions are in
+ * `energy.jsonl`.
+ */
 
 export const homeRecordSchema = z.object({
   fromMs: z.number(),
@@ -11,14 +14,14 @@ export const homeRecordSchema = z.object({
   pvW: z.number(),
   loadW: z.number(),
   batteryPercent: z.number().nullable(),
-  /** What training drew, by where it came from. */
+  /** Training energy by source. */
   computeWh: z.object({ pv: z.number(), battery: z.number(), grid: z.number() }),
   importWh: z.number(),
   exportWh: z.number(),
   curtailedWh: z.number(),
-  /** Of the grid, mean; none in records of earlier versions. */
+  /** Mean grid carbon intensity; absent in records of earlier versions. */
   intensityGPerKWh: z.number().optional(),
-  /** Why it trained or not, most of the time. */
+  /** The status reason that applied for the longest time. */
   reason: z.string(),
   starts: z.int(),
 });
@@ -26,7 +29,7 @@ export type HomeRecord = z.output<typeof homeRecordSchema>;
 
 const QUARTER_MS = 15 * 60_000;
 
-/** Adds up spans of a home to quarters of an hour. */
+/** Aggregates a home's spans into 15-minute records. */
 export class HomeRecorder {
   readonly #emit: (record: HomeRecord) => void;
   #open: { record: HomeRecord; ms: number; reasons: Map<string, number> } | undefined;
@@ -93,25 +96,25 @@ const emptyRecord = (fromMs: number): HomeRecord => ({
   starts: 0,
 });
 
-/** A home's run as a whole. */
+/** A home's totals over a whole run. */
 export interface HomeTotals {
   readonly home: string;
   readonly hours: number;
   readonly trainedHours: number;
   readonly starts: number;
   readonly computeWh: BySource;
-  /** Attributional: each watt-hour by its source, the battery's by what had charged it. */
+  /** Attributional emissions: each Wh counts by its source, and battery energy by the source that charged it. */
   readonly attributionalG: number;
-  /** Counterfactual: what the home imported more because it trained. */
+  /** Counterfactual emissions: those of the extra grid import that training caused. */
   readonly counterfactualG: number;
   readonly extraImportWh: number;
-  /** What the battery holds less at the end than it would: import that may still come. */
+  /** Battery deficit at the end compared with no training, which may cause later import. */
   readonly storedDebtWh: number;
-  /** Of what would have been thrown away. */
+  /** Energy that would otherwise have been curtailed. */
   readonly usedSpillWh: number;
 }
 
-/** @param intervals the home's books over the same time */
+/** @param intervals the home's energy log for the same period */
 export function totalsOf(
   home: string,
   records: readonly HomeRecord[],

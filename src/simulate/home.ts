@@ -14,15 +14,18 @@ import type { Site } from '../energy/site/site-schema.ts';
 import { modelledPvW, plantOf, pvForecast, type WeatherAt } from '../energy/site/solar.ts';
 import type { SolarPlant } from '../energy/sun/index.ts';
 
-/** A home that is simulated: real sun and physics, clouds and a household from a seed. Its machine's draw comes from outside. */
+/**
+ * A simulated home: solar position and energy balance are modelled; the caller supplies the weather and the machine's
+ * power.
+ */
 
-/** Longest step of the balance: clouds and batteries move within minutes. */
+/** Maximum step of the energy balance: clouds and batteries change within minutes. */
 const STEP_MS = 5 * 60_000;
 const HOUR_MS = 3_600_000;
-/** The charge that it begins with. */
+/** Initial state of charge. */
 const START_SHARE = 0.5;
 
-/** Mean powers and where each watt-hour went, between two moments. */
+/** Mean powers and energy flows over a time span. */
 export interface HomeSpan {
   readonly fromMs: number;
   readonly toMs: number;
@@ -31,13 +34,13 @@ export interface HomeSpan {
   readonly flows: Readonly<FlowsBuffer>;
 }
 
-/** Grid and weather around a simulated home. */
+/** The grid and weather of a simulated home. */
 export interface Around {
   readonly weatherAt: WeatherAt;
   intensityGPerKWh(atMs: number): number;
-  /** Undefined where the home has no tariff. */
+  /** Undefined if the home has no tariff. */
   pricePerKWh?(atMs: number): number | undefined;
-  /** What is foreseen of the grid; nothing where left out. */
+  /** The grid forecast, if any. */
   ahead?(nowMs: number): Pick<SiteForecast, 'intensityGPerKWh' | 'pricePerKWh'>;
 }
 
@@ -45,18 +48,21 @@ export class SimulatedHome {
   readonly site: Site;
   readonly #plant: SolarPlant | undefined;
   readonly #home: Home;
-  readonly #around: Around;
+  readonly #environment: Around;
   readonly #visit: (span: HomeSpan) => void;
   readonly #flows: FlowsBuffer;
   #nowMs: number;
   #last = { pvW: 0, loadW: 0, gridW: 0, batteryW: 0, curtailedW: 0 };
   #forecast: { readonly atMs: number; readonly is: SiteForecast } | undefined;
 
-  /** @param visit told of every step of the balance; what it is given is its own @throws HelioError HELIO-1008, HELIO-1010 for a home that cannot be */
+  /**
+   * @param visit receives a copy of every step of the energy balance
+   * @throws HelioError HELIO-1008 or HELIO-1010 if the site is invalid
+   */
   constructor(site: Site, startMs: number, around: Around, visit: (span: HomeSpan) => void = () => {}) {
     this.site = site;
     this.#plant = plantOf(site);
-    this.#around = around;
+    this.#environment = around;
     this.#visit = visit;
     this.#nowMs = startMs;
     this.#home = homeOf(site);
@@ -67,7 +73,7 @@ export class SimulatedHome {
     return this.#home.battery;
   }
 
-  /** What the battery holds. */
+  /** Energy stored in the battery. */
   get energyWh(): number {
     return this.#flows.energyWh;
   }
@@ -85,7 +91,7 @@ export class SimulatedHome {
     return this.#last;
   }
 
-  /** Lets time pass, with a machine that draws so much beyond what it draws idle (that is the household's). */
+  /** Advances to `toMs`. `computeW` is the machine's power above idle; idle power is part of the household load. */
   advance(toMs: number, computeW: number): void {
     while (this.#nowMs < toMs) {
       const endMs = Math.min(toMs, this.#nowMs + STEP_MS);
@@ -98,7 +104,7 @@ export class SimulatedHome {
     const fromMs = this.#nowMs;
     const atMs = (fromMs + endMs) / 2;
     const hours = (endMs - fromMs) / HOUR_MS;
-    const pvW = this.#plant === undefined ? 0 : (modelledPvW(this.#plant, this.#around.weatherAt, atMs) ?? 0);
+    const pvW = this.#plant === undefined ? 0 : (modelledPvW(this.#plant, this.#environment.weatherAt, atMs) ?? 0);
     const loadW =
       this.site.household.averageW * householdShare(localTime(atMs, this.site.location.timeZone).minute / 60);
     const { mode, batteryFirst } = this.site.policy;
@@ -128,7 +134,7 @@ export class SimulatedHome {
     this.#visit({ fromMs, toMs: endMs, pvW, loadW, flows: { ...flows } });
   }
 
-  /** What the home's meters would say now. */
+  /** The home's current meter readings. */
   now(nowMs: number, computeW: number): SiteNow {
     const { machine } = this.site;
     const { battery } = this.site;
@@ -138,8 +144,8 @@ export class SimulatedHome {
       reservePercent: reservePercentOf(this.#home),
       isGridConnected: true,
       machine: { idleW: machine.idleW, leastW: minTrainPowerW(machine), mostW: machine.trainW },
-      intensityGPerKWh: this.#around.intensityGPerKWh(nowMs),
-      pricePerKWh: this.#around.pricePerKWh?.(nowMs),
+      intensityGPerKWh: this.#environment.intensityGPerKWh(nowMs),
+      pricePerKWh: this.#environment.pricePerKWh?.(nowMs),
       dataThisMonthBytes: 0,
       signals: [],
       override: null,
@@ -154,12 +160,12 @@ export class SimulatedHome {
           ...(this.#plant === undefined
             ? {}
             : {
-                pvW: pvForecast(this.#plant, this.#around.weatherAt, nowMs, 36, {
+                pvW: pvForecast(this.#plant, this.#environment.weatherAt, nowMs, 36, {
                   quality: 'modelled',
                   method: 'PVWatts v5 on simulated weather',
                 }),
               }),
-          ...this.#around.ahead?.(nowMs),
+          ...this.#environment.ahead?.(nowMs),
         },
       };
     return this.#forecast.is;

@@ -3,32 +3,35 @@ import { type HomeSpan, SimulatedHome } from './home.ts';
 import type { SimulatedSite } from './homes-file.ts';
 import { type Surroundings, surroundingsOf } from './surroundings.ts';
 
-/** A simulated home with the books of its training: what that took, and what it caused beside the same home in which nobody trains. */
+/** A simulated home with an energy log of training. An identical home that never trains gives the counterfactual. */
 export class BookedHome {
   readonly home: SimulatedHome;
   readonly around: Surroundings;
-  readonly #without: SimulatedHome;
-  readonly #books: IntervalRecorder;
+  readonly #baseline: SimulatedHome;
+  readonly #recorder: IntervalRecorder;
   readonly #spans: HomeSpan[] = [];
   readonly #idle: HomeSpan[] = [];
 
-  /** @param emit told of every quarter of an hour */
+  /** @param emit receives one record per 15 minutes */
   constructor(site: SimulatedSite, startMs: number, emit: (record: EnergyInterval) => void) {
     this.around = surroundingsOf(site);
     this.home = new SimulatedHome(site, startMs, this.around, (span) => this.#spans.push(span));
-    this.#without = new SimulatedHome(site, startMs, this.around, (span) => this.#idle.push(span));
+    this.#baseline = new SimulatedHome(site, startMs, this.around, (span) => this.#idle.push(span));
     const { battery, energyWh } = this.home;
-    this.#books = new IntervalRecorder(battery, storedAt(energyWh, this.around.intensityGPerKWh(startMs)), emit);
+    this.#recorder = new IntervalRecorder(battery, storedAt(energyWh, this.around.intensityGPerKWh(startMs)), emit);
   }
 
-  /** Lets time pass with a machine that draws so much for training. @param tokens trained in it @returns what happened, by stretches */
+  /**
+   * Advances to `toMs` while training draws `computeW`. @param tokens trained during that time @returns the simulated
+   * spans
+   */
   advance(toMs: number, computeW: number, tokens = 0): readonly HomeSpan[] {
     this.home.advance(toMs, computeW);
-    this.#without.advance(toMs, 0);
+    this.#baseline.advance(toMs, 0);
     const spans = this.#spans.splice(0);
     const idle = this.#idle.splice(0);
     for (const [i, { fromMs, toMs: untilMs, flows: actual }] of spans.entries())
-      this.#books.add(
+      this.#recorder.add(
         fromMs,
         untilMs,
         { actual, shadow: idle[i]!.flows, sources: sourcesOf(actual) },
@@ -44,9 +47,9 @@ export class BookedHome {
     return spans;
   }
 
-  /** What is open becomes a record. */
+  /** Emits the unfinished record. */
   flush(): void {
-    this.#books.flush();
+    this.#recorder.flush();
   }
 }
 

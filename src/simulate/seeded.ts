@@ -2,17 +2,17 @@ import type { SimulatedSite } from './homes-file.ts';
 
 type Home = Omit<SimulatedSite, 'name'>;
 
-/** More than a group has islands, each of which counts on from its group's seed. */
-const APART = 1_000_003;
+/** Exceeds the maximum group size, because a group's islands use consecutive seeds. */
+const SEED_STRIDE = 1_000_003;
 
-/** The seed of one thing in a world that has a seed of its own; 0 leaves it as it is. */
-export const seedIn = (worldSeed: number, own: number): number => (own + APART * worldSeed) % 2 ** 31;
+/** Combines a component's seed with the world's seed. World seed 0 leaves it unchanged. */
+export const seedIn = (worldSeed: number, own: number): number => (own + SEED_STRIDE * worldSeed) % 2 ** 31;
 
-/** A home with other clouds, and another grid where that is made up. */
+/** Applies the world's seed to a home's clouds and to its synthetic weather, grid and tariff. */
 export function homeIn(worldSeed: number, home: Home): Home {
-  const anew = <Part extends object>(part: Part): Part =>
+  const reseed = <Part extends object>(part: Part): Part =>
     'seed' in part && typeof part.seed === 'number' ? { ...part, seed: seedIn(worldSeed, part.seed) } : part;
   const { weather, grid } = home;
-  const tariff = grid.tariff && { tariff: anew(grid.tariff) };
-  return { ...anew(home), weather: anew(weather), grid: { ...grid, intensity: anew(grid.intensity), ...tariff } };
+  const tariff = grid.tariff && { tariff: reseed(grid.tariff) };
+  return { ...reseed(home), weather: reseed(weather), grid: { ...grid, intensity: reseed(grid.intensity), ...tariff } };
 }

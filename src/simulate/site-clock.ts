@@ -1,22 +1,22 @@
 import { HelioError } from '../util/errors.ts';
 
-/** The clock of simulated homes: it began at a moment of real time, and is so much faster. All processes of a run share it. */
+/** The accelerated clock of simulated homes, shared by all processes of a run. */
 export interface SiteClock {
   readonly realStartMs: number;
   readonly siteStartMs: number;
   readonly speed: number;
 }
 
-const MOST_SPEED = 100_000;
+const MAX_SPEED = 100_000;
 
-/** @throws HelioError HELIO-1006 for a speed that is none */
+/** @throws HelioError HELIO-1006 if the speed is invalid */
 export function parseSpeed(text: string): number {
   const speed = Number(/^(\d+(?:\.\d+)?)x?$/.exec(text)?.[1] ?? Number.NaN);
-  if (!(speed >= 1 && speed <= MOST_SPEED))
+  if (!(speed >= 1 && speed <= MAX_SPEED))
     throw new HelioError(
       'HELIO-1006',
-      `--speed ${text} is no speed of a clock.`,
-      `Give how many times faster than real, 1 to ${MOST_SPEED}: 1440x lets a day pass in a minute.`,
+      `--speed ${text} is not a valid speed.`,
+      `Use a multiple of real time from 1 to ${MAX_SPEED}: at 1440x, a day takes one minute.`,
     );
   return speed;
 }
@@ -31,6 +31,10 @@ export const writeClock = ({ realStartMs, siteStartMs, speed }: SiteClock): stri
 export function readClock(text: string): SiteClock {
   const [realStartMs, siteStartMs, speed] = text.split(':').map(Number);
   if (![realStartMs, siteStartMs, speed].every((value) => Number.isFinite(value)) || speed! < 1)
-    throw new HelioError('HELIO-1006', `--site-clock ${text} is no clock.`, '`heliotrope train --homes` makes one.');
+    throw new HelioError(
+      'HELIO-1006',
+      `--site-clock ${text} is not a valid clock.`,
+      '`heliotrope train --homes` sets this option itself.',
+    );
   return { realStartMs: realStartMs!, siteStartMs: siteStartMs!, speed: speed! };
 }

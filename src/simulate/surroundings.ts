@@ -11,13 +11,13 @@ const AIR_C = 18;
 const WIND_M_PER_S = 2;
 const AHEAD_MS = 48 * HOUR_MS;
 
-/** Grid and sky around a home of a homes file. Every process that asks for the same moment gets the same figures. */
+/** The grid and weather of a home in a homes file. Values depend only on the time, so all processes agree. */
 export interface Surroundings extends Around {
-  /** For the books, with where it comes from. */
+  /** Average carbon intensity with its provenance, for the energy log. */
   averageAt(atMs: number): AverageIntensity;
 }
 
-/** @param site as `parseHomes` lets it through: constant or synthetic, and no service */
+/** @param site validated by `parseHomes`: only constant or synthetic sources */
 export function surroundingsOf(site: SimulatedSite): Surroundings {
   const intensity = intensityOf(site);
   const price = priceOf(site);
@@ -78,7 +78,7 @@ function weatherOf(site: SimulatedSite): Around['weatherAt'] {
   return (atMs) => weatherUnder(window(atMs), location, atMs);
 }
 
-/** What a forecast would say of the grid; of a synthetic one it is right. */
+/** A perfect forecast of the grid. */
 function ahead(
   nowMs: number,
   intensity: (atMs: number) => number,
@@ -99,16 +99,19 @@ function ahead(
 
 const WINDOW_MS = 96 * HOUR_MS;
 
-/** A series is made for four days, and again for the next: hours do not depend on which are asked for. Two are held, as one looks ahead and back. */
+/**
+ * Generates a series in four-day windows; values do not depend on the window. Two are cached, for look-ahead and
+ * look-back.
+ */
 function windows<Made>(make: (fromMs: number, toMs: number) => Made): (atMs: number) => Made {
-  const held = new Map<number, Made>();
+  const cache = new Map<number, Made>();
   return (atMs) => {
-    const place = Math.floor(atMs / WINDOW_MS);
-    const known = held.get(place);
+    const index = Math.floor(atMs / WINDOW_MS);
+    const known = cache.get(index);
     if (known !== undefined) return known;
-    const made = make(place * WINDOW_MS, (place + 1) * WINDOW_MS);
-    if (held.size > 1) held.delete(held.keys().next().value!);
-    held.set(place, made);
+    const made = make(index * WINDOW_MS, (index + 1) * WINDOW_MS);
+    if (cache.size > 1) cache.delete(cache.keys().next().value!);
+    cache.set(index, made);
     return made;
   };
 }

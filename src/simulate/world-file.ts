@@ -5,7 +5,7 @@ import { HelioError } from '../util/errors.ts';
 import { checkHome, homeSchema, type SimulatedSite } from './homes-file.ts';
 import type { Dealing } from './learning/partition.ts';
 
-/** `world.yaml`: islands, their links and homes, and the run that they train together. */
+/** Schema and validation of `world.yaml`: islands, their links and homes, and the run that they train. */
 
 const rate = z.number().positive().max(1e9);
 const packetLoss = z
@@ -13,67 +13,84 @@ const packetLoss = z
   .min(0)
   .max(0.2)
   .default(0)
-  .describe('Share of packets that are lost: 0.01 is 1 %. It slows each connection down.');
+  .describe('Packet loss rate: 0.01 is 1 %. Loss limits the throughput of each TCP connection.');
 const amount = z.number().positive().max(1e15);
 
-/** Of islands that learn: how long that takes is often not what is asked. */
-const USUAL_TOKENS_PER_S = 1_000;
+/** Default throughput in worlds that train a model, where timing is often not of interest. */
+const DEFAULT_TOKENS_PER_S = 1_000;
 
 const groupSchema = z.strictObject({
   name: z
     .string()
     .regex(/^[A-Za-z0-9._-]{1,60}$/)
-    .describe('Letters, digits, dots, dashes. Several islands of a group get a number behind it.'),
-  count: z.int().min(1).max(1_000_000).default(1).describe('How many islands are like this.'),
+    .describe(
+      'Group name: letters, digits, dots, underscores and dashes. With several islands, each gets a numeric suffix.',
+    ),
+  count: z.int().min(1).max(1_000_000).default(1).describe('Number of identical islands in the group.'),
   tokensPerS: amount
     .optional()
     .describe(
-      'Tokens, or examples, of each island while it trains: `heliotrope train --dry-run` measures it. With `train` 1,000 where left out.',
+      'Training throughput of each island, in tokens or examples per second. `heliotrope train --dry-run` measures it. Required with `run`; defaults to 1,000 with `train`.',
     ),
   uplinkMbitPerS: rate.default(1_000),
-  downlinkMbitPerS: rate.optional().describe('Default: as the uplink.'),
-  roundTripMs: z.number().min(0).max(60_000).default(80).describe('To the coordinator and back.'),
+  downlinkMbitPerS: rate.optional().describe('Download bandwidth. Defaults to the upload bandwidth.'),
+  roundTripMs: z
+    .number()
+    .min(0)
+    .max(60_000)
+    .default(80)
+    .describe('Round-trip time to the coordinator, or to the group’s relay.'),
   packetLoss,
-  sharedLink: z.boolean().default(false).describe('Whether all of the group are behind one such link.'),
+  sharedLink: z.boolean().default(false).describe('Whether all islands of the group share one link.'),
   relay: z
     .strictObject({
       uplinkMbitPerS: rate,
-      downlinkMbitPerS: rate.optional().describe('Default: as the uplink.'),
-      roundTripMs: z.number().min(0).max(60_000).default(80).describe('To the coordinator and back.'),
+      downlinkMbitPerS: rate.optional().describe('Download bandwidth. Defaults to the upload bandwidth.'),
+      roundTripMs: z
+        .number()
+        .min(0)
+        .max(60_000)
+        .default(80)
+        .describe('Round-trip time from the relay to the coordinator.'),
       packetLoss,
     })
     .optional()
-    .describe('A relay beside them: their own links lead there, and this one from there to the coordinator.'),
+    .describe('A relay for the group, and its link to the coordinator. The islands’ own links then lead to the relay.'),
   isReached: z
     .boolean()
     .optional()
     .describe(
-      'With `topology: butterfly`: whether others reach them. Left out, all but homes, whose routers let nobody in, and islands behind a relay.',
+      'With `topology: butterfly`: whether the islands accept connections from other islands. Defaults to true, except for homes (behind NAT) and islands behind a relay.',
     ),
   failsEveryH: z
     .number()
     .positive()
     .max(1e6)
     .optional()
-    .describe('How long machine and line last on average, in hours; left out, for ever.'),
-  backAfterMin: z.number().min(0).max(1e6).default(5).describe('How long it is gone then, in minutes.'),
+    .describe('Mean time between failures of the machine or its link, in hours. By default, islands never fail.'),
+  backAfterMin: z.number().min(0).max(1e6).default(5).describe('Downtime after a failure, in minutes.'),
   location: z
     .strictObject(islandLocationSchema.omit({ withinKm: true }).shape)
     .optional()
-    .describe('Without a home: where it is on the map of --out.'),
-  powerW: z.number().min(0).max(1e9).optional().describe('Without a home: what training draws.'),
+    .describe('Position on the map that --out writes. Only for groups without a home.'),
+  powerW: z.number().min(0).max(1e9).optional().describe('Power draw while training. Only for groups without a home.'),
   dollarsPerHour: z
     .number()
     .min(0)
     .max(1e9)
     .optional()
-    .describe('Of each island, as long as the run lasts: its rent, or what its power costs.'),
-  gCO2ePerKWh: z.number().min(0).max(10_000).default(473).describe('Without a home: of its power.'),
+    .describe('Cost of each island per hour of the run, such as rent or electricity.'),
+  gCO2ePerKWh: z
+    .number()
+    .min(0)
+    .max(10_000)
+    .default(473)
+    .describe('Carbon intensity of the electricity. Only for groups without a home.'),
   home: homeSchema
     .omit({ name: true })
     .optional()
     .describe(
-      'Its site, as in a homes file: it trains when sun, battery and grid say so. Each of a group has another sky.',
+      'A simulated home, as in a homes file. Its energy policy decides when the island trains. Each island of the group gets different clouds.',
     ),
   skies: z
     .int()
@@ -81,23 +98,23 @@ const groupSchema = z.strictObject({
     .max(1_000)
     .optional()
     .describe(
-      'For very many homes, of which `sampling` picks some a round: so many skies for all of the group. Homes are then looked at once an hour.',
+      'Number of cloud patterns that the group’s homes share. For very large groups with `sampling`; homes are then simulated in hourly steps.',
     ),
 });
 
-const dealingSchema = z.union([
-  z.literal('iid').describe('At random, as many examples to each.'),
+const partitionSchema = z.union([
+  z.literal('iid').describe('Equal random parts.'),
   z.strictObject({
-    shards: z
-      .int()
-      .min(1)
-      .max(1_000)
-      .describe('Sorted by label, and so many pieces to each: with 2, most know two labels.'),
+    shards: z.int().min(1).max(1_000).describe('Label-sorted shards per client. With 2, most clients see two labels.'),
   }),
   z.strictObject({
-    dirichlet: z.number().min(0.001).max(1e6).describe('α: the smaller, the fewer labels each knows.'),
+    dirichlet: z
+      .number()
+      .min(0.001)
+      .max(1e6)
+      .describe('Dirichlet concentration α. A smaller α gives each client fewer labels.'),
   }),
-  z.strictObject({ by: z.string().min(1).describe('A column: whoever has the same in it stays together.') }),
+  z.strictObject({ by: z.string().min(1).describe('Column name. Rows with the same value go to the same client.') }),
 ]);
 
 export const worldSchema = z.strictObject({
@@ -106,55 +123,55 @@ export const worldSchema = z.strictObject({
     .min(0)
     .max(2 ** 31 - 1)
     .default(0)
-    .describe('Of all chance: clouds, grids, failures, who is picked. `--seed` takes its place.'),
+    .describe('Random seed for clouds, grids, failures and sampling. `--seed` overrides it.'),
   from: z.iso
-    .datetime({ precision: -1, error: 'expected a day and a time in UTC, like 2026-06-15T00:00Z' })
+    .datetime({ precision: -1, error: 'expected a UTC date and time, such as 2026-06-15T00:00Z' })
     .default('2026-06-20T00:00Z')
-    .describe('When the world’s clock begins.'),
+    .describe('Start of simulated time.'),
   run: z
     .strictObject({
-      parameters: amount.min(1).describe('Of the model.'),
-      steps: z.int().min(1).max(10_000_000).describe('Of each island, as stop.steps of a run file.'),
-      days: z.number().positive().max(3_650).optional().describe('It ends after so many, if it has not before.'),
-      tokensPerStep: amount.describe('Of one island.'),
-      outer: z.record(z.string(), z.json()).default({}).describe('As in a run file.'),
+      parameters: amount.min(1).describe('Number of model parameters.'),
+      steps: z.int().min(1).max(10_000_000).describe('Inner steps per island, like stop.steps in a run file.'),
+      days: z.number().positive().max(3_650).optional().describe('Time limit of the run, in simulated days.'),
+      tokensPerStep: amount.describe('Tokens per inner step of one island.'),
+      outer: z.record(z.string(), z.json()).default({}).describe('Outer settings, as in a run file.'),
       leaseS: z.number().min(1).max(3_600).default(15),
     })
     .optional()
-    .describe('A run of which only time, links and energy are simulated.'),
+    .describe('A run that simulates only time, network traffic and energy. No model is trained.'),
   train: z
     .union([z.string().min(1), z.record(z.string(), z.json())])
     .optional()
-    .describe('In place of `run`: a run file, or what stands in one. Its model is really trained.'),
-  deal: dealingSchema
+    .describe('Alternative to `run`: the path or inline contents of a run file. Its model is actually trained.'),
+  deal: partitionSchema
     .optional()
     .describe(
-      'How the data of `train` are dealt out to the islands; left out, in runs of neighbours, as a real run does.',
+      'How the data of `train` are partitioned among the islands. Defaults to contiguous shards, as in a real run.',
     ),
   clients: z
     .int()
     .min(1)
     .max(10_000)
     .optional()
-    .describe('In place of `islands`: so many that are alike, and always there.'),
+    .describe('Alternative to `islands`: this many identical islands that are always available.'),
   host: z
     .strictObject({ uplinkMbitPerS: rate.default(1_000), downlinkMbitPerS: rate.default(1_000) })
     .prefault({})
-    .describe('The link of the coordinator.'),
+    .describe('Bandwidth of the coordinator.'),
   islands: z.array(groupSchema).min(1).max(100).optional(),
 });
 export type WorldGroup = z.output<typeof groupSchema> & { readonly tokensPerS: number };
 type Described = Omit<z.output<typeof worldSchema>, 'run' | 'train' | 'deal' | 'clients' | 'islands'> & {
   readonly islands: readonly WorldGroup[];
 };
-/** A world of which only the clocks and links are simulated, or one that learns. */
+/** A world that simulates only time and links. A {@link LearningWorld} also trains a model. */
 export type WorldFile = Described & { readonly run: NonNullable<z.output<typeof worldSchema>['run']> };
 export type LearningWorld = Described & {
   readonly train: string | Readonly<Record<string, unknown>>;
   readonly dealing: Dealing | undefined;
 };
 
-/** @throws HelioError HELIO-1011 with file, line and column, or what contradicts */
+/** @throws HelioError HELIO-1011 with the position of the error or the conflicting settings */
 export function parseWorld(source: string, file: string): WorldFile | LearningWorld {
   const { run, train, deal, clients, ...read } = parseYaml(source, {
     file,
@@ -166,50 +183,53 @@ export function parseWorld(source: string, file: string): WorldFile | LearningWo
     throw new HelioError('HELIO-1011', `${file}: ${what}`, remedy);
   };
   if (clients === undefined && read.islands === undefined)
-    refuse('nobody trains in it.', 'Give groups of islands, or clients: 100. examples/worlds/street.yaml shows how.');
+    refuse('no islands are defined.', 'Add islands, or clients: 100. See examples/worlds/street.yaml.');
   if (clients !== undefined && read.islands !== undefined)
     refuse(
-      'it has clients and islands.',
-      'Leave out one of the two: clients: 100 is short for islands that are alike.',
+      'both clients and islands are set.',
+      'Remove one of them: clients: 100 is shorthand for 100 identical islands.',
     );
-  const islands = (read.islands ?? [alike(clients!)]).map(({ tokensPerS, ...group }) => {
+  const islands = (read.islands ?? [identicalGroup(clients!)]).map(({ tokensPerS, ...group }) => {
     if (tokensPerS === undefined && train === undefined && clients !== undefined)
-      refuse('clients are for a world that trains.', 'Give train in place of run; or islands, with their tokensPerS.');
+      refuse('clients requires train.', 'Use train instead of run, or list islands with tokensPerS.');
     if (tokensPerS === undefined && train === undefined)
-      refuse(`${group.name} has no tokensPerS.`, 'Say how fast it trains: `heliotrope train --dry-run` measures it.');
-    return { ...group, tokensPerS: tokensPerS ?? USUAL_TOKENS_PER_S };
+      refuse(
+        `${group.name} has no tokensPerS.`,
+        'Set its training throughput: `heliotrope train --dry-run` measures it.',
+      );
+    return { ...group, tokensPerS: tokensPerS ?? DEFAULT_TOKENS_PER_S };
   });
   const world = { ...read, islands };
   const names = new Set<string>();
   for (const [i, group] of world.islands.entries()) {
     if (world.islands.findIndex(({ name }) => name === group.name) < i)
-      refuse(`two groups are called ${group.name}.`, 'Give each group a name of its own.');
+      refuse(`two groups are called ${group.name}.`, 'Give each group a unique name.');
     if (group.home !== undefined) checkHome({ ...group.home, name: group.name }, file);
     for (const { name } of membersOf(group)) {
-      if (names.has(name)) refuse(`two islands are called ${name}.`, 'Give each group a name of its own.');
+      if (names.has(name)) refuse(`two islands are called ${name}.`, 'Give each group a unique name.');
       names.add(name);
     }
   }
-  if (train !== undefined && run === undefined) return { ...world, train, dealing: dealingOf(deal) };
+  if (train !== undefined && run === undefined) return { ...world, train, dealing: partitioningOf(deal) };
   if (run === undefined || train !== undefined)
     return refuse(
-      'it needs run or train, and not both.',
-      'Describe a run, or name a run file whose model is to be trained.',
+      'exactly one of run and train must be set.',
+      'Use run to simulate only time and energy, or train to train the model of a run file.',
     );
-  if (deal !== undefined) refuse('deal is for a world that trains.', 'Give train in place of run, or leave deal out.');
+  if (deal !== undefined) refuse('deal requires train.', 'Use train instead of run, or remove deal.');
   checkGroups(world, run, refuse);
   if (run.outer.topology === 'butterfly') checkReach(world.islands, refuse);
   checkCrowd(world.islands, run.outer, refuse);
   const steps = trainingOf(names.size, run.outer) * run.steps;
-  if (steps > MOST_STEPS)
+  if (steps > MAX_STEPS)
     refuse(
-      `${names.size} islands with ${run.steps} steps are ${(steps / 1e6).toFixed(0)} million steps; ${MOST_STEPS / 1e6} million at most.`,
-      'Give fewer, larger steps: a higher run.tokensPerStep.',
+      `${names.size} islands with ${run.steps} steps total ${(steps / 1e6).toFixed(0)} million steps; ${MAX_STEPS / 1e6} million at most.`,
+      'Use fewer, larger steps: lower run.steps and raise run.tokensPerStep.',
     );
   return { ...world, run };
 }
 
-/** How many train at a time. */
+/** Number of islands that train at the same time. */
 function trainingOf(islands: number, { sampling }: WorldFile['run']['outer']): number {
   const { sites, share = 1 } = (sampling ?? {}) as { readonly sites?: number; readonly share?: number };
   return Math.min(islands, typeof sites === 'number' ? sites : share * islands);
@@ -218,7 +238,7 @@ function trainingOf(islands: number, { sampling }: WorldFile['run']['outer']): n
 type Refuse = (what: string, remedy: string) => never;
 const HOURS_A_MONTH = 30 * 24;
 
-/** What each figure allows, and two together do not. */
+/** Rejects values that are valid alone but inconsistent together. */
 function checkGroups({ islands: groups, host }: Described, run: WorldFile['run'], refuse: Refuse): void {
   const islands = groups.reduce((sum, { count }) => sum + count, 0);
   const { sampling, quorum } = run.outer as {
@@ -230,111 +250,114 @@ function checkGroups({ islands: groups, host }: Described, run: WorldFile['run']
     ['quorum', quorum],
   ] as const)
     if (typeof wanted === 'number' && wanted > islands)
-      refuse(`run.outer.${name} is ${wanted}, of ${islands} islands.`, `Set it to ${islands} or less, or add islands.`);
+      refuse(
+        `run.outer.${name} is ${wanted}, but there are only ${islands} islands.`,
+        `Set it to ${islands} or less, or add islands.`,
+      );
   for (const group of groups) {
     const { name, tokensPerS, failsEveryH, backAfterMin, home, powerW } = group;
     const stepHours = run.tokensPerStep / tokensPerS / 3_600;
-    const modelHours = fetchingHours(run.parameters, group, host);
+    const modelHours = downloadHours(run.parameters, group, host);
     if (modelHours > HOURS_A_MONTH)
       refuse(
-        `${name} needs ${(modelHours / 24).toFixed(0)} days to fetch the model.`,
-        'Give fewer run.parameters, or a faster downlinkMbitPerS to it and uplinkMbitPerS of the host.',
+        `${name} needs ${(modelHours / 24).toFixed(0)} days to download the model.`,
+        'Lower run.parameters, or raise the group’s downlinkMbitPerS and the host’s uplinkMbitPerS.',
       );
     if (failsEveryH !== undefined && failsEveryH < modelHours + stepHours)
       refuse(
-        `${name} fails every ${failsEveryH} hours, and needs ${Number((modelHours + stepHours).toPrecision(2))} to fetch the model and take a step.`,
-        'Let it last longer: a higher failsEveryH. Or give a smaller model and step, or faster links.',
+        `${name} fails every ${failsEveryH} hours, and needs ${Number((modelHours + stepHours).toPrecision(2))} hours to download the model and take a step.`,
+        'Raise failsEveryH, or use a smaller model, smaller steps or faster links.',
       );
     if (stepHours > HOURS_A_MONTH)
       refuse(
         `one step of ${name} takes ${(stepHours / 24).toFixed(0)} days.`,
-        'Give a smaller run.tokensPerStep, or a faster island.',
+        'Lower run.tokensPerStep or raise tokensPerS.',
       );
     if (failsEveryH !== undefined && backAfterMin >= 60 * failsEveryH)
       refuse(
-        `${name} fails every ${failsEveryH} hours, and is gone for ${backAfterMin} minutes each time.`,
-        'Let it be back before it fails again: a smaller backAfterMin.',
+        `${name} fails every ${failsEveryH} hours, and is down for ${backAfterMin} minutes each time.`,
+        'Set backAfterMin below the time between failures.',
       );
     if (home !== undefined && group.location !== undefined)
-      refuse(`${name} has a home and a location.`, 'Its home says where it is: leave location out.');
+      refuse(`${name} has a home and a location.`, 'Remove location: the home has its own.');
     if (home !== undefined && powerW !== undefined)
-      refuse(`${name} has a home and powerW.`, 'Its home says what its machine draws: leave powerW out.');
+      refuse(`${name} has a home and powerW.`, 'Remove powerW: home.machine sets the power draw.');
   }
 }
 
-/** Whether others reach the islands of a group. */
-export const isReached = ({ isReached: said, home, relay }: WorldGroup): boolean =>
-  said ?? (home === undefined && relay === undefined);
+/** Whether a group's islands accept connections from other islands. */
+export const isReached = ({ isReached: explicit, home, relay }: WorldGroup): boolean =>
+  explicit ?? (home === undefined && relay === undefined);
 
-/** Islands exchange among each other where at least two are reached. */
+/** The butterfly topology needs at least two reachable islands. */
 function checkReach(groups: readonly WorldGroup[], refuse: Refuse): void {
   const behind = groups.find((group) => group.relay !== undefined && isReached(group));
   if (behind !== undefined)
     refuse(
-      `${behind.name} is behind a relay, by which alone its islands are reached, and isReached is true.`,
-      'Leave out one of the two.',
+      `${behind.name} has isReached: true, but islands behind a relay cannot be reached directly.`,
+      'Remove relay or isReached.',
     );
   const reached = groups.reduce((sum, group) => sum + (isReached(group) ? group.count : 0), 0);
   if (reached < 2)
     refuse(
-      `run.outer.topology is butterfly, and others reach ${reached} of its islands: all would go by the coordinator.`,
-      'Leave topology out. Or say isReached: true, as for homes whose router forwards a port.',
+      `run.outer.topology is butterfly, but ${reached} islands are reachable; at least 2 are needed.`,
+      'Remove topology, or set isReached: true, for example for homes with port forwarding.',
     );
 }
 
-/** Of one copy, over the slowest link on its way. */
-function fetchingHours(parameters: number, group: WorldGroup, host: Described['host']): number {
+/** Time to download the model over the slowest link on the path. */
+function downloadHours(parameters: number, group: WorldGroup, host: Described['host']): number {
   const links = [group, ...(group.relay === undefined ? [] : [group.relay])];
   const rates = links.map(({ uplinkMbitPerS, downlinkMbitPerS }) => downlinkMbitPerS ?? uplinkMbitPerS);
   return (32 * parameters) / (1e6 * Math.min(...rates, host.uplinkMbitPerS)) / 3_600;
 }
 
-const MOST_ALONE = 10_000;
+const MAX_INDIVIDUAL_ISLANDS = 10_000;
 
-/** Homes that are looked at once an hour are homes, and some are picked. */
+/** Large groups need `skies`, which in turn needs homes and sampling. */
 function checkCrowd(groups: readonly WorldGroup[], { sampling }: WorldFile['run']['outer'], refuse: Refuse): void {
   for (const { name, count, skies, home, failsEveryH } of groups) {
     if (skies === undefined) {
-      if (count > MOST_ALONE)
+      if (count > MAX_INDIVIDUAL_ISLANDS)
         refuse(
-          `${name} has ${count} islands, each simulated on its own; ${MOST_ALONE} at most.`,
-          'Give homes `skies: 8` and the run `sampling`, or fewer islands.',
+          `${name} has ${count} individually simulated islands; the limit is ${MAX_INDIVIDUAL_ISLANDS}.`,
+          'Use fewer islands, or set `skies: 8` on the homes and `sampling` on the run.',
         );
       continue;
     }
-    if (home === undefined) refuse(`${name} has skies, and no home under them.`, 'Give it a home, or leave skies out.');
+    if (home === undefined) refuse(`${name} has skies but no home.`, 'Add a home, or remove skies.');
     if (sampling === undefined)
       refuse(
-        `${name} has skies, and all of its homes would train in each round.`,
-        'Give run.outer.sampling, such as { sites: 200 }, or leave skies out.',
+        `${name} has skies, which requires sampling.`,
+        'Set run.outer.sampling, such as { sites: 200 }, or remove skies.',
       );
     if (failsEveryH !== undefined)
-      refuse(`${name} has skies and failsEveryH: homes that sleep do not fail.`, 'Leave one of the two out.');
+      refuse(`${name} has skies and failsEveryH, which cannot be combined.`, 'Remove one of them.');
   }
 }
 
-/** A run file as it is: as many islands as it says, which are alike. */
+/** The default world for a run file: identical islands. */
 export const worldOf = (train: string, islands: number): LearningWorld => ({
   ...worldSchema.parse({}),
-  islands: [{ ...alike(islands), tokensPerS: USUAL_TOKENS_PER_S }],
+  islands: [{ ...identicalGroup(islands), tokensPerS: DEFAULT_TOKENS_PER_S }],
   train,
   dealing: undefined,
 });
 
-/** Called as `heliotrope train` calls its islands: with the same names they draw the same batches. */
-const alike = (count: number) => groupSchema.parse({ name: count === 1 ? 'island-1' : 'island', count });
+/** Names islands as `heliotrope train` does, so that they draw the same batches. */
+const identicalGroup = (count: number) => groupSchema.parse({ name: count === 1 ? 'island-1' : 'island', count });
 
-function dealingOf(deal: z.output<typeof dealingSchema> | undefined): Dealing | undefined {
+function partitioningOf(deal: z.output<typeof partitionSchema> | undefined): Dealing | undefined {
   if (deal === undefined) return undefined;
   if (deal === 'iid') return { kind: 'iid' };
   if ('shards' in deal) return { kind: 'shards', each: deal.shards };
   return 'dirichlet' in deal ? { kind: 'dirichlet', alpha: deal.dirichlet } : { kind: 'by', column: deal.by };
 }
 
-/** Some minutes of work. */
-const MOST_STEPS = 20e6;
+/** Limits a simulation to a few minutes of CPU time. */
+const MAX_STEPS = 20e6;
 
-/** The islands of a group, each with its name, and a sky of its own. */
+/** A group's islands, each with its name and cloud seed. */
 export const membersOf = ({
   name,
   count,

@@ -1,4 +1,4 @@
 import { ZONES } from '../energy/grid/index.ts';
 
-/** Synthetic grids that a simulated home may have. */
+/** Names of the synthetic grid zones. */
 export const ZONE_NAMES: readonly string[] = ZONES.map(({ name }) => name);

@@ -76,7 +76,7 @@ it('train --homes: only the sunny home trains, the roles change, and the report 
 it.each([
   [['--speed', '10x'], 'without --homes'],
   [['--homes', 'nowhere.yaml'], 'nowhere.yaml cannot be read'],
-  [['--homes', 'HOMES', '--speed', '0x'], 'is no speed'],
+  [['--homes', 'HOMES', '--speed', '0x'], 'is not a valid speed'],
 ])(
   '%j says what is wrong',
   async (args, message) => {

@@ -12,7 +12,7 @@ const MBIT = 1e6;
 
 type Topology = 'star' | 'butterfly';
 
-/** Islands whose steps take no time, so that links alone decide. */
+/** Islands with negligible step time, so that only the links matter. */
 function worldOf(topology: Topology, count: number, steps: number, island: Partial<SimulatedIsland> = {}) {
   const outer = STRATEGIES.fedavg({ islands: count, steps, inner: 'muon' });
   const rates = { upBitsPerS: 20 * MBIT, downBitsPerS: 20 * MBIT };
@@ -32,7 +32,7 @@ function worldOf(topology: Topology, count: number, steps: number, island: Parti
 
 const bytesOf = ({ hostBytes }: WorldOutcome): number => hostBytes.received + hostBytes.sent;
 
-/** Of a merge, without those in which islands come, and get to know who reaches whom. */
+/** Cost of one steady-state merge, excluding joining and reachability probes. */
 function oneMerge(topology: Topology, count: number) {
   const [few, many] = [simulateWorld(worldOf(topology, count, 30)), simulateWorld(worldOf(topology, count, 130))];
   const each = (of: (outcome: WorldOutcome) => number): number => (of(many) - of(few)) / 10;
@@ -44,15 +44,15 @@ function oneMerge(topology: Topology, count: number) {
 }
 
 describe('a simulated butterfly', () => {
-  it.each([4, 16])('sends what reduce-scatter and all-gather send: %d islands', (count) => {
+  it.each([4, 16])('transfers the bytes of a reduce-scatter plus an all-gather: %d islands', (count) => {
     const { hostBytes, islandBytes } = oneMerge('butterfly', count);
     const others = (count - 1) / count;
-    // Of sixteen chunks one is added up twice.
+    // Spot checks recompute one chunk in sixteen.
     expect(hostBytes / ((17 / 16) * SUM + UPDATE)).toBeCloseTo(1, 1);
     expect(islandBytes / (4 * others * UPDATE + (SUM + UPDATE) / count)).toBeCloseTo(1, 1);
   });
 
-  it('leaves numbers as they are merged, and who is merged when, as they are by the coordinator', () => {
+  it('merges the same tokens in the same number of merges as a star', () => {
     const [star, butterfly] = (['star', 'butterfly'] as const).map((topology) =>
       simulateWorld(worldOf(topology, 6, 100)),
     );
@@ -60,7 +60,7 @@ describe('a simulated butterfly', () => {
     expect(butterfly!.mergedTokens).toBe(star!.mergedTokens);
   });
 
-  it('has those that nobody reaches hand in to the coordinator', () => {
+  it('lets unreachable islands upload to the coordinator', () => {
     const world = worldOf('butterfly', 6, 130);
     const some = { ...world, islands: world.islands.map((island, i) => ({ ...island, isReached: i < 3 })) };
     const none = { ...world, islands: world.islands.map((island) => ({ ...island, isReached: false })) };
@@ -70,7 +70,7 @@ describe('a simulated butterfly', () => {
     expect(star! - half!).toBeGreaterThan(10 * 3 * UPDATE);
   });
 
-  it('comes to its end where all are late with updates of no step', () => {
+  it('finishes when all islands send late updates with zero steps', () => {
     const outer = {
       strategy: 'decoupled',
       innerSteps: 40,
@@ -90,7 +90,7 @@ describe('a simulated butterfly', () => {
     expect(merges).toBeGreaterThanOrEqual(10);
   });
 
-  it('goes on where islands die while updates are added up, and is the same each time', () => {
+  it('survives island failures during reductions, deterministically', () => {
     const fragile = worldOf('butterfly', 8, 1_000, { failures: { everyMs: 60_000, backMs: 5_000 } });
     const outcome = simulateWorld(fragile);
     expect(outcome.status).toBe('finished');

@@ -18,7 +18,7 @@ it.each([
   ['failures', { run, islands: [{ ...lab, failsEveryH: 0.5, backAfterMin: 1 }] }],
   ['clouds', { from: '2026-06-20T11:00Z', run, islands: [{ ...lab, home }] }],
   ['picks', { run: { ...run, outer: { strategy: 'fedavg', innerSteps: 5, sampling: { sites: 2 } } }, islands: [lab] }],
-])('a seed gives other %s, and the same again', (_, world) => {
+])('the seed determines the %s', (_, world) => {
   const [first, second, again] = [1, 2, 1].map((seed) => JSON.stringify(simulated({ ...world, seed })));
   expect(second).not.toBe(first);
   expect(again).toBe(first);
@@ -30,14 +30,14 @@ it.each([
   [2.9e-4, 10],
   [1.4e-5, 100],
   [6.3e-7, 1_000],
-])('a connection that loses %d of its packets carries %d Mbit/s', (loss, mbitPerS) => {
+])('a connection with packet loss %d reaches %d Mbit/s', (loss, mbitPerS) => {
   expect(((1_500 / 1_448) * lossyBitsPerS(100, loss)) / 1e6 / mbitPerS).toBeCloseTo(1, 1);
 });
 
 it.each([
   ['an island', { roundTripMs: 100, packetLoss: 0.02 }],
   ['a relay', { relay: { uplinkMbitPerS: 1_000, roundTripMs: 100, packetLoss: 0.02 } }],
-])('over a wide link of %s that loses 2 per cent, 32 Mbit take half a minute', (_, link) => {
+])('32 Mbit take half a minute over the fast link of %s with 2 percent loss', (_, link) => {
   const { islands } = simulated({ run, islands: [{ ...lab, ...link }] });
   expect(islands[0]!.readyMs! / 1_000).toBeCloseTo(33, 0);
 });

@@ -8,7 +8,7 @@ import { parseWorld } from '../../src/simulate/world-file.ts';
 const POWER_W = 450;
 const TOKENS_PER_S = 1_000;
 
-/** Homes under one sky in Andalusia; four train a round of some two hours. */
+/** Homes in Andalusia; four train in each round of about two hours. */
 function simulated(count: number, group: string, mode = 'sun-and-battery', steps = 80): WorldOutcome {
   const sampling = { sites: 4, spare: 0, by: 'chance', deadlineS: 14_400 } as const;
   const source = `
@@ -40,8 +40,8 @@ const sum = ({ islands }: WorldOutcome, of: (island: WorldOutcome['islands'][num
 const wattHours = (outcome: WorldOutcome, source: 'pv' | 'battery' | 'grid'): number =>
   sum(outcome, ({ energy }) => energy?.computeWh[source] ?? 0);
 
-describe('many homes, of which some train at a time', () => {
-  it('end as they would if each were simulated on its own', () => {
+describe('a crowd of homes with sampling', () => {
+  it('gives about the same result as simulating each home individually', () => {
     const [together, alone] = [simulated(40, 'skies: 40'), simulated(40, '')];
     expect(together.status).toBe('finished');
     expect(together.merges).toBe(alone.merges);
@@ -50,7 +50,7 @@ describe('many homes, of which some train at a time', () => {
     expect(wattHours(together, 'grid')).toBeLessThan(0.02 * wattHours(together, 'pv'));
   });
 
-  it('account for every watt-hour of their steps, whatever it came from', () => {
+  it('accounts for all training energy, from any source', () => {
     for (const mode of ['sun', 'sun-and-battery', 'always']) {
       const outcome = simulated(2_000, 'skies: 3', mode);
       const used = wattHours(outcome, 'pv') + wattHours(outcome, 'battery') + wattHours(outcome, 'grid');
@@ -59,10 +59,10 @@ describe('many homes, of which some train at a time', () => {
     }
   });
 
-  it('take turns', () => {
+  it('spreads the work over the homes', () => {
     const { islands } = simulated(2_000, 'skies: 3', 'always', 1_600);
     const trained = islands.filter(({ steps }) => steps > 0);
-    // 200 rounds of four: some 670 of 2,000 by chance.
+    // 200 rounds of four sample about 670 distinct homes out of 2,000.
     expect(trained.length).toBeGreaterThan(550);
     expect(Math.max(...islands.map(({ steps }) => steps))).toBeLessThanOrEqual(6 * 8);
   });

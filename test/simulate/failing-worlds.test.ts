@@ -9,7 +9,7 @@ const HOME = {
   machine: { idleW: 60, trainW: 450 },
 };
 
-it('a home whose machine fails in the middle of a step has drawn its power all the same', () => {
+it('counts the energy of steps that a failure interrupts', () => {
   const world = (more: object) => ({
     run: { parameters: 1e6, steps: 40, tokensPerStep: 3_600_000, outer: { innerSteps: 1, graceS: 60 } },
     islands: [{ name: 'home', tokensPerS: 1_000, home: { ...HOME, policy: { mode: 'always' } }, ...more }],
@@ -25,7 +25,7 @@ it('a home whose machine fails in the middle of a step has drawn its power all t
   expect(wattHours(failing)).toBeGreaterThan(1.2 * wattHours(whole));
 });
 
-it('a home that says stop in the middle of a long step draws its full power until the end of it', () => {
+it('draws full power until the end of a step when the home pauses during it', () => {
   const { islands } = simulated({
     run: { parameters: 1e6, steps: 20, tokensPerStep: 7_200_000, outer: { innerSteps: 1, graceS: 60 } },
     islands: [{ name: 'home', tokensPerS: 1_000, home: { ...HOME, policy: { mode: 'sun' } } }],
@@ -33,11 +33,11 @@ it('a home that says stop in the middle of a long step draws its full power unti
   const { energy, computedMs } = islands[0]!;
   const { pv, battery, grid } = energy!.computeWh;
   const drewW = (pv + battery + grid) / (computedMs / 3_600_000);
-  // By as much as training takes beyond an idle machine, or all.
+  // At least the training power above idle.
   expect(drewW).toBeGreaterThan(380);
 });
 
-it('who comes back in the moment of a merge is sent what there was before it', () => {
+it('sends the previous version to an island that rejoins during a merge', () => {
   const { status } = simulated({
     run: {
       parameters: 5e8,
@@ -54,7 +54,7 @@ it('who comes back in the moment of a merge is sent what there was before it', (
   expect(status).toBe('finished');
 });
 
-it('secure sums are added up in the clear', () => {
+it('simulates secure aggregation without masks', () => {
   const { status, mergedTokens } = simulated({
     run: { parameters: 1e6, steps: 100, tokensPerStep: 1_000, outer: { strategy: 'fedavg', secureAggregation: {} } },
     islands: [{ name: 'a', tokensPerS: 1_000, count: 5 }],

@@ -19,8 +19,8 @@ const around = (site: ReturnType<typeof siteOf>, cloudFactor = 0.8) => ({
   intensityGPerKWh: () => 300,
 });
 
-/** Lives a site by its policy for so long, deciding every minute. */
-function live(change: Partial<SiteFile>, hours: number, cloudFactor?: number) {
+/** Simulates a site under its policy, with one decision per minute. */
+function simulate(change: Partial<SiteFile>, hours: number, cloudFactor?: number) {
   const site = siteOf(change);
   const spans: HomeSpan[] = [];
   const home = new SimulatedHome(site, START, around(site, cloudFactor), (span) => spans.push(span));
@@ -47,7 +47,7 @@ function live(change: Partial<SiteFile>, hours: number, cloudFactor?: number) {
 }
 
 it('a home in mode sun trains by day and not by night, and takes almost nothing from the grid', () => {
-  const { onAt, sum, starts } = live({}, 48);
+  const { onAt, sum, starts } = simulate({}, 48);
   const hours = onAt.map((ms) => new Date(ms + 2 * HOUR).getUTCHours());
   expect(onAt.length).toBeGreaterThan(60);
   expect(hours.every((hour) => hour >= 6 && hour <= 21)).toBe(true);
@@ -57,16 +57,16 @@ it('a home in mode sun trains by day and not by night, and takes almost nothing 
   expect(starts).toBeLessThan(10);
 });
 
-it('with its battery it trains into the evening, and leaves the reserve', () => {
-  const sunny = live({ policy: { mode: 'sun' } }, 48);
-  const { onAt, home, sum } = live({ policy: { mode: 'sun-and-battery' } }, 48);
+it('a home with a battery trains into the evening and keeps the reserve', () => {
+  const sunny = simulate({ policy: { mode: 'sun' } }, 48);
+  const { onAt, home, sum } = simulate({ policy: { mode: 'sun-and-battery' } }, 48);
   expect(onAt.length).toBeGreaterThan(sunny.onAt.length);
   expect(sum('batteryToComputeWh')).toBeGreaterThan(500);
   expect(home.batteryPercent!).toBeGreaterThan(19);
 });
 
-it('where the sun is another, other homes train: Auckland by its own day', () => {
-  const { onAt } = live(
+it('a home in Auckland trains during its local day', () => {
+  const { onAt } = simulate(
     {
       location: { latitudeDeg: -36.85, longitudeDeg: 174.76, timeZone: 'Pacific/Auckland' },
       solar: { arrays: [{ peakW: 8_000, tiltDeg: 40, azimuthDeg: 0 }] },
@@ -82,7 +82,7 @@ it('where the sun is another, other homes train: Auckland by its own day', () =>
   expect(local.every((hour) => hour >= 7 && hour <= 18)).toBe(true);
 });
 
-it('every watt-hour of a simulated home has a place, whatever its machine draws', () => {
+it('a simulated home conserves energy at any machine power', () => {
   fc.assert(
     fc.property(
       fc.record({

@@ -17,7 +17,7 @@ const errorOf = (run: () => unknown): string => {
 };
 
 describe('homes.yaml', () => {
-  it('as shipped has homes on four continents, each with a sun of its own', () => {
+  it('parses the example, with homes on four continents and distinct seeds', () => {
     const { homes, fromMs } = parseHomes(source, 'homes.yaml');
     expect(homes.map(({ name }) => name)).toEqual(['adelaide', 'nairobi', 'freiburg', 'sao-paulo', 'phoenix']);
     expect(new Date(fromMs).toISOString()).toBe('2026-06-20T20:00:00.000Z');
@@ -25,9 +25,9 @@ describe('homes.yaml', () => {
   });
 
   it.each([
-    ['two of a name', source.replace('name: nairobi', 'name: adelaide'), /two homes are called adelaide/],
+    ['two of a name', source.replace('name: nairobi', 'a duplicate name'), /two homes are called adelaide/],
     [
-      'a place that is none',
+      'an invalid latitude',
       source.replace('-34.93', '-134.93'),
       /homes\.yaml:\d+:\d+: homes\.0\.location\.latitudeDeg/,
     ],
@@ -36,23 +36,23 @@ describe('homes.yaml', () => {
       'homes: [{ name: a, location: { latitudeDeg: 1, longitudeDeg: 1 } }]',
       /, a: policy\.mode is sun.*no solar panels/,
     ],
-    ['no time', source.replace('2026-06-20T20:00Z', 'yesterday'), /homes\.yaml:\d+:\d+: from/],
+    ['an invalid start time', source.replace('2026-06-20T20:00Z', 'yesterday'), /homes\.yaml:\d+:\d+: from/],
     ['no home', 'homes: []', /homes.*too small/],
-  ])('%s is told with its place', (_, text, message) => {
+  ])('reports %s with its position', (_, text, message) => {
     expect(errorOf(() => parseHomes(text, 'homes.yaml'))).toMatch(message);
   });
 });
 
 describe('the clock of the homes', () => {
-  it('is so much faster, and the same in every process that is told of it', () => {
+  it('runs at the given speed and survives serialization', () => {
     const clock = { realStartMs: 1_000, siteStartMs: Date.UTC(2026, 0), speed: parseSpeed('1440x') };
     expect(siteMs(clock, 61_000) - clock.siteStartMs).toBe(86_400_000);
     expect(siteMs(clock, 0)).toBe(clock.siteStartMs);
     expect(readClock(writeClock(clock))).toEqual(clock);
   });
 
-  it.each(['0', '1e9', 'fast', '-3x', '0.5x'])('%s is no speed', (text) => {
-    expect(errorOf(() => parseSpeed(text))).toMatch(/is no speed of a clock.*1440x/s);
+  it.each(['0', '1e9', 'fast', '-3x', '0.5x'])('rejects the speed %s', (text) => {
+    expect(errorOf(() => parseSpeed(text))).toMatch(/is not a valid speed.*1440x/s);
   });
 });
 
@@ -62,7 +62,7 @@ describe('clouds', () => {
     Array.from({ length: 4_000 }, (_, i) => cloudFactor(seed, Date.UTC(2026, 0) + i * 2 * HOUR, cloudiness));
   const mean = (values: readonly number[]) => values.reduce((sum, value) => sum + value, 0) / values.length;
 
-  it('leave between a little and all of the light, and more cloudiness leaves less', () => {
+  it('pass between 12 and 100 percent of the light, and less with more cloudiness', () => {
     const means = [0, 0.25, 0.5, 0.75, 1].map((cloudiness) => {
       const values = year(3, cloudiness);
       expect(Math.min(...values)).toBeGreaterThanOrEqual(0.12);
@@ -74,12 +74,12 @@ describe('clouds', () => {
     expect(means[4]).toBeLessThan(0.35);
   });
 
-  it('are the same for everybody who asks, and others with another seed', () => {
+  it('are determined by the seed', () => {
     expect(year(3, 0.5)).toEqual(year(3, 0.5));
     expect(year(3, 0.5)).not.toEqual(year(4, 0.5));
   });
 
-  it('move: an hour later the sky is alike, a day later it is another', () => {
+  it('are correlated after an hour but not after a day', () => {
     const correlation = (lagHours: number) => {
       const at = (i: number) => cloudFactor(5, i * HOUR, 0.5);
       const pairs = Array.from({ length: 5_000 }, (_, i) => [at(i), at(i + lagHours)] as const);
@@ -98,10 +98,10 @@ it.each([
   [
     'intensity',
     'grid: { intensity: { kind: gb-carbon-intensity } }',
-    /intensity of kind gb-carbon-intensity; a simulated home has its own/,
+    /intensity of kind gb-carbon-intensity is not supported in a simulated home/,
   ],
   ['weather', 'weather: { kind: open-meteo }', /weather of kind open-meteo/],
-])('refuses a service for the %s of a simulated home', (_, line, words) => {
+])('rejects a live service for the %s of a simulated home', (_, line, words) => {
   const home = `{ name: a, location: { latitudeDeg: 48, longitudeDeg: 8, timeZone: Europe/Berlin }, ${line} }`;
   expect(() => parseHomes(`homes: [${home}]`, 'homes.yaml')).toThrow(words);
 });

@@ -14,7 +14,7 @@ const digits = {
 };
 const plain = { optimizer: 'sgd', rate: 0.1, sgdMomentum: 0, warmUpSteps: 0 };
 
-/** Of all parameters by name: how far apart two saved models are. */
+/** Maximum absolute difference between two saved models, by parameter name. */
 function differences(a: string, b: string): Readonly<Record<string, number>> {
   const [one, other] = [openWeights(a), openWeights(b)];
   const apart = (name: string): number => {
@@ -27,7 +27,7 @@ function differences(a: string, b: string): Readonly<Record<string, number>> {
   return found;
 }
 
-/** Bytes of all islands, as `heliotrope train --json` has them. */
+/** Total traffic of all islands in the output of `heliotrope train --json`. */
 function exchangedIn(summary: string): number {
   const { islandDetails } = JSON.parse(summary) as {
     readonly islandDetails: readonly { readonly sentBytes: number; readonly receivedBytes: number }[];
@@ -35,7 +35,7 @@ function exchangedIn(summary: string): number {
   return islandDetails.reduce((sum, { sentBytes, receivedBytes }) => sum + sentBytes + receivedBytes, 0);
 }
 
-describe('heliotrope simulate, of a run file', () => {
+describe('heliotrope simulate with a run file', () => {
   const folder = scratch();
 
   it.each([
@@ -44,16 +44,16 @@ describe('heliotrope simulate, of a run file', () => {
       { ...digits, inner: plain, outer: { strategy: 'fedavg', innerSteps: 5, sampling: { sites: 2 } } },
     ],
     [
-      'SCAFFOLD, whose islands remember what they corrected',
+      'SCAFFOLD, whose islands keep control variates',
       { ...digits, inner: { rate: 0.1 }, outer: { strategy: 'scaffold', innerSteps: 5, sampling: { sites: 2 } } },
     ],
     ['the default rule, with Muon and two bits', { islands: 2 }],
     [
-      'a slow momentum that is averaged',
+      'shared slow momentum',
       { islands: 2, inner: { slowMomentum: {} }, outer: { innerSteps: 4, shareMomentumEvery: 2 } },
     ],
   ])(
-    'ends with the same model as real islands do, to the bit: %s',
+    'gives a model bit-identical to a real run: %s',
     async (name, more) => {
       const file = tinyRun(folder, name.replaceAll(/\W+/g, '-'), { stop: { steps: 20 }, ...more });
       const real = await trainInOneProcess(file, folder);
@@ -74,7 +74,7 @@ describe('heliotrope simulate, of a run file', () => {
     60_000,
   );
 
-  it('measures the model of the last merge behind a relay, too', async () => {
+  it('evaluates the model of the last merge behind a relay too', async () => {
     const train = tinyRun(folder, 'relayed', { islands: 2, stop: { steps: 20 } });
     const lastLoss = async (name: string, way: object): Promise<number> => {
       writeFileSync(
@@ -88,7 +88,7 @@ describe('heliotrope simulate, of a run file', () => {
     expect(await lastLoss('behind.yaml', { relay: { uplinkMbitPerS: 100 } })).toBe(await lastLoss('direct.yaml', {}));
   }, 60_000);
 
-  it('trains a hundred clients that know two digits each, ten of them a round', async () => {
+  it('trains a hundred clients with two digits each, sampling ten per round', async () => {
     const world = path.join(PACKAGE_FOLDER, 'examples/worlds/clients.yaml');
     const { status, stdout, stderr } = await run(['simulate', world], folder);
     expect(status, stderr).toBe(0);

@@ -4,7 +4,7 @@ import { Pipe } from '../../src/simulate/world/pipe.ts';
 import { Stream } from '../../src/simulate/world/stream.ts';
 import { Timeline } from '../../src/simulate/world/timeline.ts';
 
-/** A host that carries so many bytes a millisecond, and a connection to it for each of the other rates. */
+/** A host link and one connection to it per client link. Bandwidths are in bytes per millisecond. */
 function network(hostBytesPerMs: number, ownBytesPerMs: readonly number[]) {
   const timeline = new Timeline();
   const host = new Pipe(timeline, 8_000 * hostBytesPerMs);
@@ -21,7 +21,7 @@ function network(hostBytesPerMs: number, ownBytesPerMs: readonly number[]) {
   return { timeline, streams, send, live };
 }
 
-it('a connection sends one thing after the other, as fast as its narrowest link', () => {
+it('a connection sends transfers in order, at the bandwidth of its bottleneck', () => {
   const { send, live } = network(10, [1]);
   send(0, 1_000);
   send(0, 100, 500);
@@ -35,13 +35,13 @@ it('connections have equal shares of a link while they use it', () => {
   expect(live()).toEqual([2_500, 1_500]);
 });
 
-it('what a thin connection cannot use goes to the others', () => {
+it('bandwidth that a slow connection cannot use goes to the others', () => {
   const { send, live } = network(9, [1, 100, 100]);
   for (const by of [0, 1, 2]) send(by, 4_000);
   expect(live()).toEqual([4_000, 1_000, 1_000]);
 });
 
-it('a connection that breaks leaves its share, and counts what it had carried', () => {
+it('a broken connection frees its bandwidth and counts the bytes already sent', () => {
   const { timeline, streams, send, live } = network(2, [10, 10]);
   send(0, 3_000);
   send(1, 3_000);
@@ -50,7 +50,7 @@ it('a connection that breaks leaves its share, and counts what it had carried', 
   expect(streams.map(({ carriedBytes }) => carriedBytes)).toEqual([1_000, 3_000]);
 });
 
-it('a link is full for as long as anything waits, also a year after the world began', () => {
+it('a link is saturated while transfers are pending, even after a simulated year', () => {
   const transfer = fc.record({ bytes: fc.integer({ min: 600, max: 1e9 }), afterMs: fc.integer({ min: 0, max: 1e5 }) });
   fc.assert(
     fc.property(fc.array(transfer, { minLength: 1, maxLength: 40 }), (transfers) => {

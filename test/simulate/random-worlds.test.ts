@@ -36,7 +36,7 @@ const world: fc.Arbitrary<WorldDescription> = fc
       outer: {
         ...STRATEGIES[strategy]({ islands: islands.length, steps: STEPS, inner: 'adamw' }),
         innerSteps,
-        // Islands add up among each other what has all numbers.
+        // The butterfly topology needs a dense codec.
         ...(isButterfly ? { topology: 'butterfly', upCodec: 'int4' } : {}),
       },
       steps: STEPS,
@@ -48,7 +48,7 @@ const world: fc.Arbitrary<WorldDescription> = fc
     islands: islands.map((one, i) => ({ ...one, name: `island-${i + 1}` })),
   }));
 
-it('any world comes to its end, merges no token that was not trained, and is the same each time', () => {
+it('any world finishes, merges only trained tokens, and is deterministic', () => {
   fc.assert(
     fc.property(world, (description) => {
       const outcome = simulateWorld(description);
@@ -61,14 +61,14 @@ it('any world comes to its end, merges no token that was not trained, and is the
       fits(outcome.hostBytes.sent, description.host.upBitsPerS);
       for (const [i, one] of islands.entries()) {
         const { upBitsPerS, downBitsPerS, sharedLink } = description.islands[i]!;
-        // Behind one link islands exchange without it.
+        // Peer traffic between islands on a shared link bypasses that link.
         if (sharedLink === undefined) {
           fits(one.upBytes, upBitsPerS);
           fits(one.downBytes, downBitsPerS);
         }
         expect(one.mergedTokens).toBeLessThanOrEqual(100 * one.steps + 1e-6);
         expect(one.computingShare).toBeLessThanOrEqual(1 + 1e-9);
-        // It has had the whole model at least once, in float32.
+        // The island has downloaded the whole float32 model at least once.
         if (one.steps > 0) expect(one.downBytes).toBeGreaterThanOrEqual(4 * description.run.parameters);
       }
       expect(simulateWorld(description)).toEqual(outcome);

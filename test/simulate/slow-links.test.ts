@@ -7,10 +7,10 @@ it.each([
   ['receives and sends slowly', { uplinkMbitPerS: 5, downlinkMbitPerS: 20 }, 1.15, 0.2],
   ['sends slowly', { uplinkMbitPerS: 10 }, 1.2, 0.9],
   ['sends slowly, behind a relay', { uplinkMbitPerS: 4, relay: { uplinkMbitPerS: 1_000 } }, 1.2, 0.1],
-])('an island that %s holds up nobody much, and what it trains is merged', (_, eighth, most, least) => {
+])('an island that %s barely delays the run, and its work is merged', (_, eighth, maxSlowdown, minMerged) => {
   const { timesWithStart, merged } = besideGood(eighth);
-  expect(timesWithStart).toBeLessThan(most);
-  expect(merged).toBeGreaterThan(least);
+  expect(timesWithStart).toBeLessThan(maxSlowdown);
+  expect(merged).toBeGreaterThan(minMerged);
 });
 
 const INT4 = { upCodec: 'int4', downCodec: 'int4' };
@@ -20,7 +20,7 @@ it.each([
   ['in a butterfly', { uplinkMbitPerS: 4 }, { topology: 'butterfly' }],
   ['in f32, behind a relay', { uplinkMbitPerS: 4, relay: { uplinkMbitPerS: 1_000 } }, FEDAVG],
   ['in f32, downwards', { downlinkMbitPerS: 20 }, FEDAVG],
-])('so it is with a thin link %s', (_, eighth, outer) => {
+])('a slow link barely delays the run %s', (_, eighth, outer) => {
   const { times, merged } = besideGood(eighth, { outer });
   expect(times).toBeLessThan(1.1);
   expect(merged).toBeGreaterThan(0.4);
@@ -31,18 +31,18 @@ it.each([
   ['decoupled', {}, { strategy: 'decoupled', ...INT4 }],
   ['for the link of its relay', { downlinkMbitPerS: 100, relay: { uplinkMbitPerS: 100, downlinkMbitPerS: 8 } }, {}],
   ['behind a relay', { relay: { uplinkMbitPerS: 1_000 } }, {}],
-])('an island that cannot keep up with the merges holds up nobody, and trains little: %s', (_, more, outer) => {
+])('an island that cannot keep up with the merges trains little and delays no others: %s', (_, more, outer) => {
   const { times, trained } = besideGood({ downlinkMbitPerS: 8, ...more }, { outer });
   expect(times).toBeLessThan(1.05);
   expect(trained).toBeLessThan(0.25);
 });
 
-it('a region with a thin uplink sends a smaller sum', () => {
-  // In the run's own codec it would be four times as long.
+it('a relay with a slow uplink compresses its sum', () => {
+  // With the run's default codec, it would take four times as long.
   expect(besideGood({ relay: { uplinkMbitPerS: 4, downlinkMbitPerS: 100 } }).times).toBeLessThan(2);
 });
 
-it('behind a host with a thin link alike islands have alike parts in a decoupled run', () => {
+it('identical islands contribute equally to a decoupled run when the host has a slow link', () => {
   const { islands } = simulated({
     run: { parameters: 135e6, steps: 400, tokensPerStep: 1_000, outer: { strategy: 'decoupled', ...INT4 } },
     host: { uplinkMbitPerS: 100, downlinkMbitPerS: 100 },
@@ -52,7 +52,7 @@ it('behind a host with a thin link alike islands have alike parts in a decoupled
   expect(Math.max(...tokens) / Math.min(...tokens)).toBeLessThan(1.1);
 });
 
-it('behind a host with a thin link nobody trains what the next merge would take the place of', () => {
+it('islands do not train steps that the next merge would overwrite when the host has a slow link', () => {
   const { islands } = simulated({
     run: { parameters: 135e6, steps: 400, tokensPerStep: 8_192, outer: { innerSteps: 40 } },
     host: { uplinkMbitPerS: 100, downlinkMbitPerS: 100 },

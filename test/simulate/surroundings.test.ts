@@ -23,8 +23,8 @@ const homeOf = (more: string) =>
   ).homes[0]!;
 const SYNTHETIC = 'grid: { zone: DE-LU, intensity: { kind: synthetic, zone: DE-LU, seed: 3 } }';
 
-describe('grid and sky of a simulated home', () => {
-  it('change by the hour, and are the same whoever asks, and in whatever order', () => {
+describe('the grid and weather of a simulated home', () => {
+  it('vary by the hour and do not depend on the order of queries', () => {
     const site = homeOf(
       'grid: { zone: DE-LU, intensity: { kind: synthetic, zone: DE-LU, seed: 3 }, tariff: { kind: synthetic, zone: DE-LU, currency: EUR } }\nweather: { kind: synthetic, climate: oceanic, seed: 9 }',
     );
@@ -46,7 +46,7 @@ describe('grid and sky of a simulated home', () => {
     expect([...forwards.values()].every((each) => each.every((value) => Number.isFinite(value)))).toBe(true);
   });
 
-  it('are foreseen as they come, and say that they are synthetic', () => {
+  it('have a perfect forecast and are labelled synthetic', () => {
     const around = surroundingsOf(homeOf(SYNTHETIC));
     const { intensityGPerKWh, pricePerKWh } = around.ahead!(START + 0.4 * HOUR);
     expect(pricePerKWh).toBeUndefined();
@@ -58,7 +58,7 @@ describe('grid and sky of a simulated home', () => {
     });
   });
 
-  it('may have prices by the time of the wall', () => {
+  it('support time-of-use prices in local time', () => {
     const around = surroundingsOf(
       homeOf(
         'grid: { tariff: { kind: time-of-use, perKWh: 0.4, currency: EUR, periods: [{ from: "00:00", to: "06:00", perKWh: 0.1 }] } }',
@@ -72,14 +72,14 @@ describe('grid and sky of a simulated home', () => {
     ['grid: { intensity: { kind: synthetic, zone: MARS } }', /there is no zone MARS\..*DE-LU/s],
     [
       'grid: { tariff: { kind: file, path: a.csv, unit: kWh, currency: EUR } }',
-      /tariff of kind file; a simulated home has its own/,
+      /tariff of kind file is not supported in a simulated home/,
     ],
-  ])('that a simulated day cannot have are refused: %s', (more, message) => {
+  ])('reject unsupported sources: %s', (more, message) => {
     expect(() => homeOf(more)).toThrow(message);
   });
 });
 
-it('books of any home under a changing grid: every source times its intensity of the moment, to the gram', () => {
+it('logged emissions equal the sum of each source times its current carbon intensity', () => {
   const property = fc.property(
     fc.integer({ min: 1, max: 1_000 }),
     fc.array(fc.integer({ min: 0, max: 400 }), { minLength: 60, maxLength: 60 }),
@@ -89,14 +89,14 @@ it('books of any home under a changing grid: every source times its intensity of
       const spans: HomeSpan[] = [];
       const home = new SimulatedHome(site, START, around, (span) => spans.push(span));
       const intervals: EnergyInterval[] = [];
-      const books = new IntervalRecorder(home.battery, storedAt(0, 0), (record) => intervals.push(record));
+      const recorder = new IntervalRecorder(home.battery, storedAt(0, 0), (record) => intervals.push(record));
       let expectedG = 0;
       let usedWh = 0;
       for (const [i, powerW] of draws.entries()) home.advance(START + (i + 1) * 17 * 60_000, powerW);
       for (const { fromMs, toMs, flows } of spans) {
         const average = around.averageAt(fromMs);
         const origin = { quality: 'modelled', method: 'test' } as const;
-        books.add(
+        recorder.add(
           fromMs,
           toMs,
           { actual: flows, shadow: flows, sources: sourcesOf(flows) },
@@ -105,11 +105,11 @@ it('books of any home under a changing grid: every source times its intensity of
         usedWh += flows.pvToComputeWh + flows.gridToComputeWh;
         expectedG += (flows.pvToComputeWh * 41 + flows.gridToComputeWh * average.gPerKWh) / 1000;
       }
-      books.flush();
+      recorder.flush();
       const report = reportOf(intervals);
       expect(report.totalWh).toBeCloseTo(usedWh, 6);
       expect(report.totalG).toBeCloseTo(expectedG, 6);
-      // A factor that changes ends a record.
+      // A change in intensity starts a new record.
       const factors = spans.map(({ fromMs }) => around.averageAt(fromMs).gPerKWh);
       expect(new Set(intervals.map(({ average }) => average.gPerKWh))).toEqual(new Set(factors));
     },

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { Timeline } from '../../src/simulate/world/timeline.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
-it('lets events happen by their time, and at once in the order in which they were planned', () => {
+it('runs events in time order, and simultaneous ones in scheduling order', () => {
   const random = seededRandom(3);
   const timeline = new Timeline();
   const happened: { readonly atMs: number; readonly planned: number }[] = [];

@@ -23,7 +23,7 @@ const HOME =
   '{ location: { latitudeDeg: 1, longitudeDeg: 1, timeZone: Europe/Berlin }, grid: { zone: FR, intensity: { kind: constant, gPerKWh: 50 } }, machine: { idleW: 50, trainW: 400 }, policy: { mode: always } }';
 
 describe('heliotrope simulate', () => {
-  it('lets solar homes train by day, on what their panels and batteries have, and is the same each time', async () => {
+  it('trains solar homes by day on solar and battery energy, deterministically', async () => {
     const [first, second] = [
       await run(['simulate', world('street'), '--json'], scratch()),
       await run(['simulate', world('street'), '--json'], scratch()),
@@ -36,13 +36,13 @@ describe('heliotrope simulate', () => {
     for (const { energy, computedMs } of islands) {
       const { pv, battery, grid } = energy!.computeWh as { pv: number; battery: number; grid: number };
       expect(grid).toBeLessThan(0.02 * (pv + battery));
-      // 450 W in steps, and the machine draws no less than its least.
+      // Steps draw at most 450 W.
       expect(pv + battery + grid).toBeLessThanOrEqual((450 * computedMs) / 3_600_000 + 1);
       expect(pv).toBeGreaterThan(100);
     }
   }, 120_000);
 
-  it('says what became of each group', async () => {
+  it('reports the outcome of each group', async () => {
     const { status, stdout, stderr } = await run(['simulate', world('data-centers')], scratch());
     expect(status, stderr).toBe(0);
     expect(stdout).toMatch(/^finished: 4 islands merged [\d,]+ tokens in /);
@@ -50,7 +50,7 @@ describe('heliotrope simulate', () => {
     expect(stdout).toMatch(/energy +[\d.]+ .Wh, [\d.]+ kgCO2e, assumed/);
   }, 120_000);
 
-  it('gives up where no home has enough sun', async () => {
+  it('gives up when no home has enough sun', async () => {
     const folder = scratch();
     const file = path.join(folder, 'dark.yaml');
     const street = readFileSync(world('street'), 'utf8').replace('peakW: 8000', 'peakW: 300');
@@ -66,7 +66,7 @@ describe('heliotrope simulate', () => {
     if (!('train' in read)) expect(describeWorld(read, file).islands.length).toBeGreaterThan(0);
   });
 
-  it('refuses what a real run refuses: it would go on for ever', () => {
+  it('rejects settings that a real run rejects, which would never finish', () => {
     const outer = '{ strategy: streaming, sampling: { sites: 3 } }';
     const source = `run: { parameters: 1e6, steps: 60, tokensPerStep: 100, outer: ${outer} }\nislands: [{ name: a, count: 6, tokensPerS: 50 }]`;
     const read = parseWorld(source, 'w.yaml');
@@ -78,12 +78,12 @@ describe('heliotrope simulate', () => {
   const base = 'run: { parameters: 1e6, steps: 10, tokensPerStep: 100 }\nislands:\n';
   it.each([
     [
-      'two of one name',
+      'duplicate island names',
       `${base}  - { name: a-1, tokensPerS: 1 }\n  - { name: a, count: 2, tokensPerS: 1 }`,
       /two islands are called a-1/,
     ],
     [
-      'more steps than anybody waits for',
+      'too many steps',
       `${base.replace('10', '1e7')}  - { name: a, count: 9, tokensPerS: 1 }`,
       /90 million steps; 20 million at most/,
     ],
@@ -93,84 +93,84 @@ describe('heliotrope simulate', () => {
       /w\.yaml:3:\d+: unknown key islands\.0\.upload/,
     ],
     [
-      'a home that asks a service',
+      'a home with a live data source',
       `${base}  - { name: a, tokensPerS: 1, home: { location: { latitudeDeg: 1, longitudeDeg: 1, timeZone: Europe/Berlin }, grid: { intensity: { kind: file, path: x.csv } }, machine: { idleW: 1, trainW: 2 } } }`,
       /HELIO|grid/,
     ],
     [
-      'a run and one to train',
+      'both run and train',
       `${base}  - { name: a, tokensPerS: 1 }\ntrain: run.yaml`,
-      /needs run or train, and not both/,
+      /exactly one of run and train must be set/,
     ],
-    ['an island that nobody says the speed of', `${base}  - { name: a }`, /a has no tokensPerS/],
-    ['clients and islands', `${base}  - { name: a, tokensPerS: 1 }\nclients: 5`, /has clients and islands/],
-    ['nothing', '', /nobody trains in it/],
+    ['an island without a throughput', `${base}  - { name: a }`, /a has no tokensPerS/],
+    ['clients and islands', `${base}  - { name: a, tokensPerS: 1 }\nclients: 5`, /both clients and islands are set/],
+    ['nothing', '', /no islands are defined/],
     [
-      'two groups of one name',
+      'duplicate group names',
       `${base}  - { name: a, tokensPerS: 1 }\n  - { name: a, tokensPerS: 1, count: 3 }`,
       /two groups are called a/,
     ],
     [
-      'a machine that fails before it is back',
+      'a downtime longer than the time between failures',
       `${base}  - { name: a, tokensPerS: 1, failsEveryH: 1, backAfterMin: 60 }`,
-      /a fails every 1 hours, and is gone for 60 minutes/,
+      /a fails every 1 hours, and is down for 60 minutes/,
     ],
     [
       'a machine that fails before its first step is over',
       `${base}  - { name: a, tokensPerS: 1, failsEveryH: 0.01, backAfterMin: 0 }`,
-      /a fails every 0\.01 hours, and needs 0\.028 to fetch/,
+      /a fails every 0\.01 hours, and needs 0\.028 hours to download/,
     ],
     [
-      'a model that takes months to fetch',
+      'a model that takes months to download',
       `${base.replace('1e6', '1e12')}  - { name: a, tokensPerS: 1, relay: { uplinkMbitPerS: 1 } }`,
-      /a needs 370 days to fetch the model/,
+      /a needs 370 days to download the model/,
     ],
     [
-      'islands that are to exchange, and reach nobody',
+      'a butterfly without reachable islands',
       `${base.replace('100 }', '100, outer: { topology: butterfly } }')}  - { name: a, tokensPerS: 1, count: 4, isReached: false }`,
-      /topology is butterfly, and others reach 0 of its islands/,
+      /topology is butterfly, but 0 islands are reachable/,
     ],
     [
-      'an island that is reached past its relay',
+      'a reachable island behind a relay',
       `${base.replace('100 }', '100, outer: { topology: butterfly } }')}  - { name: a, tokensPerS: 1, isReached: true, relay: { uplinkMbitPerS: 9 } }`,
-      /a is behind a relay, by which alone/,
+      /a has isReached: true, but islands behind a relay/,
     ],
-    ['clients that do not train', `${base.replace('islands:\n', '')}clients: 5`, /clients are for a world that trains/],
+    ['clients that do not train', `${base.replace('islands:\n', '')}clients: 5`, /clients requires train/],
     ['a step that takes months', `${base}  - { name: a, tokensPerS: 0.00001 }`, /one step of a takes 116 days/],
     [
-      'more islands a round than there are',
+      'sampling more islands than exist',
       `${base.replace('100 }', '100, outer: { sampling: { sites: 5 } } }')}  - { name: a, tokensPerS: 1, count: 4 }`,
-      /sampling\.sites is 5, of 4 islands/,
+      /sampling\.sites is 5, but there are only 4 islands/,
     ],
     [
-      'a quorum that is never there',
+      'a quorum above the number of islands',
       `${base.replace('100 }', '100, outer: { quorum: 5 } }')}  - { name: a, tokensPerS: 1, count: 4 }`,
-      /quorum is 5, of 4 islands/,
+      /quorum is 5, but there are only 4 islands/,
     ],
-    ['skies over no home', `${base}  - { name: a, tokensPerS: 1, skies: 3 }`, /a has skies, and no home under them/],
+    ['skies without a home', `${base}  - { name: a, tokensPerS: 1, skies: 3 }`, /a has skies but no home/],
     [
-      'homes that are looked at together, and all train',
+      'skies without sampling',
       `${base}  - { name: a, tokensPerS: 1, skies: 3, home: ${HOME} }`,
-      /all of its homes would train in each round/,
+      /a has skies, which requires sampling/,
     ],
     [
-      'two figures for the power of a home',
+      'a home together with powerW',
       `${base}  - { name: a, tokensPerS: 1, powerW: 3, home: ${HOME} }`,
       /a has a home and powerW/,
     ],
-    ['a home without a place', `${base}  - { name: a, tokensPerS: 1, home: {} }`, /islands\.0\.home\.location/],
+    ['a home without a location', `${base}  - { name: a, tokensPerS: 1, home: {} }`, /islands\.0\.home\.location/],
     ['no speed at all', `${base}  - { name: a, tokensPerS: 0 }`, /tokensPerS/],
     [
-      'a crowd of which each would be simulated',
+      'too many individually simulated islands',
       `${base}  - { name: a, tokensPerS: 1, count: 20000 }`,
-      /a has 20000 islands, each simulated on its own/,
+      /a has 20000 individually simulated islands/,
     ],
-    ['data to deal out where nothing is trained', `${base}  - { name: a, tokensPerS: 1 }\ndeal: iid`, /deal is for/],
-  ])('refuses %s', (_, source, message) => {
+    ['deal without train', `${base}  - { name: a, tokensPerS: 1 }\ndeal: iid`, /deal requires train/],
+  ])('rejects %s', (_, source, message) => {
     expect(() => parseWorld(source, 'w.yaml')).toThrow(message);
   });
 
-  it('refuses outer settings as a run does', async () => {
+  it('validates outer settings as a run does', async () => {
     const folder = scratch();
     const file = path.join(folder, 'w.yaml');
     writeFileSync(

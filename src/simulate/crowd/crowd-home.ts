@@ -7,27 +7,31 @@ import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts'
 import type { IslandHome } from '../world/living-home.ts';
 import type { HomeYear } from './home-year.ts';
 
-/** Below it, a battery holds what it would without training. */
+/** A battery within this margin of the no-training baseline counts as equal to it. */
 const SETTLED_WH = 1;
-/** A battery that would be fuller without training causes import after it: so long at most. */
+/** A battery drained by training causes later grid import, which is tracked for at most this long. */
 const AFTER_HOURS = 60 * 24;
 
-const NO_SUN = explainedStatus('away', 'no-sun', 'Its home has no energy to spare.');
-const HAD_ITS_TURN = explainedStatus('away', 'rests-between-starts', 'It has taken part; others have their turn.');
+const NO_SUN = explainedStatus('away', 'no-sun', 'The home has no surplus energy.');
+const NOT_SELECTED = explainedStatus(
+  'away',
+  'rests-between-starts',
+  'The home has taken part; other homes are selected next.',
+);
 
-/** One home of many. Its own hours are counted from when it is asked to train until its battery holds again what it would hold anyway. */
+/** One home of a crowd. It is simulated individually from its selection until its battery is back at the baseline. */
 export class CrowdHome implements IslandHome {
   readonly #year: HomeYear;
   readonly #startMs: number;
-  readonly #books: FleetTotals = emptyFleetTotals();
-  /** Of its own; undefined while it is as any other of its kind. */
+  readonly #ledger: FleetTotals = emptyFleetTotals();
+  /** This home's energy flows; undefined while they equal the baseline. */
   #flows: FlowsBuffer | undefined;
   #stored: StoredCarbon = { energyWh: 0, grams: 0 };
-  /** The hour that begins. */
+  /** The next hour to simulate. */
   #hour = 0;
   #computedMs = 0;
   #allowedW = 0;
-  /** Whether it is asked to train. */
+  /** Whether the home is selected to train. */
   isAsked = false;
 
   constructor(year: HomeYear, startMs: number) {
@@ -49,14 +53,14 @@ export class CrowdHome implements IslandHome {
     return this.#year.allowedAt(hour, this.#flows!.energyWh, this.#allowedW > 0);
   }
 
-  /** The time in steps is spread over the hours since the last look, at the power that was allowed then. */
+  /** Spreads compute time evenly over the hours since the last update, at the power allowed then. */
   #train(untilHour: number, busyMs: number): void {
     const hours = Math.max(1, untilHour - this.#hour);
     const computeW = (this.#allowedW * busyMs) / (hours * HOUR_MS);
     for (let i = 0; i < hours; i++) this.#pass(computeW);
   }
 
-  /** Without training: nothing is to be computed any more once its battery is as in all the others. */
+  /** Advances without training, and stops simulating once the battery is back at the baseline. */
   #passUntil(hour: number): void {
     while (this.#flows !== undefined && this.#hour < hour) {
       this.#pass(0);
@@ -72,12 +76,12 @@ export class CrowdHome implements IslandHome {
       this.#flows = emptyFlows(this.#stored.energyWh);
     }
     this.#year.pass(this.#hour, computeW, this.#flows);
-    this.#stored = this.#year.book(this.#books, this.#hour, this.#stored, this.#flows);
+    this.#stored = this.#year.book(this.#ledger, this.#hour, this.#stored, this.#flows);
     this.#hour++;
   }
 
   get rest(): ExplainedStatus | null {
-    if (!this.isAsked) return HAD_ITS_TURN;
+    if (!this.isAsked) return NOT_SELECTED;
     return this.#allowedW > 0 ? null : NO_SUN;
   }
 
@@ -85,10 +89,10 @@ export class CrowdHome implements IslandHome {
     return Math.min(1, this.#allowedW / this.#year.machineW);
   }
 
-  /** With what its battery lacks for some days after. */
+  /** Includes the later grid import that a drained battery causes. */
   get totals(): EnergyTotals {
     this.#passUntil(this.#hour + AFTER_HOURS);
-    const { pvWh, batteryWh, gridWh, attributionalG, extraImportWh, lostExportWh, counterfactualG } = this.#books;
+    const { pvWh, batteryWh, gridWh, attributionalG, extraImportWh, lostExportWh, counterfactualG } = this.#ledger;
     const wh = pvWh + batteryWh + gridWh;
     return {
       ...NO_TOTALS,
@@ -99,7 +103,7 @@ export class CrowdHome implements IslandHome {
         ...NO_TOTALS.counterfactual,
         extraImportWh,
         lostExportWh,
-        // What neither the grid gave nor lacks.
+        // Energy that neither increased import nor reduced export, and would have been curtailed.
         usedSpillWh: wh - extraImportWh - lostExportWh,
         averageG: counterfactualG,
       },

@@ -9,20 +9,20 @@ import type { Timeline } from '../world/timeline.ts';
 import { CrowdHome } from './crowd-home.ts';
 import { HomeYear } from './home-year.ts';
 
-/** Series of chance: who is asked next. */
-const CALLS = 23;
-/** So many are looked at for each that is wanted: at night there may be none. */
-const MOST_TRIES = 200;
+/** Random stream that selects the next home. */
+const SELECTION_STREAM = 23;
+/** Limit on draws per needed home: at night, none may be able to train. */
+const MAX_TRIES = 200;
 
 export type HomeIsland = SimulatedIsland & { readonly home: SimulatedSite };
 
 export interface CrowdParts {
   readonly islands: readonly HomeIsland[];
   readonly timeline: Timeline;
-  /** How many a round may need; so many are always ready, if the sun is there. */
+  /** Number of homes to keep ready for a round, if enough have power. */
   readonly wanted: number;
   readonly seed: number;
-  /** Makes an island of one of the homes. */
+  /** Creates the island of a home. */
   open(described: HomeIsland, home: CrowdHome, handsIn: () => void): IslandShell;
 }
 
@@ -33,8 +33,9 @@ interface Member {
 }
 
 /**
- * Very many homes, of which a run picks some for each round. The coordinator picks among those that are ready, and that would be all whose policy lets them train; as it
- * picks by chance, it is the same to it when some of them, drawn by chance, are ready and the others sleep. So only these are simulated one by one.
+ * A large population of homes, of which the run samples a few per round. The coordinator samples uniformly from the
+ * ready islands, so keeping only a random subset of the eligible homes awake gives the same distribution. Only that
+ * subset is simulated individually.
  */
 export class Crowd {
   readonly #parts: CrowdParts;
@@ -42,7 +43,7 @@ export class Crowd {
   readonly #years: readonly HomeYear[];
   readonly #members = new Map<number, Member>();
   readonly #awake = new Map<number, Member>();
-  #calls = 0;
+  #draws = 0;
 
   constructor(parts: CrowdParts) {
     this.#parts = parts;
@@ -56,23 +57,23 @@ export class Crowd {
     });
   }
 
-  /** Some join at once: should it be night, the run knows of them that they will be back. */
+  /** Some homes join immediately, so that even at night the coordinator knows that islands will return. */
   start(): void {
     this.#wakeMore(() => true);
-    this.#lookLater();
+    this.#pollHourly();
   }
 
-  #lookLater(): void {
+  #pollHourly(): void {
     const { timeline } = this.#parts;
     timeline.at(timeline.nowMs + HOUR_MS, () => {
       const hour = Math.floor(timeline.nowMs / HOUR_MS);
-      for (const [index, member] of this.#awake) this.#look(index, member);
+      for (const [index, member] of this.#awake) this.#poll(index, member);
       this.#wakeMore(({ allowedW }) => allowedW[hour % allowedW.length]! > 0);
-      this.#lookLater();
+      this.#pollHourly();
     });
   }
 
-  #look(index: number, { island, home, isDone }: Member): void {
+  #poll(index: number, { island, home, isDone }: Member): void {
     island.heedHome();
     const isIdle = !island.isTraining;
     if (!isDone && !(isIdle && home.rest !== null)) return;
@@ -85,8 +86,8 @@ export class Crowd {
     const { islands, wanted, seed } = this.#parts;
     let missing = wanted;
     for (const { island } of this.#awake.values()) if (!island.isTraining) missing--;
-    for (let tries = MOST_TRIES * missing; missing > 0 && tries > 0; tries--) {
-      const index = Math.floor(uniform(seed, CALLS, this.#calls++) * islands.length);
+    for (let tries = MAX_TRIES * missing; missing > 0 && tries > 0; tries--) {
+      const index = Math.floor(uniform(seed, SELECTION_STREAM, this.#draws++) * islands.length);
       if (this.#awake.has(index) || !mayTrain(this.#years[index]!)) continue;
       this.#wake(index);
       missing--;
@@ -107,7 +108,7 @@ export class Crowd {
     const home = new CrowdHome(this.#years[index]!, this.#startMs);
     const handsIn = (): void => {
       member.isDone = true;
-      this.#look(index, member);
+      this.#poll(index, member);
     };
     const island = this.#parts.open(this.#parts.islands[index]!, home, handsIn);
     const member: Member = { home, island, isDone: false };
@@ -115,16 +116,16 @@ export class Crowd {
     return member;
   }
 
-  /** Of each home: those that never had their turn have done nothing. */
+  /** One outcome per home; homes that were never selected get an empty one. */
   outcomes(outcomeOf: (island: IslandShell) => IslandOutcome): readonly IslandOutcome[] {
     return this.#parts.islands.map(({ name }, index) => {
       const member = this.#members.get(index);
-      return member === undefined ? nothingOf(name) : { ...outcomeOf(member.island), idle: undefined };
+      return member === undefined ? emptyOutcome(name) : { ...outcomeOf(member.island), idle: undefined };
     });
   }
 }
 
-/** Of a year of hours: a calendar is slow, and most homes have the same few. */
+/** Caches a year of local hours per time zone, because time zone conversion is slow. */
 function wallClocks(startMs: number): (timeZone: string) => Float64Array {
   const known = new Map<string, Float64Array>();
   return (timeZone) => {
@@ -136,7 +137,7 @@ function wallClocks(startMs: number): (timeZone: string) => Float64Array {
   };
 }
 
-const nothingOf = (name: string): IslandOutcome => ({
+const emptyOutcome = (name: string): IslandOutcome => ({
   name,
   steps: 0,
   beganMs: 0,

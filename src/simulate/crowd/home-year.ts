@@ -15,12 +15,12 @@ import { modelledPvW, plantOf } from '../../energy/site/solar.ts';
 import type { SimulatedSite } from '../homes-file.ts';
 import { surroundingsOf } from '../surroundings.ts';
 
-/** The charge that a battery begins with. */
+/** Initial state of charge. */
 const START_SHARE = 0.5;
 
 /**
- * A year of hours in a home in which nobody trains. It is the same for all homes of a kind under one sky: so a hundred thousand of them cost no more than their
- * kinds, but for those that train.
+ * The hourly baseline of a home over one year without training. Homes with the same configuration and weather share
+ * one, so idle homes cost nothing to simulate.
  */
 export class HomeYear implements HourlyHome {
   readonly home: HourlyHome['home'];
@@ -29,16 +29,16 @@ export class HomeYear implements HourlyHome {
   readonly leastW: number;
   readonly machineW: number;
   readonly zone: FleetZone;
-  /** What its policy would let the machine draw in each hour. */
+  /** Power that the policy allows the machine in each hour. */
   readonly allowedW = new Float64Array(YEAR_HOURS);
   readonly #site: SimulatedSite;
   readonly #startMs: number;
-  readonly #heldWh = new Float64Array(YEAR_HOURS);
-  readonly #heldG = new Float64Array(YEAR_HOURS);
+  readonly #storedWh = new Float64Array(YEAR_HOURS);
+  readonly #storedG = new Float64Array(YEAR_HOURS);
   readonly #step = emptyStep();
   readonly #idle = emptyFlows();
 
-  /** @param wallClock what a clock on the wall shows in the middle of each hour, 0 to 24 */
+  /** @param wallClock local time (0 to 24) at the middle of each hour */
   constructor(site: SimulatedSite, startMs: number, wallClock: (timeZone: string) => Float64Array) {
     this.#site = site;
     this.#startMs = startMs;
@@ -60,17 +60,17 @@ export class HomeYear implements HourlyHome {
     };
     this.#step.computeMayUse = { pv: true, battery: policy.mode === 'sun-and-battery', grid: true };
     this.#step.pvOrder = policy.batteryFirst && policy.mode === 'sun' ? 'battery-first' : 'compute-first';
-    this.#rest();
+    this.#simulateBaseline();
   }
 
-  #rest(): void {
+  #simulateBaseline(): void {
     const flows = emptyFlows(START_SHARE * this.home.battery.capacityWh);
     const books = emptyFleetTotals();
     let stored = initialStoredCarbon(this, flows.energyWh);
     let isOn = false;
     for (let hour = 0; hour < YEAR_HOURS; hour++) {
-      this.#heldWh[hour] = flows.energyWh;
-      this.#heldG[hour] = stored.grams;
+      this.#storedWh[hour] = flows.energyWh;
+      this.#storedG[hour] = stored.grams;
       this.allowedW[hour] = this.allowedAt(hour, flows.energyWh, isOn);
       isOn = this.allowedW[hour]! > 0;
       this.pass(hour, 0, flows);
@@ -78,12 +78,15 @@ export class HomeYear implements HourlyHome {
     }
   }
 
-  /** What the battery holds at the beginning of an hour, where nobody has trained. */
+  /** Baseline battery contents at the start of an hour. */
   restingAt(hour: number): StoredCarbon {
-    return { energyWh: this.#heldWh[hour % YEAR_HOURS]!, grams: this.#heldG[hour % YEAR_HOURS]! };
+    return { energyWh: this.#storedWh[hour % YEAR_HOURS]!, grams: this.#storedG[hour % YEAR_HOURS]! };
   }
 
-  /** The same policy, of a home whose battery holds something else. @param isOn whether it let the machine train the hour before: then it goes on with less in the battery */
+  /**
+   * Power that the policy allows at a different battery level. @param isOn whether the machine trained in the previous
+   * hour, in which case the lower stop threshold applies
+   */
   allowedAt(hour: number, heldWh: number, isOn: boolean): number {
     const ofYear = hour % YEAR_HOURS;
     const now: Hour = { hour, ofYear, fleet: { startMs: this.#startMs } };
@@ -96,7 +99,7 @@ export class HomeYear implements HourlyHome {
     });
   }
 
-  /** Lets an hour pass in one of the homes. @param flows what its battery holds, and then where everything went */
+  /** Simulates one hour of one home. @param flows in: the battery's energy; out: the hour's energy flows */
   pass(hour: number, computeW: number, flows: FlowsBuffer): void {
     const step = this.#step;
     step.pvW = this.pvW[hour % YEAR_HOURS]!;
@@ -105,7 +108,7 @@ export class HomeYear implements HourlyHome {
     balanceInto(this.home, step, flows);
   }
 
-  /** Books that hour beside the same in a home in which nobody trains. @returns what the battery holds */
+  /** Adds the hour to the ledger, with the baseline as counterfactual. @returns the battery's contents */
   book(books: FleetTotals, hour: number, stored: StoredCarbon, flows: FlowsBuffer): StoredCarbon {
     this.#idle.energyWh = this.restingAt(hour).energyWh;
     this.pass(hour, 0, this.#idle);

@@ -9,29 +9,29 @@ import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { SharedTrainer } from './shared-trainer.ts';
 
-/** What a client trains on, and what the run holds out; both are there at once. */
+/** A client's training batches and the run's validation batches, both in memory. */
 export interface ClientData {
   readonly batches: BatchSource;
   readonly heldOut: BatchList;
 }
 
-/** What is the same for all learners of a run. */
+/** Resources shared by all learners of a run. */
 export interface Lessons {
   readonly job: Job;
   readonly fragments: readonly Fragment[];
   readonly trainer: SharedTrainer;
-  /** What measures the model; it may be the same. */
+  /** The trainer used for evaluation; may be the same as `trainer`. */
   readonly examiner: SharedTrainer;
-  /** Of an island that has trained nothing yet. */
+  /** Initial local state of an island. */
   readonly fresh: SimulatedIslandState;
-  /** Of an island's own order, by its name. */
+  /** Seed of each island's data order, by island name. */
   readonly seeds: ReadonlyMap<string, number>;
-  /** @param shard as the coordinator has dealt it out @param seed of the order */
+  /** @param shard assigned by the coordinator @param seed of the data order */
   dataOf(shard: number, seed: number): ClientData;
 }
 
-/** What an island did that nobody has computed yet. */
-type Deed =
+/** An operation that is recorded but not yet computed. */
+type Operation =
   | { readonly kind: 'steps'; readonly count: number }
   | {
       readonly kind: 'take';
@@ -41,101 +41,104 @@ type Deed =
       readonly place: number;
     };
 
-type Take = Deed & { readonly kind: 'take' };
+type Take = Operation & { readonly kind: 'take' };
 
-interface Stay {
+interface Snapshot {
   readonly own: SimulatedIslandState;
-  /** The global parameters that it took last: what it measures, and what FedProx pulls it to. */
+  /** The global parameters that the island last applied: used for evaluation and as the FedProx anchor. */
   readonly taken: readonly Float32Array[];
 }
 
 /**
- * The numbers of a simulated island: what a session (`island/runtime.ts`) does for a real one. Its machine decides when it steps, takes and hands in; that is noted here, and
- * computed when somebody wants to know where it led. What nobody asks for is never computed.
+ * The tensors of a simulated island; the counterpart of `island/runtime.ts`. Training is lazy: steps and merges are
+ * recorded, then replayed on the shared trainer when an update is needed. Steps that reach no update are never
+ * computed.
  */
 export class Learner {
-  readonly #lessons: Lessons;
+  readonly #context: Lessons;
   readonly #seed: number;
   #data: ClientData | undefined;
-  /** Global parameters of each fragment, as its machine has them in its own `newest`. All who have a version share its numbers. */
+  /**
+   * Latest global parameters by fragment, matching `newest` of the state machine. Islands share one array per version.
+   */
   readonly newest: Float32Array[] = [];
   readonly #taken: Float32Array[] = [];
   readonly #received: Float32Array[] = [];
-  readonly #handedIn: Promise<Float32Array>[] = [];
-  #deeds: Deed[] = [];
-  /** Where it was before them. */
-  #state: Stay | Promise<Stay>;
+  readonly #uploaded: Promise<Float32Array>[] = [];
+  #pending: Operation[] = [];
+  /** The state before the pending operations. */
+  #state: Snapshot | Promise<Snapshot>;
   #exchange: Promise<FragmentExchange> | undefined;
 
   constructor(lessons: Lessons, name: string) {
-    this.#lessons = lessons;
+    this.#context = lessons;
     this.#seed = lessons.seeds.get(name)!;
     this.#state = { own: lessons.fresh, taken: [] };
   }
 
-  /** It is told which part of the data it trains on. */
+  /** Assigns the island's data shard. */
   assign(shard: number): void {
-    this.#data = this.#lessons.dataOf(shard, this.#seed);
+    this.#data = this.#context.dataOf(shard, this.#seed);
   }
 
-  /** It takes a step. @returns tokens, or examples, that count in it */
+  /** Records one inner step. @returns the number of scored tokens or examples */
   step(place: number): number {
-    const last = this.#deeds.at(-1);
-    if (last?.kind === 'steps') this.#deeds[this.#deeds.length - 1] = { kind: 'steps', count: last.count + 1 };
-    else this.#deeds.push({ kind: 'steps', count: 1 });
-    const { data, batch, inner } = this.#lessons.job;
-    // Only of text do prompts and padding not count.
+    const last = this.#pending.at(-1);
+    if (last?.kind === 'steps') this.#pending[this.#pending.length - 1] = { kind: 'steps', count: last.count + 1 };
+    else this.#pending.push({ kind: 'steps', count: 1 });
+    const { data, batch, inner } = this.#context.job;
+    // Only text has unscored tokens (prompts and padding).
     if (!('paths' in data)) return batch;
     let tokens = 0;
     for (let i = 0; i < inner.microBatches; i++) tokens += this.#data!.batches(place * inner.microBatches + i).count;
     return tokens;
   }
 
-  /** @param place of its machine */
+  /** @param place the state machine's position in the learning rate schedule */
   perform(effect: IslandEffect, place: number): void {
     switch (effect.kind) {
       case 'prepare':
         this.#exchange = this.#isExact ? undefined : Promise.resolve(this.#newExchange());
-        for (const { index } of this.#lessons.fragments) this.#take(index, { kind: 'share', share: 0 }, place);
+        for (const { index } of this.#context.fragments) this.#take(index, { kind: 'share', share: 0 }, place);
         return;
       case 'take':
         return this.#take(effect.fragment, effect.keep, effect.place);
       case 'read':
-        this.#handedIn[effect.fragment] = this.#copy(effect.fragment);
+        this.#uploaded[effect.fragment] = this.#copy(effect.fragment);
         return;
       case 'rebase':
-        return this.#exchanging((exchange) => exchange.rebase(effect.fragment, effect.version));
+        return this.#updateExchange((exchange) => exchange.rebase(effect.fragment, effect.version));
       case 'show':
         return this.#show(effect.content, this.newest[effect.content.fragment]!);
       case 'reset': {
         const { fragment, round } = effect.content;
         const parameters = this.newest[fragment]!;
-        return this.#exchanging((exchange) => exchange.reset(fragment, parameters, round));
+        return this.#updateExchange((exchange) => exchange.reset(fragment, parameters, round));
       }
       default:
         return;
     }
   }
 
-  /** Has unpacked a merged fragment. @param isNews whether it has none that is newer */
+  /** Receives a decoded merged fragment. @param isNews whether it is the latest version that the island has */
   open(content: Merged, parameters: Float32Array, isNews: boolean): void {
     this.#show(content, parameters);
     if (isNews) this.newest[content.fragment] = parameters;
   }
 
   #show({ fragment, version, round }: Pick<Merged, 'fragment' | 'version' | 'round'>, parameters: Float32Array): void {
-    this.#exchanging((exchange) => exchange.show(fragment, version, parameters, round));
+    this.#updateExchange((exchange) => exchange.show(fragment, version, parameters, round));
   }
 
-  /** Computes where it is with a fragment, and packs that as a real island does. */
+  /** Computes the local parameters of a fragment and encodes the update as a real island does. */
   async handIn({
     content,
     stepsSinceRead,
     thrifty,
   }: IslandEffect & { readonly kind: 'contribute' }): Promise<EncodedFragment> {
     const { fragment, round } = content;
-    const own = stepsSinceRead === null ? this.#copy(fragment) : this.#handedIn[fragment]!;
-    if (this.#lessons.job.outer.carryOver) this.#handedIn[fragment] = own;
+    const own = stepsSinceRead === null ? this.#copy(fragment) : this.#uploaded[fragment]!;
+    if (this.#context.job.outer.carryOver) this.#uploaded[fragment] = own;
     if (this.#isExact) return this.#newExchange().contribute(fragment, await own, round);
     const packed = Promise.all([this.#exchange!, own]).then(
       ([exchange, numbers]) => [exchange, exchange.contribute(fragment, numbers.slice(), round, thrifty)] as const,
@@ -146,52 +149,55 @@ export class Learner {
 
   #take(fragment: number, keep: Keep, place: number): void {
     const parameters = this.newest[fragment]!;
-    const trainsOn = onlyMeasures(keep);
-    const last = this.#deeds.at(-1);
-    // From here on nothing matters of what was before.
-    if (this.#isForgetful && !trainsOn) this.#deeds = [];
-    // Whoever is asked for measurements alone would keep every version.
-    else if (trainsOn && last?.kind === 'take' && last.fragment === fragment && onlyMeasures(last.kept))
-      this.#deeds.pop();
-    this.#deeds.push({ kind: 'take', fragment, parameters, kept: this.#kept(fragment, keep), place });
+    const trainsOn = isEvaluationOnly(keep);
+    const last = this.#pending.at(-1);
+    // This overwrites all local state, so earlier operations can be dropped.
+    if (this.#isStateless && !trainsOn) this.#pending = [];
+    // Otherwise an island that only evaluates would retain every version.
+    else if (trainsOn && last?.kind === 'take' && last.fragment === fragment && isEvaluationOnly(last.kept))
+      this.#pending.pop();
+    this.#pending.push({ kind: 'take', fragment, parameters, kept: this.#kept(fragment, keep), place });
     this.#taken[fragment] = parameters;
-    if (this.#lessons.job.outer.carryOver && !trainsOn) this.#received[fragment] = parameters;
+    if (this.#context.job.outer.carryOver && !trainsOn) this.#received[fragment] = parameters;
   }
 
   #kept(fragment: number, keep: Keep): Take['kept'] {
     if (keep.kind === 'share') return keep;
     return keep.from === 'receipt'
       ? { kind: 'moved', from: this.#received[fragment]! }
-      : { kind: 'moved', from: this.#handedIn[fragment]! };
+      : { kind: 'moved', from: this.#uploaded[fragment]! };
   }
 
   #copy(fragment: number): Promise<Float32Array> {
-    const { trainer } = this.#lessons;
-    const [deeds, before, data, taken] = [[...this.#deeds], this.#state, this.#data!, [...this.#taken]];
+    const { trainer } = this.#context;
+    const [operations, before, data, taken] = [[...this.#pending], this.#state, this.#data!, [...this.#taken]];
     const done = trainer.inTurn(async (own) => {
       await resume(own, this.#seed, data, await before);
-      for (const deed of deeds) await repeat(own, deed);
+      for (const operation of operations) await replay(own, operation);
       const numbers = await own.snapshot(fragment);
-      return { numbers, state: this.#isForgetful ? undefined : { own: await own.leave(), taken } };
+      return { numbers, state: this.#isStateless ? undefined : { own: await own.leave(), taken } };
     });
-    if (!this.#isForgetful) {
-      this.#deeds = [];
+    if (!this.#isStateless) {
+      this.#pending = [];
       this.#state = done.then(({ state }) => state!);
       this.#state.catch(() => {});
     }
     return done.then(({ numbers }) => numbers);
   }
 
-  /** In full precision the parameters themselves are sent, and nothing is kept for the next time; unless its link may be too thin for that. */
+  /** Whether uploads are stateless: f32 parameters, with no error feedback and no fallback codec for slow links. */
   get #isExact(): boolean {
-    const { job, fragments } = this.#lessons;
+    const { job, fragments } = this.#context;
     const { upCodec, maxStaleness } = job.outer;
     return upCodec === 'f32' && maxStaleness === 0 && upCodecsOf(job.outer, fragments).length === 0;
   }
 
-  /** Whether a client that takes global parameters keeps nothing of its own: then ten thousand need no more memory than one. */
-  get #isForgetful(): boolean {
-    const { inner, outer } = this.#lessons.job;
+  /**
+   * Whether applying global parameters overwrites all local state. If so, memory does not grow with the number of
+   * clients.
+   */
+  get #isStateless(): boolean {
+    const { inner, outer } = this.#context.job;
     return (
       outer.strategy !== 'scaffold' &&
       inner.optimizer === 'sgd' &&
@@ -204,12 +210,12 @@ export class Learner {
   }
 
   #newExchange(): FragmentExchange {
-    const { fragments, job } = this.#lessons;
+    const { fragments, job } = this.#context;
     return new FragmentExchange(fragments, job.outer, this.newest);
   }
 
-  /** In the order of its decisions, as packing waits for numbers. */
-  #exchanging(change: (exchange: FragmentExchange) => void): void {
+  /** Queues a change of the codec state behind pending asynchronous encodings. */
+  #updateExchange(change: (exchange: FragmentExchange) => void): void {
     this.#exchange = this.#exchange?.then((exchange) => {
       change(exchange);
       return exchange;
@@ -217,20 +223,20 @@ export class Learner {
   }
 }
 
-/** Whether global parameters change nothing of the island's own. */
-const onlyMeasures = (kept: Keep | Take['kept']): boolean => kept.kind === 'share' && kept.share === 1;
+/** Whether the global parameters are only for evaluation and leave the local ones unchanged. */
+const isEvaluationOnly = (kept: Keep | Take['kept']): boolean => kept.kind === 'share' && kept.share === 1;
 
-async function resume(trainer: LocalTrainer, seed: number, data: ClientData, before: Stay): Promise<void> {
+async function resume(trainer: LocalTrainer, seed: number, data: ClientData, before: Snapshot): Promise<void> {
   await trainer.become(seed, data, before.own);
   for (const [fragment, parameters] of before.taken.entries())
     await trainer.take(fragment, parameters, { kind: 'share', share: 1 }, before.own.trainer.step);
 }
 
-async function repeat(trainer: LocalTrainer, deed: Deed): Promise<void> {
-  if (deed.kind === 'take') {
-    const { fragment, parameters, kept, place } = deed;
+async function replay(trainer: LocalTrainer, operation: Operation): Promise<void> {
+  if (operation.kind === 'take') {
+    const { fragment, parameters, kept, place } = operation;
     const own: KeptProgress = kept.kind === 'share' ? kept : { kind: 'moved', from: await kept.from };
     return trainer.take(fragment, parameters, own, place);
   }
-  for (let done = 0; done < deed.count; ) if ((await trainer.step()) !== null) done++;
+  for (let done = 0; done < operation.count; ) if ((await trainer.step()) !== null) done++;
 }

@@ -5,19 +5,25 @@ import type { Evaluation } from '../../ml/training/trainer.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { Learner, type Lessons } from './learner.ts';
 
-/** What a world learns: the global parameters, merged by the coordinator's own code, and a {@link Learner} for each island. */
+/**
+ * The global model of a simulation that trains. It merges with the real aggregation code and creates one {@link
+ * Learner} per island.
+ */
 export class Learning {
   readonly lessons: Lessons;
   readonly #aggregation: Aggregation;
-  /** Of each fragment: one array a version, which is never changed. */
+  /** Latest parameters by fragment. Each version is a new, immutable array. */
   readonly #newest: Float32Array[];
-  /** Of the model that was measured last. */
-  #measured: { readonly model: readonly Float32Array[]; readonly parts: Map<string, Promise<Evaluation>> } = {
+  /** Cached results for the most recently evaluated model. */
+  #evaluated: { readonly model: readonly Float32Array[]; readonly parts: Map<string, Promise<Evaluation>> } = {
     model: [],
     parts: new Map(),
   };
 
-  /** @param initial parameters that the run begins with @param newBuffer where contributions wait for their merge */
+  /**
+   * @param initial the initial parameters
+   * @param newBuffer creates the buffers that hold updates until their merge
+   */
   constructor(lessons: Lessons, initial: ParameterArrays, newBuffer?: () => PayloadBuffer) {
     this.lessons = lessons;
     const { fragments, job } = lessons;
@@ -29,14 +35,14 @@ export class Learning {
     return new Learner(this.lessons, name);
   }
 
-  /** The global parameters of a fragment as they are now: what islands that are sent it will have, to the bit. */
+  /** A fragment's current global parameters, bit-identical to what islands decode. */
   newest(fragment: number): Float32Array {
     return this.#newest[fragment]!;
   }
 
-  /** Keeps what an island handed in until the merge, unless it is longer than it may be. */
-  keep(fragment: number, island: string, encoded: EncodedFragment, mostLength: number): UpdateNorm {
-    return this.#aggregation.contribute(fragment, island, encoded, mostLength);
+  /** Stores an update for the next merge, unless its norm exceeds the limit. */
+  keep(fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): UpdateNorm {
+    return this.#aggregation.contribute(fragment, island, encoded, maxNorm);
   }
 
   merge({ fragment, weights, waiting }: Effect & { readonly kind: 'merge' }): void {
@@ -44,25 +50,25 @@ export class Learning {
     this.#newest[fragment] = this.#aggregation.array('parameters', fragment).slice();
   }
 
-  /** The mean of all that was merged is the newest. */
+  /** Replaces the global parameters with their tail average. */
   settle(): void {
     this.#aggregation.settle();
     for (const fragment of this.#newest.keys())
       this.#newest[fragment] = this.#aggregation.array('parameters', fragment).slice();
   }
 
-  /** Measures a model on a part of what is held out; whoever has the same gets the same answer. */
+  /** Evaluates a model on one part of the validation data. Islands with the same model share the result. */
   measure(model: readonly Float32Array[], part: number, of: number): Promise<Evaluation> {
-    if (model.some((parameters, fragment) => parameters !== this.#measured.model[fragment]))
-      this.#measured = { model: [...model], parts: new Map() };
-    const { parts } = this.#measured;
+    if (model.some((parameters, fragment) => parameters !== this.#evaluated.model[fragment]))
+      this.#evaluated = { model: [...model], parts: new Map() };
+    const { parts } = this.#evaluated;
     const key = `${part} of ${of}`;
-    const known = parts.get(key) ?? this.#measure([...model], part, of);
+    const known = parts.get(key) ?? this.#evaluate([...model], part, of);
     parts.set(key, known);
     return known;
   }
 
-  #measure(model: readonly Float32Array[], part: number, of: number): Promise<Evaluation> {
+  #evaluate(model: readonly Float32Array[], part: number, of: number): Promise<Evaluation> {
     return this.lessons.examiner.inTurn(async (trainer) => {
       for (const [fragment, parameters] of model.entries())
         await trainer.take(fragment, parameters, { kind: 'share', share: 1 }, 0);

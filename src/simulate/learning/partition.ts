@@ -2,14 +2,13 @@ import { HelioError } from '../../util/errors.ts';
 import { type Random, seededRandom, shuffled } from '../../util/random.ts';
 
 /**
- * How examples are dealt out to clients:
- *
- * - iid: at random, as many to each.
- * - shards: sorted by label, cut into so many pieces a client, and these dealt at random: with two, most clients know two labels (McMahan et al., arXiv 1602.05629,
- *   section 3).
- * - dirichlet: as many to each, in a mixture of labels of its own, drawn from Dir(α): the smaller α, the fewer labels (Hsu et al., arXiv 1909.06335, section 3; α counts
- *   for each label, as in Li et al., arXiv 2102.02079).
- * - by: whoever has the same in a column stays together, as the patients of a hospital.
+ * How examples are partitioned among clients:
+ * - iid: equal random parts.
+ * - shards: sorted by label, cut into `each` shards per client and assigned at random. With 2, most clients see two
+ * labels (McMahan et al., arXiv 1602.05629, section 3).
+ * - dirichlet: equal parts with label proportions drawn from Dir(α); a smaller α gives fewer labels (Hsu et al., arXiv
+ * 1909.06335, section 3; α is per label, as in Li et al., arXiv 2102.02079).
+ * - by: rows with the same value in a column stay together, such as the patients of one hospital.
  */
 export type Dealing =
   | { readonly kind: 'iid' }
@@ -18,10 +17,10 @@ export type Dealing =
   | { readonly kind: 'by'; readonly column: string };
 
 /**
- * @param rows numbers of the examples that are dealt out
- * @param groupOf label of an example, or its value in the column: a small whole number
- * @returns rows of each client
- * @throws HelioError HELIO-1011 where there are too few examples, or groups, for so many clients
+ * @param rows indexes of the examples
+ * @param groupOf an example's label or column value, as a small integer
+ * @returns the rows of each client
+ * @throws HelioError HELIO-1011 if there are too few examples or groups for the clients
  */
 export function deal(
   dealing: Dealing,
@@ -31,15 +30,18 @@ export function deal(
   seed: number,
 ): readonly Uint32Array[] {
   if (rows.length < clients)
-    throw tooFew(`${clients} clients share ${rows.length} examples`, 'Give fewer clients, or more data.');
-  const random = seededRandom(seed, DEALING);
+    throw tooFew(`${clients} clients share ${rows.length} examples`, 'Use fewer clients or more data.');
+  const random = seededRandom(seed, PARTITION_STREAM);
   switch (dealing.kind) {
     case 'iid':
       return cut(mixed(rows, random), clients);
     case 'shards': {
       const pieces = clients * dealing.each;
       if (rows.length < pieces)
-        throw tooFew(`${clients} clients get ${dealing.each} shards each of ${rows.length} examples`, 'Give fewer.');
+        throw tooFew(
+          `${clients} clients get ${dealing.each} shards each of ${rows.length} examples`,
+          'Use fewer clients or shards.',
+        );
       const sorted = mixed(rows, random).sort((a, b) => groupOf(a) - groupOf(b) || a - b);
       const shards = cut(sorted, pieces);
       const order = shuffled(pieces, random);
@@ -48,14 +50,14 @@ export function deal(
       );
     }
     case 'dirichlet':
-      return mixtures(dealing.alpha, byGroup(mixed(rows, random), groupOf), cut(rows, clients), random);
+      return byDirichlet(dealing.alpha, byGroup(mixed(rows, random), groupOf), cut(rows, clients), random);
     case 'by':
-      return together(dealing.column, byGroup(rows, groupOf), clients);
+      return byColumn(dealing.column, byGroup(rows, groupOf), clients);
   }
 }
 
-/** Series of chance. */
-const DEALING = 71;
+/** Random stream for partitioning. */
+const PARTITION_STREAM = 71;
 
 const mixed = (rows: Uint32Array, random: Random): Uint32Array =>
   shuffled(rows.length, random).map((place) => rows[place]!);
@@ -77,8 +79,8 @@ function byGroup(rows: Uint32Array, groupOf: (row: number) => number): readonly 
   return groups.filter((group) => group !== undefined);
 }
 
-/** @param sizes rows of each client, of which only the number counts */
-function mixtures(
+/** @param sizes one array per client; only the lengths are used */
+function byDirichlet(
   alpha: number,
   groups: readonly (readonly number[])[],
   sizes: readonly Uint32Array[],
@@ -92,7 +94,7 @@ function mixtures(
   });
 }
 
-/** A group that has something left: by the client's own shares, or where those are used up by how much there is. */
+/** Draws a non-empty group by the client's proportions or, once its groups are exhausted, by remaining size. */
 function draw(shares: readonly number[], left: readonly (readonly number[])[], random: Random): number {
   const own = shares.map((share, group) => (left[group]!.length > 0 ? share : 0));
   const weights = own.some((weight) => weight > 0) ? own : left.map(({ length }) => length);
@@ -104,7 +106,10 @@ function draw(shares: readonly number[], left: readonly (readonly number[])[], r
   return found === -1 ? weights.findLastIndex((weight) => weight > 0) : found;
 }
 
-/** Marsaglia and Tsang 2000, with their boost for shapes below 1. Shares of a Dirichlet distribution are such numbers over their sum. */
+/**
+ * Samples a gamma distribution (Marsaglia and Tsang 2000, with the boost for shapes below 1). Normalized samples are
+ * Dirichlet distributed.
+ */
 export function gamma(shape: number, random: Random): number {
   if (shape < 1) return gamma(shape + 1, random) * (1 - random.uniform()) ** (1 / shape);
   const d = shape - 1 / 3;
@@ -116,8 +121,8 @@ export function gamma(shape: number, random: Random): number {
   }
 }
 
-/** The largest group first, each to the client that has least. */
-function together(column: string, groups: readonly (readonly number[])[], clients: number): readonly Uint32Array[] {
+/** Assigns groups, largest first, each to the client with the fewest rows. */
+function byColumn(column: string, groups: readonly (readonly number[])[], clients: number): readonly Uint32Array[] {
   if (groups.length < clients)
     throw tooFew(
       `${clients} clients share the rows by ${column}, which has ${groups.length} different values`,
@@ -125,11 +130,11 @@ function together(column: string, groups: readonly (readonly number[])[], client
     );
   const dealt = Array.from({ length: clients }, (): number[] => []);
   for (const group of groups.toSorted((a, b) => b.length - a.length)) {
-    const least = dealt.reduce((a, b) => (b.length < a.length ? b : a));
-    for (const row of group) least.push(row);
+    const smallest = dealt.reduce((a, b) => (b.length < a.length ? b : a));
+    for (const row of group) smallest.push(row);
   }
   return dealt.map((rows) => Uint32Array.from(rows));
 }
 
 const tooFew = (what: string, remedy: string): HelioError =>
-  new HelioError('HELIO-1011', `Data cannot be dealt out: ${what}.`, remedy);
+  new HelioError('HELIO-1011', `Cannot partition the data: ${what}.`, remedy);

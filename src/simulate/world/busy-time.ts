@@ -1,4 +1,4 @@
-/** For how long something was on its way: what travels at the same time counts once. */
+/** Total time with at least one transfer in flight; overlapping transfers count once. */
 export class BusyTime {
   #beforeMs = 0;
   #sinceMs = 0;
@@ -17,7 +17,6 @@ export class BusyTime {
     this.#open = 0;
   }
 
-  /** Until now. */
   at(nowMs: number): number {
     return this.#beforeMs + (this.#open === 0 ? 0 : nowMs - this.#sinceMs);
   }

@@ -18,46 +18,46 @@ export interface Traffic {
   readonly receivedBytes: number;
 }
 
-/** Between a coordinator and one of those that dial it: whatever travels takes its time, and is counted. */
+/** A connection from an island or relay to the coordinator. Simulates transfer times and counts bytes. */
 export class Connection {
   readonly #timeline: Timeline;
   readonly #own: Link;
   readonly #roundTripMs: number;
   readonly #packetLoss: number;
-  /** How often it broke. */
+  /** Number of disconnections. */
   #breaks = 0;
-  /** With the coordinator. */
+  /** Streams to and from the coordinator. */
   readonly #up: Stream;
   readonly #down: Stream;
   #reception = new Reception();
-  /** In either direction, whoever is at the other end. */
+  /** Covers both directions and all peers. */
   readonly #busy = new BusyTime();
-  /** With other islands: what is over, and how each that is on its way is ended. */
+  /** Peer traffic: finished bytes, and a function that ends each active transfer. */
   readonly #direct = { sentBytes: 0, receivedBytes: 0 };
   readonly #directEnds = new Set<() => void>();
 
-  /** @param own link of who dialled @param host link of the coordinator, which sends up what others get down */
+  /** @param own the client's link @param host the coordinator's link, whose uplink feeds the client's downlink */
   constructor(timeline: Timeline, own: Link, host: Link, { roundTripMs, packetLoss = 0 }: Path) {
-    const mostBitsPerS = lossyBitsPerS(roundTripMs, packetLoss);
+    const maxBitsPerS = lossyBitsPerS(roundTripMs, packetLoss);
     this.#timeline = timeline;
     this.#own = own;
-    this.#up = new Stream(timeline, [own.up, host.down], mostBitsPerS);
-    this.#down = new Stream(timeline, [host.up, own.down], mostBitsPerS);
+    this.#up = new Stream(timeline, [own.up, host.down], maxBitsPerS);
+    this.#down = new Stream(timeline, [host.up, own.down], maxBitsPerS);
     this.#roundTripMs = roundTripMs;
     this.#packetLoss = packetLoss;
   }
 
-  /** Of what the coordinator sends. */
+  /** Download measurements for what the coordinator sends. */
   hops(): readonly Hop[] {
     return [this.#reception.at(this.#timeline.nowMs)];
   }
 
-  /** As it is measured at the other end; null while no transfer has told. */
+  /** Upload bandwidth as the receiver measures it; null before the first measurement. */
   get upBitsPerS(): number | null {
     return this.#up.bitsPerS;
   }
 
-  /** From the coordinator. */
+  /** Sends from the coordinator. */
   sendDown(bytes: number, arrive: () => void): void {
     this.#reception.sent(bytes, this.#timeline.nowMs);
     this.#send(this.#down, bytes, () => {
@@ -66,27 +66,26 @@ export class Connection {
     });
   }
 
-  /** To the coordinator. @param ready of what is still being computed */
+  /** Sends to the coordinator. @param ready delays delivery, in real time only, until the payload is computed */
   sendUp(bytes: number, arrive: () => void, ready?: Promise<unknown>): Passage {
     return this.#send(this.#up, bytes, arrive, ready);
   }
 
   /**
-   * From one island to another. Nobody has described the way between them: it is as long as that past the coordinator.
-   *
-   * @param asked whether it was asked for before, or the question is still to be sent
-   * @returns what gives it up
+   * Sends to another island. World files have no peer latencies, so the path via the coordinator is assumed.
+   * @param asked whether the request has already arrived, or adds a one-way delay
+   * @returns a function that cancels the transfer
    */
   sendTo(other: Connection, bytes: number, arrive: () => void, asked: 'asked' | 'with question' = 'asked'): () => void {
     const timeline = this.#timeline;
     const roundTripMs = this.#roundTripMs + other.#roundTripMs;
-    const mostBitsPerS = lossyBitsPerS(roundTripMs, this.#packetLoss + other.#packetLoss);
-    const wayMs = roundTripMs / (asked === 'asked' ? 2 : 1);
-    // Islands behind one link are in one network.
+    const maxBitsPerS = lossyBitsPerS(roundTripMs, this.#packetLoss + other.#packetLoss);
+    const latencyMs = roundTripMs / (asked === 'asked' ? 2 : 1);
+    // Islands that share a link are on the same LAN.
     const stream =
       this.#own === other.#own
         ? new Stream(timeline, [])
-        : new Stream(timeline, [this.#own.up, other.#own.down], mostBitsPerS);
+        : new Stream(timeline, [this.#own.up, other.#own.down], maxBitsPerS);
     const end = (): boolean => {
       if (!this.#directEnds.has(end)) return false;
       stream.clear();
@@ -102,16 +101,16 @@ export class Connection {
       side.#directEnds.add(end);
       side.#busy.begins(timeline.nowMs);
     }
-    stream.send(bytes, () => timeline.at(timeline.nowMs + wayMs, () => end() && arrive()));
+    stream.send(bytes, () => timeline.at(timeline.nowMs + latencyMs, () => end() && arrive()));
     return end;
   }
 
-  /** With the coordinator, so far. */
+  /** Traffic with the coordinator so far. */
   get hostTraffic(): Traffic {
     return { sentBytes: this.#up.carriedBytes, receivedBytes: this.#down.carriedBytes };
   }
 
-  /** Of its own link, all together. */
+  /** All traffic on the client's link, including peer traffic. */
   get traffic(): Traffic {
     const { sentBytes, receivedBytes } = this.hostTraffic;
     return {
@@ -120,26 +119,26 @@ export class Connection {
     };
   }
 
-  /** For how long it has carried something, or waited for the link at its other end. */
+  /** Total time with a transfer in flight, including time limited by the remote link. */
   get busyMs(): number {
     return this.#busy.at(this.#timeline.nowMs);
   }
 
-  /** What is to be done for who is there now, and not for who comes after a break. */
-  unlessBroken<Told extends readonly unknown[]>(happen: (...told: Told) => void): (...told: Told) => void {
+  /** Wraps a callback so that it does nothing once the connection has broken. */
+  unlessBroken<Told extends readonly unknown[]>(callback: (...args: Told) => void): (...args: Told) => void {
     const isSame = this.untilBroken();
-    return (...told) => {
-      if (isSame()) happen(...told);
+    return (...args) => {
+      if (isSame()) callback(...args);
     };
   }
 
-  /** @returns whether it has not broken since */
+  /** @returns a function that is true until the connection next breaks */
   untilBroken(): () => boolean {
     const breaks = this.#breaks;
     return () => breaks === this.#breaks;
   }
 
-  /** What is on its way does not arrive. */
+  /** Breaks the connection and drops all transfers in flight. */
   break(): void {
     this.#breaks++;
     this.#up.clear();

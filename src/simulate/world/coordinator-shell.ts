@@ -41,20 +41,20 @@ export interface CoordinatorParts {
   readonly settings: RunSettings;
   readonly fragments: readonly Fragment[];
   readonly timeline: Timeline;
-  /** How often it looks whether time has decided something. */
+  /** Interval between clock ticks. */
   readonly tickMs: number;
-  /** From the last update to the merged fragment. */
+  /** Time from the last update to the merged fragment. */
   readonly mergeMs: number;
   readonly learning: Learning | undefined;
   readonly onMeasured: ((point: CurvePoint) => void) | undefined;
   readonly onRecord: ((record: RunRecord) => void) | undefined;
 }
 
-/** What surrounds the real coordinator's machine: its clock, and its members' connections. */
+/** Drives the real coordinator state machine: supplies its clock and performs its effects on simulated connections. */
 export class CoordinatorShell implements Upstream {
   readonly greeting: readonly InboundMessage[];
   readonly curve: CurvePoint[] = [];
-  /** When it merged last. */
+  /** Time of the last merge. */
   mergedMs = 0;
   reason = '';
   status: WorldOutcome['status'] = 'failed';
@@ -63,13 +63,13 @@ export class CoordinatorShell implements Upstream {
   readonly #relays = new Map<string, RelayShell>();
   readonly #butterfly: ButterflyShell | undefined;
   readonly #mergeBytes: number;
-  /** By member, of whole models. */
+  /** By member; a fragment counts for its share of the model. */
   readonly #mergedTokens = new Map<string, number>();
   #state: RunState;
   #deadlineMs = Number.POSITIVE_INFINITY;
-  /** Until then it merges: what is said after that merge waits for it. */
+  /** End of the merge in progress. Later messages wait for it. */
   #mergesUntilMs = 0;
-  /** How often each has left: what was to be said to it then is not said to who comes back. */
+  /** Disconnections per member, so that a queued message is not delivered to a later connection. */
   readonly #departures = new Map<string, number>();
 
   constructor(parts: CoordinatorParts) {
@@ -99,7 +99,7 @@ export class CoordinatorShell implements Upstream {
     return this.#state.merges;
   }
 
-  /** Of its steps or of its time, whichever ends the run first. */
+  /** Progress from 0 to 1, by steps or by time, whichever is further. */
   get share(): number {
     const { settings, timeline } = this.#parts;
     const { minutes = Number.POSITIVE_INFINITY } = settings.stop;
@@ -110,7 +110,7 @@ export class CoordinatorShell implements Upstream {
     return this.#mergedTokens.get(member) ?? 0;
   }
 
-  /** Lets somebody dial in. */
+  /** Registers a member so that it can connect. */
   add(member: Member): void {
     this.#members.set(member.name, member);
   }
@@ -121,19 +121,19 @@ export class CoordinatorShell implements Upstream {
     this.dispatch({ kind: 'relay-came', relay: { name, key: name, invitation: '' } });
   }
 
-  /** Lets its clock go. */
+  /** Starts the periodic tick. */
   start(): void {
     const { timeline, tickMs } = this.#parts;
-    this.#lookAtClock();
+    this.#tick();
     timeline.at(timeline.nowMs + tickMs, () => this.start());
   }
 
-  /** As when its host is asked to end: with what is merged by then. */
+  /** Requests a graceful stop, which keeps everything merged so far. */
   stop(): void {
     if (!this.#state.stopRequested) this.dispatch({ kind: 'stop-requested' });
   }
 
-  #lookAtClock(): void {
+  #tick(): void {
     const { nowMs } = this.#parts.timeline;
     this.#measureLinks();
     this.#measureDownlinks();
@@ -182,7 +182,7 @@ export class CoordinatorShell implements Upstream {
     const nextMs = deadlineMs(settings, this.#state);
     if (nextMs === undefined || nextMs === this.#deadlineMs) return;
     this.#deadlineMs = nextMs;
-    timeline.at(nextMs, () => this.#lookAtClock());
+    timeline.at(nextMs, () => this.#tick());
   }
 
   contribute(contributed: Contributed, encoded: EncodedFragment | undefined): void {
@@ -191,12 +191,12 @@ export class CoordinatorShell implements Upstream {
     if (contributed.isOffered && !this.#butterfly!.keep(contributed.island, contributed.fragment)) return;
     if (encoded === undefined) return this.dispatch({ kind: 'contributed', ...contributed, length: 1 });
     const { fragment, island } = contributed;
-    const { length, kept } = learning!.keep(fragment, island, encoded, this.#mostLength(contributed));
+    const { length, kept } = learning!.keep(fragment, island, encoded, this.#maxNorm(contributed));
     if (kept) this.dispatch({ kind: 'contributed', ...contributed, length });
-    else this.dispatch({ kind: 'left-out', ...contributed, length, reason: 'it is longer than it may be' });
+    else this.dispatch({ kind: 'left-out', ...contributed, length, reason: 'its norm exceeds the limit' });
   }
 
-  #mostLength({ island, fragment, steps, tokens }: Contributed): number {
+  #maxNorm({ island, fragment, steps, tokens }: Contributed): number {
     const { settings, timeline } = this.#parts;
     const { paces } = islandOf(this.#state.islands, island)!;
     const claim = { claimedSteps: steps, claimedTokens: tokens };
@@ -221,7 +221,7 @@ export class CoordinatorShell implements Upstream {
       case 'settle':
         return this.#parts.learning?.settle();
       case 'disconnect':
-        return this.#cutOff(effect.island);
+        return this.#disconnect(effect.island);
       case 'reduce':
         return this.#butterfly!.reduce(effect);
       case 'sum':
@@ -237,12 +237,15 @@ export class CoordinatorShell implements Upstream {
     }
   }
 
-  #cutOff(island: string): void {
+  #disconnect(island: string): void {
     this.#departures.set(island, (this.#departures.get(island) ?? 0) + 1);
     this.#members.get(island)!.cutOff();
   }
 
-  /** Numbers are added up here, each by itself: what a relay's own packing rounds off is left out. */
+  /**
+   * Simulates only the traffic of relay sums. Updates are merged individually, so the relay's quantization error is
+   * omitted.
+   */
   #sum({ fragment, session, regions }: Effect & { readonly kind: 'sum' }): void {
     const { settings, fragments } = this.#parts;
     let open = regions.length;

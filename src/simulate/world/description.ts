@@ -4,45 +4,45 @@ import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { SimulatedSite } from '../homes-file.ts';
 import type { IdleTime } from './time-sheet.ts';
 
-/** A world as it is described: what there is, and nothing of what happens in it. */
+/** The input of a simulation. */
 export interface WorldDescription {
   readonly run: SimulatedRun;
   readonly host: {
     readonly upBitsPerS: number;
     readonly downBitsPerS: number;
-    /** Until updates are merged, and the result is safe; left out, no time. */
+    /** Time to merge updates and store the result. Defaults to 0. */
     readonly mergeMs?: number | undefined;
   };
   readonly islands: readonly SimulatedIsland[];
   readonly relays?: readonly SimulatedRelay[] | undefined;
-  /** Of failures. */
+  /** Random seed for failures. */
   readonly seed?: number;
-  /** When it begins, in milliseconds since 1970: what homes' sun goes by. */
+  /** Start time in Unix milliseconds, which determines the position of the sun. */
   readonly startMs?: number;
-  /** Very many homes, of which some train at a time: all are looked at once an hour, and only those that are asked are simulated one by one. */
+  /** Simulates homes as a crowd: in hourly steps, and individually only while selected. */
   readonly byTheHour?: boolean;
 }
 
 export interface SimulatedRun {
   readonly outer: OuterSettings;
   readonly steps: number;
-  /** Of the model; fragments are equal. */
+  /** Number of model parameters, split into equal fragments. */
   readonly parameters: number;
   readonly tokensPerStep: number;
-  /** `serve --lease`: the longest that a merge waits for an update. */
+  /** `serve --lease`: the longest time that a merge waits for an update. */
   readonly leaseMs: number;
-  /** Of a run that learns: when it ends, when it is measured, and who is picked. */
+  /** Overrides for the stop conditions, the evaluation schedule and the sampling seed. */
   readonly more?: Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed'>> | undefined;
 }
 
-/** The way to the other end of a connection. */
+/** The network path of a connection. */
 export interface Path {
   readonly roundTripMs: number;
-  /** Share of packets; left out, none. */
+  /** Packet loss rate. Defaults to 0. */
   readonly packetLoss?: number;
 }
 
-/** It is always there. */
+/** A relay; simulated relays never fail. */
 export interface SimulatedRelay extends Path {
   readonly name: string;
   readonly upBitsPerS: number;
@@ -51,97 +51,96 @@ export interface SimulatedRelay extends Path {
 
 export interface SimulatedIsland extends Path {
   readonly name: string;
-  /** Of one step, or of each as it was measured, again from the first when there are more. */
+  /** Duration of a step, or a list of measured durations that repeats. */
   readonly stepMs: number | readonly number[];
-  /** What a merge of a fragment costs it besides its link; left out, nothing. */
+  /** Compute time per merged fragment. Defaults to 0. */
   readonly exchange?: ExchangeCosts | undefined;
   readonly upBitsPerS: number;
   readonly downBitsPerS: number;
-  /** The relay that it is behind: its own link leads there. */
+  /** Name of the relay that the island's link leads to. */
   readonly relay?: string | undefined;
-  /** Islands that name the same one have this link together. */
+  /** Islands with the same value share one link. */
   readonly sharedLink?: string | undefined;
-  /** Whether other islands reach it, where they exchange among each other (`outer.topology: butterfly`); left out, they do. */
+  /** Whether peers can connect to the island (`outer.topology: butterfly`). Defaults to true. */
   readonly isReached?: boolean | undefined;
-  /** Its machine or its line fails by chance, so long apart on average, and is back after a while with nothing but its key. */
+  /** Mean time between random failures, and downtime. The island restarts with only its key. */
   readonly failures?: { readonly everyMs: number; readonly backMs: number } | undefined;
-  /** It trains when this home lets it; left out, always. */
+  /** The home whose energy policy controls training. Without one, the island always trains. */
   readonly home?: SimulatedSite | undefined;
 }
 
-/** Of a fragment. */
+/** Compute times per fragment. */
 export interface ExchangeCosts {
-  /** Before it is sent, and after it has come, beside training. */
+  /** Encoding and decoding, which overlap with training. */
   readonly packMs: number;
   readonly openMs: number;
-  /** Between two steps. */
+  /** Applying merged parameters, which blocks training. */
   readonly takeMs: number;
 }
 
-/** The merged model on what is held out. */
+/** One evaluation of the global model on the validation data. */
 export interface CurvePoint {
   readonly merges: number;
   readonly atMs: number;
   readonly runStep: number;
   readonly loss: number;
-  /** Of a classifier. */
+  /** Classifiers only. */
   readonly accuracy?: number | undefined;
 }
 
-/** What became of an island. */
 export type IslandOutcome = WorldOutcome['islands'][number];
 
-/** What became of it. */
+/** The result of a simulation. */
 export interface WorldOutcome {
-  /** stalled: nothing was merged for a month, as where no home ever has enough sun. */
+  /** `stalled`: no merge for a month, for example because no home has enough sun. */
   readonly status: 'finished' | 'interrupted' | 'failed' | 'stalled';
-  /** Why it ended. */
+  /** Why the run ended. */
   readonly reason: string;
   readonly endedMs: number;
-  /** What happened in it: steps, messages, looks at a clock. */
+  /** Number of simulated events: steps, messages and ticks. */
   readonly events: number;
   readonly merges: number;
-  /** Of whole models: a fragment counts for its part. */
+  /** A fragment counts for its share of the model. */
   readonly mergedTokens: number;
-  /** What they are worth in one synchronous cluster, where somebody has measured that (`plan/`). */
+  /** Equivalent tokens of synchronous training, if `plan/` has measurements for these settings. */
   readonly effectiveTokens?: {
     readonly least: number;
     readonly likely: number;
     readonly most: number;
     readonly extrapolated?: true;
   };
-  /** All that the coordinator was sent, and has sent. */
+  /** Total traffic of the coordinator. */
   readonly hostBytes: { readonly received: number; readonly sent: number };
-  /** What crossed the link of each relay, and for how long something was on its way there. */
+  /** Traffic and busy time of each relay's link. */
   readonly relays: readonly {
     readonly name: string;
     readonly upBytes: number;
     readonly downBytes: number;
     readonly busyMs: number;
   }[];
-  /** Of a run that learns. */
+  /** Validation curve; only if a model is trained. */
   readonly curve?: readonly CurvePoint[];
-  /** What its tokens are, where they are examples. */
+  /** What the token counts count. */
   readonly unit?: 'tokens' | 'examples';
   readonly islands: readonly {
     readonly name: string;
     readonly steps: number;
-    /** When it had the model; undefined where it never did. */
+    /** When the island first had the model; undefined if it never did. */
     readonly readyMs?: number | undefined;
-    /** When it began its first step. */
+    /** Start of the first step. */
     readonly beganMs: number;
-    /** In steps. */
+    /** Total time in steps. */
     readonly computedMs: number;
-    /** From the beginning of its first step to the end of its last. */
+    /** Utilization between the start of the first step and the end of the last. */
     readonly computingShare: number;
     readonly failures: number;
-    /** Of the time in which it did not train; left out where it was not simulated all the time. */
+    /** Breakdown of idle time; absent for homes in a crowd. */
     readonly idle?: IdleTime | undefined;
     readonly upBytes: number;
     readonly downBytes: number;
-    /** Of whole models, merged. */
+    /** A fragment counts for its share of the model. */
     readonly mergedTokens: number;
-    /** What its home says that training took; null where it has none. */
+    /** Training energy; null for islands without a home. */
     readonly energy: EnergyTotals | null;
   }[];
 }

@@ -1,6 +1,5 @@
-/** Gives what is due first, and of what is due at once what was put in first: so a world is the same each time. */
+/** A binary min-heap by due time. Ties keep insertion order, which makes simulations deterministic. */
 export class Heap<Item> {
-  /** A binary heap: no entry is later than the two below it. */
   readonly #entries: Entry<Item>[] = [];
   #added = 0;
 
@@ -11,26 +10,26 @@ export class Heap<Item> {
   add(due: number, item: Item): void {
     const entries = this.#entries;
     const entry = { due, order: this.#added++, item };
-    let place = entries.length;
-    for (let above = (place - 1) >> 1; place > 0 && isBefore(entry, entries[above]!); above = (place - 1) >> 1) {
-      entries[place] = entries[above]!;
-      place = above;
+    let index = entries.length;
+    for (let parent = (index - 1) >> 1; index > 0 && isBefore(entry, entries[parent]!); parent = (index - 1) >> 1) {
+      entries[index] = entries[parent]!;
+      index = parent;
     }
-    entries[place] = entry;
+    entries[index] = entry;
   }
 
   removeFirst(): void {
     const entries = this.#entries;
     const last = entries.pop();
     if (last === undefined || entries.length === 0) return;
-    let place = 0;
-    for (let below = 1; below < entries.length; below = 2 * place + 1) {
-      if (below + 1 < entries.length && isBefore(entries[below + 1]!, entries[below]!)) below++;
-      if (!isBefore(entries[below]!, last)) break;
-      entries[place] = entries[below]!;
-      place = below;
+    let index = 0;
+    for (let child = 1; child < entries.length; child = 2 * index + 1) {
+      if (child + 1 < entries.length && isBefore(entries[child + 1]!, entries[child]!)) child++;
+      if (!isBefore(entries[child]!, last)) break;
+      entries[index] = entries[child]!;
+      index = child;
     }
-    entries[place] = last;
+    entries[index] = last;
   }
 }
 

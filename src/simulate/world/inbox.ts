@@ -1,31 +1,30 @@
-/** What an island is sent, in turn: behind what it still puts together all else waits, as with a real one's connection. */
+/** Delivers messages in order: a payload that is still being assembled blocks later ones, as on a real connection. */
 export class Inbox<Item> {
-  readonly #heed: (item: Item) => void;
-  #turns: { item: Item | undefined }[] = [];
+  readonly #handle: (item: Item) => void;
+  #slots: { item: Item | undefined }[] = [];
 
-  constructor(heed: (item: Item) => void) {
-    this.#heed = heed;
+  constructor(handle: (item: Item) => void) {
+    this.#handle = handle;
   }
 
   take(item: Item): void {
     this.expect()(item);
   }
 
-  /** Keeps a place for something that is on its way. @returns what is called with it once it is here */
+  /** Reserves a slot for an item in flight. @returns the function that fills the slot */
   expect(): (item: Item) => void {
-    const turn: { item: Item | undefined } = { item: undefined };
-    this.#turns.push(turn);
+    const slot: { item: Item | undefined } = { item: undefined };
+    this.#slots.push(slot);
     return (item) => {
-      turn.item = item;
-      for (let first = this.#turns[0]; first?.item !== undefined; first = this.#turns[0]) {
-        this.#turns.shift();
-        this.#heed(first.item);
+      slot.item = item;
+      for (let first = this.#slots[0]; first?.item !== undefined; first = this.#slots[0]) {
+        this.#slots.shift();
+        this.#handle(first.item);
       }
     };
   }
 
-  /** Its process is gone. */
   clear(): void {
-    this.#turns = [];
+    this.#slots = [];
   }
 }

@@ -28,13 +28,13 @@ import {
 import { type Occupation, TimeSheet } from './time-sheet.ts';
 import type { Timeline } from './timeline.ts';
 
-const HOME_MS = 5 * 60_000;
-/** Before it dials a coordinator again that has closed the connection. */
-const REDIAL_MS = 500;
-/** Series of chance. */
-const FAILURES = 17;
+const HOME_POLL_MS = 5 * 60_000;
+/** Delay before reconnecting after the coordinator closes the connection. */
+const RECONNECT_MS = 500;
+/** Random stream for failures. */
+const FAILURE_STREAM = 17;
 
-/** What an island says of a contribution that stays with it until others ask for its chunks, and what it says of each. */
+/** Size of a butterfly offer: a base, plus an amount per chunk. */
 const OFFER_BYTES = 210;
 const CHUNK_BYTES = 105;
 
@@ -51,51 +51,51 @@ export interface IslandParts {
   readonly tokensPerStep: number;
   readonly learning: Learning | undefined;
   readonly home: IslandHome | undefined;
-  /** How often it says how far it is. */
+  /** Interval between progress reports. */
   readonly reportMs: number;
-  /** Told when it begins to send a contribution. */
+  /** Called when an upload starts. */
   readonly handsIn?: () => void;
 }
 
-/** What surrounds the real island's machine: its connection, its home, failures, and steps that take time. */
+/** Drives the real island state machine: simulates its connection, home, failures and step times. */
 export class IslandShell implements Member {
   readonly name: string;
   readonly connection: Connection;
   readonly direct: DirectWay | undefined;
-  /** Contributions on their way, one behind the other. */
-  #sendings: readonly Sending[] = [];
+  /** Uploads in flight, in order. */
+  #uploads: readonly Sending[] = [];
   readonly #parts: IslandParts;
-  readonly #inbox = new Inbox<Sent>((sent) => this.#afterStep(this.connection.unlessBroken(() => this.#heed(sent))));
+  readonly #inbox = new Inbox<Sent>((sent) => this.#afterStep(this.connection.unlessBroken(() => this.#handle(sent))));
   #learner: Learner | undefined;
   #state: IslandState = newIsland;
   #failures = 0;
-  /** Since it failed, until it is back. */
-  #isGone = false;
-  /** Why its coordinator lets it train no more, until it does again. */
-  #heldFor: string | undefined;
+  /** True from a failure until the restart. */
+  #isDown = false;
+  /** The reason for which the coordinator has paused this island. */
+  #pausedFor: string | undefined;
   readonly #timeSheet = new TimeSheet();
   #steps = 0;
-  /** Time in steps. */
+  /** Time in completed steps. */
   #computedMs = 0;
-  /** In steps that a failure ended. */
+  /** Time in steps that a failure interrupted. */
   #lostMs = 0;
   #readyMs: number | undefined;
   #firstStepMs = 0;
   #lastStepMs = 0;
-  /** Steps and time of its processes that failed. */
+  /** Totals of earlier, failed processes. */
   #before = { steps: 0, computedMs: 0 };
   #stepping = false;
-  /** The step that it is in, or was in last: how long it takes, and when it began. */
+  /** Duration and start of the current or last step. */
   #stepMs = 0;
   #steppedMs = 0;
-  /** What came during a step, and is heeded at its end. */
-  readonly #later: (() => void)[] = [];
-  /** Of what it does next: an earlier plan is none any more. */
+  /** Callbacks deferred to the end of the current step. */
+  readonly #deferred: (() => void)[] = [];
+  /** Incremented to cancel the scheduled wake-up. */
   #plan = 0;
-  #saidMs = 0;
-  /** Until then it takes merged parameters, and begins no step. */
-  #takesUntilMs = 0;
-  /** Of each fragment: how many islands exchange directly in the merge that it is asked for (`island/features/butterfly/direct-link.ts`). */
+  #reportedMs = 0;
+  /** No step starts before this time, because merged parameters are being applied. */
+  #appliesUntilMs = 0;
+  /** By fragment: the number of butterfly peers in the current merge. */
   readonly #exchanging = new Map<number, number>();
 
   constructor(parts: IslandParts) {
@@ -108,34 +108,34 @@ export class IslandShell implements Member {
     this.#learner = learning?.learner(described.name);
   }
 
-  /** It dials its coordinator. @param seed of what happens to it by chance */
+  /** Connects to the coordinator. @param seed for random failures */
   start(seed: number): void {
     this.#connect();
     const { failures } = this.#parts.described;
     if (failures !== undefined) this.#failLater(seed, failures);
   }
 
-  /** Its owner's rules are looked at again and again. */
+  /** Starts polling the home's energy policy. */
   liveAtHome(): void {
     const { timeline, home } = this.#parts;
     if (home === undefined) return;
     this.heedHome();
-    timeline.at(timeline.nowMs + HOME_MS, () => this.liveAtHome());
+    timeline.at(timeline.nowMs + HOME_POLL_MS, () => this.liveAtHome());
   }
 
-  /** Between two steps its owner's rules stop it, or let it go on. */
+  /** Applies the home's energy policy, pausing or resuming at the next step boundary. */
   heedHome(): void {
     const { timeline, home } = this.#parts;
     home!.live(timeline.dateMs, this.#computedMsUntilNow);
     const { rest } = home!;
-    if (isOtherRest(rest, this.#state.rest)) this.#afterStep(() => this.#tell({ kind: 'ruled', rest }));
+    if (hasPauseChanged(rest, this.#state.rest)) this.#afterStep(() => this.#dispatch({ kind: 'ruled', rest }));
   }
 
   get sending(): Sending | undefined {
-    return this.#sendings[0];
+    return this.#uploads[0];
   }
 
-  /** Whether it takes part in what the run does now. */
+  /** Whether the island takes part in the current round. */
   get isTraining(): boolean {
     return this.#state.training;
   }
@@ -143,7 +143,7 @@ export class IslandShell implements Member {
   outcome(mergedTokens: number): WorldOutcome['islands'][number] {
     const { home, timeline } = this.#parts;
     home?.live(timeline.dateMs, this.#computedMsUntilNow);
-    this.#timePassed();
+    this.#accountTime();
     return {
       name: this.name,
       steps: this.#steps,
@@ -160,35 +160,35 @@ export class IslandShell implements Member {
     };
   }
 
-  /** Ever, with steps that it lost, and the one that it is in. */
+  /** Includes interrupted steps and the current one. */
   get #computedMsUntilNow(): number {
     return this.#computedMs + this.#lostMs + (this.#stepping ? this.#parts.timeline.nowMs - this.#steppedMs : 0);
   }
 
-  /** To be called before what it does changes. */
-  #timePassed(): void {
+  /** Updates the time accounting. Call before every change of activity. */
+  #accountTime(): void {
     this.#timeSheet.passed(this.#occupation, this.#parts.timeline.nowMs, this.connection.busyMs);
   }
 
   get #occupation(): Occupation {
     const { rest } = this.#state;
-    if (this.#isGone) return { kind: 'failed' };
+    if (this.#isDown) return { kind: 'failed' };
     if (this.#stepping) return { kind: 'training' };
-    const reason = rest?.reason ?? this.#heldFor;
+    const reason = rest?.reason ?? this.#pausedFor;
     return reason === undefined ? { kind: 'idle' } : { kind: 'resting', reason };
   }
 
   #connect(): void {
-    this.#timePassed();
-    this.#isGone = false;
-    this.#tell({ kind: 'connected' });
-    for (const message of this.#parts.upstream.greeting) this.#tell({ kind: 'told', message });
+    this.#accountTime();
+    this.#isDown = false;
+    this.#dispatch({ kind: 'connected' });
+    for (const message of this.#parts.upstream.greeting) this.#dispatch({ kind: 'told', message });
   }
 
-  /** Exponentially apart, as what wears nothing out. */
+  /** Schedules the next failure; intervals are exponentially distributed. */
   #failLater(seed: number, { everyMs, backMs }: NonNullable<SimulatedIsland['failures']>): void {
     const { timeline } = this.#parts;
-    const afterMs = -Math.log(1 - uniform(seed, FAILURES, this.#failures)) * everyMs;
+    const afterMs = -Math.log(1 - uniform(seed, FAILURE_STREAM, this.#failures)) * everyMs;
     timeline.at(timeline.nowMs + afterMs, () => {
       this.#fail();
       timeline.at(timeline.nowMs + backMs, () => {
@@ -198,10 +198,10 @@ export class IslandShell implements Member {
     });
   }
 
-  /** Its process is gone with all that it had not handed in. */
+  /** Crashes the process, losing all work that was not uploaded. */
   #fail(): void {
-    this.#timePassed();
-    this.#isGone = true;
+    this.#accountTime();
+    this.#isDown = true;
     this.#failures++;
     this.#plan++;
     this.connection.break();
@@ -210,8 +210,8 @@ export class IslandShell implements Member {
     this.#learner = this.#parts.learning?.learner(this.name);
     if (this.#stepping) this.#lostMs += this.#parts.timeline.nowMs - this.#steppedMs;
     this.#stepping = false;
-    this.#later.length = 0;
-    this.#sendings = [];
+    this.#deferred.length = 0;
+    this.#uploads = [];
     this.#before = { steps: this.#steps, computedMs: this.#computedMs };
     const reason = 'its connection was lost';
     this.#parts.upstream.dispatch({ kind: 'left', island: this.name, reason, because: 'connection-lost' });
@@ -224,41 +224,41 @@ export class IslandShell implements Member {
   cutOff(): void {
     this.connection.break();
     this.#inbox.clear();
-    this.#sendings = [];
-    this.#tell({ kind: 'lost' });
-    this.#afterWork(REDIAL_MS, () => this.#connect());
+    this.#uploads = [];
+    this.#dispatch({ kind: 'lost' });
+    this.#afterWork(RECONNECT_MS, () => this.#connect());
   }
 
-  #heed(sent: Sent): void {
+  #handle(sent: Sent): void {
     switch (sent.kind) {
       case 'message': {
         const { message } = sent;
         if (message.kind === 'pull') this.#exchanging.set(message.fragment, message.direct ?? 0);
-        this.#tell({ kind: 'told', message });
-        if (message.kind === 'start') this.#heldFor = undefined;
-        if (message.kind === 'standing' && message.reason === 'thin-downlink') this.#heldFor = message.reason;
+        this.#dispatch({ kind: 'told', message });
+        if (message.kind === 'start') this.#pausedFor = undefined;
+        if (message.kind === 'standing' && message.reason === 'thin-downlink') this.#pausedFor = message.reason;
         return;
       }
       case 'welcome':
         this.#learner?.assign(sent.shard);
         if (sent.message.job.outer.topology === 'butterfly') this.#listen();
-        this.#tell({ kind: 'told', message: sent.message });
-        return this.#tell({ kind: 'received', content: { kind: 'preparation' } });
+        this.#dispatch({ kind: 'told', message: sent.message });
+        return this.#dispatch({ kind: 'received', content: { kind: 'preparation' } });
       case 'whole':
         for (const { place, content, parameters } of sent.fragments) {
-          this.#tell({ kind: 'told', message: place });
+          this.#dispatch({ kind: 'told', message: place });
           if (parameters !== undefined && isWanted(this.#state, content))
             this.#learner!.newest[content.fragment] = parameters;
-          this.#tell({ kind: 'received', content });
+          this.#dispatch({ kind: 'received', content });
         }
         return;
       case 'merged': {
         const { place, content, parameters } = sent;
-        this.#tell({ kind: 'told', message: place });
-        this.#tell({ kind: 'received', content });
+        this.#dispatch({ kind: 'told', message: place });
+        this.#dispatch({ kind: 'received', content });
         const take = (): void => {
           if (parameters !== undefined) this.#learner!.open(content, parameters, isNewerVersion(this.#state, content));
-          this.#tell({ kind: 'opened', content });
+          this.#dispatch({ kind: 'opened', content });
         };
         return this.#afterWork(this.#exchange.openMs, () => this.#afterStep(take));
       }
@@ -269,56 +269,58 @@ export class IslandShell implements Member {
     return this.#parts.described.exchange ?? NO_COSTS;
   }
 
-  /** Beside training; lost with its process. */
-  #afterWork(tookMs: number, happen: () => void): void {
-    if (tookMs === 0) return happen();
+  /** Runs a callback after background work, unless the process fails first. */
+  #afterWork(tookMs: number, callback: () => void): void {
+    if (tookMs === 0) return callback();
     const { timeline } = this.#parts;
     const failures = this.#failures;
     timeline.at(timeline.nowMs + tookMs, () => {
-      if (failures === this.#failures) happen();
+      if (failures === this.#failures) callback();
     });
   }
 
-  #afterStep(happen: () => void): void {
-    if (this.#stepping) this.#later.push(happen);
-    else happen();
+  #afterStep(callback: () => void): void {
+    if (this.#stepping) this.#deferred.push(callback);
+    else callback();
   }
 
-  #tell(event: IslandEvent): void {
-    this.#timePassed();
+  #dispatch(event: IslandEvent): void {
+    this.#accountTime();
     const { state, effects } = transitionIsland(this.#state, event);
     this.#state = state;
-    for (const effect of effects) this.#act(effect);
-    // Who held goes on at once if it may.
+    for (const effect of effects) this.#perform(effect);
+    // A blocked island resumes immediately if it can.
     if (this.#state.training && !this.#stepping)
-      this.#planNext(Math.max(this.#parts.timeline.nowMs, this.#takesUntilMs));
+      this.#wakeAt(Math.max(this.#parts.timeline.nowMs, this.#appliesUntilMs));
   }
 
-  #act(effect: IslandEffect): void {
+  #perform(effect: IslandEffect): void {
     const { upstream, timeline } = this.#parts;
     const { name } = this;
     this.#learner?.perform(effect, this.#state.place);
     switch (effect.kind) {
       case 'resume': {
         const { holds } = effect;
-        return this.#say(() => upstream.dispatch({ kind: 'joined', island: name, key: name, invitation: null, holds }));
+        return this.#sendMessage(() =>
+          upstream.dispatch({ kind: 'joined', island: name, key: name, invitation: null, holds }),
+        );
       }
       case 'prepare':
-        return this.#tell({ kind: 'prepared', restored: null, clocks: null, place: this.#state.place });
+        return this.#dispatch({ kind: 'prepared', restored: null, clocks: null, place: this.#state.place });
       case 'send': {
         const { message } = effect;
         if (message.kind === 'standing') {
           const { kind, due, ...standing } = message;
-          return this.#say(() =>
+          return this.#sendMessage(() =>
             upstream.dispatch({ kind, island: name, standing, due, ...returnDelay(standing, timeline.dateMs / 1_000) }),
           );
         }
         if (message.kind !== 'due' && message.kind !== 'ready') return;
         if (message.kind === 'ready') this.#readyMs ??= timeline.nowMs;
-        return this.#say(() => upstream.dispatch({ ...message, island: name }));
+        return this.#sendMessage(() => upstream.dispatch({ ...message, island: name }));
       }
       case 'take':
-        this.#takesUntilMs = Math.max(this.#takesUntilMs, timeline.nowMs) + this.#exchange.takeMs;
+        this.#appliesUntilMs = Math.max(this.#appliesUntilMs, timeline.nowMs) + this.#exchange.takeMs;
         return;
       case 'contribute':
         return this.#afterWork(this.#exchange.packMs, () => this.#contribute(effect));
@@ -326,23 +328,25 @@ export class IslandShell implements Member {
         for (const part of effect.message.parts) this.#evaluate(effect.message, part);
         return;
       case 'save':
-        return this.#say(() => upstream.dispatch({ kind: 'saved', island: name, checkpoint: effect.checkpoint }));
+        return this.#sendMessage(() =>
+          upstream.dispatch({ kind: 'saved', island: name, checkpoint: effect.checkpoint }),
+        );
       default:
         return;
     }
   }
 
-  /** It answers other islands, and the coordinator tries whether they reach it. */
+  /** Accepts peer connections; the coordinator's reachability probe takes one round trip. */
   #listen(): void {
     const { upstream, timeline, described } = this.#parts;
     if (this.direct === undefined || described.isReached === false) return;
     const reached = this.connection.unlessBroken(() =>
       upstream.dispatch({ kind: 'reachable', island: this.name, reach: 'open' }),
     );
-    this.#say(() => timeline.at(timeline.nowMs + described.roundTripMs, reached));
+    this.#sendMessage(() => timeline.at(timeline.nowMs + described.roundTripMs, reached));
   }
 
-  #say(arrive: () => void, ready?: Promise<unknown>): void {
+  #sendMessage(arrive: () => void, ready?: Promise<unknown>): void {
     this.connection.sendUp(MESSAGE_BYTES, arrive, ready);
   }
 
@@ -352,20 +356,20 @@ export class IslandShell implements Member {
     const { elements } = fragments[fragment]!;
     const islands = this.#exchanging.get(fragment) ?? 0;
     const isOffered = islands > 0;
-    if (this.#sendings.some((each) => each.fragment === fragment && each.round === round && !each.isOffered)) return;
+    if (this.#uploads.some((each) => each.fragment === fragment && each.round === round && !each.isOffered)) return;
     const bytes = isOffered
       ? OFFER_BYTES + CHUNK_BYTES * chunkCount(elements, islands)
       : codecFor(effect.thrifty ?? this.#state.work!.outer.upCodec, fragments[fragment]!).mostBytes +
         BESIDE_UPDATE_BYTES.up;
     const update = this.#learner && computed(this.#learner.handIn(effect));
     const arrive = (): void => {
-      this.#sendings = this.#sendings.slice(1);
+      this.#uploads = this.#uploads.slice(1);
       const counts = { island: this.name, fragment, version, round, steps, tokens };
       upstream.contribute({ ...counts, ...(isOffered ? { isOffered } : {}) }, update?.result);
     };
     handsIn?.();
     const passage = this.connection.sendUp(bytes, arrive, update?.ready);
-    this.#sendings = [...this.#sendings, { fragment, round, isOffered, passage }];
+    this.#uploads = [...this.#uploads, { fragment, round, isOffered, passage }];
   }
 
   #evaluate({ evaluation, of }: Evaluate, part: number): void {
@@ -377,24 +381,24 @@ export class IslandShell implements Member {
       const said = Number.isFinite(lossSum) ? lossSum : Number.MAX_VALUE;
       upstream.dispatch({ kind: 'evaluated', island: this.name, evaluation, part, lossSum: said, tokens, ...right });
     };
-    this.#say(answer, measured?.ready);
+    this.#sendMessage(answer, measured?.ready);
   }
 
-  #planNext(atMs: number): void {
+  #wakeAt(atMs: number): void {
     const plan = ++this.#plan;
     this.#parts.timeline.at(atMs, () => {
-      if (plan === this.#plan) this.#live();
+      if (plan === this.#plan) this.#wake();
     });
   }
 
-  #live(): void {
+  #wake(): void {
     const { nowMs } = this.#parts.timeline;
-    this.#timePassed();
+    this.#accountTime();
     if (this.#stepping) this.#finishStep();
-    for (let next = this.#later.shift(); next !== undefined; next = this.#later.shift()) next();
-    if (this.#takesUntilMs > nowMs) {
+    for (let next = this.#deferred.shift(); next !== undefined; next = this.#deferred.shift()) next();
+    if (this.#appliesUntilMs > nowMs) {
       this.#stepping = false;
-      return this.#planNext(this.#takesUntilMs);
+      return this.#wakeAt(this.#appliesUntilMs);
     }
     const { state, activity: next } = activity(this.#state, nowMs);
     this.#state = state;
@@ -403,8 +407,8 @@ export class IslandShell implements Member {
       if (this.#steps === 0) this.#firstStepMs = nowMs;
       this.#steppedMs = nowMs;
       this.#stepMs = this.#nextStepMs / (this.#parts.home?.speedShare ?? 1);
-      this.#planNext(nowMs + this.#stepMs);
-    } else if (Number.isFinite(next.untilMs)) this.#planNext(next.untilMs);
+      this.#wakeAt(nowMs + this.#stepMs);
+    } else if (Number.isFinite(next.untilMs)) this.#wakeAt(next.untilMs);
   }
 
   get #nextStepMs(): number {
@@ -419,21 +423,21 @@ export class IslandShell implements Member {
     this.#steps++;
     this.#computedMs += this.#stepMs;
     this.#lastStepMs = timeline.nowMs;
-    if (timeline.nowMs - this.#saidMs >= reportMs) this.#reportProgress();
-    this.#tell({ kind: 'stepped', tokens, stepMs: this.#stepMs });
+    if (timeline.nowMs - this.#reportedMs >= reportMs) this.#reportProgress();
+    this.#dispatch({ kind: 'stepped', tokens, stepMs: this.#stepMs });
   }
 
   #reportProgress(): void {
     const { timeline, upstream, tokensPerStep } = this.#parts;
-    this.#saidMs = timeline.nowMs;
-    // Each process counts from its own beginning.
+    this.#reportedMs = timeline.nowMs;
+    // Counters restart with each process.
     const step = this.#steps - this.#before.steps;
     const computeS = (this.#computedMs - this.#before.computedMs) / 1_000;
     const progress = { ...NO_PROGRESS, step, tokens: step * tokensPerStep, computeS };
-    this.#say(() => upstream.dispatch({ kind: 'progress', island: this.name, progress }));
+    this.#sendMessage(() => upstream.dispatch({ kind: 'progress', island: this.name, progress }));
   }
 }
 
-/** Whether an island says it again: another reason, or another time at which it comes back. */
-const isOtherRest = (now: ExplainedStatus | null, before: ExplainedStatus | null): boolean =>
+/** Whether the pause reason or the expected resume time has changed. */
+const hasPauseChanged = (now: ExplainedStatus | null, before: ExplainedStatus | null): boolean =>
   now?.reason !== before?.reason || now?.next?.atS !== before?.next?.atS;

@@ -7,35 +7,38 @@ import type { SimulatedSite } from '../homes-file.ts';
 import { BookedHome } from '../metered-home.ts';
 import type { Witness } from './observer.ts';
 
-/** What lets an island train, or not. */
+/** Decides when an island may train, and accounts for its energy. */
 export interface IslandHome {
-  /** Lets the home live until now, and decides anew. @param computedMs that its island has spent in steps, ever, also in those that it lost */
+  /**
+   * Advances to `nowMs` and re-evaluates the policy. @param computedMs the island's total time in steps, including
+   * interrupted ones
+   */
   live(nowMs: number, computedMs: number): void;
-  /** Why its island rests; null while it may train. */
+  /** Why the island is paused; null while it may train. */
   readonly rest: ExplainedStatus | null;
-  /** Of its full speed: it may be let have less power than it could take. */
+  /** Fraction of full speed that the power limit allows. */
   readonly speedShare: number;
-  /** What it took until now. */
+  /** Training energy so far. */
   readonly totals: EnergyTotals;
 }
 
-/** What an island's home lets it do, looked at every few minutes, and what training took from where. */
+/** An individually simulated home that runs the real energy policy every few minutes. */
 export class LivingHome implements IslandHome {
   readonly #site: SimulatedSite;
-  readonly #booked: BookedHome;
+  readonly #metered: BookedHome;
   readonly #recorder: HomeRecorder | undefined;
   #memory: PolicyMemory;
   #decision: Decision | undefined;
   #totals: EnergyTotals = NO_TOTALS;
-  /** Of the island, when it was last looked at. */
+  /** The island's compute time at the last update. */
   #computedMs = 0;
-  /** That it was last let train with: a step which was begun goes on after the home has said stop. */
+  /** The last nonzero power limit. A step in progress finishes at this power after a pause. */
   #trainsW = 0;
 
   constructor(site: SimulatedSite, startMs: number, witness?: Witness) {
     this.#site = site;
     this.#memory = newMemory(startMs);
-    this.#booked = new BookedHome(site, startMs, (record) => {
+    this.#metered = new BookedHome(site, startMs, (record) => {
       this.#totals = sumOfTotals(this.#totals, totalsOfRecord(record));
       witness?.used(site.name, record);
     });
@@ -43,17 +46,17 @@ export class LivingHome implements IslandHome {
   }
 
   live(nowMs: number, computedMs: number): void {
-    const { home } = this.#booked;
+    const { home } = this.#metered;
     const passedMs = nowMs - home.nowMs;
     const busyShare = passedMs === 0 ? 0 : Math.min(1, (computedMs - this.#computedMs) / passedMs);
     this.#computedMs = computedMs;
     const drewW = busyShare * this.#trainsW;
-    const spans = this.#booked.advance(nowMs, drewW);
+    const spans = this.#metered.advance(nowMs, drewW);
     const reason = drewW > 0 ? 'training' : (this.#decision?.standing.reason ?? 'new');
     for (const span of spans)
       this.#recorder?.add(span, {
         batteryPercent: home.batteryPercent,
-        intensityGPerKWh: this.#booked.around.intensityGPerKWh(span.fromMs),
+        intensityGPerKWh: this.#metered.around.intensityGPerKWh(span.fromMs),
         reason,
         started: false,
       });
@@ -75,7 +78,7 @@ export class LivingHome implements IslandHome {
   }
 
   get totals(): EnergyTotals {
-    this.#booked.flush();
+    this.#metered.flush();
     this.#recorder?.flush();
     return this.#totals;
   }

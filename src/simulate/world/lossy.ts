@@ -1,9 +1,9 @@
-/** What a packet of Ethernet carries of a TCP stream. */
+/** TCP payload of one Ethernet frame. */
 const SEGMENT_BITS = 8 * 1_448;
 
 /**
- * The most that one TCP connection carries where packets are lost by chance: the mean window of CUBIC, and of Reno where that is larger (RFC 8312, section 5.1). Infinite where
- * none is lost. Timeouts are left out, so beyond a few per cent it is too much.
+ * Maximum throughput of one TCP connection under random packet loss: the larger of the mean CUBIC and Reno windows (RFC
+ * 8312, section 5.1). Infinite without loss. Timeouts are ignored, so it overestimates above a few percent loss.
  */
 export function lossyBitsPerS(roundTripMs: number, packetLoss: number): number {
   if (packetLoss === 0 || roundTripMs === 0) return Number.POSITIVE_INFINITY;

@@ -5,35 +5,32 @@ import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';
 import type { Passage } from './stream.ts';
 
-/**
- * What a simulated coordinator and those that train for it know of each other. A member may be an island, or whoever stands for many: then it is a member here, and a coordinator to
- * others.
- */
+/** The coordinator driver's view of an island, connected directly or through a relay. */
 export interface Member {
   readonly name: string;
   readonly connection: Downward;
-  /** Where it exchanges with other islands itself: not behind a relay. */
+  /** The path for peer transfers; undefined behind a relay. */
   readonly direct?: DirectWay | undefined;
-  /** The contribution that is on its way; others may wait behind it. */
+  /** The upload in flight; others may be queued behind it. */
   readonly sending: Sending | undefined;
-  /** Something that it was sent is there. */
+  /** Delivers a message from the coordinator. */
   take(sent: Sent): void;
-  /** Its coordinator has closed the connection: it dials again. */
+  /** The coordinator closed the connection; the member reconnects. */
   cutOff(): void;
 }
 
 export interface DirectWay {
   readonly connection: Connection;
-  /** Something is coming that it puts together of several pieces. @returns what is called with it */
+  /** Reserves an inbox slot for a payload that arrives in pieces. @returns the function that delivers it */
   expect(): (sent: Sent) => void;
 }
 
-/** The way from a coordinator to a member. */
+/** The path from the coordinator to a member. */
 export interface Downward {
-  /** @param payload what it is called where many are sent the same: behind a relay it comes once for all of them */
+  /** @param payload identifies a broadcast, which a relay downloads only once for all its islands */
   sendDown(bytes: number, arrive: () => void, payload?: string): void;
   hops(): readonly Hop[];
-  /** Of the member's own link, also behind a relay. */
+  /** Upload bandwidth of the member's own link, even behind a relay. */
   readonly upBitsPerS: number | null;
 }
 
@@ -44,7 +41,7 @@ export interface Sending {
   readonly passage: Passage;
 }
 
-/** What a coordinator sends down. */
+/** A message from the coordinator. */
 export type Sent =
   | { readonly kind: 'message'; readonly message: InboundMessage }
   | {
@@ -52,7 +49,7 @@ export type Sent =
       readonly message: InboundMessage & { readonly kind: 'welcome' };
       readonly shard: number;
     }
-  /** Fragments as they are now. */
+  /** The current global parameters. */
   | { readonly kind: 'whole'; readonly fragments: readonly SentFragment<Omit<Global, keyof OwnPlace>>[] }
   | ({ readonly kind: 'merged' } & SentFragment<Merged>);
 
@@ -61,29 +58,30 @@ type OwnPlace = Pick<FragmentCursor, 'stepsUntilDue' | 'round'>;
 interface SentFragment<Content> {
   readonly place: FragmentCursor;
   readonly content: Content;
-  /** Its numbers, in a run that learns. */
+  /** Present only if a model is trained. */
   readonly parameters: Float32Array | undefined;
 }
 
-/** What those who dial a coordinator may tell it, once that has arrived. */
+/** An island's view of the coordinator or relay. Methods are called when a message arrives there. */
 export interface Upstream {
-  /** What the coordinator says to who connects. */
+  /** The handshake messages. */
   readonly greeting: readonly InboundMessage[];
   dispatch(event: Event): void;
-  /** @param encoded in a run that learns */
+  /** @param encoded present only if a model is trained */
   contribute(contributed: Contributed, encoded: EncodedFragment | undefined): void;
 }
 
 export type Contributed = Omit<Event & { readonly kind: 'contributed' }, 'kind' | 'length'>;
 
-/** A control message with its frame. */
+/** Size of a framed control message. */
 export const MESSAGE_BYTES = 200;
 
 /**
- * What travels with each update besides its numbers: up the head of its frame and reports of progress, down its head, the place in the run and a
- * receipt. Counted in a real run (`heliotrope train examples/table.yaml`), less a control message each way, which is counted by itself.
+ * Overhead per update. Up: the frame header and progress reports. Down: the frame header, schedule position and
+ * receipt. Measured with `heliotrope train examples/table.yaml`, minus one control message each way, which is counted
+ * separately.
  */
 export const BESIDE_UPDATE_BYTES = { up: 810, down: 690 } as const;
 
-/** The run file, the list of tensors, and how data are prepared: counted there, too. */
+/** Size of the run file, tensor manifest and data preparation, measured in the same run. */
 export const WELCOME_BYTES = 3_000;

@@ -2,16 +2,16 @@ import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { EnergyInterval } from '../../energy/accounting/index.ts';
 import type { HomeRecord } from '../home-records.ts';
 
-/** Hears what happens in a world, to show it later. */
+/** Receives a simulation's records for later display. */
 export interface Witness {
-  /** @param bytes that the island of this record has exchanged so far */
+  /** @param bytes total traffic so far of the record's island */
   recorded(
     record: RunRecord,
     atMs: number,
     bytes: { readonly sentBytes: number; readonly receivedBytes: number } | undefined,
   ): void;
-  /** What a home did in a quarter of an hour. */
+  /** Receives 15 minutes of a home's energy flows. */
   lived(home: string, record: HomeRecord): void;
-  /** What training took of it, and what that caused. */
+  /** Receives an interval of training energy and its emissions. */
   used(home: string, record: EnergyInterval): void;
 }

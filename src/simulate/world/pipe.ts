@@ -1,53 +1,53 @@
 import { Heap } from './heap.ts';
 import type { Timeline } from './timeline.ts';
 
-/** A transfer while it is in a pipe. */
+/** A transfer in a pipe. */
 export interface Flow {
-  /** How much of it is through by now. */
+  /** Bytes transferred so far. */
   bytes(): number;
-  /** The rest is not sent, and others have its share. */
+  /** Stops the transfer and frees its bandwidth. */
   cancel(): void;
 }
 
-/** Flows that have the same limit elsewhere go equally fast: one counter tells how far each of them is, however many they are. */
+/** Flows with the same external bottleneck have the same rate, so one byte counter tracks them all. */
 interface Lane {
-  readonly mostBitsPerS: number;
-  /** By the count at which each is through. */
+  readonly maxBitsPerS: number;
+  /** Ordered by the counter value at which each finishes. */
   readonly flows: Heap<{ isOver: boolean; readonly through: () => void }>;
   open: number;
-  /** Of each flow. */
+  /** Rate per flow. */
   bytesPerMs: number;
   countedBytes: number;
 }
 
 /**
- * One direction of a link. Transfers have equal shares of it, as TCP gives them in the long run, and what one cannot use goes to the others (max-min fairness). A transfer costs
- * O(log n) among n others.
+ * One direction of a link. Transfers share its bandwidth with max-min fairness, as TCP flows do in the long run. A
+ * transfer costs O(log n) with n concurrent ones.
  */
 export class Pipe {
   readonly bitsPerS: number;
   readonly #timeline: Timeline;
-  /** From the lowest limit. */
+  /** Sorted by ascending rate limit. */
   #lanes: readonly Lane[] = [];
   #countedMs = 0;
-  /** When it looks next whether a flow is through. */
-  #looksMs = Number.POSITIVE_INFINITY;
+  /** Time of the next check for finished flows. */
+  #nextCheckMs = Number.POSITIVE_INFINITY;
 
   constructor(timeline: Timeline, bitsPerS: number) {
     this.#timeline = timeline;
     this.bitsPerS = bitsPerS;
   }
 
-  /** @param mostBitsPerS of the narrowest link on its way; finite */
-  carry(bytes: number, mostBitsPerS: number, through: () => void): Flow {
+  /** @param maxBitsPerS bandwidth of the bottleneck on the path; must be finite */
+  carry(bytes: number, maxBitsPerS: number, through: () => void): Flow {
     this.#count();
-    const lane = this.#laneOf(mostBitsPerS);
+    const lane = this.#laneOf(maxBitsPerS);
     const flow = { isOver: false, through };
     const before = lane.countedBytes;
     lane.flows.add(before + bytes, flow);
     lane.open++;
     this.#share();
-    // Without counting: whoever looks must not change a last digit.
+    // Does not update the counters: reading progress must not change rounding.
     const counted = (): number => lane.countedBytes + lane.bytesPerMs * (this.#timeline.nowMs - this.#countedMs);
     return {
       bytes: () => (flow.isOver ? bytes : Math.min(bytes, counted() - before)),
@@ -61,15 +61,15 @@ export class Pipe {
     };
   }
 
-  #laneOf(mostBitsPerS: number): Lane {
-    const known = this.#lanes.find((lane) => lane.mostBitsPerS === mostBitsPerS);
+  #laneOf(maxBitsPerS: number): Lane {
+    const known = this.#lanes.find((lane) => lane.maxBitsPerS === maxBitsPerS);
     if (known !== undefined) return known;
-    const lane: Lane = { mostBitsPerS, flows: new Heap(), open: 0, bytesPerMs: 0, countedBytes: 0 };
-    this.#lanes = [...this.#lanes, lane].sort((a, b) => a.mostBitsPerS - b.mostBitsPerS);
+    const lane: Lane = { maxBitsPerS, flows: new Heap(), open: 0, bytesPerMs: 0, countedBytes: 0 };
+    this.#lanes = [...this.#lanes, lane].sort((a, b) => a.maxBitsPerS - b.maxBitsPerS);
     return lane;
   }
 
-  /** To be called before shares change. */
+  /** Updates the byte counters. Call before rates change. */
   #count(): void {
     const { nowMs } = this.#timeline;
     for (const lane of this.#lanes) lane.countedBytes += lane.bytesPerMs * (nowMs - this.#countedMs);
@@ -82,16 +82,16 @@ export class Pipe {
     let freeBitsPerS = this.bitsPerS;
     let nextMs = Number.POSITIVE_INFINITY;
     for (const lane of this.#lanes) {
-      const bitsPerS = Math.min(lane.mostBitsPerS, freeBitsPerS / flows);
+      const bitsPerS = Math.min(lane.maxBitsPerS, freeBitsPerS / flows);
       lane.bytesPerMs = bitsPerS / 8_000;
       freeBitsPerS -= bitsPerS * lane.open;
       flows -= lane.open;
       nextMs = Math.min(nextMs, this.#firstThroughMs(lane));
     }
-    if (nextMs >= this.#looksMs) return;
-    this.#looksMs = nextMs;
+    if (nextMs >= this.#nextCheckMs) return;
+    this.#nextCheckMs = nextMs;
     this.#timeline.at(nextMs, () => {
-      if (this.#looksMs === nextMs) this.#look();
+      if (this.#nextCheckMs === nextMs) this.#finishFlows();
     });
   }
 
@@ -100,20 +100,20 @@ export class Pipe {
     return this.#countedMs + (due - countedBytes) / bytesPerMs;
   }
 
-  #look(): void {
-    const told: (() => void)[] = [];
-    // By time, as it was planned: by bytes a rounded-off rest could take no time, and never be through.
+  #finishFlows(): void {
+    const finished: (() => void)[] = [];
+    // Compare times, not bytes: a rounding remainder could take zero time and never finish.
     for (const lane of this.#lanes)
       for (; this.#firstThroughMs(lane) <= this.#timeline.nowMs; lane.flows.removeFirst()) {
         const flow = lane.flows.first!.item;
         if (flow.isOver) continue;
         flow.isOver = true;
         lane.open--;
-        told.push(flow.through);
+        finished.push(flow.through);
       }
     this.#count();
-    this.#looksMs = Number.POSITIVE_INFINITY;
+    this.#nextCheckMs = Number.POSITIVE_INFINITY;
     this.#share();
-    for (const through of told) through();
+    for (const through of finished) through();
   }
 }

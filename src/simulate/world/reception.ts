@@ -1,11 +1,11 @@
 import type { Hop } from '../../coordinator/core/download-time.ts';
 import { MIN_SAMPLE_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
 
-/** What somebody is sent, as whoever sends it learns of it (`link-meter.ts`): for how long it has been coming, and how fast. */
+/** The sender's estimate of a download's duration and bandwidth, like the real bandwidth meter. */
 export class Reception {
   #beganMs = 0;
   #open = 0;
-  /** Of what has followed without a break. */
+  /** Bytes in the current uninterrupted burst. */
   #bytes = 0;
   #bitsPerS: number | null = null;
 

@@ -4,25 +4,28 @@ import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from './connection.ts';
 import { type Contributed, type Downward, MESSAGE_BYTES, type Upstream } from './member.ts';
 
-/** What a contribution is called by, on its way to the coordinator without its numbers. */
-const HANDED_IN_BYTES = 450;
-/** One line of a request for a sum. */
+/** Size of an update's metadata, which the relay forwards without the tensor data. */
+const UPDATE_METADATA_BYTES = 450;
+/** Size per island of a sum request. */
 const MEMBER_BYTES = 120;
 
-/** A relay as `host/relay` has it: messages pass, each payload comes once for all islands behind it, and one average leaves for all that they hand in. */
+/**
+ * Simulates the relay of `src/relay`: it forwards messages, downloads each broadcast once, and uploads one average of
+ * its islands' updates.
+ */
 export class RelayShell implements Upstream {
   readonly name: string;
   readonly connection: Connection;
   readonly #coordinator: Upstream;
-  /** Payloads that are on their way, or were the last: who waits for each; undefined once it is there. */
+  /** Callbacks that wait for each broadcast; undefined once it is cached. */
   readonly #payloads = new Map<string, (() => void)[] | undefined>();
 
-  /** Connections of the islands that are here. */
-  readonly #owns = new Map<string, Connection>();
-  /** Whether the process of each that the coordinator has let in last is still there. */
+  /** Connections of this relay's islands. */
+  readonly #islandConnections = new Map<string, Connection>();
+  /** By island: whether the process that last joined is still alive. */
   readonly #joined = new Map<string, () => boolean>();
 
-  /** @param connection to the coordinator */
+  /** @param connection the relay's connection to the coordinator */
   constructor(name: string, connection: Connection, coordinator: Upstream) {
     this.name = name;
     this.connection = connection;
@@ -34,7 +37,7 @@ export class RelayShell implements Upstream {
   }
 
   dispatch(event: Event): void {
-    const isSame = event.kind === 'joined' && this.#owns.get(event.island)!.untilBroken();
+    const isSame = event.kind === 'joined' && this.#islandConnections.get(event.island)!.untilBroken();
     this.connection.sendUp(MESSAGE_BYTES, () => {
       if (event.kind === 'joined' && isSame) this.#joined.set(event.island, isSame);
       this.#coordinator.dispatch(event);
@@ -43,19 +46,19 @@ export class RelayShell implements Upstream {
 
   contribute(contributed: Contributed, encoded: EncodedFragment | undefined): void {
     const known = { ...contributed, relay: this.name };
-    this.connection.sendUp(HANDED_IN_BYTES, () => this.#coordinator.contribute(known, encoded));
+    this.connection.sendUp(UPDATE_METADATA_BYTES, () => this.#coordinator.contribute(known, encoded));
   }
 
-  /** The average of what lies here. */
+  /** Simulates a sum request and the upload of the average. */
   sum({ members }: Region, bytes: number, arrive: () => void): void {
     this.connection.sendDown(MESSAGE_BYTES + MEMBER_BYTES * members.length, () =>
       this.connection.sendUp(bytes, arrive),
     );
   }
 
-  /** From the coordinator to an island that is here. @param own of the island */
+  /** The path from the coordinator to one of the relay's islands. @param own the island's connection */
   to(name: string, own: Connection): Downward {
-    this.#owns.set(name, own);
+    this.#islandConnections.set(name, own);
     const nextTurn = inOrder();
     return {
       hops: () => [...this.connection.hops(), ...own.hops()],
@@ -63,7 +66,7 @@ export class RelayShell implements Upstream {
         return own.upBitsPerS;
       },
       sendDown: (bytes, arrive, payload) => {
-        // What answers a process that has failed since is not for the next one.
+        // A reply to a failed process must not reach its successor.
         const isSame = this.#joined.get(name)!;
         const passOn = (): void => {
           if (isSame()) own.sendDown(bytes, arrive);
@@ -79,7 +82,7 @@ export class RelayShell implements Upstream {
     if (waiting !== undefined) return void waiting.push(arrive);
     if (this.#payloads.has(payload)) return arrive();
     const [kind] = payload.split(' ');
-    // Of each kind and fragment there is one newest; an older one is sent again to who is late.
+    // Only the latest payload per kind and fragment is cached; an older one is downloaded again.
     for (const [other, open] of this.#payloads)
       if (open === undefined && other.startsWith(`${kind} `)) this.#payloads.delete(other);
     const all = [arrive];
@@ -91,7 +94,11 @@ export class RelayShell implements Upstream {
   }
 }
 
-/** Nothing overtakes a payload that the relay still fetches, or an island would measure the model before it. @returns what takes a turn, and gives what says that it is ready */
+/**
+ * Keeps messages behind a payload that the relay is still downloading; otherwise an island could evaluate a stale
+ * model.
+ * @returns a function that queues a send and returns a callback to mark it ready
+ */
 function inOrder(): (send: () => void) => () => void {
   const waiting: { readonly send: () => void; isReady: boolean }[] = [];
   return (send) => {

@@ -2,20 +2,20 @@ import { MIN_SAMPLE_BYTES, MIN_SAMPLE_MS } from '../../protocol/stream-rate.ts';
 import type { Flow, Pipe } from './pipe.ts';
 import type { Timeline } from './timeline.ts';
 
-/** How far a transfer has come. */
+/** Progress of a transfer. */
 export interface Passage {
   readonly bytes: number;
   readonly carriedBytes: number;
 }
 
-/** A control message slips between the packets of others: it takes its time, and nobody's share. */
-const SLIPS_BYTES = 512;
-const UNDER_WAY_MS = 1_000;
+/** Messages up to this size take time but no bandwidth from other transfers. */
+const SMALL_MESSAGE_BYTES = 512;
+const MIN_ACTIVE_MS = 1_000;
 
 class Transfer implements Passage {
   readonly bytes: number;
   readonly through: () => void;
-  /** Undefined while it waits behind others. */
+  /** Undefined while queued. */
   beganMs: number | undefined;
   flows: readonly Flow[] = [];
   next: Transfer | undefined;
@@ -30,38 +30,43 @@ class Transfer implements Passage {
   }
 }
 
-/** One direction of a TCP connection: what is sent goes one after the other, and is through when it is through every link on its way. */
+/**
+ * One direction of a TCP connection. Transfers run in order; each finishes when it has crossed every link on the path.
+ */
 export class Stream {
   readonly #timeline: Timeline;
   readonly #pipes: readonly Pipe[];
-  readonly #mostBitsPerS: number;
+  readonly #maxBitsPerS: number;
   #first: Transfer | undefined;
   #last: Transfer | undefined;
-  /** Of transfers that are over. */
+  /** Bytes of finished transfers. */
   #bytes = 0;
   #bitsPerS: number | null = null;
 
-  /** @param mostBitsPerS however wide its links are */
-  constructor(timeline: Timeline, pipes: readonly Pipe[], mostBitsPerS = Number.POSITIVE_INFINITY) {
+  /** @param maxBitsPerS a throughput limit in addition to the links' bandwidth */
+  constructor(timeline: Timeline, pipes: readonly Pipe[], maxBitsPerS = Number.POSITIVE_INFINITY) {
     this.#timeline = timeline;
     this.#pipes = pipes.filter(({ bitsPerS }) => Number.isFinite(bitsPerS));
-    this.#mostBitsPerS = Math.min(mostBitsPerS, ...pipes.map(({ bitsPerS }) => bitsPerS));
+    this.#maxBitsPerS = Math.min(maxBitsPerS, ...pipes.map(({ bitsPerS }) => bitsPerS));
   }
 
-  /** What has gone through by now: not what waits. */
+  /** Bytes transferred so far, excluding queued ones. */
   get carriedBytes(): number {
     return this.#bytes + (this.#first?.carriedBytes ?? 0);
   }
 
-  /** As its receiver measures it (`protocol/stream-rate.ts`): by what has been coming for a while, or by the last transfer that was long enough; null before. */
+  /**
+   * Bandwidth as the receiver measures it (`protocol/stream-rate.ts`), from the current or last transfer that is long
+   * enough; otherwise null.
+   */
   get bitsPerS(): number | null {
-    return this.#rateOf(this.#first, UNDER_WAY_MS) ?? this.#bitsPerS;
+    return this.#rateOf(this.#first, MIN_ACTIVE_MS) ?? this.#bitsPerS;
   }
 
-  #rateOf(transfer: Transfer | undefined, leastMs: number): number | undefined {
+  #rateOf(transfer: Transfer | undefined, minMs: number): number | undefined {
     if (transfer === undefined || transfer.bytes < MIN_SAMPLE_BYTES) return undefined;
     const passedMs = this.#timeline.nowMs - transfer.beganMs!;
-    return passedMs < leastMs ? undefined : (8_000 * transfer.carriedBytes) / passedMs;
+    return passedMs < minMs ? undefined : (8_000 * transfer.carriedBytes) / passedMs;
   }
 
   send(bytes: number, through: () => void): Passage {
@@ -72,7 +77,7 @@ export class Stream {
     return transfer;
   }
 
-  /** Its connection is gone, with all that was still to be sent. */
+  /** Drops all active and queued transfers. */
   clear(): void {
     this.#bytes = this.carriedBytes;
     for (const flow of this.#first?.flows ?? []) flow.cancel();
@@ -85,12 +90,12 @@ export class Stream {
     this.#first = transfer;
     transfer.beganMs = nowMs;
     let open = this.#pipes.length;
-    if (bytes <= SLIPS_BYTES || open === 0)
-      return this.#timeline.at(nowMs + (8_000 * bytes) / this.#mostBitsPerS, () => this.#end(transfer));
+    if (bytes <= SMALL_MESSAGE_BYTES || open === 0)
+      return this.#timeline.at(nowMs + (8_000 * bytes) / this.#maxBitsPerS, () => this.#end(transfer));
     const through = (): void => {
       if (--open === 0) this.#end(transfer);
     };
-    transfer.flows = this.#pipes.map((pipe) => pipe.carry(bytes, this.#mostBitsPerS, through));
+    transfer.flows = this.#pipes.map((pipe) => pipe.carry(bytes, this.#maxBitsPerS, through));
   }
 
   #end(transfer: Transfer): void {

@@ -1,31 +1,31 @@
-/** What keeps an island from training. What is left of its time it waited for others, or for its turn. */
+/** Why an island was not training. The remaining idle time was spent waiting for other islands or to be sampled. */
 export interface IdleTime {
-  /** By its owner's rules, by reason (`protocol/standing.ts`): no-sun and others. */
+  /** Paused time by status reason, such as `no-sun`. */
   readonly restingMs: Readonly<Record<string, number>>;
-  /** For what its link carried. */
+  /** Time waiting for transfers. */
   readonly linkMs: number;
-  /** Its machine or its line had failed. */
+  /** Downtime after failures. */
   readonly failedMs: number;
 }
 
-/** What an island did since it was last looked at. */
+/** An island's activity since the last update. */
 export type Occupation =
   | { readonly kind: 'training' | 'idle' | 'failed' }
   | { readonly kind: 'resting'; readonly reason: string };
 
-/** Adds up an island's time: to be told before each change. */
+/** Accumulates an island's idle time. Call `passed` before every change of activity. */
 export class TimeSheet {
   readonly #restingMs: Record<string, number> = {};
   #linkMs = 0;
   #failedMs = 0;
-  #toldMs = 0;
+  #updatedMs = 0;
   #busyMs = 0;
 
-  /** @param busyMs for how long its link has carried something, ever */
+  /** @param busyMs total busy time of the island's link */
   passed(occupation: Occupation, nowMs: number, busyMs: number): void {
-    const passedMs = nowMs - this.#toldMs;
+    const passedMs = nowMs - this.#updatedMs;
     const carriedMs = busyMs - this.#busyMs;
-    this.#toldMs = nowMs;
+    this.#updatedMs = nowMs;
     this.#busyMs = busyMs;
     switch (occupation.kind) {
       case 'training':

@@ -1,39 +1,39 @@
 import { Heap } from './heap.ts';
 
-/** What is to happen, in the order of its time; of what happens at once, what was planned first. */
+/** The discrete-event queue and virtual clock. Simultaneous events run in the order in which they were scheduled. */
 export class Timeline {
   readonly #events = new Heap<Planned>();
   readonly #startMs: number;
   #nowMs = 0;
-  /** How many have happened. */
+  /** Number of events processed. */
   happened = 0;
 
-  /** @param startMs when it begins, in milliseconds since 1970 */
+  /** @param startMs start time in Unix milliseconds */
   constructor(startMs = 0) {
     this.#startMs = startMs;
   }
 
-  /** Since it began. */
+  /** Time since the start. */
   get nowMs(): number {
     return this.#nowMs;
   }
 
-  /** In milliseconds since 1970. */
+  /** Current time in Unix milliseconds. */
   get dateMs(): number {
     return this.#startMs + this.#nowMs;
   }
 
-  /** @param ready of one that needs what is still being computed */
+  /** Schedules an event. @param ready a computation that must finish before the event runs */
   at(atMs: number, happen: () => void, ready?: Promise<unknown>): void {
     this.#events.add(Math.max(atMs, this.#nowMs), { happen, ready });
   }
 
-  /** What the next event needs; undefined where it may happen at once. */
+  /** The computation that the next event waits for, if any. */
   get ready(): Promise<unknown> | undefined {
     return this.#events.first?.item.ready;
   }
 
-  /** Goes to the next event and lets it happen. @returns false where there is none */
+  /** Advances to the next event and runs it. @returns false if there is none */
   next(): boolean {
     const { first } = this.#events;
     if (first === undefined) return false;

@@ -26,12 +26,12 @@ import { RelayShell } from './relay-shell.ts';
 import { Timeline } from './timeline.ts';
 
 /**
- * Lets a run happen in a world that is only described. What is decided is decided by the machines of the real coordinator and the real islands; here
- * are their clocks and links, and steps that take time and compute nothing.
+ * Simulates a run in virtual time. The real coordinator and island state machines make all decisions; clocks, links and
+ * step times are simulated, and no model is trained.
  */
 export function simulateWorld(description: WorldDescription, { onWay, witness }: Attending = {}): WorldOutcome {
   const world = new World(description, { witness });
-  for (let events = 1; world.next(); events++) if (events % TOLD_EVERY === 0) onWay?.(world.way);
+  for (let events = 1; world.next(); events++) if (events % PROGRESS_EVERY === 0) onWay?.(world.way);
   return world.outcome();
 }
 
@@ -40,24 +40,24 @@ export interface Attending {
   readonly witness?: Witness | undefined;
 }
 
-/** How far a world has come. */
+/** Progress of a simulation. */
 export interface Way {
   readonly atMs: number;
-  /** Of the run. */
+  /** Completed fraction of the run. */
   readonly share: number;
 }
 
-/** Events: a fraction of a second. */
-const TOLD_EVERY = 1_000;
+/** Events between progress callbacks: a fraction of a second of CPU time. */
+const PROGRESS_EVERY = 1_000;
 
 export interface Watching {
-  /** Hears of each measurement of the merged model. */
+  /** Called after each evaluation of the global model. */
   readonly onMeasured?: (point: CurvePoint) => void;
-  /** Ends the run as its host would, once it is aborted. */
+  /** Aborting stops the run gracefully. */
   readonly signal?: AbortSignal;
 }
 
-/** The same of a world whose islands learn: what they hand in is computed, by the real trainer, and merged. */
+/** Like {@link simulateWorld}, but computes updates with the real trainer and merges them. */
 export async function trainWorld(
   description: WorldDescription,
   learning: Learning,
@@ -73,14 +73,16 @@ export async function trainWorld(
 
 const STALLED_MS = 30 * 24 * 3_600_000;
 
-/** As a real coordinator and real islands do; of islands nothing but their speed is read from it, so more seldom than they do. */
-const LOOKS = { tickMs: 250, reportMs: 10_000 };
-/** Of a year by the hour. */
-const SELDOM = { tickMs: 60_000, reportMs: 24 * 3_600_000 };
-/** Of those that are ready some lose their sun before the next round begins. */
+/**
+ * The tick is as in a real run. Progress reports are rarer than real ones, because only the speed is read from them.
+ */
+const INTERVALS = { tickMs: 250, reportMs: 10_000 };
+/** Intervals for hourly simulations, which can span a year. */
+const HOURLY_INTERVALS = { tickMs: 60_000, reportMs: 24 * 3_600_000 };
+/** Extra homes are kept ready because some lose solar power before the round starts. */
 const READY_SHARE = 1.2;
 
-/** Who is there, and how they are connected; what each does is in its own shell. */
+/** Creates the drivers and links of a world, and collects the outcome. */
 class World {
   readonly #timeline: Timeline;
   readonly #coordinator: CoordinatorShell;
@@ -88,7 +90,7 @@ class World {
   readonly #relays: readonly RelayShell[];
   readonly #crowd: Crowd | undefined;
   readonly #learns: boolean;
-  /** Connections that lead to the coordinator itself. */
+  /** Connections that end at the coordinator. */
   readonly #hostEnds: readonly Connection[];
 
   constructor(
@@ -112,7 +114,7 @@ class World {
       return connection?.traffic;
     };
     const settings = settingsOf(description, fragments);
-    const { tickMs, reportMs } = byTheHour ? SELDOM : LOOKS;
+    const { tickMs, reportMs } = byTheHour ? HOURLY_INTERVALS : INTERVALS;
     const coordinator = new CoordinatorShell({
       settings,
       fragments,
@@ -136,7 +138,7 @@ class World {
     const shared = { timeline, fragments, tokensPerStep: run.tokensPerStep, learning, reportMs };
     const open = (described: SimulatedIsland, home: IslandHome | undefined, handsIn?: () => void): IslandShell => {
       const relay = described.relay === undefined ? undefined : relays.get(described.relay)!;
-      // Between a relay and its islands the coordinator's link has no part.
+      // Traffic between a relay and its islands does not use the coordinator's link.
       const far = relay === undefined ? hostLink : newLink(timeline, UNBOUNDED);
       const connection = new Connection(timeline, linkOf(described), far, described);
       if (relay === undefined) hostEnds.push(connection);
@@ -166,7 +168,7 @@ class World {
     coordinator.start();
   }
 
-  /** What the next event waits for; undefined where nothing is computed for it. */
+  /** The computation that the next event waits for, if any. */
   get ready(): Promise<unknown> | undefined {
     return this.#timeline.ready;
   }
@@ -179,7 +181,7 @@ class World {
     return { atMs: this.#timeline.nowMs, share: this.#coordinator.share };
   }
 
-  /** Lets the next event happen. @returns false once the run is over */
+  /** Runs the next event. @returns false once the run is over */
   next(): boolean {
     return !this.#coordinator.isOver && !this.#isStalled && this.#timeline.next();
   }
@@ -216,7 +218,7 @@ class World {
   }
 }
 
-/** An island as the coordinator reaches it: over the link of its relay. */
+/** The coordinator's view of an island behind a relay. */
 const behind = (island: IslandShell, relay: RelayShell): Member => ({
   name: island.name,
   connection: relay.to(island.name, island.connection),
@@ -229,15 +231,15 @@ const behind = (island: IslandShell, relay: RelayShell): Member => ({
 
 const GATHER_MS = 3_600_000;
 
-/** What the slowest gets while all fetch the model at once. Of very many homes only some do. */
+/** Bandwidth of the slowest island while all download the model at once. In a crowd, only a few download. */
 function slowestBitsPerS({ islands, relays = [], host, byTheHour }: WorldDescription): number {
   const direct = byTheHour ? 1 : relays.length + islands.filter(({ relay }) => relay === undefined).length;
   const shares = [...Map.groupBy(islands, ({ sharedLink }) => sharedLink)].flatMap(([link, all]) =>
     link === undefined || byTheHour ? [] : all[0]!.downBitsPerS / all.length,
   );
   return [...islands, ...relays].reduce(
-    (least, { downBitsPerS, roundTripMs, packetLoss = 0 }) =>
-      Math.min(least, downBitsPerS, lossyBitsPerS(roundTripMs, packetLoss)),
+    (min, { downBitsPerS, roundTripMs, packetLoss = 0 }) =>
+      Math.min(min, downBitsPerS, lossyBitsPerS(roundTripMs, packetLoss)),
     Math.min(host.upBitsPerS / direct, ...shares),
   );
 }
@@ -254,7 +256,7 @@ function settingsOf(description: WorldDescription, fragments: readonly Fragment[
     evaluation: { everyMerges: 1e9, parts: 1 },
     checkpointEveryMerges: 1e9,
     leaseMs: run.leaseMs,
-    // Whoever fetches a large model over a thin link is not there sooner.
+    // Allow time to download a large model over a slow link.
     gatherMs: Math.max(GATHER_MS, 2 * modelMs),
     upCodecs: upCodecsOf(run.outer, fragments),
     ...run.more,
@@ -263,7 +265,7 @@ function settingsOf(description: WorldDescription, fragments: readonly Fragment[
 
 function equalFragments({ parameters, outer }: SimulatedRun): readonly Fragment[] {
   const ofModel = Array.from({ length: outer.fragments }, () => Math.ceil(parameters / outer.fragments));
-  // Nearly all of a large model is matrices, which have a momentum.
+  // Shared momentum is about as large as the model, which is nearly all matrices.
   const sizes = outer.shareMomentumEvery === undefined ? ofModel : [...ofModel, parameters];
   return sizes.map((elements, index) => ({
     index,
@@ -279,10 +281,10 @@ const newLink = (
   up: new Pipe(timeline, upBitsPerS),
   down: new Pipe(timeline, downBitsPerS),
 });
-/** A relay's link to its own islands: theirs are what counts. */
+/** The relay's side of its islands' connections is never the bottleneck. */
 const UNBOUNDED = { upBitsPerS: Number.POSITIVE_INFINITY, downBitsPerS: Number.POSITIVE_INFINITY };
 
-/** Each its own, but for those that share one. */
+/** Gives each island its own link, or its group's shared one. */
 function linksOf(timeline: Timeline): (island: SimulatedIsland) => Link {
   const shared = new Map<string, Link>();
   return (island) => {

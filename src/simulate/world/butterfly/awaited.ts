@@ -1,18 +1,21 @@
 import { pieceTimeoutMs, stragglerTimeoutMs } from '../../../island/features/butterfly/timeouts.ts';
 import type { Timeline } from '../timeline.ts';
 
-/** Pieces that an island has asked others for at once. It waits for them as a real one does (`island/node/butterfly/most-of.ts`). */
+/** A set of pieces that an island requested from its peers, with the same timeouts as a real island. */
 export class Awaited {
   readonly #timeline: Timeline;
   readonly #sinceMs: number;
-  /** Places of those that are not here yet. */
+  /** Indexes of the outstanding pieces. */
   readonly #open: Set<number>;
-  /** So many are open when half of them are here. */
+  /** Number of outstanding pieces at which the straggler timeout starts. */
   readonly #half: number;
-  readonly #giveUps: (() => void)[] = [];
+  readonly #cancels: (() => void)[] = [];
   #over: ((missing: readonly number[]) => void) | undefined;
 
-  /** @param bytes of all @param over told once what never came */
+  /**
+   * @param bytes total size of the pieces
+   * @param over called once, with the pieces that did not arrive
+   */
   constructor(
     timeline: Timeline,
     places: readonly number[],
@@ -27,12 +30,12 @@ export class Awaited {
     timeline.at(timeline.nowMs + pieceTimeoutMs(bytes), () => this.#end());
   }
 
-  /** Has a piece sent, for as long as it is waited for. @param send returns what gives it up */
+  /** Starts a transfer unless the wait is over. @param send returns a function that cancels the transfer */
   fetch(place: number, send: (arrive: () => void) => () => void): void {
-    if (this.#over !== undefined) this.#giveUps.push(send(() => this.#came(place)));
+    if (this.#over !== undefined) this.#cancels.push(send(() => this.#arrived(place)));
   }
 
-  #came(place: number): void {
+  #arrived(place: number): void {
     const { nowMs } = this.#timeline;
     this.#open.delete(place);
     if (this.#open.size === 0) this.#end();
@@ -43,7 +46,7 @@ export class Awaited {
   #end(): void {
     const over = this.#over;
     this.#over = undefined;
-    for (const giveUp of this.#giveUps.splice(0)) giveUp();
+    for (const cancel of this.#cancels.splice(0)) cancel();
     over?.([...this.#open]);
   }
 }

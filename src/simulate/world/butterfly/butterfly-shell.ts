@@ -20,42 +20,45 @@ export interface ButterflyParts {
   readonly settings: RunSettings;
   readonly fragments: readonly Fragment[];
   readonly timeline: Timeline;
-  /** How often it looks whether somebody is late. */
+  /** Interval between checks for stragglers. */
   readonly lookMs: number;
   readonly members: ReadonlyMap<string, Member>;
   state(): RunState;
   dispatch(event: Event): void;
 }
 
-/** Whether the process that offered something is still there. */
+/** By island: whether the process that offered the update is still alive. */
 type Offers = ReadonlyMap<string, () => boolean>;
 
-interface UnderWay {
+interface ActiveReduction {
   readonly reduction: Reduction;
   readonly offers: Offers;
   isOver: boolean;
 }
 
-/** A question for the sum of a chunk, and what each island's part adds to it. */
-const QUESTION_BYTES = 100;
+/** Size of a reduce request: a base, plus an amount per contributing island. */
+const REQUEST_BYTES = 100;
 const PART_BYTES = 216;
-/** Nobody is dialled here, and no number is offered. */
+/** Placeholders: the simulation has no addresses or chunk contents. */
 const NOWHERE: PeerAddress = { host: null, port: 0, key: '' };
 const CHUNK = { hash: '', squares: 0 };
 
-/** Where islands exchange among each other: who gives whom what, as `coordinator/server/butterfly.ts` has it, over the links of a described world. */
+/** Simulates butterfly all-reduce on the world's links, following `coordinator/features/butterfly/`. */
 export class ButterflyShell {
   readonly #parts: ButterflyParts;
   readonly #offers = new Map<number, Map<string, () => boolean>>();
   readonly #stragglers = new Stragglers();
-  /** So that those that have a fragment share the work of handing it on. */
+  /** Rotates through the holders of a fragment, to spread the upload load. */
   #turn = 0;
 
   constructor(parts: ButterflyParts) {
     this.#parts = parts;
   }
 
-  /** An island keeps its contribution until others ask for it. @returns false where it is to hand it in after all */
+  /**
+   * Records that an island holds its update until peers request it. @returns false if it must upload to the coordinator
+   * instead
+   */
   keep(island: string, fragment: number): boolean {
     const { stage } = this.#parts.state().fragments[fragment]!;
     if (stage.kind !== 'pulling' || stage.direct?.includes(island) !== true) return false;
@@ -64,14 +67,14 @@ export class ButterflyShell {
     return true;
   }
 
-  /** Has islands add up what they offer; answers with `reduced`. */
+  /** Runs the reduce-scatter, then dispatches `reduced`. */
   reduce({ fragment, version, contributions }: Effect & { readonly kind: 'reduce' }): void {
     const { settings, fragments, timeline, dispatch } = this.#parts;
     const { elements } = fragments[fragment]!;
     const offers = this.#offers.get(fragment)!;
     this.#offers.delete(fragment);
     const islands = contributions.flatMap(({ island, isOffered }) => (isOffered ? [island] : []));
-    // The machine is told once it is done with what it decides now.
+    // Deferred, so that the state machine finishes its current transition first.
     if (islands.length === 0)
       return timeline.at(timeline.nowMs, () => dispatch({ kind: 'reduced', fragment, version, lost: null }));
     const chunks = Array.from({ length: chunkCount(elements, islands.length) }, () => CHUNK);
@@ -84,27 +87,27 @@ export class ButterflyShell {
       ...counts,
     };
     const parts = islands.map((island) => ({ island, offer, holder: NOWHERE, scale: 1 }));
-    const underWay = { reduction: new Reduction(version, elements, parts), offers, isOver: false };
-    timeline.at(timeline.nowMs, () => this.#look(underWay));
+    const active = { reduction: new Reduction(version, elements, parts), offers, isOver: false };
+    timeline.at(timeline.nowMs, () => this.#poll(active));
   }
 
-  #look(underWay: UnderWay): void {
+  #poll(active: ActiveReduction): void {
     const { timeline, lookMs } = this.#parts;
-    this.#advance(underWay);
-    if (!underWay.isOver) timeline.at(timeline.nowMs + lookMs, () => this.#look(underWay));
+    this.#advance(active);
+    if (!active.isOver) timeline.at(timeline.nowMs + lookMs, () => this.#poll(active));
   }
 
-  #advance(underWay: UnderWay): void {
-    if (underWay.isOver) return;
-    const { reduction, offers } = underWay;
+  #advance(active: ActiveReduction): void {
+    if (active.isOver) return;
+    const { reduction, offers } = active;
     const { outcome, questions } = reduction.ask(this.#parts.timeline.nowMs, (island) => offers.get(island)!());
-    for (const { island, question } of questions) this.#ask(underWay, island, question);
+    for (const { island, question } of questions) this.#ask(active, island, question);
     if (outcome === 'open') return;
-    underWay.isOver = true;
-    for (const island of this.#stragglers.after(reduction)) this.#giveUp(island);
+    active.isOver = true;
+    for (const island of this.#stragglers.after(reduction)) this.#demote(island);
     const { version, parts, lost } = reduction;
     const isWhole = outcome === 'whole' && lost.length < parts.length;
-    if (isWhole && parts.length > 2) this.#check(underWay);
+    if (isWhole && parts.length > 2) this.#check(active);
     this.#parts.dispatch({
       kind: 'reduced',
       fragment: parts[0]!.offer.fragment,
@@ -113,30 +116,31 @@ export class ButterflyShell {
     });
   }
 
-  /** Another island adds up a chunk again (`coordinator/server/sum-checks.ts`). Here nobody lies, and it costs its bytes. */
-  #check(underWay: UnderWay): void {
-    const { version, parts } = underWay.reduction;
+  /**
+   * A spot check: another island recomputes one chunk's sum. Simulated islands are honest, so only the traffic matters.
+   */
+  #check(active: ActiveReduction): void {
+    const { version, parts } = active.reduction;
     const count = parts[0]!.offer.chunks.length;
     const chunk = version % Math.max(CHECK_ONE_IN, count);
     const { island } = parts[(chunk + 1) % parts.length]!;
-    if (chunk < count && underWay.offers.get(island)!())
-      this.#ask(underWay, island, underWay.reduction.questionOf(chunk));
+    if (chunk < count && active.offers.get(island)!()) this.#ask(active, island, active.reduction.questionOf(chunk));
   }
 
-  /** An island gets a chunk's parts from the others, and sends the coordinator their sum. */
-  #ask(underWay: UnderWay, island: string, { chunk, codec, elements }: Reduce): void {
+  /** An island downloads a chunk from each peer and uploads the sum to the coordinator. */
+  #ask(active: ActiveReduction, island: string, { chunk, codec, elements }: Reduce): void {
     const { timeline } = this.#parts;
-    const { reduction, offers } = underWay;
+    const { reduction, offers } = active;
     const own = this.#linkOf(island);
     const bytes = encodedBytes(codec, elements);
     const others = reduction.parts.flatMap((part, place) => (part.island === island ? [] : [place]));
     const send = (missing: readonly number[]): void => {
       own.sendUp(encodedBytes(sumCodecOf(codec), elements), () => {
         reduction.done(chunk, island, missing, timeline.nowMs);
-        this.#advance(underWay);
+        this.#advance(active);
       });
     };
-    own.sendDown(QUESTION_BYTES + PART_BYTES * reduction.parts.length, () => {
+    own.sendDown(REQUEST_BYTES + PART_BYTES * reduction.parts.length, () => {
       const awaited = new Awaited(timeline, others, bytes * others.length, own.unlessBroken(send));
       for (const place of others) {
         const name = reduction.parts[place]!.island;
@@ -146,8 +150,8 @@ export class ButterflyShell {
     });
   }
 
-  /** It hands in to the coordinator, and is tried again later. */
-  #giveUp(island: string): void {
+  /** Marks a straggler unreachable, so that it uploads to the coordinator, and retries it later. */
+  #demote(island: string): void {
     const { timeline, dispatch } = this.#parts;
     if (islandOf(this.#parts.state().islands, island)?.reach === undefined) return;
     dispatch({ kind: 'reachable', island, reach: null });
@@ -155,7 +159,7 @@ export class ButterflyShell {
     timeline.at(timeline.nowMs + REPROBE_MS, tryAgain);
   }
 
-  /** Those who get what was merged from each other; undefined where there are fewer than two. */
+  /** Starts an all-gather of a merged fragment; undefined if fewer than two receivers can take part. */
   gather(receivers: readonly string[], bytes: number): Gathering | undefined {
     const { settings, timeline } = this.#parts;
     const { islands } = this.#parts.state();
@@ -164,7 +168,7 @@ export class ButterflyShell {
     return direct.length < 2 ? undefined : new Gathering(timeline, bytes, direct);
   }
 
-  /** Lets one that comes have a fragment from those that have it; undefined where there are fewer than two. */
+  /** Lets a joining island download a fragment from peers; undefined if fewer than two have it. */
   gatherWhole(fragment: number, { name, direct: own }: Member, bytes: number): Gathering | undefined {
     const { islands, fragments } = this.#parts.state();
     const { version } = fragments[fragment]!;

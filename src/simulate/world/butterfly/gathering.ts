@@ -3,25 +3,28 @@ import { type DirectWay, MESSAGE_BYTES, type Sent } from '../member.ts';
 import type { Timeline } from '../timeline.ts';
 import { Awaited } from './awaited.ts';
 
-/** A question in which pieces are named, and what each piece adds to it. */
-const QUESTION_BYTES = 240;
-const NAMED_BYTES = 172;
+/** Size of a gather request: a base, plus an amount per piece. */
+const GATHER_BYTES = 240;
+const PIECE_NAME_BYTES = 172;
 
 interface Gatherer {
   readonly connection: Connection;
-  /** Whether the piece that it hands on is here. */
+  /** Whether the island has the piece that it forwards. */
   hasPiece: boolean;
-  /** What it waits for; undefined as long as it has not asked. */
+  /** Its outstanding pieces; undefined until it has requested them. */
   awaited?: Awaited;
 }
 
-/** One payload that several islands put together (all-gather): the coordinator sends each of them a piece, and they hand those on. */
+/** All-gather of one payload: the coordinator sends each island one piece, and the islands exchange the pieces. */
 export class Gathering {
   readonly #timeline: Timeline;
   readonly #pieceBytes: number;
   readonly #gatherers: readonly Gatherer[];
 
-  /** @param bytes of the payload @param holders who has it already, and gives others a piece */
+  /**
+   * @param bytes payload size
+   * @param holders islands that already have the payload and serve one piece each
+   */
   constructor(
     timeline: Timeline,
     bytes: number,
@@ -36,7 +39,7 @@ export class Gathering {
     ];
   }
 
-  /** @returns false for who does not gather: it is sent the whole */
+  /** @returns false if the island does not take part and needs the full payload */
   sendTo(to: DirectWay | undefined, sent: Sent): boolean {
     const place = this.#gatherers.findLastIndex(({ connection }) => connection === to?.connection);
     const own = this.#gatherers[place];
@@ -47,31 +50,31 @@ export class Gathering {
     const settle = (): void => {
       if (--parts.open === 0) parts.arrive(sent);
     };
-    connection.sendDown(QUESTION_BYTES + NAMED_BYTES * this.#gatherers.length, () => {
+    connection.sendDown(GATHER_BYTES + PIECE_NAME_BYTES * this.#gatherers.length, () => {
       parts.arrive = to!.expect();
       const finish = connection.unlessBroken((missing: readonly number[]) => {
         if (missing.length === 0) settle();
         else this.#fetch(connection, missing.length, settle);
       });
       own.awaited = new Awaited(this.#timeline, others, this.#pieceBytes * others.length, finish);
-      for (const other of others) if (this.#gatherers[other]!.hasPiece) this.#handOn(other, place);
+      for (const other of others) if (this.#gatherers[other]!.hasPiece) this.#forward(other, place);
     });
     connection.sendDown(this.#pieceBytes, () => {
       own.hasPiece = true;
       settle();
-      // Each begins with another, so that nobody is last everywhere.
+      // Each island starts with a different peer, so that no island is always served last.
       const after = [...others.slice(place), ...others.slice(0, place)];
-      for (const other of after) if (this.#gatherers[other]!.awaited !== undefined) this.#handOn(place, other);
+      for (const other of after) if (this.#gatherers[other]!.awaited !== undefined) this.#forward(place, other);
     });
     return true;
   }
 
-  #handOn(from: number, to: number): void {
-    const [giver, taker] = [this.#gatherers[from]!, this.#gatherers[to]!];
-    taker.awaited!.fetch(from, (arrive) => giver.connection.sendTo(taker.connection, this.#pieceBytes, arrive));
+  #forward(from: number, to: number): void {
+    const [sender, receiver] = [this.#gatherers[from]!, this.#gatherers[to]!];
+    receiver.awaited!.fetch(from, (arrive) => sender.connection.sendTo(receiver.connection, this.#pieceBytes, arrive));
   }
 
-  /** What nobody has given the coordinator has. */
+  /** Downloads missing pieces from the coordinator. */
   #fetch(connection: Connection, pieces: number, arrive: () => void): void {
     connection.sendUp(MESSAGE_BYTES * pieces, () => connection.sendDown(this.#pieceBytes * pieces, arrive));
   }

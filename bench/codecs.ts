@@ -1,6 +1,6 @@
 import { codecFor, decodeAll } from '../src/outer/codecs/index.ts';
 import { encodedBytes, encodeInto, readNumbers } from '../src/outer/codecs/numbers.ts';
-import type { Fragment } from '../src/outer/fragments.ts';
+import type { Fragment } from '../src/outer/fragments/fragments.ts';
 import { type CodecName, NUMBER_CODECS, type NumberCodecName } from '../src/protocol/codec-names.ts';
 import { type Figure, median, publish } from './figures.ts';
 

@@ -1,4 +1,4 @@
-import { AVERAGINGS } from '../src/outer/averaging/index.ts';
+import { AVERAGINGS } from '../src/outer/average.ts';
 import { federate } from '../test/outer/attackers.ts';
 import { type Figure, publish } from './figures.ts';
 

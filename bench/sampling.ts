@@ -1,4 +1,4 @@
-import { draw, type SamplingOptions } from '../src/ml/training/sampling.ts';
+import { draw, type SamplingOptions } from '../src/ml/inference/sampling.ts';
 import { seededRandom } from '../src/util/random.ts';
 import { type Figure, median, publish } from './figures.ts';
 

@@ -14,7 +14,7 @@ import type { Peer } from '../src/coordinator/server/peer.ts';
 import { Queue } from '../src/coordinator/server/queue.ts';
 import type { Receipts } from '../src/coordinator/server/receipts.ts';
 import { recordOf } from '../src/coordinator/store/run-store.ts';
-import { manifestOf } from '../src/outer/fragments.ts';
+import { manifestOf } from '../src/outer/fragments/fragments.ts';
 import { isMomentum } from '../src/outer/shared-momentum.ts';
 import type { DataOffer } from '../src/protocol/delivery.ts';
 import { type Content, type Packed, type Payload, shared } from '../src/protocol/frame.ts';

@@ -9,7 +9,7 @@ import { LocalTrainer, type RepeatedRound } from '../../src/island/trainer/local
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { packWhole } from '../../src/outer/encoded-fragment.ts';
-import { pack } from '../../src/outer/fragments.ts';
+import { pack } from '../../src/outer/fragments/fragments.ts';
 import { sketchOf } from '../../src/outer/sketch.ts';
 import { type PreparedRun, prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { type Judgement, judge, toleranceOf } from '../../src/run/verification/judge.ts';

@@ -1,8 +1,8 @@
 import { Aggregation, type PayloadBuffer } from '../../src/coordinator/aggregation/aggregation.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
-import type { Fragment } from '../../src/outer/fragments.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import type { Fragment } from '../../src/outer/fragments/fragments.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { SpillBuffer } from '../../src/coordinator/aggregation/spill-buffer.ts';
-import type { Fragment } from '../../src/outer/fragments.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import type { Fragment } from '../../src/outer/fragments/fragments.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 
 /**
  * `node large-step.ts FRAGMENTS ELEMENTS CONTRIBUTORS PAYLOAD`: one outer step of every fragment of a model, in turn, in a process of its own; prints

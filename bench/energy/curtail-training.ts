@@ -4,7 +4,7 @@ import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters, type ParameterArrays } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { chooseSettings } from '../../src/outer/settings.ts';
+import { chooseSettings } from '../../src/outer/strategies.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { heldOut, materialOf, sourcesOf } from '../quality/material.ts';
 import { base, innerOf } from '../quality/trials.ts';

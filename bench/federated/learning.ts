@@ -1,4 +1,4 @@
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import type { Dealing } from '../../src/simulate/learning/partition.ts';
 import type { Figure } from '../figures.ts';
 import { epsilons } from './epsilon.ts';

@@ -1,9 +1,9 @@
 import { contextOf, type SumContext } from '../../src/privacy/secure-sum/committee.ts';
+import { fixedPointOf } from '../../src/privacy/secure-sum/fixed-point.ts';
 import type { MaskingKeys } from '../../src/privacy/secure-sum/keys.ts';
 import { maskedBytes, openSum, packMasked } from '../../src/privacy/secure-sum/masked.ts';
 import { addMasks, type Mask } from '../../src/privacy/secure-sum/masks.ts';
 import { type Masking, maskingOf, sharesOf } from '../../src/privacy/secure-sum/site.ts';
-import { fixedPointOf } from '../../src/privacy/secure-sum/sum-rule.ts';
 import { unmask } from '../../src/privacy/secure-sum/unmask.ts';
 import type { ShareHolders } from '../../src/protocol/secure-sum.ts';
 import { quickKeys } from '../../test/privacy/quick-keys.ts';

@@ -1,4 +1,5 @@
-import { STRATEGIES, type Topology } from '../../src/outer/settings.ts';
+import type { Topology } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 
 /** Of an Ethernet frame of 1,514 bytes, 66 are headers. */

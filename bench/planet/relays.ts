@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import { chooseSettings } from '../../src/outer/settings.ts';
+import { chooseSettings } from '../../src/outer/strategies.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 import type { Figure } from '../figures.ts';

@@ -1,5 +1,5 @@
 import type { OuterSettings } from '../../src/outer/settings.ts';
-import { STRATEGIES, type Strategy } from '../../src/outer/settings.ts';
+import { STRATEGIES, type Strategy } from '../../src/outer/strategies.ts';
 import { defaultRuleSections } from './default-rule.ts';
 import { combined, leverSections } from './levers.ts';
 import { outerRateSections } from './outer-rates.ts';

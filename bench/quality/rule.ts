@@ -1,7 +1,8 @@
 import path from 'node:path';
-import { AVERAGINGS } from '../../src/outer/averaging/index.ts';
+import { AVERAGINGS } from '../../src/outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../../src/outer/outer-optimizer.ts';
-import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
+import type { OuterSettings } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { type Figure, publish } from '../figures.ts';
 import { Results, runTrials } from './pool.ts';
 import type { Trial } from './trial.ts';

@@ -5,8 +5,8 @@ import { countParameters, initializeParameters } from '../../src/ml/tensor/param
 import type { InnerOptimizer } from '../../src/ml/training/optimizer.ts';
 import type { Schedule } from '../../src/ml/training/schedule.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { unpack } from '../../src/outer/fragments.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import { unpack } from '../../src/outer/fragments/fragments.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { heldOut, materialOf, sourcesOf } from './material.ts';
 import { batchOf, SIZES, type Trial, type TrialResult } from './trial.ts';

@@ -1,5 +1,6 @@
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { chooseSettings, type OuterSettings, type RunShape } from '../../src/outer/settings.ts';
+import type { OuterSettings } from '../../src/outer/settings.ts';
+import { chooseSettings, type RunShape } from '../../src/outer/strategies.ts';
 import { type Inner, SIZES, type SizeName, type Trial } from './trial.ts';
 
 /** Trials as rows are made of them: who trains, with the settings that are best for it. */

@@ -18,7 +18,7 @@ import {
 import { activity } from '../../src/island/core/state-machine.ts';
 import { transitionIsland } from '../../src/island/features/table.ts';
 import type { Trainer } from '../../src/ml/training/trainer.ts';
-import { type Fragment, manifestOf, pack, unpack } from '../../src/outer/fragments.ts';
+import { type Fragment, manifestOf, pack, unpack } from '../../src/outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { upCodecsOf } from '../../src/outer/up-codecs.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';

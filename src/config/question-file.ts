@@ -1,4 +1,4 @@
-import { STRATEGIES } from '../outer/settings.ts';
+import { STRATEGIES } from '../outer/strategies.ts';
 import type { AnalyticsJob } from '../protocol/run-file/job.ts';
 import type { Question } from '../protocol/run-file/question.ts';
 import { type Job, jobSchema, type RunFile } from '../protocol/run-file/run-file.ts';

@@ -4,7 +4,7 @@ import { stringify } from 'yaml';
 import { parseYaml } from '../formats/yaml-document.ts';
 import { configReader } from '../ml/models/config-reader.ts';
 import { isLanguage, type LanguageConfig, readModelConfig } from '../ml/models/model.ts';
-import { AVERAGINGS } from '../outer/averaging/index.ts';
+import { AVERAGINGS } from '../outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import { isQuestion } from '../protocol/run-file/job.ts';

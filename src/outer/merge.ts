@@ -3,13 +3,13 @@
  * uses this path. The coordinator decides when to merge and which updates to include.
  */
 
-import { type AveragingRule, average } from './averaging/index.ts';
+import { type AveragingRule, average } from './average.ts';
 import { addChunk, squaresOf } from './codecs/index.ts';
-import type { Fragment } from './fragments.ts';
+import type { Fragment } from './fragments/fragments.ts';
+import { mergedStatistics, splitStatistics, statisticsOffset } from './fragments/statistics.ts';
 import { normFactors } from './norm-bound.ts';
 import { type GlobalFragment, type OuterStep, outerStep, type Target } from './outer-optimizer.ts';
 import type { OuterSettings, Weighting } from './settings.ts';
-import { mergedStatistics, splitStatistics, statisticsOffset } from './statistics.ts';
 import { JUDGES_NOBODY } from './up-codecs.ts';
 
 /** One island's pseudo-gradient Δₘ = θ − θₘ for a fragment. It may still be encoded. */

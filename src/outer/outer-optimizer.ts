@@ -1,6 +1,6 @@
-import { named } from './named.ts';
 import * as byName from './optimizers/by-name.ts';
 import type { GlobalFragment, Optimizer, Rates, Target } from './optimizers/optimizer.ts';
+import { named } from './registry.ts';
 
 export type { GlobalFragment, Target };
 

@@ -1,5 +1,5 @@
 import type { PluginTables } from '../util/plugins.ts';
-import { AVERAGINGS } from './averaging/index.ts';
+import { AVERAGINGS } from './average.ts';
 import type { Rule } from './averaging/rule.ts';
 import type { Optimizer } from './optimizers/optimizer.ts';
 import { OUTER_OPTIMIZERS } from './outer-optimizer.ts';

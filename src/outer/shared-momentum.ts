@@ -1,4 +1,4 @@
-import type { Fragment } from './fragments.ts';
+import type { Fragment } from './fragments/fragments.ts';
 import type { MergeRule } from './merge.ts';
 import type { OuterSettings } from './settings.ts';
 

@@ -1,6 +1,6 @@
 import type { CodecName, NumberCodecName } from '../protocol/codec-names.ts';
 import { codecFor } from './codecs/index.ts';
-import type { Fragment } from './fragments.ts';
+import type { Fragment } from './fragments/fragments.ts';
 import type { OuterSettings } from './settings.ts';
 
 /** An allowed upload codec, with the maximum payload size of each fragment. */

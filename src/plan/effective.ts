@@ -1,4 +1,5 @@
-import { chooseSettings, type OuterSettings } from '../outer/settings.ts';
+import type { OuterSettings } from '../outer/settings.ts';
+import { chooseSettings } from '../outer/strategies.ts';
 import { clusterLoss, gapOf, isKnownCodec, tokensFor } from './loss.ts';
 import { lossRangeOf } from './loss-range.ts';
 

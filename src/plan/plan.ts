@@ -1,4 +1,4 @@
-import { chooseSettings } from '../outer/settings.ts';
+import { chooseSettings } from '../outer/strategies.ts';
 import type { Device } from './devices.ts';
 import { canReduce, type Exchange, exchangeTime, type Host, type Link, trafficOf, usefulShare } from './exchange.ts';
 import { clusterLoss, type Gap, gapOf, tokensFor } from './loss.ts';

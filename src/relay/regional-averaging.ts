@@ -1,6 +1,6 @@
 import { codecFor } from '../outer/codecs/index.ts';
 import { openContribution, packUpdate } from '../outer/encoded-fragment.ts';
-import type { Fragment } from '../outer/fragments.ts';
+import type { Fragment } from '../outer/fragments/fragments.ts';
 import { type Content, type Packed, shared } from '../protocol/frame.ts';
 import { contentHash } from '../protocol/hash.ts';
 import { REGIONAL_CODEC } from '../protocol/relay.ts';

@@ -8,7 +8,7 @@ import { BaseFiles } from '../island/node/storage/base-file.ts';
 import { openWebSocket } from '../island/node/transport/web-socket-wire.ts';
 import { ReconnectingConnection } from '../island/transport/reconnecting-connection.ts';
 import type { Route } from '../island/transport/route-search.ts';
-import { fragmentsIn } from '../outer/fragments.ts';
+import { fragmentsIn } from '../outer/fragments/fragments.ts';
 import type { Content, Sink } from '../protocol/frame.ts';
 import { contentHash } from '../protocol/hash.ts';
 import { helloText, type Identity } from '../protocol/identity.ts';

@@ -1,10 +1,10 @@
 import { codecFor } from '../outer/codecs/index.ts';
-import type { Fragment } from '../outer/fragments.ts';
+import type { Fragment } from '../outer/fragments/fragments.ts';
 import { roundsOfOne, wantedOf } from '../outer/sampling.ts';
 import { mergedCodec, roundsIn } from '../outer/settings.ts';
 import { bytesPerRound } from '../outer/shared-momentum.ts';
 import { epsilonOf } from '../privacy/differential/accountant.ts';
-import { withinError } from '../privacy/differential/clip.ts';
+import { withinError } from '../privacy/differential/adaptive-clip.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import { ON_WIRE } from '../protocol/link-share.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';

@@ -5,7 +5,7 @@ import fc from 'fast-check';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { checkOuter } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, readRunFile, resolveJob, writeRunFile } from '../../src/config/run-file.ts';
-import { outerRatesOf } from '../../src/outer/outer-rates.ts';
+import { outerRatesOf } from '../../src/outer/strategies.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');

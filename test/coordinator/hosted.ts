@@ -16,7 +16,7 @@ import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';
 import { type ConnectionLimits, connectionLimits } from '../../src/net/limits.ts';
 import { Listener, type ListenerOptions } from '../../src/net/listener.ts';
-import type { Fragment } from '../../src/outer/fragments.ts';
+import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { Channel, overWebSocket } from '../../src/protocol/channel.ts';
 import type { Content } from '../../src/protocol/frame.ts';

@@ -5,7 +5,7 @@ import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { IslandEffect, Keep } from '../../src/island/core/state.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { packUpdate } from '../../src/outer/encoded-fragment.ts';
-import { cutIntoFragments, type Fragment, pack, type TensorLayout } from '../../src/outer/fragments.ts';
+import { cutIntoFragments, type Fragment, pack, type TensorLayout } from '../../src/outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';

@@ -1,6 +1,6 @@
 import { checkOuter } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { AVERAGINGS } from '../../src/outer/averaging/index.ts';
+import { AVERAGINGS } from '../../src/outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../../src/outer/outer-optimizer.ts';
 import { FRAGMENTATIONS, STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';

@@ -24,7 +24,7 @@ import {
 import { activity, isWanted } from '../../src/island/core/state-machine.ts';
 import { maySleep } from '../../src/island/features/energy/pause.ts';
 import { transitionIsland } from '../../src/island/features/table.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import { type IslandMessage, NO_PROGRESS } from '../../src/protocol/messages.ts';

@@ -6,7 +6,7 @@ import { documentOf } from '../../src/data/text/records.ts';
 import { documentOfV1 } from '../../src/data/text/records-v1.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
 import { loadTokenizer, type Tokenizer } from '../../src/data/tokenizer.ts';
-import { ggufTokenizer } from '../../src/ml/models/gguf-tokenizer.ts';
+import { ggufTokenizer } from '../../src/ml/gguf/gguf-tokenizer.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { FIXTURES } from '../ml/models/reference.ts';
 

@@ -9,7 +9,7 @@ import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { encodeSafetensors, layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
-import { fragmentsIn } from '../../src/outer/fragments.ts';
+import { fragmentsIn } from '../../src/outer/fragments/fragments.ts';
 import { NUMBER_CODECS } from '../../src/protocol/codec-names.ts';
 import { type Content, encodeFrames, FrameAssembler, joined } from '../../src/protocol/frame.ts';
 import { contentHash, PIECE_BYTES } from '../../src/protocol/hash.ts';

@@ -5,10 +5,10 @@ import { ControlVariates } from '../../src/island/trainer/control-variates.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import type { MlpConfig } from '../../src/ml/models/mlp.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { pack, unpack } from '../../src/outer/fragments.ts';
+import { pack, unpack } from '../../src/outer/fragments/fragments.ts';
 import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 
 /** y = w x + b, with scalar w and b. */
 const model: MlpConfig = { architecture: 'mlp', inputs: 1, hidden: [], outputs: 1, task: 'regression' };

@@ -5,10 +5,10 @@ import type { ModelConfig } from '../../src/ml/models/model.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
-import { pack, unpack } from '../../src/outer/fragments.ts';
+import { pack, unpack } from '../../src/outer/fragments/fragments.ts';
 import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 const model: ModelConfig = { architecture: 'mlp', inputs: 6, hidden: [10], outputs: 3, task: 'classification' };

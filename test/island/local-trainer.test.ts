@@ -10,7 +10,7 @@ import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { pack } from '../../src/outer/fragments.ts';
+import { pack } from '../../src/outer/fragments/fragments.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-kept-'));

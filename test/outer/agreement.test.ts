@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { cosineOf, meanCosine, Sample } from '../../src/outer/agreement.ts';
-import type { Fragment } from '../../src/outer/fragments.ts';
+import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import { freshFragment, outerStep, outerStepAlong } from '../../src/outer/outer-optimizer.ts';
 import { seededRandom } from '../../src/util/random.ts';
 

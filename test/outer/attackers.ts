@@ -1,7 +1,7 @@
-import type { Fragment } from '../../src/outer/fragments.ts';
+import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import { contributionOf, type MergeRule, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 /**

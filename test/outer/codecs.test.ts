@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { addChunk, type Codec, codecFor, decodeAll, squaresOf } from '../../src/outer/codecs/index.ts';
 import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';
-import type { Fragment } from '../../src/outer/fragments.ts';
+import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import { type CodecName, NUMBER_CODECS, type NumberCodecName } from '../../src/protocol/codec-names.ts';
 import { referenceBytes } from './codec-reference.ts';
 

@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { AVERAGINGS } from '../../src/outer/averaging/index.ts';
-import { cutIntoFragments, type Fragment, pack, unpack } from '../../src/outer/fragments.ts';
+import { AVERAGINGS } from '../../src/outer/average.ts';
+import { cutIntoFragments, type Fragment, pack, unpack } from '../../src/outer/fragments/fragments.ts';
 import { contributionOf, type MergeRule, mergeFragment, pseudoGradient, weightOf } from '../../src/outer/merge.ts';
 import { freshFragment, type GlobalFragment, outerStep } from '../../src/outer/outer-optimizer.ts';
-import { chooseSettings, STRATEGIES } from '../../src/outer/settings.ts';
+import { chooseSettings, STRATEGIES } from '../../src/outer/strategies.ts';
 import { FRAGMENTATIONS } from '../../src/protocol/run-file/outer-names.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { formula, reference, relativeError, unpackFloats } from '../ml/models/reference.ts';

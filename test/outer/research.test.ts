@@ -4,7 +4,7 @@ import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { checkOuter } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { named } from '../../src/outer/named.ts';
+import { named } from '../../src/outer/registry.ts';
 import { jobSchema } from '../../src/protocol/run-file/run-file.ts';
 import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
 
@@ -35,7 +35,7 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
   const printed = (code: string): unknown => JSON.parse(node('--input-type=module', '-e', code).stdout);
 
   it('applies the custom rule: both updates are scaled to the mean norm, 2', () => {
-    const code = `import { average } from './src/outer/averaging/index.ts';
+    const code = `import { average } from './src/outer/average.ts';
       const fragment = { index: 0, elements: 2, tensors: [{ name: 'w', elements: 2, role: 'other' }] };
       const deltas = [new Float32Array([3, 0]), new Float32Array([0, 1])];
       const handedIn = { deltas, shares: [0.5, 0.5], momentum: new Float32Array(2) };

@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { average } from '../../src/outer/averaging/index.ts';
-import type { Fragment } from '../../src/outer/fragments.ts';
+import { average } from '../../src/outer/average.ts';
+import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import { normFactors } from '../../src/outer/norm-bound.ts';
 import { freshFragment, outerStep } from '../../src/outer/outer-optimizer.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { federate } from './attackers.ts';
 
 const ROBUST = ['median', 'trimmed-mean', 'krum', 'multi-krum', 'geometric-median'] as const;

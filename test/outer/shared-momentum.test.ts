@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { contributionOf, mergeFragment } from '../../src/outer/merge.ts';
 import { freshFragment } from '../../src/outer/outer-optimizer.ts';
-import { STRATEGIES } from '../../src/outer/settings.ts';
 import { mergeRuleOf } from '../../src/outer/shared-momentum.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 
 it('hides the outer momentum from the averaging rule for the inner-momentum fragment', () => {
   const fedavg = STRATEGIES.fedavg({ islands: 1, steps: 10, inner: 'muon' });

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
+import type { OuterSettings } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { DEVICES } from '../../src/plan/devices.ts';
 import { BANDWIDTH_EFFICIENCY, exchangeTime } from '../../src/plan/exchange.ts';
 import { type FoundPlan, planWith, type Question } from '../../src/plan/plan.ts';

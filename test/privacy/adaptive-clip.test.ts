@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { nextClip } from '../../src/privacy/differential/clip.ts';
+import { nextClip } from '../../src/privacy/differential/adaptive-clip.ts';
+import { fixedPointOf } from '../../src/privacy/secure-sum/fixed-point.ts';
 import { openWithinClip, packMasked } from '../../src/privacy/secure-sum/masked.ts';
-import { fixedPointOf } from '../../src/privacy/secure-sum/sum-rule.ts';
 
 const SITES = 60;
 const rule = {

@@ -2,9 +2,8 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { epsilonOf, noiseFor } from '../../src/privacy/differential/accountant.ts';
 import { DiscreteGaussian } from '../../src/privacy/differential/discrete-gaussian.ts';
-import { toNoisyWords } from '../../src/privacy/differential/noisy-update.ts';
-import { meanOf } from '../../src/privacy/secure-sum/fixed-point.ts';
-import { fixedPointOf } from '../../src/privacy/secure-sum/sum-rule.ts';
+import { fixedPointOf, meanOf } from '../../src/privacy/secure-sum/fixed-point.ts';
+import { toNoisyWords } from '../../src/privacy/secure-sum/noisy-update.ts';
 
 interface Reference {
   readonly noise: number;

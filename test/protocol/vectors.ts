@@ -2,7 +2,7 @@ import { gunzipSync, gzipSync } from 'node:zlib';
 import type { ExampleSet } from '../../src/data/examples.ts';
 import { idOf, isMasked, MASKED, streamOf } from '../../src/data/token-stream.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
-import type { Fragment } from '../../src/outer/fragments.ts';
+import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import { type CodecName, NUMBER_CODECS } from '../../src/protocol/codec-names.ts';
 import { type Content, encodeFrames, FrameAssembler, joined } from '../../src/protocol/frame.ts';
 import { contentHash, PIECE_BYTES } from '../../src/protocol/hash.ts';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { STRATEGIES } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import type { WorldDescription } from '../../src/simulate/world/description.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { cases } from '../soak.ts';

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { type OuterSettings, STRATEGIES } from '../../src/outer/settings.ts';
+import type { OuterSettings } from '../../src/outer/settings.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { BANDWIDTH_EFFICIENCY } from '../../src/plan/exchange.ts';
 import type { WorldDescription } from '../../src/simulate/world/description.ts';
 import { simulateWorld } from '../../src/simulate/world/world.ts';

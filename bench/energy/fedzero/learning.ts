@@ -14,7 +14,7 @@ import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { Trainer, type TrainerState } from '../../../src/ml/training/trainer.ts';
 import { packWhole } from '../../../src/outer/encoded-fragment.ts';
-import { pack, unpack } from '../../../src/outer/fragments.ts';
+import { pack, unpack } from '../../../src/outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../../src/outer/settings.ts';
 import { seededRandom, shuffled } from '../../../src/util/random.ts';
 import type { Work } from './rounds.ts';

@@ -1,4 +1,5 @@
-import { type OuterSettings, STRATEGIES } from '../../../src/outer/settings.ts';
+import type { OuterSettings } from '../../../src/outer/settings.ts';
+import { STRATEGIES } from '../../../src/outer/strategies.ts';
 import { seeded } from '../../../test/energy/schedule/islands.ts';
 import { Learning } from './learning.ts';
 import {

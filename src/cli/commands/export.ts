@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
-import { GGUF_TYPES } from '../../ml/models/gguf.ts';
+import { GGUF_TYPES } from '../../ml/gguf/gguf.ts';
 import { isExternalRun, whyPartial } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run/folder/find-model.ts';
 import { copyExternal, type ExportFormat, type ExportOptions, writeModel } from '../../run/model/export-model.ts';

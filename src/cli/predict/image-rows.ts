@@ -6,7 +6,7 @@ import { isFolder, isImageFile, listImages } from '../../data/images/listing.ts'
 import { loadImage, SKIPPED, writePixels } from '../../data/images/load.ts';
 import { Tally } from '../../data/images/tally.ts';
 import { checkIdxShape, classesOf, type ImagePreparation, imageFormatOf } from '../../island/node/data/image-data.ts';
-import type { Predictor } from '../../ml/models/predictor.ts';
+import type { Predictor } from '../../ml/inference/predictor.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { PredictedRow, Predictions } from './predictions.ts';
 

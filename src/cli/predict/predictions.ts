@@ -1,5 +1,5 @@
 /** What a model computed for new rows or images, and its two output formats. */
-import { softmax } from '../../ml/models/predictor.ts';
+import { softmax } from '../../ml/inference/predictor.ts';
 
 export type InputCell = string | number | boolean | null;
 

@@ -11,7 +11,7 @@ import { listed } from '../../data/tables/table-parts.ts';
 import { columnFinder } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
-import type { Predictor } from '../../ml/models/predictor.ts';
+import type { Predictor } from '../../ml/inference/predictor.ts';
 import { HelioError } from '../../util/errors.ts';
 import { distinctName, type InputCell, type PredictedRow, type Predictions, type Task } from './predictions.ts';
 

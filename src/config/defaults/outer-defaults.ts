@@ -1,5 +1,6 @@
 import { roundsOfOne } from '../../outer/sampling.ts';
-import { chooseSettings, type DifferentialPrivacy, type RunShape, roundsIn, STRATEGIES } from '../../outer/settings.ts';
+import { type DifferentialPrivacy, roundsIn } from '../../outer/settings.ts';
+import { chooseSettings, type RunShape, STRATEGIES } from '../../outer/strategies.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_MERGE_INTERVALS, type RunFile } from '../../protocol/run-file/run-file.ts';

@@ -1,4 +1,4 @@
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { addPluginRules } from '../../outer/plugin-rules.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';

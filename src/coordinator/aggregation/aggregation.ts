@@ -2,7 +2,8 @@ import { type Agreement, cosineOf, Sample } from '../../outer/agreement.ts';
 import { addPayload, chunkBounds, squaresIn } from '../../outer/chunks.ts';
 import { type Codec, codecFor, malformed, squaresOf } from '../../outer/codecs/index.ts';
 import { addContribution, openContribution, packUpdate, packWhole } from '../../outer/encoded-fragment.ts';
-import { type Fragment, pack, unpack } from '../../outer/fragments.ts';
+import { type Fragment, pack, unpack } from '../../outer/fragments/fragments.ts';
+import { statisticsOffset } from '../../outer/fragments/statistics.ts';
 import {
   type Contribution,
   contributionOf,
@@ -14,11 +15,10 @@ import {
 import { freshFragment, type GlobalFragment, outerStepAlong, type Target } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole } from '../../outer/settings.ts';
 import { mergeRuleOf } from '../../outer/shared-momentum.ts';
-import { statisticsOffset } from '../../outer/statistics.ts';
 import { type Exchanging, upCodecsOf } from '../../outer/up-codecs.ts';
+import { fixedPointOf } from '../../privacy/secure-sum/fixed-point.ts';
 import { maskedBytes, openSum, openWithinClip } from '../../privacy/secure-sum/masked.ts';
 import type { Mask } from '../../privacy/secure-sum/masks.ts';
-import { fixedPointOf } from '../../privacy/secure-sum/sum-rule.ts';
 import { openWhole } from '../../privacy/secure-sum/whole-numbers.ts';
 import type { NumberCodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment, MaskedFragment } from '../../protocol/frame.ts';

@@ -1,5 +1,5 @@
 import type { Agreement } from '../../outer/agreement.ts';
-import { type Fragment, unpack } from '../../outer/fragments.ts';
+import { type Fragment, unpack } from '../../outer/fragments/fragments.ts';
 import { wordsOf } from '../../privacy/secure-sum/fixed-point.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { ThreadClient } from '../../util/threads.ts';

@@ -1,5 +1,5 @@
 import { codecFor } from '../../outer/codecs/index.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { mergedCodec, type OuterSettings } from '../../outer/settings.ts';
 
 export interface Delivery {

@@ -1,5 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { manifestOf } from '../../outer/fragments.ts';
+import { manifestOf } from '../../outer/fragments/fragments.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { type Content, type Packed, type Payload, shared } from '../../protocol/frame.ts';

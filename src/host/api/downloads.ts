@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs';
 import { Readable } from 'node:stream';
 import { create } from 'tar';
-import { encodeGguf } from '../../ml/models/gguf.ts';
+import { encodeGguf } from '../../ml/gguf/gguf.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import { isModelFile } from '../../run/folder/model-files.ts';
 import type { RunSource } from '../../run/views/run-source.ts';

@@ -1,6 +1,6 @@
 import { type Codec, codecFor, malformed } from '../../outer/codecs/index.ts';
 import { openFragment, packUpdate, packWhole } from '../../outer/encoded-fragment.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import { type Hiding, type MaskedUpdate, packMasked } from '../../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';

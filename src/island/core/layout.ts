@@ -16,7 +16,7 @@ import { countParameters, elementsOf, type ParameterSpec, trainable } from '../.
 import { type InnerOptimizer, momentName } from '../../ml/training/optimizer.ts';
 import { type Schedule, summedFactors } from '../../ml/training/schedule.ts';
 import type { TrainerOptions } from '../../ml/training/trainer.ts';
-import { cutIntoFragments, type Fragment, type TensorLayout } from '../../outer/fragments.ts';
+import { cutIntoFragments, type Fragment, type TensorLayout } from '../../outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';

@@ -1,7 +1,7 @@
 import type { MemoryNeed } from '../../ml/engine/session.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type DataSizes, modelOf } from './layout.ts';

@@ -1,6 +1,6 @@
 import type { Provider } from '../../ml/engine/session.ts';
 import type { Evaluation, StepResult } from '../../ml/training/trainer.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { Hiding, MaskedUpdate } from '../../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';

@@ -5,7 +5,7 @@ import { countParameters, initializeParameter, type ParameterArrays, trainable }
 import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import { joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import { type Evaluation, type StepResult, Trainer, type TrainerState } from '../../ml/training/trainer.ts';
-import { type Fragment, shapeOf, unpack } from '../../outer/fragments.ts';
+import { type Fragment, shapeOf, unpack } from '../../outer/fragments/fragments.ts';
 import { wantedOf } from '../../outer/sampling.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { digest } from '../../protocol/hash.ts';

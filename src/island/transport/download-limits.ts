@@ -1,4 +1,4 @@
-import { fragmentsIn } from '../../outer/fragments.ts';
+import { fragmentsIn } from '../../outer/fragments/fragments.ts';
 import type { Content } from '../../protocol/frame.ts';
 import type { Manifest } from '../../protocol/manifest.ts';
 

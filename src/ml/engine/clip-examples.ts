@@ -1,6 +1,6 @@
 import type { Graph } from './graph.ts';
-import type { Node, Value } from './ir.ts';
-import { misfit, sizeOf } from './shape.ts';
+import type { Node, Value } from './ir/ir.ts';
+import { misfit, sizeOf } from './ir/shape.ts';
 
 /**
  * Per-example gradient clipping for DP-SGD in a single backward pass (book-keeping: Bu et al., arXiv 2210.00038).

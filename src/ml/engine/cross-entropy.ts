@@ -1,7 +1,7 @@
-import { castTo } from './autocast.ts';
-import { after, head, sumAll } from './functions.ts';
-import type { Builder, Value } from './ir.ts';
-import { blocksOf, misfit, wholeNumbers } from './shape.ts';
+import { castTo } from './ir/autocast.ts';
+import { after, head, sumAll } from './ir/functions.ts';
+import type { Builder, Value } from './ir/ir.ts';
+import { blocksOf, misfit, wholeNumbers } from './ir/shape.ts';
 
 /** Logits per block of rows: 128 MiB. The loss and its gradient need about three times that. */
 const LOGITS_AT_ONCE = 2 ** 25;

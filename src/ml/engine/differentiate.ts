@@ -1,8 +1,8 @@
-import { castTo } from './autocast.ts';
 import type { Graph } from './graph.ts';
-import type { Value } from './ir.ts';
+import { castTo } from './ir/autocast.ts';
+import type { Value } from './ir/ir.ts';
+import { misfit, sizeOf } from './ir/shape.ts';
 import { operatorOf } from './operators/index.ts';
-import { misfit, sizeOf } from './shape.ts';
 
 /**
  * Reverse-mode differentiation: appends the nodes that compute ∂loss/∂w for each w.

@@ -1,7 +1,7 @@
-import { autocast } from './autocast.ts';
-import type { Attributes, Build, Builder, DType, FloatType, Node, SegmentKind, Shape, Value } from './ir.ts';
+import { autocast } from './ir/autocast.ts';
+import type { Attributes, Build, Builder, DType, FloatType, Node, SegmentKind, Shape, Value } from './ir/ir.ts';
+import { misfit, show, sizeOf } from './ir/shape.ts';
 import { operatorOf } from './operators/index.ts';
-import { misfit, show, sizeOf } from './shape.ts';
 
 export interface Constant {
   readonly value: Value;

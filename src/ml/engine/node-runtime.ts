@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
 import type { Graph } from './graph.ts';
-import type { Dialect } from './ir.ts';
+import type { Dialect } from './ir/ir.ts';
 import { requireMemory } from './machine-memory.ts';
 import { onnxRuntime } from './native-library.ts';
 import { toOnnx } from './onnx.ts';

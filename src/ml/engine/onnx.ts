@@ -1,9 +1,9 @@
-import { typeCodeOf } from './autocast.ts';
 import type { Graph } from './graph.ts';
-import { type Dialect, ints, type Node, type OnnxAttribute, type OnnxForm, type Value } from './ir.ts';
+import { typeCodeOf } from './ir/autocast.ts';
+import { type Dialect, ints, type Node, type OnnxAttribute, type OnnxForm, type Value } from './ir/ir.ts';
+import { misfit, swapLastTwo } from './ir/shape.ts';
 import { operators } from './operators/index.ts';
 import { ProtobufWriter } from './protobuf.ts';
-import { misfit, swapLastTwo } from './shape.ts';
 
 /** Field numbers are those of onnx.proto (ONNX 1.16); opset 20 is the newest with every operator in use. */
 const OPSET = 20;

@@ -1,7 +1,7 @@
 import { backward } from './differentiate.ts';
-import { after } from './functions.ts';
 import type { Graph } from './graph.ts';
-import type { Build, Value } from './ir.ts';
+import { after } from './ir/functions.ts';
+import type { Build, Value } from './ir/ir.ts';
 
 /**
  * Activation checkpointing (Chen et al., arXiv 1604.06174). The segment is built once for the forward pass and again in

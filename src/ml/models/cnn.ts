@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
-import { globalAveragePool, groupNorm, maxPool2 } from '../engine/functions.ts';
-import type { Value } from '../engine/ir.ts';
+import { globalAveragePool, groupNorm, maxPool2 } from '../engine/ir/functions.ts';
+import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import type { ExampleFamily } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';

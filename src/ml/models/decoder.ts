@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
-import { head, rmsNorm, rotary, swiglu } from '../engine/functions.ts';
-import type { Value } from '../engine/ir.ts';
+import { head, rmsNorm, rotary, swiglu } from '../engine/ir/functions.ts';
+import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import { type ConfigReader, HARMLESS } from './config-reader.ts';
 import { float32, type GgufLayout, type LanguageFamily, type LanguageSizes, positionsOf, uint32 } from './family.ts';

@@ -1,4 +1,4 @@
-import type { Value } from '../engine/ir.ts';
+import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import type { ConfigReader } from './config-reader.ts';
 import type { ForwardPass } from './forward-pass.ts';

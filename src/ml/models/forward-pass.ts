@@ -1,5 +1,5 @@
-import { attention, dropout, linear, linearTransposed } from '../engine/functions.ts';
-import type { Builder, Value } from '../engine/ir.ts';
+import { attention, dropout, linear, linearTransposed } from '../engine/ir/functions.ts';
+import type { Builder, Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import { type LoraConfig, loraDelta, loraTargets } from './lora.ts';
 

@@ -1,6 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
-import { exactGelu, gelu, head, layerNorm } from '../engine/functions.ts';
-import type { Value } from '../engine/ir.ts';
+import { exactGelu, gelu, head, layerNorm } from '../engine/ir/functions.ts';
+import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import { HARMLESS } from './config-reader.ts';
 import { MOST_HEADS, MOST_LAYERS, MOST_VOCABULARY, MOST_WIDTH, noGguf } from './decoder.ts';

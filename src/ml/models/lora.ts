@@ -1,4 +1,4 @@
-import type { Builder, Value } from '../engine/ir.ts';
+import type { Builder, Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 
 /**

@@ -1,5 +1,5 @@
-import type { Value } from '../engine/ir.ts';
-import type { ParameterSpec } from '../tensor/parameters.ts';
+import type { Value } from '../engine/ir/ir.ts';
+import type { ParameterArrays, ParameterSpec } from '../tensor/parameters.ts';
 import type { ExampleFamily } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';
 
@@ -75,3 +75,19 @@ export const mlp: ExampleFamily<MlpConfig> = {
     task: config.text('problem_type', ['classification', 'regression']) as MlpConfig['task'],
   }),
 };
+
+/**
+ * A regression is trained on standardized targets. This folds their standard deviation d and mean m into the last
+ * layer, so that it predicts in the original units: y = d · (W h + b) + m = (d W) h + (d b + m).
+ */
+export function inOwnUnits(
+  { hidden, outputs }: MlpConfig,
+  parameters: ParameterArrays,
+  { mean, deviation }: { readonly mean: readonly number[]; readonly deviation: readonly number[] },
+): ParameterArrays {
+  const last = 2 * hidden.length;
+  const width = hidden.at(-1)!;
+  const weight = parameters.get(`${last}.weight`)!.map((w, i) => w * deviation[Math.floor(i / width)]!);
+  const bias = parameters.get(`${last}.bias`)!.map((b, i) => b * deviation[i % outputs]! + mean[i % outputs]!);
+  return new Map([...parameters, [`${last}.weight`, weight], [`${last}.bias`, bias]]);
+}

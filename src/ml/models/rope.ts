@@ -1,4 +1,4 @@
-import type { Builder, Value } from '../engine/ir.ts';
+import type { Builder, Value } from '../engine/ir/ir.ts';
 import type { ConfigReader } from './config-reader.ts';
 import { float32, type GgufValue, uint32 } from './family.ts';
 

@@ -1,5 +1,5 @@
 import { Graph } from '../engine/graph.ts';
-import type { Builder, Shape, Value } from '../engine/ir.ts';
+import type { Builder, Shape, Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec, Role } from '../tensor/parameters.ts';
 
 /** Inner optimizer settings. Learning rates are the schedule's peak values. */

@@ -1,7 +1,7 @@
 import type { Batch } from '../../data/batches.ts';
 import { HelioError } from '../../util/errors.ts';
 import { seededRandom } from '../../util/random.ts';
-import type { FloatType } from '../engine/ir.ts';
+import type { FloatType } from '../engine/ir/ir.ts';
 import {
   type Feeds,
   fetchFloats,

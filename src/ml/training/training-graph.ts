@@ -1,9 +1,9 @@
 import { clipExamples } from '../engine/clip-examples.ts';
 import { crossEntropySum, headCrossEntropySum, rowsAtOnce } from '../engine/cross-entropy.ts';
 import { differentiate } from '../engine/differentiate.ts';
-import { correctSum, DROPOUT_PRIME, squaredErrorSum, sumOfSquares } from '../engine/functions.ts';
 import { Graph } from '../engine/graph.ts';
-import type { Build, FloatType, Value } from '../engine/ir.ts';
+import { correctSum, DROPOUT_PRIME, squaredErrorSum, sumOfSquares } from '../engine/ir/functions.ts';
+import type { Build, FloatType, Value } from '../engine/ir/ir.ts';
 import { recomputed } from '../engine/recompute.ts';
 import { forwardPass, fullSequence } from '../models/forward-pass.ts';
 import {

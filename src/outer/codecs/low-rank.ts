@@ -1,5 +1,5 @@
 import type { NumberCodecName } from '../../protocol/codec-names.ts';
-import type { Fragment } from '../fragments.ts';
+import type { Fragment } from '../fragments/fragments.ts';
 import { type Codec, malformed, type Sent, settled, type Update, type Visitor, wantedOf } from './codec.ts';
 import { encodedBytes, encodeNumbers, readNumbers } from './numbers.ts';
 

@@ -1,8 +1,7 @@
 import type { MaskedFragment } from '../../protocol/frame.ts';
-import { toNoisyWords } from '../differential/noisy-update.ts';
-import { type FixedPoint, meanOf, stepsOf, toWords, wordsOf } from './fixed-point.ts';
+import { type FixedPoint, fixedPointOf, meanOf, type SumRule, stepsOf, toWords, wordsOf } from './fixed-point.ts';
 import { addMasks, type Mask } from './masks.ts';
-import { fixedPointOf, type SumRule } from './sum-rule.ts';
+import { toNoisyWords } from './noisy-update.ts';
 import { packWhole } from './whole-numbers.ts';
 
 /** Masks updates and decodes their sum. The arrays are large, so callers run this in worker threads. */

@@ -2,7 +2,7 @@ import { chacha20 } from '@noble/ciphers/chacha.js';
 import { sha256 } from '@noble/hashes/sha2.js';
 import { type Contributor, MAX_COMMITTEE, SEED_BYTES } from '../../protocol/secure-sum.ts';
 import type { SumContext } from './committee.ts';
-import { keyFor, type MaskingKeys, NONCE_BYTES, type Random, SEAL_BYTES, seal, unseal } from './keys.ts';
+import { keyFor, type MaskingKeys, NONCE_BYTES, type Random, seal, unseal } from './keys.ts';
 import type { Mask } from './masks.ts';
 import { partnersOf } from './ring.ts';
 import { split, valueAt } from './shamir.ts';
@@ -89,7 +89,7 @@ const allSealed: SealedShares = (own, me, context, round, seeds, random) => {
  * `threshold` − 1 shares can be chosen freely. In a large committee, that many members derive their shares from a
  * pairwise key and receive only a nonce, which saves bandwidth.
  */
-const derivedShares = ({ committee, threshold }: Pick<SumContext, 'committee' | 'threshold'>): number =>
+export const derivedShares = ({ committee, threshold }: Pick<SumContext, 'committee' | 'threshold'>): number =>
   committee.length > MAX_COMMITTEE ? threshold - 1 : 0;
 
 const draw = (key: Uint8Array, nonce: Uint8Array, bytes: number): Uint8Array =>
@@ -113,10 +113,6 @@ const partlyDerived: SealedShares = (own, me, context, round, seeds, random) => 
         ),
   );
 };
-
-/** Bytes that each site sends to the committee member at position `place`. */
-export const sealedBytes = (context: SumContext, place: number, seeds: number): number =>
-  place < derivedShares(context) ? NONCE_BYTES : SEED_BYTES * seeds + SEAL_BYTES;
 
 /** In each pair, the site with the lower index adds the mask and the other subtracts it. A self mask is added. */
 export const signOf = (site: number, other: number): 1 | -1 => (other >= site ? 1 : -1);

@@ -12,7 +12,7 @@ import { elementsOf } from '../../ml/tensor/parameters.ts';
 import { readSafetensors } from '../../ml/tensor/safetensors.ts';
 import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
 import { inMemory, type TensorSource } from '../../ml/tensor/tensor-source.ts';
-import { type Fragment, shapeOf, type TensorLayout } from '../../outer/fragments.ts';
+import { type Fragment, shapeOf, type TensorLayout } from '../../outer/fragments/fragments.ts';
 
 /**
  * Checkpoint format. Each part (θ, the outer optimizer's velocity, …) is stored as one or more safetensors files with

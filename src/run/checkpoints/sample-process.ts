@@ -1,6 +1,6 @@
 import { constants, setPriority } from 'node:os';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { type GenerateOptions, generate } from '../../ml/training/generate.ts';
+import { type GenerateOptions, generate } from '../../ml/inference/generate.ts';
 import { loadLanguageModel } from './trained-model.ts';
 
 /** Low-priority child process that prints a text sample from a model folder. `sampler.ts` starts it. */

@@ -1,6 +1,6 @@
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
-import { cutIntoFragments } from '../../outer/fragments.ts';
+import { cutIntoFragments } from '../../outer/fragments/fragments.ts';
 import { measuresOf, numbersIn } from '../../privacy/federated-analytics/measures.ts';
 import type { AnalyticsJob } from '../../protocol/run-file/job.ts';
 import type { PreparedRun } from './prepare-run.ts';

@@ -12,7 +12,7 @@ import { huggingFaceConfigOf, isLanguage, type ModelConfig, parametersOf } from 
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';

@@ -8,7 +8,7 @@ import { trustedFiles } from '../../island/node/data/data-files.ts';
 import { LocalTrainer, seedOf } from '../../island/trainer/local-trainer.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { readSafetensors } from '../../ml/tensor/safetensors.ts';
-import { pack } from '../../outer/fragments.ts';
+import { pack } from '../../outer/fragments/fragments.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';

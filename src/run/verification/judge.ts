@@ -2,7 +2,7 @@ import type { SubmittedWork } from '../../coordinator/server/work-checks.ts';
 import type { RepeatedRound } from '../../island/trainer/local-trainer.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { openFragment } from '../../outer/encoded-fragment.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { sketchDistance, sketchOf } from '../../outer/sketch.ts';
 import { codecParts } from '../../protocol/codec-names.ts';
 

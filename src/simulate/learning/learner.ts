@@ -3,7 +3,7 @@ import { FragmentExchange } from '../../island/core/fragment-exchange.ts';
 import type { IslandEffect, Keep, Merged } from '../../island/core/state.ts';
 import type { KeptProgress } from '../../island/core/trainer-interface.ts';
 import type { LocalTrainer, SimulatedIslandState } from '../../island/trainer/local-trainer.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';

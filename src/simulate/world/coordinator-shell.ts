@@ -13,7 +13,7 @@ import { detectsSlowDownlinks, downlinkEvents } from '../../coordinator/features
 import { transition } from '../../coordinator/state-machine.ts';
 import type { FragmentCursor, InboundMessage, Merged } from '../../island/core/state.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
-import { type Fragment, manifestOf } from '../../outer/fragments.ts';
+import { type Fragment, manifestOf } from '../../outer/fragments/fragments.ts';
 import { mergedCodec, sendsWhole } from '../../outer/settings.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';

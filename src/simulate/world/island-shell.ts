@@ -5,7 +5,7 @@ import { activity, isWanted } from '../../island/core/state-machine.ts';
 import { transitionIsland } from '../../island/features/table.ts';
 import { chunkCount } from '../../outer/chunks.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { type CoordinatorMessage, NO_PROGRESS } from '../../protocol/messages.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { computed } from '../learning/computed.ts';

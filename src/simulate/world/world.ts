@@ -1,6 +1,6 @@
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
-import type { Fragment } from '../../outer/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { pickedOf } from '../../outer/sampling.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import { Crowd, type HomeIsland } from '../crowd/crowd.ts';

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts';
 import { codecFor, decodeAll } from '../../../src/outer/codecs/index.ts';
 import { packUpdate } from '../../../src/outer/encoded-fragment.ts';
-import type { Fragment } from '../../../src/outer/fragments.ts';
-import { STRATEGIES, type Strategy } from '../../../src/outer/settings.ts';
+import type { Fragment } from '../../../src/outer/fragments/fragments.ts';
+import { STRATEGIES, type Strategy } from '../../../src/outer/strategies.ts';
 
 const fragment: Fragment = { index: 0, elements: 4, tensors: [{ name: 'w', elements: 4, role: 'other' }] };
 const weights = ['a', 'b'].map((island) => ({ island, weight: 1 }));

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { IslandEffect } from '../../../src/island/core/state.ts';
-import { STRATEGIES } from '../../../src/outer/settings.ts';
+import { STRATEGIES } from '../../../src/outer/strategies.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { Numbers } from '../numbers.ts';
 import { SHAPE, settingsFor, World } from '../world.ts';

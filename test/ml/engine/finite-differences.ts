@@ -1,10 +1,10 @@
 import { differentiate } from '../../../src/ml/engine/differentiate.ts';
-import { sumAll } from '../../../src/ml/engine/functions.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
-import type { Shape, Value } from '../../../src/ml/engine/ir.ts';
+import { sumAll } from '../../../src/ml/engine/ir/functions.ts';
+import type { Shape, Value } from '../../../src/ml/engine/ir/ir.ts';
+import { sizeOf } from '../../../src/ml/engine/ir/shape.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { floatsOf, floatTensor } from '../../../src/ml/engine/session.ts';
-import { sizeOf } from '../../../src/ml/engine/shape.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 
 /**

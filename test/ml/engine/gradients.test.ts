@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { castTo } from '../../../src/ml/engine/autocast.ts';
 import { crossEntropySum } from '../../../src/ml/engine/cross-entropy.ts';
+import { Graph } from '../../../src/ml/engine/graph.ts';
+import { castTo } from '../../../src/ml/engine/ir/autocast.ts';
 import {
   attention,
   dropout,
@@ -18,9 +19,8 @@ import {
   squaredErrorSum,
   sumOfSquares,
   swiglu,
-} from '../../../src/ml/engine/functions.ts';
-import { Graph } from '../../../src/ml/engine/graph.ts';
-import type { Shape, Value } from '../../../src/ml/engine/ir.ts';
+} from '../../../src/ml/engine/ir/functions.ts';
+import type { Shape, Value } from '../../../src/ml/engine/ir/ir.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { operators } from '../../../src/ml/engine/operators/index.ts';
 import { floatsOf, floatTensor } from '../../../src/ml/engine/session.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { differentiate } from '../../../src/ml/engine/differentiate.ts';
-import { sumAll } from '../../../src/ml/engine/functions.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
+import { sumAll } from '../../../src/ml/engine/ir/functions.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { toOnnx } from '../../../src/ml/engine/onnx.ts';
 import { recomputed } from '../../../src/ml/engine/recompute.ts';

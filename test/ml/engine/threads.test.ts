@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { differentiate } from '../../../src/ml/engine/differentiate.ts';
-import { sumAll } from '../../../src/ml/engine/functions.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
-import type { Attributes, Shape, Value } from '../../../src/ml/engine/ir.ts';
+import { sumAll } from '../../../src/ml/engine/ir/functions.ts';
+import type { Attributes, Shape, Value } from '../../../src/ml/engine/ir/ir.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { operators } from '../../../src/ml/engine/operators/index.ts';
 import { type Feeds, floatsOf, floatTensor, intTensor, type Tensor } from '../../../src/ml/engine/session.ts';

@@ -8,8 +8,9 @@ import { trainBpe } from '../../../src/data/bpe-training.ts';
 import { loadTokenizer } from '../../../src/data/tokenizer.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { intTensor } from '../../../src/ml/engine/session.ts';
+import { encodeGguf } from '../../../src/ml/gguf/gguf.ts';
+import { Generator } from '../../../src/ml/inference/generate.ts';
 import { saveAdapter } from '../../../src/ml/models/adapter.ts';
-import { encodeGguf } from '../../../src/ml/models/gguf.ts';
 import { loadWeights, openWeights, saveWeights } from '../../../src/ml/models/hugging-face.ts';
 import {
   ggufLayoutOf,
@@ -20,7 +21,6 @@ import {
 } from '../../../src/ml/models/model.ts';
 import { saveOnnx } from '../../../src/ml/models/onnx-file.ts';
 import { elementsOf, type ParameterArrays, trainable } from '../../../src/ml/tensor/parameters.ts';
-import { Generator } from '../../../src/ml/training/generate.ts';
 import { outputsGraph } from '../../../src/ml/training/training-graph.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { writePiecesAtomic } from '../../../src/util/files.ts';

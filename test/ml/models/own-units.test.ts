@@ -1,7 +1,6 @@
 import { expect, it } from 'vitest';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
-import { type MlpConfig, mlpParameters } from '../../../src/ml/models/mlp.ts';
-import { inOwnUnits } from '../../../src/ml/models/own-units.ts';
+import { inOwnUnits, type MlpConfig, mlpParameters } from '../../../src/ml/models/mlp.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../../src/ml/training/trainer.ts';
 

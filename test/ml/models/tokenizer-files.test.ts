@@ -4,7 +4,7 @@ import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { trainBpe } from '../../../src/data/bpe-training.ts';
 import { loadTokenizer, withEndOfText } from '../../../src/data/tokenizer.ts';
-import { ggufTokenizer } from '../../../src/ml/models/gguf-tokenizer.ts';
+import { ggufTokenizer } from '../../../src/ml/gguf/gguf-tokenizer.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { loadFolderTokenizer, saveTokenizer, tokenIdsOf } from '../../../src/ml/models/tokenizer-files.ts';
 import { FIXTURES } from './reference.ts';
@@ -115,7 +115,7 @@ describe('a tokenizer in GGUF', () => {
     expect([kinds![0], kinds![1]]).toEqual([3, 1]);
   });
 
-  // gguf-tokenizer.test.ts checks the tokens, scores and types.
+  // ../gguf/gguf-tokenizer.test.ts checks the tokens, scores and types.
   it.each(['llama2', 'mistral', 'gemma'])('is exported as SentencePiece: %s', (kind) => {
     const { model, tokens, scores } = entriesOf(kind, 1024) as Record<string, unknown>;
     expect([model, (tokens as unknown[]).length, (scores as unknown[]).length]).toEqual(['llama', 1024, 1024]);

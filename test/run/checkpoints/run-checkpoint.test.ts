@@ -17,8 +17,8 @@ import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { decodeSafetensors } from '../../../src/ml/tensor/safetensors.ts';
 import { encodeSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
 import { packUpdate } from '../../../src/outer/encoded-fragment.ts';
-import { type Fragment, shapeOf, type TensorLayout } from '../../../src/outer/fragments.ts';
-import { STRATEGIES, type Strategy } from '../../../src/outer/settings.ts';
+import { type Fragment, shapeOf, type TensorLayout } from '../../../src/outer/fragments/fragments.ts';
+import { STRATEGIES, type Strategy } from '../../../src/outer/strategies.ts';
 import { type Checkpointed, openCheckpoint, saveCheckpoint } from '../../../src/run/checkpoints/run-checkpoint.ts';
 import { cases } from '../../soak.ts';
 

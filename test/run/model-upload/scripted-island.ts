@@ -1,5 +1,5 @@
 import { WebSocket } from 'ws';
-import { type Fragment, fragmentsIn, pack, unpack } from '../../../src/outer/fragments.ts';
+import { type Fragment, fragmentsIn, pack, unpack } from '../../../src/outer/fragments/fragments.ts';
 import { Channel, overWebSocket } from '../../../src/protocol/channel.ts';
 import { decodeFloats } from '../../../src/protocol/frame.ts';
 import { contentHash } from '../../../src/protocol/hash.ts';

@@ -3,7 +3,14 @@ import { describe, expect, it } from 'vitest';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
 import { encodeSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
-import { cutIntoFragments, fragmentsIn, manifestOf, pack, shapeOf, unpack } from '../../../src/outer/fragments.ts';
+import {
+  cutIntoFragments,
+  fragmentsIn,
+  manifestOf,
+  pack,
+  shapeOf,
+  unpack,
+} from '../../../src/outer/fragments/fragments.ts';
 import { manifestProblem, manifestSchema } from '../../../src/protocol/manifest.ts';
 import { exchangedTensors, type Origin } from '../../../src/run/prepare/external/exchanged-tensors.ts';
 

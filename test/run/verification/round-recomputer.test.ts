@@ -13,7 +13,7 @@ import { saveWeights } from '../../../src/ml/models/hugging-face.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { packWhole } from '../../../src/outer/encoded-fragment.ts';
-import { pack } from '../../../src/outer/fragments.ts';
+import { pack } from '../../../src/outer/fragments/fragments.ts';
 import { frozenFile, initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { type PreparedRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import type { Judgement } from '../../../src/run/verification/judge.ts';

@@ -1,5 +1,5 @@
 """Which activations a step drops: the same as on a Node island (Srivastava et al. 2014;
-`src/ml/engine/functions.ts`).
+`src/ml/engine/ir/functions.ts`).
 
 A mask follows from two short rows of random numbers, of a step's rows and of a layer's columns;
 `models/layers.py` has the formula.

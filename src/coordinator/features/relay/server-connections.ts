@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { BandwidthMeter } from '../../../net/bandwidth-meter.ts';
 import { messageLimit } from '../../../net/limits.ts';
-import { manifestOf } from '../../../outer/fragments.ts';
+import { manifestOf } from '../../../outer/fragments/fragments.ts';
 import type { Packed } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { helloText, isSignedBy } from '../../../protocol/identity.ts';

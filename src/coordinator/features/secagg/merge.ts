@@ -1,6 +1,6 @@
 import { weightInMerge } from '../../../outer/merge.ts';
 import { innerStepsAt } from '../../../outer/settings.ts';
-import { nextClip } from '../../../privacy/differential/clip.ts';
+import { nextClip } from '../../../privacy/differential/adaptive-clip.ts';
 import { countHiding, MAX_COMPLETE_SITES, MAX_SUM_SITES, type Sum } from '../../../protocol/secure-sum.ts';
 import type { Event } from '../../core/events.ts';
 import { merge } from '../../core/merging.ts';

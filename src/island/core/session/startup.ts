@@ -1,4 +1,4 @@
-import { fragmentsIn } from '../../../outer/fragments.ts';
+import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { countFragments } from '../../../outer/shared-momentum.ts';
 import type { Transfer } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';

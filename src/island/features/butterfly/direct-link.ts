@@ -1,4 +1,4 @@
-import { type Fragment, fragmentsIn } from '../../../outer/fragments.ts';
+import { type Fragment, fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import type { Gather, Listens, Offer, Reduce } from '../../../protocol/butterfly.ts';
 import type { Content, Packed, Transfer } from '../../../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../../protocol/messages.ts';

@@ -1,5 +1,5 @@
 import { codecFor } from '../../../outer/codecs/index.ts';
-import { fragmentsIn } from '../../../outer/fragments.ts';
+import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { mergedCodec } from '../../../outer/settings.ts';
 import { bytesPerRound } from '../../../outer/shared-momentum.ts';
 import { bitRate } from '../../../protocol/link-quality.ts';

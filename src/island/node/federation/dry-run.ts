@@ -1,5 +1,5 @@
 import { inMemory, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
-import { shapeOf, unpack } from '../../../outer/fragments.ts';
+import { shapeOf, unpack } from '../../../outer/fragments/fragments.ts';
 import { weightInMerge } from '../../../outer/merge.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { newIdentity } from '../../../protocol/identity.ts';

@@ -1,5 +1,5 @@
 import { requireMemory } from '../../../ml/engine/machine-memory.ts';
-import { type Fragment, fragmentsIn } from '../../../outer/fragments.ts';
+import { type Fragment, fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { decodeFloats } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';

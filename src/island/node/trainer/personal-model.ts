@@ -1,8 +1,8 @@
 import path from 'node:path';
 import { stringify } from 'yaml';
 import { saveWeights } from '../../../ml/models/hugging-face.ts';
+import { inOwnUnits } from '../../../ml/models/mlp.ts';
 import type { ModelConfig } from '../../../ml/models/model.ts';
-import { inOwnUnits } from '../../../ml/models/own-units.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { writeFileAtomic } from '../../../util/files.ts';

@@ -1,5 +1,5 @@
-import { type Builder, ints, type Operator, type Value } from '../ir.ts';
-import { misfit, show } from '../shape.ts';
+import { type Builder, ints, type Operator, type Value } from '../ir/ir.ts';
+import { misfit, show } from '../ir/shape.ts';
 
 /** Convolution with stride 1 and "same" zero padding: (x [N, C, H, W], kernel [O, C, k, k], k odd) → [N, O, H, W]. */
 const Conv: Operator = {

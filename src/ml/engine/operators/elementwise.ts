@@ -1,6 +1,6 @@
-import { castTo, typeOfCode } from '../autocast.ts';
-import { type Builder, int, type Operator, text, type Value } from '../ir.ts';
-import { broadcast, sumTo } from '../shape.ts';
+import { castTo, typeOfCode } from '../ir/autocast.ts';
+import { type Builder, int, type Operator, text, type Value } from '../ir/ir.ts';
+import { broadcast, sumTo } from '../ir/shape.ts';
 
 type Rule = (g: Builder, dy: Value, inputs: readonly Value[], y: Value) => readonly Value[];
 
@@ -50,7 +50,7 @@ export const elementwise: Readonly<Record<string, Operator>> = {
   Exp: unary((g, dy, _x, y) => [g.one('Mul', [dy, y])]),
   Log: unary((g, dy, [x]) => [g.one('Div', [dy, x!])]),
   Relu: unary((g, dy, _x, y) => [g.one('Mul', [dy, castTo(g, g.one('Less', [g.scalar(0), y]), 'float32')])]),
-  /** Tanh approximation of GELU. Its gradient is defined in `functions.ts`. */
+  /** Tanh approximation of GELU. Its gradient is defined in `ir/functions.ts`. */
   Gelu: {
     infer: ([x]) => [{ dtype: x!.dtype, shape: x!.shape }],
     emit: (_, { fastGelu }) =>

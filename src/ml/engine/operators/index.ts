@@ -1,5 +1,5 @@
-import type { Operator } from '../ir.ts';
-import { misfit } from '../shape.ts';
+import type { Operator } from '../ir/ir.ts';
+import { misfit } from '../ir/shape.ts';
 import { convolution } from './convolution.ts';
 import { elementwise } from './elementwise.ts';
 import { indexing } from './indexing.ts';
@@ -8,7 +8,7 @@ import { linear } from './linear.ts';
 import { normalization } from './normalization.ts';
 import { reduction } from './reduction.ts';
 
-/** All primitive operators. `functions.ts` composes everything else from them. */
+/** All primitive operators. `ir/functions.ts` composes everything else from them. */
 export const operators: Readonly<Record<string, Operator>> = {
   ...elementwise,
   ...linear,

@@ -1,6 +1,6 @@
-import { castTo } from '../autocast.ts';
-import { type Builder, int, type Operator, text, type Value } from '../ir.ts';
-import { sizeOf, wholeNumbers } from '../shape.ts';
+import { castTo } from '../ir/autocast.ts';
+import { type Builder, int, type Operator, text, type Value } from '../ir/ir.ts';
+import { sizeOf, wholeNumbers } from '../ir/shape.ts';
 
 /** Up to this table size, a one-hot matrix product is faster than a scatter-add, and is deterministic. */
 const ONE_HOT_ROWS = 2048;

@@ -1,5 +1,5 @@
-import { int, ints, type Operator } from '../ir.ts';
-import { misfit, permute, show, sizeOf } from '../shape.ts';
+import { int, ints, type Operator } from '../ir/ir.ts';
+import { misfit, permute, show, sizeOf } from '../ir/shape.ts';
 
 const list = (attribute: unknown): readonly number[] => attribute as readonly number[];
 

@@ -1,6 +1,6 @@
-import { after } from '../functions.ts';
-import { float, int, type Node, type Operator, type Shape, type Value } from '../ir.ts';
-import { broadcast, misfit, show, sizeOf, sumTo } from '../shape.ts';
+import { after } from '../ir/functions.ts';
+import { float, int, type Node, type Operator, type Shape, type Value } from '../ir/ir.ts';
+import { broadcast, misfit, show, sizeOf, sumTo } from '../ir/shape.ts';
 
 const matrix = (op: string, shape: Shape, transposed: boolean): readonly [number, number] => {
   const [rows, columns, ...rest] = shape;

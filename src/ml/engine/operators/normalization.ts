@@ -1,5 +1,5 @@
-import { type Builder, float, int, type Operator, type Value } from '../ir.ts';
-import { sumTo } from '../shape.ts';
+import { type Builder, float, int, type Operator, type Value } from '../ir/ir.ts';
+import { sumTo } from '../ir/shape.ts';
 
 const lastAxis = (x: Value): number => x.shape.length - 1;
 

@@ -1,6 +1,6 @@
-import { castTo } from '../autocast.ts';
-import { type Builder, int, type Node, type OnnxForm, type Operator, type Shape, type Value } from '../ir.ts';
-import { sameShape } from '../shape.ts';
+import { castTo } from '../ir/autocast.ts';
+import { type Builder, int, type Node, type OnnxForm, type Operator, type Shape, type Value } from '../ir/ir.ts';
+import { sameShape } from '../ir/shape.ts';
 
 const list = (attribute: unknown): readonly number[] => attribute as readonly number[];
 

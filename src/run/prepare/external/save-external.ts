@@ -3,7 +3,7 @@ import { SHARD_BYTES, writeShards } from '../../../ml/models/shards.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { writeSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import { sourceOf, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
-import { shapeOf } from '../../../outer/fragments.ts';
+import { shapeOf } from '../../../outer/fragments/fragments.ts';
 import { writeFileAtomic } from '../../../util/files.ts';
 import type { PreparedRun } from '../prepare-run.ts';
 import { savedFrom } from './described-model.ts';

@@ -7,7 +7,7 @@ import { MAX_HOLDERS } from '../../../coordinator/features/butterfly/server-all-
 import { CHECK_ONE_IN } from '../../../coordinator/features/butterfly/sum-checks.ts';
 import { chunkCount } from '../../../outer/chunks.ts';
 import { encodedBytes } from '../../../outer/codecs/numbers.ts';
-import type { Fragment } from '../../../outer/fragments.ts';
+import type { Fragment } from '../../../outer/fragments/fragments.ts';
 import { type Offer, type PeerAddress, type Reduce, sumCodecOf } from '../../../protocol/butterfly.ts';
 import type { NumberCodecName } from '../../../protocol/codec-names.ts';
 import type { Connection } from '../connection.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { STRATEGIES } from '../../../../src/outer/settings.ts';
+import { STRATEGIES } from '../../../../src/outer/strategies.ts';
 import { upCodecsOf } from '../../../../src/outer/up-codecs.ts';
 import { seededRandom } from '../../../../src/util/random.ts';
 import { fragmentsFor, Numbers } from '../../numbers.ts';

@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../../../src/coordinator/core/events.ts';
 import { encodeNumbers } from '../../../../src/outer/codecs/numbers.ts';
-import { type OuterSettings, STRATEGIES } from '../../../../src/outer/settings.ts';
+import type { OuterSettings } from '../../../../src/outer/settings.ts';
+import { STRATEGIES } from '../../../../src/outer/strategies.ts';
 import type { NumberCodecName } from '../../../../src/protocol/codec-names.ts';
 import { contentHash } from '../../../../src/protocol/hash.ts';
 import { updateText } from '../../../../src/protocol/identity.ts';

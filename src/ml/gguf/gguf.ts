@@ -1,9 +1,9 @@
+import { type GgufLayout, type GgufValue, positionsOf, uint32 } from '../models/family.ts';
+import { ggufLayoutOf, type LanguageConfig, parametersOf } from '../models/model.ts';
+import type { FolderTokenizer } from '../models/tokenizer-files.ts';
 import { float32ToFloat16 } from '../tensor/half.ts';
 import { elementsOf, type ParameterArrays } from '../tensor/parameters.ts';
-import { type GgufLayout, type GgufValue, positionsOf, uint32 } from './family.ts';
 import { ggufTokenizer } from './gguf-tokenizer.ts';
-import { ggufLayoutOf, type LanguageConfig, parametersOf } from './model.ts';
-import type { FolderTokenizer } from './tokenizer-files.ts';
 
 /** GGUF files, version 3, as llama.cpp reads them (ggml/docs/gguf.md of that project). */
 

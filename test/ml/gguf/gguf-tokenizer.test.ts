@@ -4,14 +4,14 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { loadTokenizer } from '../../../src/data/tokenizer.ts';
-import { encodeGguf } from '../../../src/ml/models/gguf.ts';
-import { ggufDifferences, ggufTokenizer } from '../../../src/ml/models/gguf-tokenizer.ts';
+import { encodeGguf } from '../../../src/ml/gguf/gguf.ts';
+import { ggufDifferences, ggufTokenizer } from '../../../src/ml/gguf/gguf-tokenizer.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { writePiecesAtomic } from '../../../src/util/files.ts';
-import { FIXTURES } from './reference.ts';
+import { FIXTURES } from '../models/reference.ts';
 
 const folderOf = (kind: string): FolderTokenizer => loadFolderTokenizer(`${FIXTURES}/tokenizers/${kind}`);
 const entriesOf = (tokenizer: FolderTokenizer): ReadonlyMap<string, unknown> =>

@@ -1,6 +1,6 @@
-import { elementsOfShape, type Manifest, type Statistic } from '../protocol/manifest.ts';
-import { HelioError } from '../util/errors.ts';
-import type { Fragmentation } from './settings.ts';
+import { elementsOfShape, type Manifest, type Statistic } from '../../protocol/manifest.ts';
+import type { FRAGMENTATIONS } from '../../protocol/run-file/outer-names.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** The description of a parameter tensor that merging needs. */
 export interface TensorLayout {
@@ -166,3 +166,6 @@ export function fragmentsIn({ tensors }: Manifest): readonly Fragment[] {
   }
   return fragments;
 }
+
+/** `balanced`: nearly equal sizes. `sequential`: adjacent layers. `strided`: every P-th layer. */
+export type Fragmentation = (typeof FRAGMENTATIONS)[number];

@@ -1,5 +1,5 @@
 import { Graph } from '../engine/graph.ts';
-import type { Builder, Value } from '../engine/ir.ts';
+import type { Builder, Value } from '../engine/ir/ir.ts';
 import { forwardPass, fullAttention, type PassMode } from '../models/forward-pass.ts';
 import { keyValueWidth, type LanguageConfig, loraOf, outputsOf, parametersOf } from '../models/model.ts';
 

@@ -1,7 +1,7 @@
-import type { Fragment } from '../fragments.ts';
-import { named } from '../named.ts';
-import * as byName from './by-name.ts';
-import type { HandedIn, Rule } from './rule.ts';
+import * as byName from './averaging/by-name.ts';
+import type { HandedIn, Rule } from './averaging/rule.ts';
+import type { Fragment } from './fragments/fragments.ts';
+import { named } from './registry.ts';
 
 export const AVERAGINGS = named<Rule>('outer.averaging', byName);
 

@@ -9,10 +9,10 @@ import {
 } from '../../data/tokenizer/tokenizer-json.ts';
 import { WORDS } from '../../data/tokenizer/unicode.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { GgufValue } from './family.ts';
+import type { GgufValue } from '../models/family.ts';
+import type { FolderTokenizer } from '../models/tokenizer-files.ts';
 import { type SentencePiece, sentencePieceOf } from './gguf-sentencepiece.ts';
 import { type Unigram, unigramOf } from './gguf-unigram.ts';
-import type { FolderTokenizer } from './tokenizer-files.ts';
 
 /** GGUF token types. `control` marks special tokens, and `unused` marks padding rows of the embedding. */
 const KIND = { normal: 1, unknown: 2, control: 3, userDefined: 4, unused: 5, byte: 6 } as const;

@@ -1,4 +1,4 @@
-import { HelioError } from '../../util/errors.ts';
+import { HelioError } from '../../../util/errors.ts';
 import type { Builder, Shape, Value } from './ir.ts';
 
 export const sizeOf = (shape: Shape): number => shape.reduce((product, d) => product * d, 1);

@@ -1,8 +1,8 @@
 import { Tensor } from 'onnxruntime-common';
 import { floatsOf, type Runtime, type Session } from '../engine/session.ts';
+import { type ExampleConfig, inputShapeOf, parametersOf } from '../models/model.ts';
 import { elementsOf, type ParameterArrays } from '../tensor/parameters.ts';
 import { outputsGraph } from '../training/training-graph.ts';
-import { type ExampleConfig, inputShapeOf, parametersOf } from './model.ts';
 
 const MAX_BATCH = 256;
 /** Maximum input values per batch. A CNN's activations are many times larger. */

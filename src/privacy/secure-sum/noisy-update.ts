@@ -1,8 +1,7 @@
 import { sha256 } from '@noble/hashes/sha2.js';
-import { stepsOf, toWords } from '../secure-sum/fixed-point.ts';
-import { fixedPointOf, type SumRule } from '../secure-sum/sum-rule.ts';
-import { splitNoise } from './clip.ts';
-import { DiscreteGaussian } from './discrete-gaussian.ts';
+import { splitNoise } from '../differential/adaptive-clip.ts';
+import { DiscreteGaussian } from '../differential/discrete-gaussian.ts';
+import { fixedPointOf, type SumRule, stepsOf, toWords } from './fixed-point.ts';
 
 type NoisyRule = SumRule & { readonly differentialPrivacy: NonNullable<SumRule['differentialPrivacy']> };
 

@@ -5,12 +5,12 @@ import { GGMLQuantizationType, gguf } from '@huggingface/gguf';
 import { describe, expect, it } from 'vitest';
 import { trainBpe } from '../../../src/data/bpe-training.ts';
 import { loadTokenizer } from '../../../src/data/tokenizer.ts';
-import { encodeGguf, type GgufType, quantize } from '../../../src/ml/models/gguf.ts';
+import { encodeGguf, type GgufType, quantize } from '../../../src/ml/gguf/gguf.ts';
 import { loadWeights } from '../../../src/ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
 import { writePiecesAtomic } from '../../../src/util/files.ts';
-import { FIXTURES } from './reference.ts';
+import { FIXTURES } from '../models/reference.ts';
 
 const tokenizerJson = JSON.stringify(trainBpe(['to be or not to be'], 258));
 const tokenizer = { tokenizer: loadTokenizer(tokenizerJson, 'test'), tokenizerJson, beside: {} };

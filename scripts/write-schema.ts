@@ -6,7 +6,7 @@ import { runFileSchema } from '../src/config/run-file.ts';
 import { siteSchema } from '../src/energy/site/site-schema.ts';
 import { templateSchema } from '../src/meters/template/schema.ts';
 import { islandsSchema } from '../src/plan/islands-file.ts';
-import { homesSchema } from '../src/simulate/homes-file.ts';
+import { homesSchema } from '../src/simulate/homes/homes-file.ts';
 import { worldSchema } from '../src/simulate/world-file.ts';
 
 const SCHEMAS = {

@@ -1,6 +1,6 @@
 import type { Topology } from '../../src/outer/settings.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 
 /** Of an Ethernet frame of 1,514 bytes, 66 are headers. */
 const PAYLOAD_SHARE = 1_448 / 1_514;

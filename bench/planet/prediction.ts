@@ -1,6 +1,6 @@
 import type { OuterSettings } from '../../src/outer/settings.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { SimulatedIsland, WorldDescription } from '../../src/simulate/world/description.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
 import type { RealRun, RealSpan } from '../real-run.ts';
 import type { Link } from '../throttle.ts';
 

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe } from '../../src/api/simulate.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { parseWorld, type WorldFile, type WorldGroup } from '../../src/simulate/world-file.ts';
 import type { Figure } from '../figures.ts';
 import type { Section } from './section.ts';

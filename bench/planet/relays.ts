@@ -6,7 +6,7 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { chooseSettings } from '../../src/outer/strategies.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { Figure } from '../figures.ts';
 import { CountedPort } from './counted-port.ts';
 import type { Section } from './section.ts';

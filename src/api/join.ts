@@ -30,7 +30,7 @@ import { openHomeOf } from '../provider/home.ts';
 import { readSiteFile } from '../provider/site-file.ts';
 import { nameIn } from '../run/folder/run-identity.ts';
 import { openSimulatedHome } from '../run/simulated/simulated-home.ts';
-import { readClock } from '../simulate/site-clock.ts';
+import { readClock } from '../simulate/homes/site-clock.ts';
 import { HelioError } from '../util/errors.ts';
 import { VERSION } from '../util/package.ts';
 import type { OperationContext } from './context.ts';

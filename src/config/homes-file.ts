@@ -1,4 +1,4 @@
-import { type HomesFile, parseHomes } from '../simulate/homes-file.ts';
+import { type HomesFile, parseHomes } from '../simulate/homes/homes-file.ts';
 import { readSource } from './source-file.ts';
 
 /** @throws HelioError HELIO-1011 if the file is unreadable or invalid, with line and column */

@@ -1,7 +1,7 @@
 import { statSync } from 'node:fs';
 import path from 'node:path';
 import pc from 'picocolors';
-import type { HomeTotals } from '../simulate/home-records.ts';
+import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { simulationIn, simulationNotice } from './api/simulation-label.ts';

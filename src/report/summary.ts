@@ -4,7 +4,7 @@ import type { IslandShare, RunEnergy } from '../coordinator/features/energy/run-
 import type { Quality } from '../energy/figure.ts';
 import type { Answer } from '../privacy/federated-analytics/answer.ts';
 import type { Unit } from '../protocol/run-file/job.ts';
-import type { HomeTotals } from '../simulate/home-records.ts';
+import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import type { Simulation } from './api/simulation-label.ts';
 
 /** `summary.json` of a run. Byte counts are sent plus received, averaged over islands. */

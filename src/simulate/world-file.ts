@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { parseYaml } from '../formats/yaml-document.ts';
 import { islandLocationSchema } from '../protocol/location.ts';
 import { HelioError } from '../util/errors.ts';
-import { checkHome, homeSchema, type SimulatedSite } from './homes-file.ts';
+import { checkHome, homeSchema, type SimulatedSite } from './homes/homes-file.ts';
 import type { Dealing } from './learning/partition.ts';
 
 /** Schema and validation of `world.yaml`: islands, their links and homes, and the run that they train. */

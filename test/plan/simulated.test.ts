@@ -4,7 +4,7 @@ import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { DEVICES } from '../../src/plan/devices.ts';
 import { BANDWIDTH_EFFICIENCY, exchangeTime } from '../../src/plan/exchange.ts';
 import { type FoundPlan, planWith, type Question } from '../../src/plan/plan.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 
 const ISLANDS = 8;
 const MBIT = 1e6;

@@ -11,7 +11,7 @@ import { reportLines } from '../../src/report/summary-text.ts';
 import { simulationOf } from '../../src/run/folder/folder-simulation.ts';
 import { openEndedRun } from '../../src/run/views/ended-run.ts';
 import { runOf } from '../../src/run/views/overview.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 
 const world = parseWorld(

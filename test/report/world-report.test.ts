@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { describe } from '../../src/api/simulate.ts';
 import { worldLines } from '../../src/report/simulation-text.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 
 const reportOf = (thinMbitPerS: number): string =>

@@ -7,7 +7,7 @@ import { totalOf } from '../../src/energy/accounting/index.ts';
 import { openEndedRun } from '../../src/run/views/ended-run.ts';
 import { placesOf, replayOf } from '../../src/run/views/islands.ts';
 import { withHomes } from '../../src/run/views/with-homes.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 import { placesAt } from '../../web/src/data/replay.ts';
 

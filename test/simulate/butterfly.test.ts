@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { encodedBytes } from '../../src/outer/codecs/numbers.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { SimulatedIsland, WorldDescription, WorldOutcome } from '../../src/simulate/world/description.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { simulated } from './simulated.ts';
 
 const PARAMETERS = 3_400_000;

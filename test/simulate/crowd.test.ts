@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { surroundingsOf } from '../../src/run/simulated/world-surroundings.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { parseWorld } from '../../src/simulate/world-file.ts';
 
 const POWER_W = 450;

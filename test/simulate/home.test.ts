@@ -3,7 +3,7 @@ import { expect, it } from 'vitest';
 import { decide, newMemory } from '../../src/energy/policy/index.ts';
 import { type SiteFile, siteSchema } from '../../src/energy/site/site-schema.ts';
 import { assumedWeather } from '../../src/energy/site/solar.ts';
-import { type HomeSpan, SimulatedHome } from '../../src/simulate/home.ts';
+import { type HomeSpan, SimulatedHome } from '../../src/simulate/homes/home.ts';
 
 const HOUR = 3_600_000;
 const START = Date.UTC(2026, 5, 20);

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { cloudFactor } from '../../src/simulate/clouds.ts';
-import { parseHomes } from '../../src/simulate/homes-file.ts';
-import { parseSpeed, readClock, siteMs, writeClock } from '../../src/simulate/site-clock.ts';
+import { cloudFactor } from '../../src/simulate/homes/clouds.ts';
+import { parseHomes } from '../../src/simulate/homes/homes-file.ts';
+import { parseSpeed, readClock, siteMs, writeClock } from '../../src/simulate/homes/site-clock.ts';
 
 const EXAMPLE = path.resolve(import.meta.dirname, '../../examples/homes.yaml');
 const source = readFileSync(EXAMPLE, 'utf8');
@@ -25,7 +25,7 @@ describe('homes.yaml', () => {
   });
 
   it.each([
-    ['two of a name', source.replace('name: nairobi', 'a duplicate name'), /two homes are called adelaide/],
+    ['a duplicate name', source.replace('name: nairobi', 'name: adelaide'), /two homes are called adelaide/],
     [
       'an invalid latitude',
       source.replace('-34.93', '-134.93'),

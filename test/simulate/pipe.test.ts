@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { Pipe } from '../../src/simulate/world/pipe.ts';
-import { Stream } from '../../src/simulate/world/stream.ts';
-import { Timeline } from '../../src/simulate/world/timeline.ts';
+import { Timeline } from '../../src/simulate/core/timeline.ts';
+import { Pipe } from '../../src/simulate/network/pipe.ts';
+import { Stream } from '../../src/simulate/network/stream.ts';
 
 /** A host link and one connection to it per client link. Bandwidths are in bytes per millisecond. */
 function network(hostBytesPerMs: number, ownBytesPerMs: readonly number[]) {

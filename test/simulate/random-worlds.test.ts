@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { WorldDescription } from '../../src/simulate/world/description.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
 import { cases } from '../soak.ts';
 
 const STEPS = 40;

@@ -1,5 +1,5 @@
 import { describe as worldOf } from '../../src/api/simulate.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 
 /** Simulates the contents of a world file. */

@@ -7,9 +7,9 @@ import {
   sourcesOf,
   storedAt,
 } from '../../src/energy/accounting/index.ts';
-import { type HomeSpan, SimulatedHome } from '../../src/simulate/home.ts';
-import { parseHomes } from '../../src/simulate/homes-file.ts';
-import { surroundingsOf } from '../../src/simulate/surroundings.ts';
+import { type HomeSpan, SimulatedHome } from '../../src/simulate/homes/home.ts';
+import { parseHomes } from '../../src/simulate/homes/homes-file.ts';
+import { surroundingsOf } from '../../src/simulate/homes/surroundings.ts';
 
 const HOUR = 3_600_000;
 const START = Date.UTC(2026, 5, 20);

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { Timeline } from '../../src/simulate/world/timeline.ts';
+import { Timeline } from '../../src/simulate/core/timeline.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 it('runs events in time order, and simultaneous ones in scheduling order', () => {

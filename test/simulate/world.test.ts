@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { BANDWIDTH_EFFICIENCY } from '../../src/plan/exchange.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { WorldDescription } from '../../src/simulate/world/description.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
 
 /**
  * The setup of `npm run bench link`: two islands with 20 Mbit/s, 80 ms and 1 % loss. Updates get a share of that

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { findChromium } from '../../scripts/chromium.mjs';
 import { openDashboard } from '../../scripts/open-dashboard.mjs';
 import { createReplayFolder, describe as describeWorld } from '../../src/api/simulate.ts';
-import { simulateWorld } from '../../src/simulate/world/world.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 import { scratch } from '../e2e/command.ts';
 

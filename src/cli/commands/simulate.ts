@@ -1,8 +1,8 @@
 import { readWorldSource, type SimulateOptions, simulateSource } from '../../api/simulate.ts';
 import { SIMULATED_WORLD } from '../../report/api/simulation-label.ts';
 import { worldLines } from '../../report/simulation-text.ts';
+import type { Way } from '../../simulate/simulation.ts';
 import type { CurvePoint } from '../../simulate/world/description.ts';
-import type { Way } from '../../simulate/world/world.ts';
 import { bytes, duration, integer, percent, roughly } from '../../util/format.ts';
 import { whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';

@@ -4,8 +4,8 @@ import pc from 'picocolors';
 import { clockTime } from '../../energy/policy/index.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
 import type { HomeNow } from '../../run/simulated/simulated-home.ts';
-import type { HomesFile, SimulatedSite } from '../../simulate/homes-file.ts';
-import { type SiteClock, siteMs } from '../../simulate/site-clock.ts';
+import type { HomesFile, SimulatedSite } from '../../simulate/homes/homes-file.ts';
+import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 
 /** The simulated homes in the progress display: a day and night strip, and each home's state with its reason. */

@@ -1,6 +1,6 @@
 import { describeRecord } from '../../report/describe-record.ts';
 import type { LiveRecord } from '../../report/records.ts';
-import type { Witness } from '../../simulate/world/observer.ts';
+import type { Witness } from '../../simulate/world/description.ts';
 import { count, duration } from '../../util/format.ts';
 import { tell } from '../common/context.ts';
 

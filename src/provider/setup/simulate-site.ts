@@ -2,7 +2,7 @@ import { decide, newMemory } from '../../energy/policy/index.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { assumedWeather } from '../../energy/site/solar.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
-import { type HomeSpan, SimulatedHome } from '../../simulate/home.ts';
+import { type HomeSpan, SimulatedHome } from '../../simulate/homes/home.ts';
 
 const MINUTE_MS = 60_000;
 const STEP_MS = 2 * MINUTE_MS;

@@ -2,9 +2,9 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { type EnergyInterval, readInterval } from '../../energy/accounting/index.ts';
-import { type HomeRecord, type HomeTotals, homeRecordSchema, totalsOf } from '../../simulate/home-records.ts';
-import type { HomesFile } from '../../simulate/homes-file.ts';
-import { type SiteClock, siteMs } from '../../simulate/site-clock.ts';
+import { type HomeRecord, type HomeTotals, homeRecordSchema, totalsOf } from '../../simulate/homes/home-records.ts';
+import type { HomesFile } from '../../simulate/homes/homes-file.ts';
+import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
 import { readJson, writeFileAtomic } from '../../util/files.ts';
 
 /** `homes.json`: the locations and the clock of a run's simulated homes, for the dashboard. */

@@ -5,9 +5,9 @@ import { intervalLine } from '../../energy/accounting/index.ts';
 import type { RunEnergyLog } from '../../island/core/platform.ts';
 import { Governor } from '../../island/features/energy/governor.ts';
 import type { IslandLocation } from '../../protocol/location.ts';
-import { HomeRecorder } from '../../simulate/home-records.ts';
+import { HomeRecorder } from '../../simulate/homes/home-records.ts';
+import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
 import { BookedHome } from '../../simulate/metered-home.ts';
-import { type SiteClock, siteMs } from '../../simulate/site-clock.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 

@@ -1,4 +1,4 @@
-import { homeIn } from '../../simulate/seeded.ts';
+import { homeIn } from '../../simulate/homes/homes-file.ts';
 import type { SimulatedIsland, WorldDescription } from '../../simulate/world/description.ts';
 import { isReached, type LearningWorld, membersOf, type WorldFile } from '../../simulate/world-file.ts';
 

@@ -1,5 +1,5 @@
 import type { IslandDetail } from '../../report/api/islands.ts';
-import type { HomeRecord } from '../../simulate/home-records.ts';
+import type { HomeRecord } from '../../simulate/homes/home-records.ts';
 import { readHomeRecords } from '../folder/stored-homes.ts';
 import type { IslandHome } from './run-source.ts';
 

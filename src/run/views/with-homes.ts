@@ -3,7 +3,7 @@ import type { SeriesPoint } from '../../coordinator/store/series.ts';
 import { type EnergyInterval, NO_TOTALS, sumOfTotals, totalsOfRecord } from '../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { IslandView } from '../../report/api/islands.ts';
-import { siteMs } from '../../simulate/site-clock.ts';
+import { siteMs } from '../../simulate/homes/site-clock.ts';
 import { readHomeIntervals, readStoredHomes, type StoredHomes } from '../folder/stored-homes.ts';
 import { cumulativeEnergy, ENERGY_SERIES } from './cumulative-energy.ts';
 import type { RunSource } from './run-source.ts';

@@ -4,7 +4,7 @@ import { HOUR_MS } from '../../energy/series.ts';
 import { emptyFleetTotals, type FleetTotals } from '../../energy/simulate/fleet-totals.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
-import type { IslandHome } from '../world/living-home.ts';
+import type { IslandHome } from '../world/island-home.ts';
 import type { HomeYear } from './home-year.ts';
 
 /** A battery within this margin of the no-training baseline counts as equal to it. */

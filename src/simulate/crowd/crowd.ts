@@ -1,11 +1,11 @@
 import { localTime } from '../../energy/policy/local-time.ts';
 import { HOUR_MS } from '../../energy/series.ts';
 import { YEAR_HOURS } from '../../energy/simulate/fleet.ts';
-import type { SimulatedSite } from '../homes-file.ts';
-import { uniform } from '../uniform.ts';
+import { uniform } from '../core/random.ts';
+import type { Timeline } from '../core/timeline.ts';
+import type { SimulatedSite } from '../homes/homes-file.ts';
 import type { IslandOutcome, SimulatedIsland } from '../world/description.ts';
-import type { IslandShell } from '../world/island-shell.ts';
-import type { Timeline } from '../world/timeline.ts';
+import type { IslandShell } from '../world/island-driver.ts';
 import { CrowdHome } from './crowd-home.ts';
 import { HomeYear } from './home-year.ts';
 

@@ -12,8 +12,8 @@ import { decidedW, type Hour, type HourlyHome } from '../../energy/simulate/hour
 import { homeOf } from '../../energy/site/home.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import { modelledPvW, plantOf } from '../../energy/site/solar.ts';
-import type { SimulatedSite } from '../homes-file.ts';
-import { surroundingsOf } from '../surroundings.ts';
+import type { SimulatedSite } from '../homes/homes-file.ts';
+import { surroundingsOf } from '../homes/surroundings.ts';
 
 /** Initial state of charge. */
 const START_SHARE = 0.5;

@@ -1,7 +1,11 @@
+import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
+import type { EnergyInterval } from '../../energy/accounting/index.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
-import type { SimulatedSite } from '../homes-file.ts';
+import type { HomeRecord } from '../homes/home-records.ts';
+import type { SimulatedSite } from '../homes/homes-file.ts';
+import type { Path } from '../network/connection.ts';
 import type { IdleTime } from './time-sheet.ts';
 
 /** The input of a simulation. */
@@ -33,13 +37,6 @@ export interface SimulatedRun {
   readonly leaseMs: number;
   /** Overrides for the stop conditions, the evaluation schedule and the sampling seed. */
   readonly more?: Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed'>> | undefined;
-}
-
-/** The network path of a connection. */
-export interface Path {
-  readonly roundTripMs: number;
-  /** Packet loss rate. Defaults to 0. */
-  readonly packetLoss?: number;
 }
 
 /** A relay; simulated relays never fail. */
@@ -143,4 +140,18 @@ export interface WorldOutcome {
     /** Training energy; null for islands without a home. */
     readonly energy: EnergyTotals | null;
   }[];
+}
+
+/** Receives a simulation's records for later display. */
+export interface Witness {
+  /** @param bytes total traffic so far of the record's island */
+  recorded(
+    record: RunRecord,
+    atMs: number,
+    bytes: { readonly sentBytes: number; readonly receivedBytes: number } | undefined,
+  ): void;
+  /** Receives 15 minutes of a home's energy flows. */
+  lived(home: string, record: HomeRecord): void;
+  /** Receives an interval of training energy and its emissions. */
+  used(home: string, record: EnergyInterval): void;
 }

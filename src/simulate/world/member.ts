@@ -2,8 +2,8 @@ import type { Hop } from '../../coordinator/core/download-time.ts';
 import type { Event } from '../../coordinator/core/events.ts';
 import type { FragmentCursor, Global, InboundMessage, Merged } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import type { Connection } from './connection.ts';
-import type { Passage } from './stream.ts';
+import type { Connection } from '../network/connection.ts';
+import type { Passage } from '../network/stream.ts';
 
 /** The coordinator driver's view of an island, connected directly or through a relay. */
 export interface Member {

@@ -7,8 +7,8 @@ import type { NumberCodecName } from '../../../../src/protocol/codec-names.ts';
 import { contentHash } from '../../../../src/protocol/hash.ts';
 import { updateText } from '../../../../src/protocol/identity.ts';
 import { type CoordinatorMessage, NO_PROGRESS } from '../../../../src/protocol/messages.ts';
+import { simulateWorld } from '../../../../src/simulate/simulation.ts';
 import type { SimulatedIsland } from '../../../../src/simulate/world/description.ts';
-import { simulateWorld } from '../../../../src/simulate/world/world.ts';
 import { FIRST_UPDATE, hosted, Puppet, RUN } from '../../hosted.ts';
 
 const SHAPE = { islands: 4, steps: 600, inner: 'muon' } as const;

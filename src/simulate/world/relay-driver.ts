@@ -1,7 +1,7 @@
 import type { Event, Region } from '../../coordinator/core/events.ts';
 import type { InboundMessage } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import type { Connection } from './connection.ts';
+import type { Connection } from '../network/connection.ts';
 import { type Contributed, type Downward, MESSAGE_BYTES, type Upstream } from './member.ts';
 
 /** Size of an update's metadata, which the relay forwards without the tensor data. */

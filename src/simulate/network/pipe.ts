@@ -1,5 +1,5 @@
-import { Heap } from './heap.ts';
-import type { Timeline } from './timeline.ts';
+import type { Timeline } from '../core/timeline.ts';
+import { Heap } from '../core/timeline.ts';
 
 /** A transfer in a pipe. */
 export interface Flow {

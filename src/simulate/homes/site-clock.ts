@@ -1,4 +1,4 @@
-import { HelioError } from '../util/errors.ts';
+import { HelioError } from '../../util/errors.ts';
 
 /** The accelerated clock of simulated homes, shared by all processes of a run. */
 export interface SiteClock {

@@ -8,14 +8,15 @@ import { codecFor } from '../../outer/codecs/index.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { type CoordinatorMessage, NO_PROGRESS } from '../../protocol/messages.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
-import { computed } from '../learning/computed.ts';
+import { uniform } from '../core/random.ts';
+import type { Timeline } from '../core/timeline.ts';
+import { computed } from '../core/timeline.ts';
 import type { Learner } from '../learning/learner.ts';
 import type { Learning } from '../learning/learning.ts';
-import { uniform } from '../uniform.ts';
-import type { Connection } from './connection.ts';
+import type { Connection } from '../network/connection.ts';
 import type { ExchangeCosts, SimulatedIsland, WorldOutcome } from './description.ts';
 import { Inbox } from './inbox.ts';
-import type { IslandHome } from './living-home.ts';
+import type { IslandHome } from './island-home.ts';
 import {
   BESIDE_UPDATE_BYTES,
   type DirectWay,
@@ -26,7 +27,6 @@ import {
   type Upstream,
 } from './member.ts';
 import { type Occupation, TimeSheet } from './time-sheet.ts';
-import type { Timeline } from './timeline.ts';
 
 const HOME_POLL_MS = 5 * 60_000;
 /** Delay before reconnecting after the coordinator closes the connection. */

@@ -1,29 +1,29 @@
-import type { RunRecord } from '../../coordinator/core/events.ts';
-import type { RunSettings } from '../../coordinator/core/state.ts';
-import type { Fragment } from '../../outer/fragments/fragments.ts';
-import { pickedOf } from '../../outer/sampling.ts';
-import { upCodecsOf } from '../../outer/up-codecs.ts';
-import { Crowd, type HomeIsland } from '../crowd/crowd.ts';
-import type { Learning } from '../learning/learning.ts';
-import { seedIn } from '../seeded.ts';
-import { Connection, type Link } from './connection.ts';
-import { CoordinatorShell } from './coordinator-shell.ts';
+import type { RunRecord } from '../coordinator/core/events.ts';
+import type { RunSettings } from '../coordinator/core/state.ts';
+import type { Fragment } from '../outer/fragments/fragments.ts';
+import { pickedOf } from '../outer/sampling.ts';
+import { upCodecsOf } from '../outer/up-codecs.ts';
+import { seedIn } from './core/random.ts';
+import { Timeline } from './core/timeline.ts';
+import { Crowd, type HomeIsland } from './crowd/crowd.ts';
+import type { Learning } from './learning/learning.ts';
+import { Connection, type Link } from './network/connection.ts';
+import { Pipe } from './network/pipe.ts';
+import { lossyBitsPerS } from './network/stream.ts';
+import { CoordinatorShell } from './world/coordinator-driver.ts';
 import type {
   CurvePoint,
   IslandOutcome,
   SimulatedIsland,
   SimulatedRun,
+  Witness,
   WorldDescription,
   WorldOutcome,
-} from './description.ts';
-import { IslandShell } from './island-shell.ts';
-import { type IslandHome, LivingHome } from './living-home.ts';
-import { lossyBitsPerS } from './lossy.ts';
-import type { Member } from './member.ts';
-import type { Witness } from './observer.ts';
-import { Pipe } from './pipe.ts';
-import { RelayShell } from './relay-shell.ts';
-import { Timeline } from './timeline.ts';
+} from './world/description.ts';
+import { IslandShell } from './world/island-driver.ts';
+import { type IslandHome, LivingHome } from './world/island-home.ts';
+import type { Member } from './world/member.ts';
+import { RelayShell } from './world/relay-driver.ts';
 
 /**
  * Simulates a run in virtual time. The real coordinator and island state machines make all decisions; clocks, links and

@@ -1,20 +1,19 @@
-import type { Effect, Event } from '../../../coordinator/core/events.ts';
-import { islandOf, trainingNames } from '../../../coordinator/core/roster.ts';
-import type { RunSettings, RunState } from '../../../coordinator/core/state.ts';
-import { directIslands, hasUsualLink } from '../../../coordinator/features/butterfly/merge.ts';
-import { REPROBE_MS, Reduction, Stragglers } from '../../../coordinator/features/butterfly/reduction.ts';
-import { MAX_HOLDERS } from '../../../coordinator/features/butterfly/server-all-gather.ts';
-import { CHECK_ONE_IN } from '../../../coordinator/features/butterfly/sum-checks.ts';
-import { chunkCount } from '../../../outer/chunks.ts';
-import { encodedBytes } from '../../../outer/codecs/numbers.ts';
-import type { Fragment } from '../../../outer/fragments/fragments.ts';
-import { type Offer, type PeerAddress, type Reduce, sumCodecOf } from '../../../protocol/butterfly.ts';
-import type { NumberCodecName } from '../../../protocol/codec-names.ts';
-import type { Connection } from '../connection.ts';
-import type { Member } from '../member.ts';
-import type { Timeline } from '../timeline.ts';
-import { Awaited } from './awaited.ts';
-import { Gathering } from './gathering.ts';
+import type { Effect, Event } from '../../coordinator/core/events.ts';
+import { islandOf, trainingNames } from '../../coordinator/core/roster.ts';
+import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
+import { directIslands, hasUsualLink } from '../../coordinator/features/butterfly/merge.ts';
+import { REPROBE_MS, Reduction, Stragglers } from '../../coordinator/features/butterfly/reduction.ts';
+import { MAX_HOLDERS } from '../../coordinator/features/butterfly/server-all-gather.ts';
+import { CHECK_ONE_IN } from '../../coordinator/features/butterfly/sum-checks.ts';
+import { chunkCount } from '../../outer/chunks.ts';
+import { encodedBytes } from '../../outer/codecs/numbers.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
+import { type Offer, type PeerAddress, type Reduce, sumCodecOf } from '../../protocol/butterfly.ts';
+import type { NumberCodecName } from '../../protocol/codec-names.ts';
+import type { Timeline } from '../core/timeline.ts';
+import type { Connection } from '../network/connection.ts';
+import { Awaited, Gathering } from './all-gather.ts';
+import type { Member } from './member.ts';
 
 export interface ButterflyParts {
   readonly settings: RunSettings;

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { type BySource, type EnergyInterval, reportOf } from '../energy/accounting/index.ts';
-import { importWh } from '../energy/home/index.ts';
+import { type BySource, type EnergyInterval, reportOf } from '../../energy/accounting/index.ts';
+import { importWh } from '../../energy/home/index.ts';
 import type { HomeSpan } from './home.ts';
 
 /**

@@ -19,9 +19,10 @@ import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
+import type { Timeline } from '../core/timeline.ts';
 import type { Learning } from '../learning/learning.ts';
-import { ButterflyShell } from './butterfly/butterfly-shell.ts';
-import type { Gathering } from './butterfly/gathering.ts';
+import type { Gathering } from './all-gather.ts';
+import { ButterflyShell } from './butterfly-driver.ts';
 import type { CurvePoint, WorldOutcome } from './description.ts';
 import {
   BESIDE_UPDATE_BYTES,
@@ -32,8 +33,7 @@ import {
   type Upstream,
   WELCOME_BYTES,
 } from './member.ts';
-import type { RelayShell } from './relay-shell.ts';
-import type { Timeline } from './timeline.ts';
+import type { RelayShell } from './relay-driver.ts';
 
 const RUN = 'simulated';
 

@@ -1,6 +1,6 @@
 import { MIN_SAMPLE_BYTES, MIN_SAMPLE_MS } from '../../protocol/stream-rate.ts';
+import type { Timeline } from '../core/timeline.ts';
 import type { Flow, Pipe } from './pipe.ts';
-import type { Timeline } from './timeline.ts';
 
 /** Progress of a transfer. */
 export interface Passage {
@@ -106,4 +106,18 @@ export class Stream {
     else this.#begin(transfer.next);
     transfer.through();
   }
+}
+
+/** TCP payload of one Ethernet frame. */
+const SEGMENT_BITS = 8 * 1_448;
+
+/**
+ * Maximum throughput of one TCP connection under random packet loss: the larger of the mean CUBIC and Reno windows (RFC
+ * 8312, section 5.1). Infinite without loss. Timeouts are ignored, so it overestimates above a few percent loss.
+ */
+export function lossyBitsPerS(roundTripMs: number, packetLoss: number): number {
+  if (packetLoss === 0 || roundTripMs === 0) return Number.POSITIVE_INFINITY;
+  const roundTripS = roundTripMs / 1_000;
+  const segments = Math.max(1.2 / Math.sqrt(packetLoss), 1.054 * (roundTripS / packetLoss) ** 0.75);
+  return (segments * SEGMENT_BITS) / roundTripS;
 }

@@ -1,11 +1,15 @@
 import type { Hop } from '../../coordinator/core/download-time.ts';
-import { BusyTime } from './busy-time.ts';
-import type { Path } from './description.ts';
-import { lossyBitsPerS } from './lossy.ts';
+import { MIN_SAMPLE_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
+import type { Timeline } from '../core/timeline.ts';
 import type { Pipe } from './pipe.ts';
-import { Reception } from './reception.ts';
-import { type Passage, Stream } from './stream.ts';
-import type { Timeline } from './timeline.ts';
+import { lossyBitsPerS, type Passage, Stream } from './stream.ts';
+
+/** The network path of a connection. */
+export interface Path {
+  readonly roundTripMs: number;
+  /** Packet loss rate. Defaults to 0. */
+  readonly packetLoss?: number;
+}
 
 /** Both directions of a link. */
 export interface Link {
@@ -156,5 +160,55 @@ export class Connection {
     });
     this.#busy.begins(timeline.nowMs);
     return stream.send(bytes, () => timeline.at(timeline.nowMs + this.#roundTripMs / 2, end, ready));
+  }
+}
+
+/** Total time with at least one transfer in flight; overlapping transfers count once. */
+export class BusyTime {
+  #beforeMs = 0;
+  #sinceMs = 0;
+  #open = 0;
+
+  begins(nowMs: number): void {
+    if (this.#open++ === 0) this.#sinceMs = nowMs;
+  }
+
+  ends(nowMs: number): void {
+    if (--this.#open === 0) this.#beforeMs += nowMs - this.#sinceMs;
+  }
+
+  allEnd(nowMs: number): void {
+    this.#beforeMs = this.at(nowMs);
+    this.#open = 0;
+  }
+
+  at(nowMs: number): number {
+    return this.#beforeMs + (this.#open === 0 ? 0 : nowMs - this.#sinceMs);
+  }
+}
+
+/** The sender's estimate of a download's duration and bandwidth, like the real bandwidth meter. */
+export class Reception {
+  #beganMs = 0;
+  #open = 0;
+  /** Bytes in the current uninterrupted burst. */
+  #bytes = 0;
+  #bitsPerS: number | null = null;
+
+  sent(bytes: number, nowMs: number): void {
+    if (this.#open++ === 0) this.#beganMs = nowMs;
+    this.#bytes += bytes;
+  }
+
+  arrived(nowMs: number): void {
+    if (--this.#open > 0) return;
+    const tookMs = nowMs - this.#beganMs;
+    if (this.#bytes >= MIN_SAMPLE_BYTES && tookMs > 0)
+      this.#bitsPerS = smoothedRate(this.#bitsPerS, (8_000 * this.#bytes) / tookMs);
+    this.#bytes = 0;
+  }
+
+  at(nowMs: number): Hop {
+    return { receivingMs: this.#open === 0 ? 0 : nowMs - this.#beganMs, outBitsPerS: this.#bitsPerS };
   }
 }

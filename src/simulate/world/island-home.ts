@@ -2,10 +2,10 @@ import { NO_TOTALS, sumOfTotals, totalsOfRecord } from '../../energy/accounting/
 import { type Decision, decide, newMemory, type PolicyMemory } from '../../energy/policy/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
-import { HomeRecorder } from '../home-records.ts';
-import type { SimulatedSite } from '../homes-file.ts';
+import { HomeRecorder } from '../homes/home-records.ts';
+import type { SimulatedSite } from '../homes/homes-file.ts';
 import { BookedHome } from '../metered-home.ts';
-import type { Witness } from './observer.ts';
+import type { Witness } from './description.ts';
 
 /** Decides when an island may train, and accounts for its energy. */
 export interface IslandHome {

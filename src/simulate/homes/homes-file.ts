@@ -1,9 +1,10 @@
 import { z } from 'zod';
-import { parseSite } from '../energy/site/site-file.ts';
-import { siteSchema } from '../energy/site/site-schema.ts';
-import { parseYaml } from '../formats/yaml-document.ts';
-import { HelioError } from '../util/errors.ts';
-import { ZONE_NAMES } from './zone-names.ts';
+import { ZONES } from '../../energy/grid/index.ts';
+import { parseSite } from '../../energy/site/site-file.ts';
+import { siteSchema } from '../../energy/site/site-schema.ts';
+import { parseYaml } from '../../formats/yaml-document.ts';
+import { HelioError } from '../../util/errors.ts';
+import { seedIn } from '../core/random.ts';
 
 /** Schema of `homes.yaml`: each simulated home is a site file plus cloud settings. */
 
@@ -105,4 +106,18 @@ function checkSurroundings({ grid, weather }: Site, where: string): void {
       `weather of kind ${weather.kind} is not supported in a simulated home.`,
       'Remove it, so that `cloudiness` and `seed` set the weather, or use `kind: synthetic` with a climate.',
     );
+}
+
+/** Names of the synthetic grid zones. */
+export const ZONE_NAMES: readonly string[] = ZONES.map(({ name }) => name);
+
+type Home = Omit<SimulatedSite, 'name'>;
+
+/** Applies the world's seed to a home's clouds and to its synthetic weather, grid and tariff. */
+export function homeIn(worldSeed: number, home: Home): Home {
+  const reseed = <Part extends object>(part: Part): Part =>
+    'seed' in part && typeof part.seed === 'number' ? { ...part, seed: seedIn(worldSeed, part.seed) } : part;
+  const { weather, grid } = home;
+  const tariff = grid.tariff && { tariff: reseed(grid.tariff) };
+  return { ...reseed(home), weather: reseed(weather), grid: { ...grid, intensity: reseed(grid.intensity), ...tariff } };
 }

@@ -1,4 +1,4 @@
-import { uniform } from './uniform.ts';
+import { uniform } from '../core/random.ts';
 
 /** Seeded cloud cover (value noise). It is a pure function of time, so all processes see the same weather. */
 

@@ -1,8 +1,8 @@
-import type { AverageIntensity } from '../energy/accounting/index.ts';
-import { pricePerKWhAt, type Sky, syntheticGrid, syntheticSky, weatherUnder, zoneOf } from '../energy/grid/index.ts';
-import type { SiteForecast } from '../energy/policy/index.ts';
-import { HOUR_MS, type Series, valueAt } from '../energy/series.ts';
-import { clearSkyWeather } from '../energy/sun/index.ts';
+import type { AverageIntensity } from '../../energy/accounting/index.ts';
+import { pricePerKWhAt, type Sky, syntheticGrid, syntheticSky, weatherUnder, zoneOf } from '../../energy/grid/index.ts';
+import type { SiteForecast } from '../../energy/policy/index.ts';
+import { HOUR_MS, type Series, valueAt } from '../../energy/series.ts';
+import { clearSkyWeather } from '../../energy/sun/index.ts';
 import { cloudFactor } from './clouds.ts';
 import type { Around } from './home.ts';
 import type { SimulatedSite } from './homes-file.ts';

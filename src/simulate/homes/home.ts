@@ -5,14 +5,14 @@ import {
   type FlowsBuffer,
   type Home,
   householdShare,
-} from '../energy/home/index.ts';
-import type { SiteForecast, SiteNow } from '../energy/policy/index.ts';
-import { localTime } from '../energy/policy/local-time.ts';
-import { homeOf, reservePercentOf } from '../energy/site/home.ts';
-import { minTrainPowerW } from '../energy/site/site-file.ts';
-import type { Site } from '../energy/site/site-schema.ts';
-import { modelledPvW, plantOf, pvForecast, type WeatherAt } from '../energy/site/solar.ts';
-import type { SolarPlant } from '../energy/sun/index.ts';
+} from '../../energy/home/index.ts';
+import type { SiteForecast, SiteNow } from '../../energy/policy/index.ts';
+import { localTime } from '../../energy/policy/local-time.ts';
+import { homeOf, reservePercentOf } from '../../energy/site/home.ts';
+import { minTrainPowerW } from '../../energy/site/site-file.ts';
+import type { Site } from '../../energy/site/site-schema.ts';
+import { modelledPvW, plantOf, pvForecast, type WeatherAt } from '../../energy/site/solar.ts';
+import type { SolarPlant } from '../../energy/sun/index.ts';
 
 /**
  * A simulated home: solar position and energy balance are modelled; the caller supplies the weather and the machine's

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { lossyBitsPerS } from '../../src/simulate/world/lossy.ts';
+import { lossyBitsPerS } from '../../src/simulate/network/stream.ts';
 import { simulated } from './simulated.ts';
 
 const run = { parameters: 1e6, steps: 100, tokensPerStep: 30 };

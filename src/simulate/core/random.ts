@@ -5,3 +5,9 @@ export function uniform(seed: number, stream: number, index: number): number {
   h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35);
   return ((h ^ (h >>> 16)) >>> 0) / 2 ** 32;
 }
+
+/** Exceeds the maximum group size, because a group's islands use consecutive seeds. */
+const SEED_STRIDE = 1_000_003;
+
+/** Combines a component's seed with the world's seed. World seed 0 leaves it unchanged. */
+export const seedIn = (worldSeed: number, own: number): number => (own + SEED_STRIDE * worldSeed) % 2 ** 31;

@@ -1,9 +1,9 @@
-/** Measures the tiny bases of test/fixtures/bases and writes the table of them in docs/models.md. */
+/** Measures the tiny bases of test/fixtures/bases and writes the table of them in test/fixtures/bases.md. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { BASE_NAMES, expectedOf, measureBase } from '../test/ml/models/bases.ts';
 
-const file = path.resolve(import.meta.dirname, '../docs/models.md');
+const file = path.resolve(import.meta.dirname, '../test/fixtures/bases.md');
 const [begin, end] = ['<!-- bases: npm run bases -->', '<!-- /bases -->'];
 const digit = (x: number): string => (x < 1e-9 ? '0' : x.toExponential(0));
 

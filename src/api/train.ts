@@ -61,7 +61,7 @@ function requireBuiltInModel(file: string): void {
   throw new HelioError(
     'HELIO-1006',
     `${file} trains an external PyTorch model, which the islands that \`train\` starts cannot build.`,
-    `Host the run with \`heliotrope serve ${path.basename(file)}\`, and join it from your PyTorch training loop (docs/pytorch.md).`,
+    `Host the run with \`heliotrope serve ${path.basename(file)}\`, and join it from your PyTorch training loop (docs/guides/pytorch.md).`,
   );
 }
 

@@ -66,7 +66,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ),
     ...(s.skippedSteps === 0
       ? []
-      : [fact('skipped', `${integer(s.skippedSteps)} steps whose gradient was not finite; see docs/models.md`)]),
+      : [fact('skipped', `${integer(s.skippedSteps)} steps whose gradient was not finite; see docs/guides/models.md`)]),
     ...(s.examplePrivacy === undefined
       ? []
       : [

@@ -42,7 +42,7 @@ it('every market and ledger command that a message mentions exists', () => {
 
 it('every command in the guide has the arguments that it requires', () => {
   const program = buildProgram(() => {});
-  const guide = readFileSync(path.join(ROOT, 'docs/market.md'), 'utf8');
+  const guide = readFileSync(path.join(ROOT, 'docs/guides/market.md'), 'utf8');
   const incomplete = [...guide.matchAll(/heliotrope (market|ledger)\s([a-z-]+)([^`#\n]*)/g)].filter(
     ([, group, name, rest]) => {
       const command = program.commands.find((each) => each.name() === group)!.commands.find((c) => c.name() === name);

@@ -303,7 +303,7 @@ function show(
     if (line.dashboard !== null) display.say(`to see it in a browser: ${line.dashboard}`);
     display.say(
       isExternal
-        ? 'this run has an external PyTorch model: each island is your own training loop with its own data; see docs/pytorch.md'
+        ? 'this run has an external PyTorch model: each island is your own training loop with its own data; see docs/guides/pytorch.md'
         : line.isPrivate
           ? 'this run trains on private data: each site adds --data FILES, which stay on its machine'
           : 'an island downloads its shard of the data; with --data FILES it trains on local files instead',

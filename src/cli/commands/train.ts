@@ -46,7 +46,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
     .option('--speed <times>', 'with --homes: speed-up of the simulated clock; default: 1440x, a day per minute')
     .option(
       '--torch <n>',
-      'number of islands that train with PyTorch (to install it, see docs/install.md)',
+      'number of islands that train with PyTorch (to install it, see docs/start/install.md)',
       whole(1, 1_000),
     )
     .option('--dry-run', 'estimate memory, network traffic, time and energy instead of training')

@@ -22,7 +22,7 @@ export function siteText(
   evcc?: { readonly host: string; readonly port: number },
 ): string {
   const lines = [
-    '# Written by `heliotrope provide`. All keys are described in docs/energy-policy.md and schema/site.schema.json.',
+    '# Written by `heliotrope provide`. All keys are described in docs/reference/site-file.md and schema/site.schema.json.',
     `name: ${stringify(name).trim()}`,
     `location: { latitudeDeg: ${latitudeDeg}, longitudeDeg: ${longitudeDeg}, timeZone: ${timeZone} }`,
   ];

@@ -3,7 +3,7 @@ type Mapping = Readonly<Record<string, unknown>>;
 const isMapping = (value: unknown): value is Mapping =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
-/** Tables are small, and the default optimizer overfits them within a few hundred steps (docs/tables.md). */
+/** Tables are small, and the default optimizer overfits them within a few hundred steps. */
 export const TABLE_INNER = { optimizer: 'adamw', rate: 0.004, weightDecay: 1, dropout: 0.3 } as const;
 
 /**

@@ -19,7 +19,7 @@ import { body, ERROR_RESPONSES, get, json } from './routes.ts';
 
 /**
  * OpenAPI definitions of the market routes. Public data needs no authentication. A participant's data needs a signature
- * (`authorization: Heliotrope KEY.SECONDS.SIGNATURE`, docs/market.md). Operator routes need a host token.
+ * (`authorization: Heliotrope KEY.SECONDS.SIGNATURE`, docs/guides/market.md). Operator routes need a host token.
  */
 
 const from = { query: z.object({ after: z.coerce.number().int().min(0).default(0) }) };

@@ -85,7 +85,7 @@ function explained(name: string, error: unknown): HelioError {
     return new HelioError(
       'HELIO-6104',
       `Reading RAPL ${name} requires root (${code}).`,
-      `To allow it until the next reboot: ${RAPL_COMMAND}. For a permanent udev rule, see docs/meters.md.`,
+      `To allow it until the next reboot: ${RAPL_COMMAND}. For a permanent udev rule, see docs/guides/meters.md.`,
       { cause: error },
     );
   return new HelioError(

@@ -25,7 +25,7 @@ export function parseTemplate(source: string, file: string): MeterTemplate {
     file,
     schema: templateSchema,
     code: 'HELIO-6103',
-    published: `${PUBLISHED}; docs/meters.md says how to write one`,
+    published: `${PUBLISHED}; docs/guides/meters.md says how to write one`,
   });
 }
 

@@ -49,7 +49,7 @@ export function requireProvider(provider: Provider): void {
     'HELIO-2003',
     `device ${provider} is not installed here: ONNX Runtime has ${installed.join(', ')}.`,
     provider === 'cuda'
-      ? 'NVIDIA GPUs train through PyTorch islands (docs/pytorch.md). Use one of those, or choose device cpu.'
+      ? 'NVIDIA GPUs train through PyTorch islands (docs/guides/pytorch.md). Use one of those, or choose device cpu.'
       : `Choose one of ${installed.join(', ')}.`,
   );
 }

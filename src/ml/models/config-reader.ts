@@ -115,7 +115,7 @@ const unknownKey = (file: string, key: string, value: unknown): HelioError =>
 export const foreignModel = (
   file: string,
   detail: string,
-  remedy = 'Name the folder of a finished run, or of a Hugging Face model from a family that docs/models.md lists.',
+  remedy = 'Name the folder of a finished run, or of a Hugging Face model from a family that docs/guides/models.md lists.',
 ): HelioError => new HelioError('HELIO-3001', `${file} cannot be loaded as a model: ${detail}.`, remedy);
 
 /** Keys of a base's config that are regenerated or dropped on saving. */

@@ -5,7 +5,8 @@ import type { Job } from './run-file.ts';
 
 export const isExternal = ({ model }: Pick<Job, 'model'>): boolean => model.architecture === 'external';
 
-const WITH_PYTORCH = 'Join it from a PyTorch training loop. docs/pytorch.md says how to install the Python package.';
+const WITH_PYTORCH =
+  'Join it from a PyTorch training loop. docs/guides/pytorch.md says how to install the Python package.';
 
 /** The error for a built-in island that tries to join a run with an external model. */
 export const onlyPyTorch = (): HelioError =>

@@ -18,7 +18,7 @@ export function verificationNotice(folder: string, { flopPerToken }: OrderRequir
   // Adapters are small regardless of the base model's size.
   const parameters = job.model.lora === undefined ? flopPerToken / flopPerTokenOf(1) : 0;
   const why = whyUnverifiable(job, parameters);
-  return why && `the work of rented islands is not verified (docs/market.md): ${why}`;
+  return why && `the work of rented islands is not verified (docs/guides/market.md): ${why}`;
 }
 
 /** The evidence against islands that failed verification, by public key. */

@@ -49,7 +49,7 @@ class Owner:
             raise HelioError(
                 "HELIO-1006",
                 f"The rules of {site} are kept by the command `{command}`, which is not here.",
-                "Install it (docs/install.md), or name it in HELIOTROPE_COMMAND.",
+                "Install it (docs/start/install.md), or name it in HELIOTROPE_COMMAND.",
             )
         process = await asyncio.create_subprocess_exec(
             *command.split(),

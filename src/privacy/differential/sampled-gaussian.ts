@@ -55,7 +55,7 @@ export function noiseForSteps(
       ) <= epsilon
     );
   };
-  let [low, high] = [MIN_NOISE, MAX_NOISE];
+  let [low, high] = [LEAST_NOISE, MOST_NOISE];
   if (!suffices(high)) return undefined;
   while (high / low > 1.0005) {
     const middle = Math.sqrt(low * high);
@@ -66,7 +66,8 @@ export function noiseForSteps(
   return Number((Math.ceil(high / digit) * digit).toPrecision(3));
 }
 /** Search range of the noise multiplier. Below it, integration is slow and ε is too large to be meaningful. */
-export const [MIN_NOISE, MAX_NOISE] = [0.2, 1e5];
+export const LEAST_NOISE = 0.2;
+export const MOST_NOISE = 1e5;
 
 /**
  * Total Rényi divergence at each order. Divergence grows with the order and high orders are slow to compute, so they

@@ -77,6 +77,8 @@ async function checkSource() {
   await check('types of the dashboard (svelte-check)', ['npm', 'run', 'types', '--workspace', 'web']);
   await check('import rules (dependency-cruiser)', ['node', 'scripts/check-dependencies.mjs']);
   await check('published schemas are current', ['node', 'scripts/write-schema.ts', '--check']);
+  await check('generated references are current', ['node', 'scripts/write-reference.ts', '--check']);
+  await check('the API reference is current', ['node', 'scripts/write-api-reference.ts', '--check']);
   await check('compiled kernels are current', ['node', 'scripts/build-kernels.mjs', '--check']);
 }
 

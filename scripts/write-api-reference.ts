@@ -30,7 +30,6 @@ interface Declaration {
 const read = (file: string): string => readFileSync(path.join(SOURCE, file), 'utf8');
 const uncomment = (comment = ''): string => comment.replace(/^ *\* ?/gm, '').trim();
 const oneLine = (text: string): string => text.replace(/\s+/g, ' ').trim();
-const cell = (text: string): string => oneLine(text).replaceAll('|', '\\|');
 const fenced = (code: string): string => `\`\`\`ts\n${code}\n\`\`\``;
 
 const declarationsIn = (file: string): Declaration[] =>
@@ -72,11 +71,10 @@ function typeSection({ kind, name, comment, rest }: Declaration): string {
     return [...head, ...(isDerived ? [] : [fenced(withPublicNames(`${kind} ${name}${rest}`))])].join('\n\n');
   }
   const base = /^ extends (.*) \{/.exec(rest)?.[1];
-  const rows = members.map(
-    ([, text, key, type]) => `| \`${key}\` | \`${cell(withPublicNames(type!))}\` | ${cell(uncomment(text))} |`,
-  );
-  const table = ['| Name | Type | Description |', '| --- | --- | --- |', ...rows].join('\n');
-  return [...head, ...(base === undefined ? [] : [`Extends \`${base}\`.`]), table].join('\n\n');
+  const list = members
+    .map(([, text, key, type]) => `- \`${key}: ${oneLine(withPublicNames(type!))}\` ${oneLine(uncomment(text))}`.trim())
+    .join('\n');
+  return [...head, ...(base === undefined ? [] : [`Extends \`${base}\`.`]), list].join('\n\n');
 }
 
 function reexported({ file, original, name }: (typeof reexports)[number]): Declaration {

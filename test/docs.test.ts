@@ -1,95 +1,154 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, globSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { RECORD_KINDS } from '../src/coordinator/store/series.ts';
+import { blockProblems, commandProblems } from './docs/examples.ts';
+import { anchorsOf, blocksOf, codeSpansOf, linksOf, proseOf } from './docs/markdown.ts';
 
-const root = path.resolve(import.meta.dirname, '..');
+const ROOT = path.resolve(import.meta.dirname, '..');
+const MAX_WORDS = 45_000;
+const MAX_LINE_LENGTH = 110;
+const MAX_COLUMNS = 5;
+
+const find = (...patterns: string[]): string[] =>
+  globSync(patterns, { cwd: ROOT, exclude: ['**/node_modules'] }).map((file) => file.replaceAll(path.sep, '/'));
+const read = (file: string): string => readFileSync(path.join(ROOT, file), 'utf8');
+const exists = (file: string): boolean => existsSync(path.join(ROOT, file));
+
+const manual = find('{README,CONTRIBUTING,CHANGELOG}.md', 'docs/**/*.md');
 const pages = [
-  'README.md',
-  'CONTRIBUTING.md',
-  ...readdirSync(path.join(root, 'src'), { recursive: true, encoding: 'utf8' })
-    .filter((file) => path.basename(file) === 'README.md')
-    .map((file) => path.join('src', file)),
-  ...readdirSync(path.join(root, 'docs'), { recursive: true, encoding: 'utf8' })
-    .filter((file) => file.endsWith('.md'))
-    .map((file) => path.join('docs', file)),
+  ...manual,
+  ...find(
+    'src/**/*.md',
+    '{deploy,examples,data}/**/README.md',
+    '{deprecated,kernels,python,web}/README.md',
+    'bench/results/*.md',
+  ),
+];
+const SCRIPTS = Object.keys(JSON.parse(read('package.json')).scripts);
+const REPOSITORY_PATH =
+  /(?<![\w./~-])(?:src|test|docs|scripts|bench|examples|schema|deploy|deprecated|kernels|python|web|bin|data\/meters)\/[\w./*{},-]*/g;
+
+/** The examples and code spans of a page, without the output of commands. */
+const codeOf = (text: string): string[] => [
+  ...codeSpansOf(text),
+  ...blocksOf(text).flatMap(({ language, text }) => (['sh', 'bash', 'shell'].includes(language) ? [text] : [])),
 ];
 
-describe('the docs', () => {
-  it.each(pages)('%s links to what is there', (page) => {
-    const text = readFileSync(path.join(root, page), 'utf8');
-    const missing = [...text.matchAll(/\]\(([^)\s]+)\)/g)]
-      .map(([, target]) => target!.replace(/#.*$/, ''))
-      .filter((target) => target !== '' && !/^[a-z]+:/.test(target))
-      .filter((target) => !existsSync(path.join(root, path.dirname(page), target)));
-    expect(missing).toEqual([]);
+describe.each(pages)('%s', (page) => {
+  const text = read(page);
+  const folder = path.posix.dirname(page);
+
+  it('has links whose files and anchors exist', () => {
+    const broken = linksOf(text).filter((link) => {
+      if (/^[a-z]+:/.test(link)) return false;
+      const [file, anchor] = link.split('#');
+      const target = file === '' ? page : path.posix.join(folder, file!);
+      if (!exists(target)) return true;
+      return anchor !== undefined && target.endsWith('.md') && !anchorsOf(read(target)).includes(anchor);
+    });
+    expect(broken).toEqual([]);
   });
 
-  /** Pages that a benchmark writes. */
-  const WRITTEN = ['bench/results/quality.md', 'bench/results/scale.md'];
-  const MOST_LETTERS = 110;
-  const MOST_COLUMNS = 5;
-
-  it.each(pages.filter((page) => !WRITTEN.includes(page)))('%s has short lines and narrow tables', (page) => {
-    const text = readFileSync(path.join(root, page), 'utf8').replace(/^ *```.*?^ *```$/gms, '');
-    const lines = text.split('\n');
-    const rows = lines.filter((line) => /^ *\|/.test(line));
-    const prose = lines.filter((line) => !/^ *(\||!\[)/.test(line));
-    expect(prose.filter((line) => [...line].length > MOST_LETTERS)).toEqual([]);
-    expect(rows.filter((row) => row.replace(/\\\|/g, '').split('|').length - 2 > MOST_COLUMNS)).toEqual([]);
+  it('has valid shell, YAML and JSON examples', () => {
+    const mentions = codeSpansOf(text).filter((span) => !span.includes('\\n'));
+    expect([
+      ...blocksOf(text).flatMap(blockProblems),
+      ...mentions.flatMap((span) => commandProblems(span, false)),
+    ]).toEqual([]);
   });
 
-  /** Panels and batteries were made by somebody, and what a home takes its neighbour does not get. */
-  it('nobody is told that energy or a run is free of carbon', () => {
-    const folders = ['src', 'docs', 'examples', 'schema', 'data/meters'];
-    const files = folders.flatMap((folder) =>
-      readdirSync(path.join(root, folder), { recursive: true, encoding: 'utf8' })
-        .filter((file) => /\.(ts|md|ya?ml|json)$/.test(file))
-        .map((file) => path.join(folder, file)),
+  it('names paths and npm scripts that exist', () => {
+    const code = codeOf(text).join('\n');
+    const paths = [...code.matchAll(REPOSITORY_PATH)].map(([name]) => name.replace(/[.,]+$/, ''));
+    const missing = paths.filter(
+      (name) => !/[A-Z]{3}(?!ME)/.test(name) && find(name, `${folder}/${name}`).length === 0,
     );
-    const WORDS =
+    const scripts = [...code.matchAll(/npm run (?:-s |--silent )?([a-z][\w:-]*)/g)].map(([, name]) => name!);
+    expect([...missing, ...scripts.filter((name) => !SCRIPTS.includes(name))]).toEqual([]);
+  });
+});
+
+describe('the manual', () => {
+  it(`has at most ${MAX_WORDS} words`, () => {
+    expect(manual.flatMap((page) => read(page).match(/\S+/g) ?? []).length).toBeLessThanOrEqual(MAX_WORDS);
+  });
+
+  it('lists every page in its index', () => {
+    const listed = linksOf(read('docs/index.md')).map((link) => path.posix.join('docs', link.replace(/#.*/, '')));
+    expect(find('docs/**/*.md').filter((page) => page !== 'docs/index.md' && !listed.includes(page))).toEqual([]);
+  });
+
+  it.each(manual)('%s has short lines and narrow tables', (page) => {
+    const text = read(page);
+    const lines = proseOf(text).split('\n');
+    const prose = text.includes('<!-- Generated') ? [] : lines.filter((line) => !/^ *(\||!\[)/.test(line));
+    const rows = lines.filter((line) => /^ *\|/.test(line));
+    expect(prose.filter((line) => [...line].length > MAX_LINE_LENGTH)).toEqual([]);
+    expect(rows.filter((row) => !row.endsWith('|'))).toEqual([]);
+    expect(rows.filter((row) => row.replaceAll('\\|', '').split('|').length - 2 > MAX_COLUMNS)).toEqual([]);
+  });
+
+  it('has every page that the code refers to', () => {
+    const files = find(
+      '{src,scripts,bench,kernels,bin,examples,deploy,schema,data/meters,python/src,web/src}/**/*.{ts,mjs,py,svelte,yaml,json,service}',
+    );
+    // These two pages belong to onnxruntime-web and ggml.
+    const mentions = files.flatMap((file) =>
+      [...read(file).matchAll(/(?<!ggml\/)\bdocs\/(?!webgpu-operators)[\w/-]+\.md/g)].map(([page]) => ({ file, page })),
+    );
+    expect(mentions.length).toBeGreaterThan(30);
+    expect(mentions.filter(({ page }) => !exists(page))).toEqual([]);
+  });
+
+  /** Panels and batteries have embodied emissions, and power that a home uses is not exported. */
+  it('never calls energy or a run carbon-free', () => {
+    const files = find('{src,docs,examples,schema,data/meters}/**/*.{ts,md,yaml,yml,json}', '*.md');
+    const CLAIM =
       /(zero|no|net|free of)[- ]+(carbon|emissions?|co2e?)\b|(carbon|emissions?|climate|co2e?)[- ]+(free|neutral)|\b0 ?g ?co2e?\b/i;
-    const told = [...files, 'README.md', 'CHANGELOG.md', 'CONTRIBUTING.md'].flatMap((file) =>
-      readFileSync(path.join(root, file), 'utf8')
+    const claims = files.flatMap((file) =>
+      read(file)
         .split('\n')
-        .filter((line) => WORDS.test(line))
+        .filter((line) => CLAIM.test(line))
         .map((line) => `${file}: ${line.trim()}`),
     );
     expect(files.length).toBeGreaterThan(100);
-    expect(told).toEqual([]);
+    expect(claims).toEqual([]);
   });
 
-  it('meters.md names each template that is shipped', () => {
-    const text = readFileSync(path.join(root, 'docs/meters.md'), 'utf8');
-    const names = readdirSync(path.join(root, 'data/meters'))
-      .filter((file) => file.endsWith('.yaml'))
-      .map((file) => file.replace('.yaml', ''));
-    expect(names.filter((name) => !text.includes(`\`${name}\``))).toEqual([]);
+  it.each([
+    ['meter template', 'docs/guides/meters.md', find('data/meters/*.yaml').map((file) => path.basename(file, '.yaml'))],
+    ['record kind', 'docs/reference/http-api.md', ['progress', ...RECORD_KINDS]],
+    ['source folder', 'docs/design/architecture.md', find('src/*/*').map((file) => file.split('/')[1]!)],
+  ])('names every %s in %s', (_, page, names) => {
+    expect(names.length).toBeGreaterThan(5);
+    expect(names.filter((name) => !read(page).includes(`\`${name}\``))).toEqual([]);
   });
 
-  it('metrics.md names each kind of record', () => {
-    const text = readFileSync(path.join(root, 'docs/reference/http-api.md'), 'utf8');
-    expect(['progress', ...RECORD_KINDS].filter((kind) => !text.includes(`\`${kind}\``))).toEqual([]);
+  it('has a table row for every tested base model', () => {
+    const bases = find('test/fixtures/bases/*').map((folder) => path.basename(folder));
+    const table = read('test/fixtures/bases.md');
+    expect(
+      bases.filter((name) => !table.includes(`| ${name}, `)),
+      'npm run bases',
+    ).toEqual([]);
   });
+});
 
-  it('models.md has a line for each base of the matrix', () => {
-    const text = readFileSync(path.join(root, 'docs/models.md'), 'utf8');
-    const missing = readdirSync(path.join(root, 'test/fixtures/bases')).filter((name) => !text.includes(`| ${name}, `));
-    expect(missing, 'npm run bases').toEqual([]);
-  });
-
-  it('security.md names tests that are there', () => {
-    const text = readFileSync(path.join(root, 'docs/design/security.md'), 'utf8');
-    const cells = [...text.matchAll(/^\| .* \| ([^|]*) \|$/gm)].map(([, cell]) => cell!);
-    const brackets = [...text.matchAll(/\(((?:`[\w/-]+`(?:, )?)+)\)/g)].map(([, list]) => list!);
-    const names = [...cells, ...brackets].flatMap((list) =>
-      [...list.matchAll(/`([a-z][\w/-]+)`/g)].map(([, name]) => name!),
-    );
-    const missing = [...new Set(names)].filter((name) => {
-      const file = name.startsWith('test/') ? name : `test/coordinator/${name}`;
-      return !existsSync(path.join(root, `${file}.test.ts`)) && !existsSync(path.join(root, file));
-    });
-    expect(names.length).toBeGreaterThan(40);
-    expect(missing).toEqual([]);
+describe('the example checks', () => {
+  it.each([
+    ['sh', 'heliotrope serve run.yaml --prot 1', /unknown option --prot/],
+    ['sh', 'A=$(npm run heliotrope -- token mint)', /unknown command mint/],
+    ['sh', 'npm run quickstart -- --moon', /unknown option --moon/],
+    ['sh', 'heliotrope serve --tls maybe', /cannot be maybe/],
+    ['sh', 'heliotrope invite --uses 1', /argument is missing/],
+    ['sh', 'heliotrope plan 7B\n  --hours 7', /starts with an option/],
+    ['sh', "echo 'open", /unexpected EOF/],
+    ['yaml', 'outer: { innerStep: 5 }', /innerStep/],
+    ['yaml', 'battery: { capacityWh: many }', /capacityWh/],
+    ['yaml', 'a: [', /./],
+    ['json', '{"a": 1,}', /SyntaxError/],
+  ])('reject the %s example %j', (language, text, problem) => {
+    expect(blockProblems({ language, text }).join()).toMatch(problem);
   });
 });

@@ -123,7 +123,7 @@ describe('the command', () => {
 describe('errors', () => {
   it('are all in docs/reference/errors.md, with the exit status that they lead to', () => {
     const page = readFileSync(path.resolve(import.meta.dirname, '../../docs/reference/errors.md'), 'utf8');
-    const documented = [...page.matchAll(/\| (HELIO-\d+) \| (\d) \|/g)].map(([, code, status]) => [
+    const documented = [...page.matchAll(/^- (HELIO-\d+) \((\d)\): \w/gm)].map(([, code, status]) => [
       code,
       Number(status),
     ]);

@@ -6,8 +6,8 @@ import type { RunEnergyLog } from '../../island/core/platform.ts';
 import { Governor } from '../../island/features/energy/governor.ts';
 import type { IslandLocation } from '../../protocol/location.ts';
 import { HomeRecorder } from '../../simulate/homes/home-records.ts';
+import { BookedHome } from '../../simulate/homes/metered-home.ts';
 import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
-import { BookedHome } from '../../simulate/metered-home.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 

@@ -4,7 +4,7 @@ import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { HomeRecorder } from '../homes/home-records.ts';
 import type { SimulatedSite } from '../homes/homes-file.ts';
-import { BookedHome } from '../metered-home.ts';
+import { BookedHome } from '../homes/metered-home.ts';
 import type { Witness } from './description.ts';
 
 /** Decides when an island may train, and accounts for its energy. */

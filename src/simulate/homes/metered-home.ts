@@ -1,7 +1,7 @@
-import { type EnergyInterval, IntervalRecorder, sourcesOf, storedAt } from '../energy/accounting/index.ts';
-import { type HomeSpan, SimulatedHome } from './homes/home.ts';
-import type { SimulatedSite } from './homes/homes-file.ts';
-import { type Surroundings, surroundingsOf } from './homes/surroundings.ts';
+import { type EnergyInterval, IntervalRecorder, sourcesOf, storedAt } from '../../energy/accounting/index.ts';
+import { type HomeSpan, SimulatedHome } from './home.ts';
+import type { SimulatedSite } from './homes-file.ts';
+import { type Surroundings, surroundingsOf } from './surroundings.ts';
 
 /** A simulated home with an energy log of training. An identical home that never trains gives the counterfactual. */
 export class BookedHome {

@@ -1,9 +1,8 @@
-"""Bytes of float32 numbers that codecs take and give a second.
+"""Codec throughput in GB/s of float32.
 
-`PYTHONPATH=src python bench/codecs.py [CODEC …]` measures all, or those that are named; as data, with
-`--json` before them.
-The numbers and the fragment are those of `npm run bench codecs`, whose `send` and `read` belong beside these.
-Time is that of this thread alone, so that what else runs on the machine counts little.
+Usage: `PYTHONPATH=src python bench/codecs.py [--json] [CODEC …]`. The data match `npm run bench codecs`, so
+its `send` and `read` figures are comparable. Timing uses thread CPU time, which reduces noise from other
+processes.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ COMPOUND_CODECS: Final = ("top-1/64+int4", "low-rank-8+int4")
 
 @dataclass(frozen=True, slots=True)
 class Rates:
-    """GB/s of float32, and bits that a number travels in."""
+    """Encode and decode throughput in GB/s of float32, and bits per value."""
 
     send: float
     read: float
@@ -48,7 +47,7 @@ def main(names: list[str]) -> None:
         return
     into = np.empty_like(own)
     print(f"GB/s of float32; a plain copy: {gigabytes_per_s(own, lambda: np.copyto(into, own)):.1f}")
-    print(f"{'codec':16}  send  read  bits a number")
+    print(f"{'codec':16}  send  read  bits/value")
     for name in names:
         rates = measured(name, fragment, own)
         print(f"{name:16}{rates.send:6.2f}{rates.read:6.2f}{rates.bits:8.2f}")
@@ -75,7 +74,7 @@ def gigabytes_per_s(numbers: Numbers, work: Callable[[], object]) -> float:
         start = time.thread_time()
         work()
         seconds.append(time.thread_time() - start)
-    # The first round touches memory anew.
+    # Discard the first round, which includes page faults.
     return numbers.nbytes / median(seconds[1:]) / 1e9
 
 

@@ -1,7 +1,7 @@
-"""DiLoCo by torchft and by an island of ours: one small Llama, one rule, the same batches.
+"""DiLoCo with torchft and with Heliotrope, on the same small Llama, outer settings and batches.
 
-`npm run bench torch -- --only torchft` starts it. Usage: diloco.py torchft RULE, which trains all replicas,
-or diloco.py REPLICA RULE in a run; RULE is JSON. Prints the loss on text that nobody trained on.
+Started by `npm run bench torch -- --only torchft`. Usage: `diloco.py torchft RULE` trains all replicas;
+`diloco.py REPLICA RULE` joins a run. RULE is JSON. Prints the held-out loss.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ TIMEOUT = timedelta(seconds=60)
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """How replicas learn together, in the words of a run file's `outer`."""
+    """Outer-loop settings, named as in a run file's `outer` section."""
 
     steps: int
     innerSteps: int  # noqa: N815
@@ -38,9 +38,9 @@ class Rule:
     localShare: float  # noqa: N815
 
 
-def main(who: str, rule: Rule) -> None:
+def main(role: str, rule: Rule) -> None:
     torch.set_num_threads(1)
-    if who == "torchft":
+    if role == "torchft":
         from torchft.coordination import LighthouseServer
 
         lighthouse = LighthouseServer(bind="127.0.0.1:0", min_replicas=REPLICAS)
@@ -60,14 +60,14 @@ def main(who: str, rule: Rule) -> None:
         with heliotrope.join(None, model, optimizer, patience_s=60, quiet=True) as island:
             step = 0
             while not island.is_over:
-                train(model, optimizer, int(who), step)
+                train(model, optimizer, int(role), step)
                 step += 1
     with torch.no_grad():
         loss = (
             sum(float(loss_of(model, batch(HELD_OUT + i, ROWS, CONTEXT, VOCABULARY))) for i in range(16)) / 16
         )
     print(json.dumps({"loss": loss, "parameters": sum(p.numel() for p in model.parameters())}), flush=True)
-    # torchft's threads would keep it.
+    # torchft's threads would block a normal exit.
     os._exit(0)
 
 
@@ -123,7 +123,7 @@ def train_with_torchft(replica: int, model: nn.Module, rule: Rule, lighthouse: s
 
 
 def fragments_of(model: nn.Module, count: int) -> list[nn.Module]:
-    """Whole, or as a run cuts it by layers: what is in none first."""
+    """The whole model, or the run's split by layer, with non-layer parameters first."""
     if count == 1:
         return [model]
     layers = list(model.model.layers)

@@ -1,8 +1,7 @@
-"""An island that trains a run's own model on the run's own data, as our loop does, with its parameters
-sharded by FSDP2.
+"""An island that trains a run's built-in model on its data, with parameters sharded by FSDP2.
 
-`npm run bench torch -- --only mixed` starts it. Usage: torchrun --nproc-per-node 2 fsdp_island.py JOB TOKENS,
-with model and context of the run file as JSON, and how many tokens there are.
+Started by `npm run bench torch -- --only mixed`. Usage: `torchrun --nproc-per-node 2 fsdp_island.py JOB
+TOKENS`. JOB is the run file's model and context as JSON; TOKENS is the vocabulary size.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ TIMEOUT_S = 120.0
 
 
 class AssignedLoop(UserLoop):
-    """Keeps what the run has assigned to it."""
+    """Exposes the run's assignment."""
 
     assignment: Assignment
 
@@ -49,7 +48,7 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
     kinds = kinds_of(model)
     sharded(model)
     named = dict(model.named_parameters())
-    ranks, told = Ranks(TIMEOUT_S), Told()
+    ranks, counter = Ranks(TIMEOUT_S), Told()
     loop = AssignedLoop(model, named, ranks, None)
     options = Options(
         link=link,
@@ -63,7 +62,7 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
         step_timeout_s=TIMEOUT_S,
         quiet=True,
     )
-    with Island(Parts(options, loop, ranks, told, ())) as island:
+    with Island(Parts(options, loop, ranks, counter, ())) as island:
         assignment = loop.assignment
         job = assignment.job
         (optimizer,) = optimizers_of(job, named, kinds)
@@ -81,8 +80,8 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
                 group["lr"] = schedule_factor(job, step) * group["initial_lr"]
             optimizer.step()
             optimizer.zero_grad()
-            # Each rank counts its own.
-            told.tell(targets.numel())
+            # Each rank counts its own tokens.
+            counter.tell(targets.numel())
             island.loss(loss)
             island.step()
     data.close()

@@ -1,10 +1,11 @@
-"""What being an island costs a GPU: a Llama alone, the same in a run that exchanges all the time, and two
-islands that share the card. Takes below eight minutes, on a machine with an NVIDIA GPU and this repository:
+"""GPU throughput of a Llama: alone, as an island that exchanges continuously, and as two islands on one GPU.
+
+Takes under eight minutes on a machine with an NVIDIA GPU and this repository:
 
     python python/bench/gpu.py
-    python python/bench/gpu.py --device cpu --tiny   # whether it works at all
+    python python/bench/gpu.py --device cpu --tiny   # smoke test
 
-PyTorch, `websockets`, `cryptography` and `safetensors` have to be there; and Node 24, for the coordinator.
+Needs PyTorch, `websockets`, `cryptography` and `safetensors`, and Node 24 for the coordinator.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from typing import Any
 import torch
 
 ROOT = Path(__file__).parents[2]
-# Four fragments in int4, each on its way while the island trains on.
+# Four int4 fragments, each uploaded while training continues.
 OUTER = {
     "strategy": "decoupled",
     "innerSteps": 40,
@@ -36,8 +37,8 @@ OUTER = {
 }
 LARGE = {"layers": 20, "width": 1024, "context": 1024, "rows": 16, "vocabulary": 32_000, "seconds": 75}
 TINY = {"layers": 2, "width": 128, "context": 32, "rows": 2, "vocabulary": 512, "seconds": 6}
-# For all of it: what has not ended by then is stopped.
-MOST_S = 480
+# Timeout for the whole benchmark.
+TIMEOUT_S = 480
 
 
 def main() -> None:
@@ -45,20 +46,22 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--device", choices=("cuda", "cpu"), default="cuda")
-    parser.add_argument("--tiny", action="store_true", help="a model and times that only try the script")
-    parser.add_argument("--compile", action="store_true", help="torch.compile, which takes its time before")
+    parser.add_argument(
+        "--tiny", action="store_true", help="use a tiny model and short durations, as a smoke test"
+    )
+    parser.add_argument("--compile", action="store_true", help="use torch.compile, which needs a warm-up")
     parser.add_argument(
         "--node", default=str(ROOT / "node_modules/.bin/node"), help="default: this repository's"
     )
     parser.add_argument("--json", type=Path, metavar="FILE")
     options = parser.parse_args()
-    end_s = time.monotonic() + MOST_S
+    end_s = time.monotonic() + TIMEOUT_S
     sizes = {"device": options.device, "compile": options.compile, **(TINY if options.tiny else LARGE)}
-    card = torch.cuda.get_device_name() if options.device == "cuda" else "a processor"
-    peak = most_tflop_per_s(options.device, 512 if options.tiny else 8192)
+    card = torch.cuda.get_device_name() if options.device == "cuda" else "CPU"
+    peak = peak_tflop_per_s(options.device, 512 if options.tiny else 8192)
     print(f"{card}: large matrix products in bfloat16 reach {peak:.4g} TFLOP/s", flush=True)
     found = {
-        "alone": ended([loop(sizes)], end_s),
+        "alone": wait_for([loop(sizes)], end_s),
         "island": in_run(options.node, sizes, 1, end_s),
         "two islands": in_run(options.node, sizes, 2, end_s),
     }
@@ -83,13 +86,13 @@ def main() -> None:
         options.json.write_text(json.dumps({**about, "rows": rows}, indent=2) + "\n")
 
 
-def most_tflop_per_s(device: str, side: int) -> float:
-    """What the card does, not what its name promises."""
+def peak_tflop_per_s(device: str, side: int) -> float:
+    """Measured peak throughput of large matrix products, rather than the datasheet figure."""
     a, b = (torch.randn(side, side, device=device, dtype=torch.bfloat16) for _ in range(2))
     seconds = []
     for _ in range(10):
         started_s = time.perf_counter()
-        # Read, so that it is done.
+        # Reading a value waits for the GPU.
         (a @ b)[0, 0].item()
         seconds.append(time.perf_counter() - started_s)
     return 2 * side**3 / min(seconds) / 1e12
@@ -105,26 +108,26 @@ def loop(sizes: Mapping[str, Any], **environment: str) -> subprocess.Popen[str]:
     )
 
 
-def ended(loops: list[subprocess.Popen[str]], end_s: float) -> list[dict[str, Any]]:
-    """What each of them prints."""
+def wait_for(loops: list[subprocess.Popen[str]], end_s: float) -> list[dict[str, Any]]:
+    """Wait for the loops and parse their JSON output."""
     try:
-        said = [each.communicate(timeout=max(1.0, end_s - time.monotonic()))[0] for each in loops]
+        outputs = [each.communicate(timeout=max(1.0, end_s - time.monotonic()))[0] for each in loops]
     finally:
         for each in loops:
             each.kill()
     if any(each.returncode != 0 for each in loops):
         sys.exit("A training loop failed: see above.")
-    return [json.loads(each) for each in said]
+    return [json.loads(each) for each in outputs]
 
 
 def in_run(node: str, sizes: Mapping[str, Any], islands: int, end_s: float) -> list[dict[str, Any]]:
-    """The same in a run of this many islands on this machine, which they leave when their time is over."""
+    """Run the loop on this many local islands, which leave the run when their time is up."""
     with tempfile.TemporaryDirectory() as folder:
         run = {
             "model": {"architecture": "external"},
             "islands": islands,
             "outer": {**OUTER, "quorum": islands},
-            # More than they take.
+            # More steps than the islands will take.
             "stop": {"steps": 1_000_000},
         }
         file = Path(folder, "run.yaml")
@@ -149,7 +152,7 @@ def in_run(node: str, sizes: Mapping[str, Any], islands: int, end_s: float) -> l
         assert host.stdout is not None
         try:
             invitation = json.loads(host.stdout.readline())["invitation"]
-            # A pipe that nobody reads would hold it up.
+            # Drain stdout, or the host would block on a full pipe.
             threading.Thread(target=host.stdout.read, daemon=True).start()
             loops = [
                 loop(
@@ -160,7 +163,7 @@ def in_run(node: str, sizes: Mapping[str, Any], islands: int, end_s: float) -> l
                 )
                 for number in range(islands)
             ]
-            return ended(loops, end_s)
+            return wait_for(loops, end_s)
         finally:
             host.kill()
             host.wait()

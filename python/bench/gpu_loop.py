@@ -1,6 +1,6 @@
-"""One training loop on a GPU, alone or in a run: a Llama in bfloat16 on random tokens, for some seconds.
+"""A timed GPU training loop, alone or in a run: a Llama in bfloat16 on random tokens.
 
-`gpu.py` starts it, with its sizes as JSON. Prints how many tokens a second it trained on.
+`gpu.py` starts it with its sizes as JSON. Prints its throughput in tokens per second.
 """
 
 from __future__ import annotations
@@ -46,30 +46,30 @@ def main(sizes: Sizes) -> None:
         optimizer.step()
         optimizer.zero_grad()
 
-    # Compiled and warm before others wait for it.
+    # Compile and warm up before joining, so that other islands do not wait.
     for _ in range(WARM_UP_STEPS):
         train()
     with heliotrope.join(None, model, optimizer, tokens=lambda: tokens, patience_s=60, quiet=True) as island:
-        finish(sizes.device)
+        synchronize(sizes.device)
         began_s = time.perf_counter()
         while not island.is_over and time.perf_counter() - began_s < sizes.seconds:
             train()
             steps += 1
-        finish(sizes.device)
+        synchronize(sizes.device)
         took_s = time.perf_counter() - began_s
     parameters = sum(parameter.numel() for parameter in model.parameters())
-    # 2 for each product forward, twice that backward; attention beside it.
+    # 2 FLOPs per parameter forward and 4 backward, plus attention.
     flop = 6 * parameters + 6 * sizes.layers * sizes.width * sizes.context
-    said = {
+    result = {
         "parameters": parameters,
         "tokensPerS": steps * tokens / took_s,
         "tflopPerS": steps * tokens * flop / took_s / 1e12,
     }
-    print(json.dumps(said), flush=True)
+    print(json.dumps(result), flush=True)
 
 
-def finish(device: str) -> None:
-    """Waits until the device has done all that it was given."""
+def synchronize(device: str) -> None:
+    """Wait for all queued GPU work."""
     if device == "cuda":
         torch.cuda.synchronize()
 

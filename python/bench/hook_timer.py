@@ -1,4 +1,4 @@
-"""How long an island's hooks take in a training loop: clocks right before and right after them."""
+"""Times an island's hooks in a training loop, using hooks registered just before and after them."""
 
 from __future__ import annotations
 
@@ -13,20 +13,22 @@ from heliotrope.torch.parameters import local_of
 
 @dataclass(slots=True)
 class Step:
-    """One step of the optimizer in an island."""
+    """Timing of one optimizer step."""
 
-    # From the end of the last step to the end of this one.
+    # From the end of the previous step to the end of this one.
     whole_s: float = 0.0
-    # Of that in what `heliotrope.join` has put into the loop.
+    # The part spent in the hooks of `heliotrope.join`.
     hooks_s: float = 0.0
-    # Whether they wrote what others have learned into the model.
+    # Whether the hooks applied a merge to the model.
     is_merge: bool = False
 
 
 @dataclass
 class HookTimer:
-    """Made before `join`; `joined` is called in its context. PyTorch calls hooks in the order in which they
-    were made."""
+    """Create it before `join` and call `joined` inside the context.
+
+    PyTorch runs hooks in registration order.
+    """
 
     model: nn.Module
     optimizer: Optimizer
@@ -36,7 +38,7 @@ class HookTimer:
         self._began_s = self._ended_s = time.perf_counter()
         self._now = Step()
         self._before = 0.0
-        # The last norm's: every step and every merge changes it.
+        # The final norm's weight, which every step and every merge changes.
         *_, self._parameter = self.model.parameters()
         self.model.register_forward_pre_hook(lambda *_: self._begin())
         self.optimizer.register_step_post_hook(lambda *_: self._begin())
@@ -47,7 +49,7 @@ class HookTimer:
         self.resume()
 
     def resume(self) -> None:
-        """What was done since the last step is not this loop's."""
+        """Exclude the time since the last step."""
         self._ended_s = time.perf_counter()
 
     def _begin(self) -> None:

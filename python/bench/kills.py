@@ -1,8 +1,9 @@
-"""One replica of a small Llama, by torchft or as an island of ours, that others kill and start again.
+"""One replica of a small Llama, under torchft or Heliotrope, that the benchmark kills and restarts.
 
-`npm run bench torch -- --only kills` starts it. Usage: kills.py lighthouse, which prints its address;
-kills.py torchft STEP_S INNER_STEPS ROUNDS LIGHTHOUSE FILE, which adds a line to FILE at each merge;
-kills.py island STEP_S in a run.
+Started by `npm run bench torch -- --only kills`. Usage:
+- `kills.py lighthouse` prints the lighthouse's address;
+- `kills.py torchft STEP_S INNER_STEPS ROUNDS LIGHTHOUSE FILE` appends a line to FILE at each merge;
+- `kills.py island STEP_S` joins a run.
 """
 
 from __future__ import annotations
@@ -26,14 +27,14 @@ RATE, MOMENTUM = 0.7, 0.9
 TIMEOUT = timedelta(seconds=30)
 
 
-def main(who: str, *arguments: str) -> None:
+def main(role: str, *arguments: str) -> None:
     torch.set_num_threads(1)
-    if who == "lighthouse":
-        return guide()
+    if role == "lighthouse":
+        return run_lighthouse()
     torch.manual_seed(1)
     model = llama(LAYERS, WIDTH, CONTEXT, VOCABULARY)
     optimizer = torch.optim.AdamW(model.parameters(), 3e-3)
-    if who == "torchft":
+    if role == "torchft":
         step_s, inner_steps, rounds, lighthouse, file = arguments
         replicate(model, optimizer, float(step_s), int(inner_steps), int(rounds), lighthouse, file)
     else:
@@ -43,8 +44,7 @@ def main(who: str, *arguments: str) -> None:
 
 
 def train(model: nn.Module, optimizer: torch.optim.Optimizer, step_s: float) -> None:
-    """Takes a fixed time, as on a device of one's own: replicas that share a processor would otherwise be
-    faster while another one is dead."""
+    """One step of fixed duration. Otherwise replicas that share a CPU would speed up while one is dead."""
     end_s = time.perf_counter() + step_s
     loss_of(model, batch(time.monotonic_ns() % 2**40, ROWS, CONTEXT, VOCABULARY)).backward()
     time.sleep(max(0.0, end_s - time.perf_counter()))
@@ -52,12 +52,12 @@ def train(model: nn.Module, optimizer: torch.optim.Optimizer, step_s: float) -> 
     optimizer.zero_grad()
 
 
-def guide() -> None:
-    """Brings torchft's replicas together."""
+def run_lighthouse() -> None:
+    """Run torchft's lighthouse, which forms the quorum."""
     from torchft.coordination import LighthouseServer
 
     lighthouse = LighthouseServer(
-        # Who sends no sign of life for a second is left out, and who is new is waited for shortly.
+        # One-second heartbeat timeout, and a short wait for new replicas.
         bind="127.0.0.1:0",
         min_replicas=1,
         join_timeout_ms=500,
@@ -96,7 +96,7 @@ def replicate(
         store_addr="127.0.0.1",
         store_port=store.port,
         lighthouse_addr=lighthouse,
-        # Each start is a replica of its own, as torchft's launcher has it.
+        # Each restart gets a new replica id, as with torchft's launcher.
         replica_id=f"replica_{os.getpid()}",
         hostname="127.0.0.1",
     )
@@ -111,7 +111,7 @@ def replicate(
             steps = manager.batches_committed() * inner_steps
             with open(file, "a") as lines:
                 lines.write(json.dumps({"merges": merged, "steps": steps, "atS": time.time()}) + "\n")
-    # torchft's threads would keep it.
+    # torchft's threads would block a normal exit.
     os._exit(0)
 
 

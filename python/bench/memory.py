@@ -1,6 +1,6 @@
-"""A loop with a larger model and short sequences, so that memory is the model's: in a run, or alone.
+"""A loop whose memory use is dominated by the model (short sequences), in a run or alone.
 
-`npm run bench torch -- --only memory` starts it and looks at its memory from outside. Usage: memory.py WIDTH
+`npm run bench torch -- --only memory` starts it and measures its memory. Usage: memory.py WIDTH
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A large model whose steps take a fixed time, as on a GPU that leaves the processor free: how long merges
-hold it up.
+"""Measures how long merges stall a large model. Steps take a fixed time and leave the CPU idle, as on a GPU.
 
-`npm run bench torch -- --only merge` starts it. Usage: merge.py MATRICES STEP_S, of 4.2 M parameters each
+Started by `npm run bench torch -- --only merge`. Usage: merge.py MATRICES STEP_S (4.2 M parameters per
+matrix)
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def main(matrices: int, step_s: float) -> None:
             gradient.normal_()
             time.sleep(max(0.0, end_s - time.perf_counter()))
             optimizer.step()
-    # In the last step it waits for the end of the run.
+    # Drop the last step, which waits for the end of the run.
     steps = timer.steps[:-1]
     hooks_s, whole_s = sum(each.hooks_s for each in steps), sum(each.whole_s for each in steps)
     merges_s = [each.hooks_s for each in steps if each.is_merge]

@@ -1,6 +1,6 @@
-"""What an island costs a user's loop: a model in a run and a copy of it beside, some steps of each in turn.
+"""Overhead of `heliotrope.join`: alternates steps between a model in a run and an identical model outside it.
 
-`npm run bench torch -- --only overhead` starts it, by itself and under torchrun.
+`npm run bench torch -- --only overhead` starts it, both directly and under torchrun.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from small_llama import batch, join_ranks, llama, loss_of, sharded
 import heliotrope
 
 LAYERS, WIDTH, ROWS, CONTEXT = 4, 256, 4, 64
-# Steps in the run, and then without it: few, as the island takes their time for its own.
+# Steps per turn inside and outside the run. Few are outside, because the island counts them as its own time.
 INSIDE, ALONE = 8, 2
 
 
@@ -47,24 +47,26 @@ def main() -> None:
                 step(0)
                 if island.is_over:
                     break
-    # The first turn warms up.
-    steps = least_of_ranks(timer.steps)[INSIDE:]
+    # Discard the first turn as warm-up.
+    steps = min_over_ranks(timer.steps)[INSIDE:]
     between = [each for each in steps if not each.is_merge]
     if rank == 0:
-        said = {
+        result = {
             "betweenShare": sum(each.hooks_s for each in between) / sum(each.whole_s for each in between),
             "mergesS": [each.hooks_s for each in steps if each.is_merge],
             "insidePerS": 1 / median(each.whole_s for each in between),
             "alonePerS": 1 / median(alone_s[ALONE:]),
         }
-        print(json.dumps(said), flush=True)
+        print(json.dumps(result), flush=True)
     if dist.is_initialized():
         dist.destroy_process_group()
 
 
-def least_of_ranks(steps: list[Step]) -> list[Step]:
-    """A rank that is early waits for the other, in our hooks or in the next forward: that is no cost of ours.
-    What remains is how long it takes the one that comes last."""
+def min_over_ranks(steps: list[Step]) -> list[Step]:
+    """Per step, the timing of the rank with the least hook time.
+
+    An early rank waits for the others, in the hooks or in the next forward pass. That wait is not overhead.
+    """
     if not dist.is_initialized():
         return steps
     ranks: list[list[Step]] = [[] for _ in range(dist.get_world_size())]

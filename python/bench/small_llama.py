@@ -1,4 +1,4 @@
-"""A Llama with weights of its own, and text that it can learn: what the loops here train."""
+"""A randomly initialized Llama and learnable synthetic text, shared by the benchmarks."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def llama(layers: int, width: int, context: int, vocabulary: int = VOCABULARY) -
 
 
 def batch(number: int, rows: int, context: int, vocabulary: int = VOCABULARY) -> torch.Tensor:
-    """Each token is followed by one of two. With the last one's follower: context + 1 tokens a row."""
+    """Rows of context + 1 tokens, in which each token has two possible successors."""
     draw = torch.Generator().manual_seed(number)
     tokens = [torch.randint(0, vocabulary, (rows, 1), generator=draw)]
     for _ in range(context):
@@ -43,7 +43,7 @@ def loss_of(model: nn.Module, ids: torch.Tensor) -> torch.Tensor:
 
 
 def join_ranks() -> int:
-    """:returns: this process's rank; 0 where it is alone"""
+    """Initialize the process group under torchrun, and return this process's rank (0 without torchrun)."""
     if "RANK" not in os.environ:
         return 0
     dist.init_process_group("gloo")
@@ -51,7 +51,7 @@ def join_ranks() -> int:
 
 
 def sharded(model: nn.Module) -> nn.Module:
-    """By FSDP2 over all ranks, where there are several."""
+    """Shard with FSDP2 if there is a process group."""
     if dist.is_initialized():
         from torch.distributed.device_mesh import init_device_mesh
         from torch.distributed.fsdp import fully_shard

@@ -1,4 +1,4 @@
-"""Makes a PyTorch training loop an island of a Heliotrope run: `join` is where to begin."""
+"""Run a PyTorch training loop as an island (worker) of a Heliotrope run. Start with `join`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ __all__ = ["HelioError", "Island", "__version__", "join"]
 
 
 def __getattr__(name: str) -> Any:
-    """PyTorch is loaded with the first use: the protocol works without it."""
+    """Import PyTorch on first use, so that the protocol modules work without it."""
     if name not in ("Island", "join"):
         raise AttributeError(f"module 'heliotrope' has no attribute {name!r}")
     try:
@@ -23,6 +23,6 @@ def __getattr__(name: str) -> Any:
         if error.name != "torch":
             raise
         raise HelioError(
-            "HELIO-2003", "PyTorch is not installed here.", "Install it: pip install torch safetensors"
+            "HELIO-2003", "PyTorch is not installed.", "Install it: pip install torch safetensors"
         ) from None
     return getattr(island, name)

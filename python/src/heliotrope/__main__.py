@@ -1,4 +1,4 @@
-"""`python -m heliotrope`, for torchrun: the same as `heliotrope-island`."""
+"""`python -m heliotrope`: the `heliotrope-island` command, in a form that torchrun can start."""
 
 from heliotrope.cli import main
 

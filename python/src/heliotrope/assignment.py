@@ -1,4 +1,4 @@
-"""What the coordinator gives an island to do: its `welcome`, and what came before it."""
+"""The work that the coordinator assigns to an island: the `welcome` message and its transfers."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ from heliotrope.protocol.manifest import Fragment
 @dataclass(frozen=True, slots=True)
 class Assignment:
     run: str
-    # The resolved run file, as `welcome.job` has it.
+    # The resolved run file (`welcome.job`).
     job: Mapping[str, Any]
-    # Its name in the run: the order of its data and its dropout masks follow from it.
+    # The island's name in the run. It seeds the data order and the dropout masks.
     island: str
-    # Which part of the corpus is this island's. The coordinator cuts what it delivers by that.
+    # This island's shard of the corpus. The coordinator streams only that shard.
     shard_index: int
     shard_count: int
-    # `welcome.data`: where the run's data are.
+    # Location of the run's data (`welcome.data`).
     data_offer: Mapping[str, Any]
-    # Where the coordinator answers HTTP: `https://HOST:PORT`.
+    # The coordinator's HTTP address: `https://HOST:PORT`.
     base_url: str
-    # How data become numbers: the JSON of the transfer `preparation`.
+    # Preprocessing settings, such as the tokenizer: the JSON of the `preparation` transfer.
     preparation: str
-    # With LoRA: a safetensors file of the frozen weights, the transfer `base`.
+    # LoRA only: safetensors file with the frozen base weights (the `base` transfer).
     base: Path | None
-    # Whether this island measures the model on held-out data.
+    # Whether this island evaluates the model on held-out data.
     evaluates: bool
-    # What is exchanged, as the manifest has it.
+    # The exchanged tensors, grouped into fragments as in the manifest.
     fragments: tuple[Fragment, ...] = ()
-    # SHA-256 in hex of the coordinator's certificate, where no authority vouches for it.
+    # SHA-256 (hex) of the coordinator's certificate, if it is self-signed.
     fingerprint: str | None = None
-    # Folder of what this island keeps of this run.
+    # Folder for this island's state in this run.
     state: Path = Path()

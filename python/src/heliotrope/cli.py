@@ -1,4 +1,4 @@
-"""`heliotrope-island`: trains in a run with our own loop, with no line of its user's."""
+"""`heliotrope-island`: joins a run with the built-in PyTorch trainer. Needs no user code."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from heliotrope.version import VERSION
 
 
 def main() -> None:
-    """Ends the process: with 0 when the run is over, 130 when it was stopped, or the status of an error."""
+    """Run the command and exit: 0 when the run ends, 130 when interrupted, or the error's exit status."""
     arguments = _parser().parse_args()
-    # What stops containers, services and jobs is told as Ctrl-C is.
+    # Container runtimes and job schedulers send SIGTERM. Handle it like Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     is_first = os.environ.get("RANK", "0") == "0"
     try:
@@ -27,7 +27,7 @@ def main() -> None:
         status = error.exit_status
     except KeyboardInterrupt:
         if is_first:
-            print("stopped; the same command joins again", file=sys.stderr)
+            print("stopped; run the same command to rejoin", file=sys.stderr)
         status = 130
     sys.exit(status)
 
@@ -35,44 +35,60 @@ def main() -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="heliotrope-island",
-        description="PyTorch islands of a Heliotrope run. Several ranks: start it with torchrun.",
+        description="PyTorch island (worker) for a Heliotrope run. For multiple ranks, start it with torchrun.",
     )
     parser.add_argument("--version", action="version", version=VERSION)
     join = parser.add_subparsers(required=True, metavar="COMMAND").add_parser(
         "join",
-        help="train in a run until it is over",
-        description="Trains the run's own model on the run's data: nothing else is needed.",
-        epilog="Several GPUs: torchrun --nproc-per-node gpu -m heliotrope join",
+        help="train in a run until it ends",
+        description="Trains the run's model on the run's data. No training script is needed.",
+        epilog="Multiple GPUs: torchrun --nproc-per-node gpu -m heliotrope join",
     )
     join.add_argument(
-        "link", nargs="?", help="the invitation; default: HELIOTROPE_INVITATION, which nobody else sees"
+        "link",
+        nargs="?",
+        help="invitation link (default: HELIOTROPE_INVITATION, which keeps it out of the process list)",
     )
     join.add_argument("--invitation-file", type=Path, metavar="FILE", help="read the invitation from a file")
-    join.add_argument("--name", help="this island's name in the run, the same whenever it comes back")
-    join.add_argument("--device", choices=("cuda", "mps", "cpu"), help="default: the best that is there")
-    join.add_argument("--threads", type=_count, help="of the processor; default: all")
-    join.add_argument("--data", type=Path, metavar="PATH", help="train on this text, which stays here")
-    join.add_argument("--site", type=Path, metavar="FILE", help="site.yaml, whose rules the island keeps")
-    join.add_argument("--state", type=Path, metavar="FOLDER", help="where its key and checkpoints are kept")
+    join.add_argument("--name", help="the island's name in the run; use the same name to rejoin")
     join.add_argument(
-        "--patience", type=_count, default=3600, metavar="SECONDS", help="how long to look for the host"
+        "--device", choices=("cuda", "mps", "cpu"), help="device to train on (default: the fastest available)"
     )
-    join.add_argument("--no-evaluate", action="store_true", help="do not measure the model on held-out data")
-    join.add_argument("--compile", action="store_true", help="torch.compile: faster after a minute or two")
+    join.add_argument("--threads", type=_positive_int, help="number of CPU threads (default: all)")
+    join.add_argument(
+        "--data", type=Path, metavar="PATH", help="train on local text, which is never uploaded"
+    )
+    join.add_argument(
+        "--site", type=Path, metavar="FILE", help="site file (site.yaml) with the energy policy to follow"
+    )
+    join.add_argument(
+        "--state", type=Path, metavar="FOLDER", help="folder for the island's key and checkpoints"
+    )
+    join.add_argument(
+        "--patience",
+        type=_positive_int,
+        default=3600,
+        metavar="SECONDS",
+        help="how long to retry an unreachable host (default: 3600)",
+    )
+    join.add_argument("--no-evaluate", action="store_true", help="do not evaluate the model on held-out data")
+    join.add_argument(
+        "--compile", action="store_true", help="use torch.compile (faster after a warm-up of 1-2 minutes)"
+    )
     join.add_argument("--parent", action="store_true", help="stop when stdin is closed")
-    join.add_argument("--quiet", action="store_true", help="say only what is wrong")
+    join.add_argument("--quiet", action="store_true", help="print only errors")
     return parser
 
 
-def _count(text: str) -> int:
+def _positive_int(text: str) -> int:
     number = int(text)
     if number < 1:
-        raise argparse.ArgumentTypeError("it must be at least 1")
+        raise argparse.ArgumentTypeError("must be at least 1")
     return number
 
 
 def _stop_with_parent() -> None:
-    """Whoever started it holds the other end of stdin."""
+    """Stop when stdin closes, which means that the parent process has exited."""
 
     def wait() -> None:
         sys.stdin.buffer.read()
@@ -89,7 +105,7 @@ def _join(arguments: argparse.Namespace) -> int:
     except ModuleNotFoundError as error:
         raise HelioError(
             "HELIO-2003",
-            f"{error.name} is not installed here.",
+            f"{error.name} is not installed.",
             "Install it: pip install torch safetensors",
         ) from None
     ending = run_island(
@@ -117,12 +133,14 @@ def _link(arguments: argparse.Namespace) -> str:
             link = arguments.invitation_file.read_text().strip()
         except (OSError, UnicodeDecodeError) as error:
             raise HelioError(
-                "HELIO-1006", f"The invitation cannot be read: {error}.", "Name the file that holds the link."
+                "HELIO-1006",
+                f"The invitation file cannot be read: {error}.",
+                "Pass a file that contains the link.",
             ) from None
     if not link:
         raise HelioError(
             "HELIO-1006",
-            "There is no invitation.",
-            "Give the link that `heliotrope invite` prints, or set HELIOTROPE_INVITATION.",
+            "No invitation was given.",
+            "Pass the link that `heliotrope invite` prints, or set HELIOTROPE_INVITATION.",
         )
     return link

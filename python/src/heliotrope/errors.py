@@ -1,7 +1,4 @@
-"""The one error that a user is meant to read: what was wrong, and what to do.
-
-Codes are those of docs/reference/errors.md.
-"""
+"""The error type for users. docs/errors.md lists the codes."""
 
 from __future__ import annotations
 
@@ -32,7 +29,7 @@ _EXIT_STATUS: Final = {
 
 
 class HelioError(Exception):
-    """Carries a stable code, what was wrong with which value, and what to do about it."""
+    """An error with a stable `code`, a description (`what`) and a fix (`remedy`)."""
 
     def __init__(self, code: str, what: str, remedy: str) -> None:
         super().__init__(f"{what} {remedy}")
@@ -45,14 +42,14 @@ class HelioError(Exception):
         return _EXIT_STATUS.get(self.code, 1)
 
     def __reduce__(self) -> tuple[type[HelioError], tuple[str, str, str]]:
-        # It crosses from one process to another.
+        # Errors are pickled between the exchange process and the training process.
         return HelioError, (self.code, self.what, self.remedy)
 
 
 def explain_os_error(error: OSError, doing: str) -> HelioError:
-    """An error of the file system, with a remedy.
+    """Convert a file system error into a HelioError with a remedy.
 
-    `doing` is what was being done, as a part of a sentence: "write island.key".
+    `doing` is a verb phrase for the failed operation, such as "write island.key".
     """
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return HelioError(
@@ -64,8 +61,8 @@ def explain_os_error(error: OSError, doing: str) -> HelioError:
         return HelioError(
             "HELIO-3003",
             f"No permission to {doing} ({errno.errorcode[error.errno]}).",
-            "Change its owner or mode, or name another folder.",
+            "Change its owner or permissions, or choose another folder.",
         )
     return HelioError(
-        "HELIO-3004", f"Could not {doing}: {error}.", "Mend that and run the same command again."
+        "HELIO-3004", f"Could not {doing}: {error}.", "Fix that and run the same command again."
     )

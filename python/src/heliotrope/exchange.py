@@ -1,7 +1,7 @@
-"""An island's side of the exchange: encodes contributions and decodes merged fragments.
+"""Encodes an island's updates and decodes merged fragments. Independent of the training framework.
 
-It knows nothing of training. Global parameters are kept where the caller has them, perhaps in memory that is
-shared with another process: he writes into none of them while `needed` names it.
+The caller owns the arrays of global parameters, which may be in shared memory. It must not write to an array
+while `needed` returns it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from heliotrope.protocol.manifest import Fragment
 
 @dataclass(frozen=True, slots=True)
 class EncodedFragment:
-    """A fragment as it travels: the parameters themselves (in f32), or a difference in the named codec."""
+    """A fragment on the wire: full f32 parameters, or a delta in the named codec."""
 
     form: Literal["parameters", "update"]
     codec: str
@@ -28,35 +28,35 @@ class EncodedFragment:
 
 @dataclass(frozen=True, slots=True)
 class ExchangeState:
-    """What an island's checkpoint keeps of the exchange; one array a fragment."""
+    """The codec state in an island's checkpoint, one array per fragment."""
 
-    # What its lossy contributions left over (error feedback), up to the last merge.
+    # Error feedback residuals, as of the last merge.
     residuals: tuple[Numbers, ...]
     memories: tuple[Numbers, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class _Side:
+class _CodecState:
     residual: Numbers
     memory: Numbers
 
 
 @dataclass(slots=True)
 class _FragmentState:
-    """What an island keeps of a fragment for the exchange."""
+    """Exchange state of one fragment."""
 
     layout: Fragment
     codec: Codec
-    # The global parameters that its next contribution is the difference to.
+    # The global parameters against which the next delta is computed.
     base: Numbers
-    # As of the last contribution that was merged; and with the one that is under way, of its round.
-    settled: _Side
-    pending: tuple[int, _Side] | None = None
-    # Global parameters that came since, by version: training may go on from any of them.
+    # Codec state after the last merged update, and (round, state) for the update in flight.
+    settled: _CodecState
+    pending: tuple[int, _CodecState] | None = None
+    # Newer global parameters by version. Training may continue from any of them.
     later: dict[int, Numbers] = field(default_factory=dict)
 
     def settle(self, round: int) -> None:
-        """Residual and memory count once the contribution was merged. `round` is the newest that was."""
+        """Commit the pending codec state if its update was merged. `round` is the latest merged round."""
         if self.pending is not None and self.pending[0] <= round:
             self.settled, self.pending = self.pending[1], None
 
@@ -70,9 +70,9 @@ class FragmentExchange:
         parameters: Sequence[Numbers],
         error_feedback: bool = True,
     ) -> None:
-        """`parameters` are the newest global ones, by fragment; the settings are the job's."""
-        # In full precision the parameters themselves are sent, which needs no common base; unless bases may
-        # differ.
+        """`parameters` are the latest global parameters by fragment. The other settings come from the job."""
+        # With f32, full parameters are sent, which needs no common base. With staleness, bases can differ, so
+        # deltas are sent.
         self._sends_whole = up_codec == "f32" and max_staleness == 0
         self._up_codec = up_codec
         self._error_feedback = error_feedback
@@ -82,16 +82,16 @@ class FragmentExchange:
         ]
 
     def _begin(self, layout: Fragment, codec: Codec, parameters: Numbers) -> _FragmentState:
-        # An exact codec leaves no residual.
+        # A lossless codec has no residual.
         residual = np.zeros(0 if self._sends_whole else layout.elements, np.float32)
-        side = _Side(residual, np.zeros(codec.memory_elements, np.float32))
+        side = _CodecState(residual, np.zeros(codec.memory_elements, np.float32))
         return _FragmentState(layout, codec, _sized(layout, parameters), side)
 
     def contribute(self, fragment: int, own: Numbers, round: int) -> EncodedFragment:
-        """Encodes where the island is with a fragment; `own` may be written again as soon as this returns.
+        """Encode the island's parameters for a fragment. `own` can be reused as soon as this returns.
 
-        A contribution that is asked for again, or was lost, starts from what was left over before it. Raises
-        HELIO-2002 when a number is not finite.
+        A repeated or lost update is encoded again from the last committed residual. Raises HELIO-2002 if a
+        value is NaN or infinite.
         """
         state = self._fragments[fragment]
         if self._sends_whole:
@@ -100,16 +100,16 @@ class FragmentExchange:
         sent = state.codec.send(Update(own, state.base, settled.residual, settled.memory))
         if not self._error_feedback:
             sent.residual.fill(0)
-        state.pending = (round, _Side(sent.residual, sent.memory))
+        state.pending = (round, _CodecState(sent.residual, sent.memory))
         return EncodedFragment("update", self._up_codec, sent.payload)
 
     def receive(
         self, fragment: int, version: int, encoded: EncodedFragment, round: int, into: Numbers | None = None
     ) -> Numbers:
-        """Opens a merged fragment, the version after the one that came last, into an array that it keeps.
+        """Decode the next version of a merged fragment into an array, and keep a reference to it.
 
-        `round` is this island's newest that was merged. Raises HELIO-4004 when the fragment cannot be read,
-        HELIO-4008 when it has numbers that are not finite: then nothing has changed but `into`.
+        `round` is this island's latest merged round. Raises HELIO-4004 if the payload is malformed, or
+        HELIO-4008 if a value is NaN or infinite. After an error, only `into` has changed.
         """
         state = self._fragments[fragment]
         newest = next(reversed(state.later.values()), state.base)
@@ -117,7 +117,7 @@ class FragmentExchange:
         codec = codec_for("f32" if whole else encoded.codec, state.layout)
         if into is None:
             into = np.empty(state.layout.elements, np.float32)
-        # What is not finite is refused with a sentence; numpy need not warn of it as well.
+        # Non-finite values raise a HelioError, so numpy's warnings are redundant.
         with np.errstate(all="ignore"):
             for start, chunk in codec.read(encoded.payload):
                 _require_finite(chunk)
@@ -131,53 +131,53 @@ class FragmentExchange:
         return into
 
     def needed(self, fragment: int) -> tuple[Numbers, ...]:
-        """The global parameters of a fragment that are not to be written into now."""
+        """The arrays of global parameters that are in use and must not be overwritten."""
         state = self._fragments[fragment]
-        # In this order: `rebase` may be at it in another thread, and moves one of these to `base`.
+        # Read `later` first: `rebase` may be moving one of its arrays to `base` in another thread.
         return (*state.later.values(), state.base)
 
     def show(self, fragment: int, version: int, parameters: Numbers, round: int) -> None:
-        """Takes a whole fragment as the newest, in place of all since the one that training goes on from."""
+        """Store a full fragment as the latest version. It replaces all versions newer than the base."""
         state = self._fragments[fragment]
         state.later = {version: _sized(state.layout, parameters)}
         state.settle(round)
 
     def reset(self, fragment: int, parameters: Numbers, round: int) -> None:
-        """Takes a fragment whole, after a reconnection."""
+        """Replace the base with a full fragment after a reconnect."""
         state = self._fragments[fragment]
         state.base = _sized(state.layout, parameters)
         state.later = {}
         state.settle(round)
 
     def rebase(self, fragment: int, version: int) -> None:
-        """Goes on from a version of the global parameters: one that came since, or the one from before."""
+        """Make `version` the base for the next delta. Does nothing if it is the base already."""
         state = self._fragments[fragment]
         if version in state.later:
             state.base = state.later[version]
             state.later = {each: held for each, held in state.later.items() if each > version}
 
     def save(self) -> ExchangeState:
-        """What a checkpoint needs. The arrays are not copied, and never written again."""
+        """Return the state for a checkpoint. The arrays are not copied; they are never modified."""
         settled = [state.settled for state in self._fragments]
         return ExchangeState(tuple(side.residual for side in settled), tuple(side.memory for side in settled))
 
     def load(self, saved: ExchangeState) -> None:
-        """Goes on from a checkpoint. Raises HELIO-3001 when it is of other fragments, or of another codec."""
+        """Restore from a checkpoint. Raises HELIO-3001 if it has different fragments or a different codec."""
         if self._sends_whole:
             return
-        sides = [_Side(*each) for each in zip(saved.residuals, saved.memories, strict=True)]
+        sides = [_CodecState(*each) for each in zip(saved.residuals, saved.memories, strict=True)]
         if [_sizes(side) for side in sides] != [_sizes(state.settled) for state in self._fragments]:
             raise HelioError(
                 "HELIO-3001",
-                "What the checkpoint keeps of the exchange has other sizes than this run's fragments.",
-                "Take the checkpoint of this run.",
+                "The codec state in the checkpoint does not match the sizes of this run's fragments.",
+                "Use a checkpoint of this run.",
             )
         for state, side in zip(self._fragments, sides, strict=True):
-            state.settled = _Side(side.residual.copy(), side.memory.copy())
+            state.settled = _CodecState(side.residual.copy(), side.memory.copy())
             state.pending = None
 
 
-def _sizes(side: _Side) -> tuple[int, int]:
+def _sizes(side: _CodecState) -> tuple[int, int]:
     return side.residual.size, side.memory.size
 
 
@@ -192,5 +192,5 @@ def _require_finite(chunk: Numbers) -> None:
         raise HelioError(
             "HELIO-4008",
             "A fragment cannot be used: it holds numbers that are not finite.",
-            "Training diverged where it comes from: lower inner.rate.",
+            "Training diverged on the sender: lower inner.rate.",
         )

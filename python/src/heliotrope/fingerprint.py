@@ -1,6 +1,7 @@
-"""What changes a model's function and is not exchanged: frozen tensors, buffers, adapter scaling, settings.
+"""Fingerprint of the model state that affects outputs but is never exchanged.
 
-The first island's fingerprint becomes the run's, and every other island compares its own with it.
+It covers frozen tensors, buffers, adapter scaling and config settings. The first island's fingerprint becomes
+the run's, and every other island checks its own against it.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from heliotrope.errors import HelioError
 
 ADAPTER_SCALING = "adapter scaling (lora_alpha / r)"
 
-# Tables of sines and the like differ in their last bits from one device to another.
+# Computed buffers, such as rotary tables, differ in their last bits between devices.
 _BUFFER_TOLERANCE = 1e-4
 
 
@@ -23,7 +24,7 @@ _BUFFER_TOLERANCE = 1e-4
 class Fingerprint:
     # SHA-256 of each frozen parameter and persistent buffer, by name.
     hashes: dict[str, str] = field(default_factory=dict)
-    # Of each buffer of floats: its number of elements, its norm, and its projection on a fixed direction.
+    # For each float buffer: element count, norm, and projection onto a fixed direction.
     sketches: dict[str, list[float]] = field(default_factory=dict)
     settings: dict[str, Any] = field(default_factory=dict)
 
@@ -32,9 +33,10 @@ class Fingerprint:
 
     @staticmethod
     def of_run(preparation: str) -> Fingerprint | None:
-        """None where no island has described the run's model.
+        """Read the run's fingerprint; None if no island has described the model.
 
-        :raises HelioError: HELIO-4004 when it is malformed"""
+        :raises HelioError: HELIO-4004 if it is malformed
+        """
         try:
             text = json.loads(preparation or "{}").get("fingerprint")
             if text is None:
@@ -65,7 +67,7 @@ class Fingerprint:
                 )
             if self.hashes[name] != run.hashes[name] and not self._is_close(name, run):
                 raise _differs(name)
-        # Buffers that are not saved may be caches, which grow: only those of the same size are compared.
+        # Non-persistent buffers may be caches that grow, so only those of equal size are compared.
         for name, (count, *_) in self.sketches.items():
             if name in run.sketches and run.sketches[name][0] == count and not self._is_close(name, run):
                 raise _differs(name)
@@ -87,9 +89,10 @@ def _differs(name: str) -> HelioError:
 
 
 def require_settings(own: Mapping[str, Any], run: Mapping[str, Any]) -> None:
-    """Settings that only one side has are ignored: libraries add some with each version.
+    """Compare the settings that both sides have. Others are ignored, because library versions add settings.
 
-    :raises HelioError: HELIO-4006, naming the first that differs"""
+    :raises HelioError: HELIO-4006, naming the first that differs
+    """
     for name, value in own.items():
         other = run.get(name, value)
         are_numbers = isinstance(value, int | float) and isinstance(other, int | float)
@@ -106,7 +109,7 @@ def _shown(value: object) -> str:
 
 
 def settings_of_run_file(model: Mapping[str, Any]) -> dict[str, Any]:
-    """What a run file with a built-in architecture fixes that no shape shows, by `transformers`' names."""
+    """Settings of a built-in architecture that tensor shapes do not reveal, under their `transformers` names."""
     if "config" in model:
         return function_settings(model["config"])
     heads = model.get("heads", 4)
@@ -131,7 +134,7 @@ _FUNCTION_KEYS = (
 
 
 def function_settings(config: Mapping[str, Any]) -> dict[str, Any]:
-    """Those keys of a config.json, wherever its version of `transformers` keeps the rotary settings."""
+    """Extract the output-affecting keys of a config.json, for any `transformers` layout of the RoPE settings."""
     rope = config.get("rope_parameters") or config.get("rope_scaling") or {}
     flat = {"rope_type": rope.get("type", "default"), **config, **rope}
     return {f"setting {key}": flat[key] for key in _FUNCTION_KEYS if flat.get(key) is not None}

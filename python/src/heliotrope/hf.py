@@ -1,4 +1,4 @@
-"""Hugging Face's Trainer as an island of a run: one more callback."""
+"""Callback that runs a Hugging Face `Trainer` as an island."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ _STATE = "heliotrope.pt"
 
 
 class HeliotropeCallback(TrainerCallback):
-    """Has a Trainer learn with others, and stops it when the run is over::
+    """Joins a run from a `transformers.Trainer`, and stops the Trainer when the run ends.
+
+    The island's state is saved in each Trainer checkpoint. Example::
 
         trainer = Trainer(model, TrainingArguments(max_steps=1_000_000), callbacks=[HeliotropeCallback(link)])
-
-    Checkpoints of the Trainer have the island's state beside them.
     """
 
     def __init__(self, link: str | None = None, **options: Any) -> None:
-        """Takes what :func:`heliotrope.join` takes, but for the model and its optimizer."""
+        """Accepts the arguments of :func:`heliotrope.join`, except `model` and `optimizer`."""
         self._link = link
         self._options = options
         self._island = Island(None)
@@ -30,7 +30,7 @@ class HeliotropeCallback(TrainerCallback):
     def on_train_begin(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **parts: Any
     ) -> None:
-        # With auto_find_batch_size the Trainer begins again, with a new optimizer and without on_train_end.
+        # With auto_find_batch_size, the Trainer restarts with a new optimizer and skips on_train_end.
         self._island.__exit__(None, None, None)
         self._island = join(self._link, parts["model"], parts["optimizer"], **self._options)
         kept = _checkpoint(args, state) / _STATE

@@ -1,4 +1,4 @@
-"""Lightning's Trainer as an island of a run: one more callback."""
+"""Callback that runs a Lightning `Trainer` as an island."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from heliotrope.torch.island import Island, join
 
 
 class HeliotropeCallback(lightning.Callback):
-    """Has a Trainer learn with others, and stops it when the run is over::
+    """Joins a run from a `lightning.Trainer`, and stops the Trainer when the run ends.
+
+    The island's state is saved in each Trainer checkpoint. Example::
 
         trainer = lightning.Trainer(max_steps=-1, callbacks=[HeliotropeCallback(link)])
-
-    Checkpoints of the Trainer have the island's state inside.
     """
 
     def __init__(
@@ -28,10 +28,10 @@ class HeliotropeCallback(lightning.Callback):
         model: Callable[[lightning.LightningModule], nn.Module] = lambda module: module,
         **options: Any,
     ) -> None:
-        """Takes what :func:`heliotrope.join` takes, but for the optimizer.
+        """Accepts the arguments of :func:`heliotrope.join`, except `optimizer`.
 
-        :param model: finds the model in the module, where the run names its parameters without the module's
-            prefix
+        :param model: selects the model inside the LightningModule, if the run's parameter names lack its
+        prefix
         """
         self._link = link
         self._model = model
@@ -41,7 +41,7 @@ class HeliotropeCallback(lightning.Callback):
 
     def on_train_start(self, trainer: lightning.Trainer, module: lightning.LightningModule) -> None:
         self._island.__exit__(None, None, None)
-        # Such a callback unfreezes parameters later, and does not say which.
+        # A fine-tuning callback unfreezes parameters later, without declaring which.
         unfreezes = any(isinstance(each, BaseFinetuning) for each in getattr(trainer, "callbacks", ()))
         options = {"trainable_later": ["*"], **self._options} if unfreezes else self._options
         self._island = join(self._link, self._model(module), trainer.optimizers, **options)

@@ -1,3 +1,3 @@
-"""The version of this package: the one of Heliotrope that it belongs to."""
+"""The package version, equal to that of the Heliotrope release."""
 
 VERSION = "0.1.0"

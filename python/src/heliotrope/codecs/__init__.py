@@ -1,4 +1,4 @@
-"""How fragments travel: `codec_for` gives the codec of a name. Read `codec.py` first."""
+"""Compression codecs for fragments. `codec_for` looks one up by name; `codec.py` has the interface."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NAME: Final = re.compile(
 
 
 def codec_for(name: str, fragment: Fragment) -> Codec:
-    """The codec of that name for a fragment. Raises HELIO-4004 when there is none."""
+    """Return the named codec for a fragment. Raises HELIO-4004 if the name is unknown."""
     parameters = tuple(tensor for tensor in fragment.tensors if tensor.statistic is None)
     if len(parameters) < len(fragment.tensors):
         inner = Fragment(sum(tensor.elements for tensor in parameters), parameters)

@@ -1,7 +1,7 @@
-"""Encodings of one fragment of float32 values, specified bit by bit in docs/reference/protocol.md.
+"""Interface for encoding the float32 values of one fragment. docs/protocol.md specifies each codec bit by
+bit.
 
-Numbers are worked on a chunk at a time, so that all passes over a chunk find it in the processor's cache, and
-a fragment needs no second one of its size.
+Values are processed in chunks that fit the CPU cache, so encoding needs no full-size temporary array.
 """
 
 from __future__ import annotations
@@ -20,27 +20,28 @@ Numbers: TypeAlias = npt.NDArray[np.float32]
 Bytes: TypeAlias = npt.NDArray[np.uint8]
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
-# Numbers that share one scale.
+# Number of values that share one quantization scale.
 BLOCK: Final = 256
-# Numbers that are worked on at once. Measured: fewer cost more calls, more fall out of the cache.
+# Values per chunk. Measured: smaller chunks add call overhead, larger ones miss the CPU cache.
 CHUNK: Final = 65_536
 
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """An island's parameters, what they are the difference to, and what earlier updates have left over."""
+    """Encoder input: the island's parameters, the global parameters they started from, and codec state."""
 
     own: Numbers
     base: Numbers
-    # Error feedback (Seide et al. 2014; Karimireddy et al., arXiv 1901.09847): nothing is lost, only late.
+    # Error feedback (Seide et al. 2014; Karimireddy et al., arXiv 1901.09847): the compression error of
+    # earlier updates, which is added to this one.
     residual: Numbers
-    # What the codec kept from the last payload: `Codec.memory_elements` numbers, zeros at first.
+    # Codec state from the previous payload: `Codec.memory_elements` values, initially zero.
     memory: Numbers
 
     def write(self, start: int, into: Numbers) -> None:
-        """into ← base − own + residual, from place `start` on."""
+        """into ← base − own + residual, beginning at index `start`."""
         end = start + into.size
-        # Both steps are rounded as the TypeScript codecs round them, and give the same signs to zeros.
+        # This order of operations matches the rounding and the signed zeros of the TypeScript codecs.
         np.subtract(self.own[start:end], self.base[start:end], out=into)
         np.subtract(self.residual[start:end], into, out=into)
 
@@ -48,66 +49,67 @@ class Update:
 @dataclass(frozen=True, slots=True)
 class Sent:
     payload: memoryview
-    # What the payload does not carry, and the codec's memory: both belong to the next update.
+    # Compression error and codec state, both inputs of the next update.
     residual: Numbers
     memory: Numbers
 
 
 @dataclass(frozen=True)
 class Codec(ABC):
-    """A way to encode fragments of so many numbers."""
+    """Encoder and decoder for fragments with `elements` values."""
 
     elements: int
 
     @property
     def statistics_offset(self) -> int:
-        """From this index on, a payload has the values of running statistics and not differences."""
+        """Index from which a payload holds absolute running statistics (batch norm) instead of deltas."""
         return self.elements
 
     @property
     def memory_elements(self) -> int:
-        """Numbers that a sender keeps from one payload to the next, beside its residual."""
+        """Size of the state that the sender keeps between payloads, excluding the residual."""
         return 0
 
     def send(self, update: Update) -> Sent:
-        """Encodes base − own + residual. Keeps no reference to any array of `update`.
+        """Encode base − own + residual. Keeps no reference to the arrays of `update`.
 
-        Raises HELIO-2002 when a number is not finite.
+        Raises HELIO-2002 if a value is NaN or infinite.
         """
         left = np.empty(self.elements, np.float32)
         memory = update.memory.copy()
-        # What is not finite is refused with a sentence; numpy need not warn of it as well.
+        # Non-finite values raise a HelioError, so numpy's warnings are redundant.
         with np.errstate(all="ignore"):
             payload = self.encode(update, left, memory)
         return Sent(payload.data, left, memory)
 
     @abstractmethod
     def encode(self, update: Update, left: Numbers, memory: Numbers) -> Bytes:
-        """Gives the payload, and leaves in `left` what it does not carry, and in `memory` what is kept."""
+        """Return the payload. Writes the compression error to `left` and the codec state to `memory`."""
 
     @abstractmethod
     def read(self, payload: Buffer) -> Iterator[tuple[int, Numbers]]:
-        """The numbers of a payload from first to last, in chunks with the places where they begin.
+        """Decode a payload in order, yielding (start index, chunk).
 
-        A chunk is good only until the next one is taken. Raises HELIO-4004 when the payload is not one of
-        this codec.
+        Each chunk is valid only until the next is requested. Raises HELIO-4004 if the payload is malformed.
         """
 
     def subtract(self, payload: Bytes, left: Numbers) -> None:
-        """left ← left − what a reader of the payload will have."""
+        """left ← left − the decoded payload."""
         for start, chunk in self.read(payload.data):
             left[start : start + chunk.size] -= chunk
 
 
 def not_finite() -> HelioError:
     return HelioError(
-        "HELIO-2002", "A number to be sent is not finite.", "Training diverged: lower inner.rate."
+        "HELIO-2002",
+        "The update contains a value that is not finite.",
+        "Training diverged: lower inner.rate.",
     )
 
 
 def malformed(detail: str) -> HelioError:
     return HelioError(
         "HELIO-4004",
-        f"A fragment cannot be read: {detail}.",
-        "Both sides must run the same version and the same run.",
+        f"A fragment cannot be decoded: {detail}.",
+        "Check that both sides use the same Heliotrope version and the same run.",
     )

@@ -1,9 +1,9 @@
-"""The arithmetic of each number codec, on whole blocks of 256. docs/reference/protocol.md has the layouts.
+"""Quantization kernels, on whole blocks of 256 values. docs/protocol.md has the byte layouts.
 
 An encoder takes (numbers, count, scales, codes, spare) and writes `scales` and `codes`:
-- numbers: blocks × 256, of which the first `count` in a block belong to it; zeros fill it up;
-- spare: memory of twice that size to work in, as temporary arrays of a chunk would cost more than the
-  arithmetic. In its first half is left what a reader will have.
+- numbers: blocks × 256. The first `count` values of a block are data; the rest is zero padding.
+- spare: scratch space of twice that size, because allocating temporaries costs more than the arithmetic.
+  On return, its first half holds the decoded values.
 
 A decoder takes (codes, scales, numbers) and writes `numbers`.
 """
@@ -21,23 +21,23 @@ from heliotrope.codecs.codec import BLOCK, Bytes, Numbers, not_finite
 
 @dataclass(frozen=True, slots=True)
 class Coder:
-    # Of each number, beside the scales.
+    # Bits per value, excluding scales.
     bits: int
-    # Whether a block has a scale.
+    # Whether each block has a scale.
     scaled: bool
     encode: Callable[[Numbers, int, Numbers, Bytes, Numbers], None]
     decode: Callable[[Bytes, Numbers, Numbers], None]
 
 
-# The smallest normal single: a scale below it is zero.
+# Smallest normal float32. Smaller scales are flushed to zero.
 _SMALLEST_NORMAL: Final = 2.0**-126
 _LARGEST_BF16: Final = float(np.uint32(0x7F7F0000).view(np.float32))
-# From here on a number rounds to infinity in f16.
+# Values at or above this round to infinity in f16.
 _BEYOND_F16: Final = 65_520.0
 
 
 def _require_below(limit: float, numbers: Numbers, spare: Numbers) -> float:
-    """The largest magnitude. A comparison with NaN, which a maximum keeps, is false."""
+    """Return the largest magnitude. Raises if it is not below `limit`, which also catches NaN."""
     largest = float(np.abs(numbers, out=spare).max())
     if not largest < limit:
         raise not_finite()
@@ -55,17 +55,17 @@ def _decode_f32(codes: Bytes, _scales: Numbers, numbers: Numbers) -> None:
 
 
 def _encode_f16(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
-    """In integers: numpy's own conversion takes 20 times as long where numbers are small, as updates are."""
+    """Convert with integer arithmetic: numpy's cast is 20 times slower on small values such as updates."""
     _require_below(_BEYOND_F16, numbers, spare[0])
     magnitudes, bits, offsets = spare[0], spare[0].view(np.uint32), spare[1].view(np.uint32)
-    # 2^13 times each number's power of two, of at least 2^−14: the lowest bits of the sum are steps of f16,
-    # and it is rounded to them.
+    # Add 2^13 times each value's power of two (at least 2^−14). The addition rounds to f16 precision and
+    # leaves the f16 mantissa in the low bits.
     np.maximum(magnitudes, 2.0**-14, out=spare[1])
     offsets &= 0x7F800000
     offsets += 13 << 23
     magnitudes += spare[1]
     bits -= offsets
-    # Steps, and behind them the exponent.
+    # Add the exponent above the mantissa.
     offsets >>= 13
     offsets -= 126 << 10
     bits += offsets
@@ -76,7 +76,7 @@ def _encode_f16(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, sp
     _decode_f16(codes, scales, spare[0])
 
 
-# All of them: looking them up takes half the time of a conversion.
+# Lookup table of all f16 values; twice as fast as casting.
 _HALVES: Final = np.arange(65_536, dtype=np.uint16).view(np.float16).astype(np.float32)
 
 
@@ -88,7 +88,7 @@ def _encode_bf16(numbers: Numbers, _count: int, _scales: Numbers, codes: Bytes, 
     if _require_below(np.inf, numbers, spare[0]) > _LARGEST_BF16:
         numbers = np.clip(numbers, -_LARGEST_BF16, _LARGEST_BF16)
     bits, rounded = numbers.view(np.uint32), spare[0].view(np.uint32)
-    # Half of the lower half's range is added, less one where the upper half is even: ties go to even.
+    # Round to nearest, ties to even: add 0x7FFF plus the lowest bit that is kept.
     np.right_shift(bits, 16, out=rounded)
     rounded &= 1
     rounded += 0x7FFF
@@ -105,20 +105,19 @@ def _decode_bf16(codes: Bytes, _scales: Numbers, numbers: Numbers) -> None:
 
 
 def _divide(numbers: Numbers, steps: int, scales: Numbers, quotients: Numbers) -> Numbers:
-    """scales ← max / steps of each block, quotients ← numbers · (1 / scale). Gives the scales as a column."""
-    # Bits of magnitudes are in the order of their numbers, infinity and NaN last; and integers are compared
-    # faster.
+    """scales ← max / steps per block; quotients ← numbers · (1 / scale). Returns the scales as a column."""
+    # Non-negative floats sort like their bit patterns (infinity and NaN last), and integers compare faster.
     magnitudes = np.abs(numbers, out=quotients).view(np.int32)
     largest = np.maximum.reduce(magnitudes, axis=1).view(np.float32)
     if not np.isfinite(largest).all():
         raise not_finite()
-    scale = _kept(largest / np.float32(steps), scales)
+    scale = _store_scales(largest / np.float32(steps), scales)
     inverse = np.divide(1, scale, out=np.zeros_like(scale), where=scale > 0)
     np.multiply(numbers, inverse, out=quotients)
     return scale
 
 
-def _kept(scale: Numbers, scales: Numbers) -> Numbers:
+def _store_scales(scale: Numbers, scales: Numbers) -> Numbers:
     scale[scale < _SMALLEST_NORMAL] = 0
     scales[...] = scale
     return scale[:, None]
@@ -149,15 +148,15 @@ def _encode_int4(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, s
 
 def _encode_e3m0(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
     _divide(numbers, 1, scales, spare[0])
-    # Sign, exponent and the highest bit of the mantissa decide: all in the upper half.
+    # Only the sign, exponent and top mantissa bit matter. All are in the upper 16 bits.
     bits = spare[0].view(np.uint32)
     bits >>= 16
     signs, magnitudes = spare[1].view(np.uint16).reshape(2, *numbers.shape)
     signs[...] = bits
     np.bitwise_and(signs, 0x7FFF, out=magnitudes)
     some = magnitudes >= 0x3C00  # 2^−7
-    # Half a mantissa more carries into the exponent from 1.5 · 2^k on: the nearest power of two. None is
-    # above 1; what is between 2^−7 and 1.5 · 2^−7 has the lowest code as well.
+    # Round to the nearest power of two: adding half a mantissa carries into the exponent from 1.5 · 2^k
+    # upward. No value exceeds 1. Values between 2^−7 and 1.5 · 2^−7 also get the lowest code.
     magnitudes += 0x40
     magnitudes >>= 7
     magnitudes -= 120
@@ -172,7 +171,7 @@ def _encode_e3m0(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, s
 
 
 def _pack_nibbles(codes: Bytes, packed: Bytes) -> None:
-    # Of two codes a and b, the number a + 256 b, times 0x110 has a + 16 b in its upper byte.
+    # For two codes a and b, (a + 256 b) · 0x110 has a + 16 b in its upper byte.
     pairs = codes.reshape(-1).view(np.uint16)
     pairs *= 0x110
     pairs >>= 8
@@ -180,17 +179,17 @@ def _pack_nibbles(codes: Bytes, packed: Bytes) -> None:
 
 
 def _mean_scales(numbers: Numbers, count: int, factor: float, scales: Numbers, spare: Numbers) -> Numbers:
-    """scales ← factor · mean magnitude of each block. Gives the scales as a column."""
+    """scales ← factor · mean magnitude per block. Returns the scales as a column."""
     magnitudes = np.abs(numbers, out=spare[0])
-    # The order of the sums is specified: of every fourth number, from first to last. The place in the block
-    # comes first here, so that each addition is one of long rows.
+    # The protocol fixes the summation order: four interleaved sums, each from first to last. Transposing
+    # makes each addition operate on long rows.
     places = np.empty((BLOCK, len(numbers)))
     places[...] = magnitudes.T
     sums = np.add.reduce(places.reshape(BLOCK // 4, -1), axis=0).reshape(4, -1)
     total = (sums[0] + sums[2]) + (sums[1] + sums[3])
     if not np.isfinite(total).all():
         raise not_finite()
-    return _kept((total / count).astype(np.float32) * np.float32(factor), scales)
+    return _store_scales((total / count).astype(np.float32) * np.float32(factor), scales)
 
 
 def _encode_int2(numbers: Numbers, count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
@@ -199,7 +198,7 @@ def _encode_int2(numbers: Numbers, count: int, scales: Numbers, codes: Bytes, sp
     chosen += (numbers >= -twice).view(np.uint8)
     chosen += (numbers >= twice).view(np.uint8)
     chosen[twice[:, 0] == 0] = 2
-    # Of four codes in a number of 32 bits, this product has them side by side in its highest byte.
+    # This multiplication packs four 2-bit codes, one per byte, into the top byte.
     fours = chosen.reshape(-1).view(np.uint32)
     fours *= 0x01041040
     fours >>= 24
@@ -216,13 +215,13 @@ def _encode_sign(numbers: Numbers, count: int, scales: Numbers, codes: Bytes, sp
 
 
 def _levels(*levels: float) -> Callable[[Bytes, Numbers, Numbers], None]:
-    """Decodes codes that stand for these levels, times the scale: those of a byte are looked up together."""
+    """Build a decoder that maps codes to `levels` times the scale, with one table lookup per byte."""
     bits = len(levels).bit_length() - 1
     places = np.arange(0, 8, bits)
     table = np.array(levels, np.float32)[(np.arange(256)[:, None] >> places) & (len(levels) - 1)]
 
     def decode(codes: Bytes, scales: Numbers, numbers: Numbers) -> None:
-        # Every byte is in the table; only with `clip` numpy writes into `out` without a copy.
+        # No index is out of range. `clip` only lets numpy write to `out` without a copy.
         np.take(table, codes, axis=0, out=numbers.reshape(-1, len(places)), mode="clip")
         numbers *= scales[:, None]
 
@@ -230,7 +229,7 @@ def _levels(*levels: float) -> Callable[[Bytes, Numbers, Numbers], None]:
 
 
 _POWERS: Final = tuple(2.0**exponent for exponent in range(-6, 1))
-# Code 0 is never sent, and reads as 1.
+# Code 0 is never sent; it decodes like code 1.
 _decode_int4: Final = _levels(-7, *range(-7, 8))
 _decode_e3m0: Final = _levels(0, *_POWERS, -0.0, *(-power for power in _POWERS))
 _decode_int2: Final = _levels(-3, -1, 1, 3)

@@ -1,8 +1,8 @@
-"""Matrices as products of two thin ones: PowerSGD (Vogels et al., arXiv 1905.13727, algorithm 1).
+"""Low-rank compression: PowerSGD (Vogels et al., arXiv 1905.13727, algorithm 1).
 
-One step of subspace iteration begins where the last payload ended. The rank follows the spectrum, as in
-DiLoCoX (arXiv 2506.21263, section 3.3): as many columns travel as hold 99 % of what the iteration found. The
-rest stays in the residual. Vectors, and matrices that their factors would not make smaller, travel whole.
+Each payload runs one step of subspace iteration, warm-started from the previous factors. The rank is
+adaptive, as in DiLoCoX (arXiv 2506.21263, section 3.3): enough columns are sent to cover 99 % of the captured
+energy, and the rest stays in the residual. Vectors, and matrices too small to gain, are sent dense.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from heliotrope.protocol.manifest import Tensor
 
 _Doubles: TypeAlias = npt.NDArray[np.float64]
 
-# Share of the found energy (sum of squared singular values) that has to travel.
+# Fraction of the captured energy (sum of squared singular values) that must be sent.
 _ENERGY: Final = 0.99
-# Steps of a matrix product at once. From twice as many on, OpenBLAS takes more threads than this one, and
-# waits for them: beside a training that has all processors, a hundred times as long.
-_PRODUCT_STEPS: Final = 2**17
-# Numbers of a sum of products at once: less than a chunk, as the sum and its next term share the cache.
+# Multiply-adds per matrix product. At twice this size OpenBLAS goes multithreaded, which is 100 times slower
+# while training occupies all CPUs.
+_MAX_PRODUCT_OPS: Final = 2**17
+# Tile size for sums of products. Smaller than a chunk, because the sum and its next term share the cache.
 _SUM: Final = CHUNK // 4
 
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    """A tensor of the fragment. Its factors have at most `rank` columns; with rank 0 it travels whole."""
+    """One tensor of the fragment. Its factors have at most `rank` columns; rank 0 means it is sent dense."""
 
     offset: int
     rows: int
@@ -41,12 +41,12 @@ class _Part:
     rank: int
 
     def numbers(self, used: int) -> int:
-        """How many travel, when so many columns are used."""
+        """Number of values sent when `used` factor columns are in use."""
         return self.rows * self.columns if self.rank == 0 else used * (self.rows + self.columns)
 
-    def tiles(self, most: int) -> Iterator[tuple[slice, slice]]:
-        """(rows, columns) of pieces of at most so many numbers, in the order of the numbers."""
-        height, width = max(1, most // self.columns), min(most, self.columns)
+    def tiles(self, max_size: int) -> Iterator[tuple[slice, slice]]:
+        """(rows, columns) slices of tiles with at most `max_size` values, in row-major order."""
+        height, width = max(1, max_size // self.columns), min(max_size, self.columns)
         for row in range(0, self.rows, height):
             for column in range(0, self.columns, width):
                 yield (
@@ -106,7 +106,7 @@ class LowRankCodec(Codec):
         for part in self._parts:
             rank = next(ranks) if part.rank > 0 else 0
             if rank > part.rank:
-                raise malformed(f"a matrix has rank {rank} where {part.rank} is the most")
+                raise malformed(f"a matrix has rank {rank}, but the maximum is {part.rank}")
             sizes.append(part.numbers(rank))
         reader = NumberReader(self.numbers, sum(sizes), data[front:])
         at = 0
@@ -122,26 +122,26 @@ class LowRankCodec(Codec):
             at += size
 
 
-def _part_of(tensor: Tensor, most: int) -> _Part:
+def _part_of(tensor: Tensor, max_size: int) -> _Part:
     elements = math.prod(tensor.shape)
     rows = tensor.shape[0] if len(tensor.shape) > 1 else 1
     columns = elements // rows
-    rank = min(most, rows, columns)
+    rank = min(max_size, rows, columns)
     smaller = rows > 1 and columns > 1 and 2 * rank * (rows + columns) <= elements
     return _Part(tensor.offset, rows, columns, rank if smaller else 0)
 
 
 def _factorize(matrix: Numbers, part: _Part, start: Numbers) -> list[Numbers]:
-    """Left and right factors in turn, the strongest first: matrix ≈ Σ left · rightᵀ.
+    """Return alternating left and right factors, strongest first: matrix ≈ Σ left · rightᵀ.
 
-    Both factors of a pair are of one size, so that they share a block's scale well. `start` has the right
-    factors of last time, a row each, and is overwritten with those of this time.
+    The two factors of a pair have equal RMS, so they quantize well with a shared block scale. `start` holds
+    the previous right factors, one per row, and is overwritten with the new ones.
     """
     right = start.astype(np.float64)
     for row in np.flatnonzero(~right.any(axis=1)):
         right[row] = _noise(int(row), part.columns)
     left = np.zeros((part.rank, part.rows))
-    tiles = list(part.tiles(_PRODUCT_STEPS // part.rank))
+    tiles = list(part.tiles(_MAX_PRODUCT_OPS // part.rank))
     for rows, columns in tiles:
         left[:, rows] += right[:, columns] @ matrix[rows, columns].T.astype(np.float64)
     _orthonormalize(left)
@@ -156,14 +156,14 @@ def _factorize(matrix: Numbers, part: _Part, start: Numbers) -> list[Numbers]:
         if energies[row] == 0 or found >= _ENERGY * energies.sum():
             break
         found += energies[row]
-        # |left| is 1: with this balance both have the same root mean square.
+        # |left| is 1, so this gives both factors the same RMS.
         balance = math.sqrt(math.sqrt(energies[row] * part.rows / part.columns))
         factors += [(left[row] * balance).astype(np.float32), (right[row] / balance).astype(np.float32)]
     return factors
 
 
 def _noise(row: int, size: int) -> _Doubles:
-    """What an empty factor begins as: the same everywhere, a multiplicative hash of its place."""
+    """Deterministic initial value for an all-zero factor: a multiplicative hash of each index."""
     places = np.arange(1, size + 1, dtype=np.uint32)
     bits = places * np.uint32(0x9E3779B1) ^ np.uint32((row + 1) * 0x85EBCA6B % 2**32)
     bits *= np.uint32(0xC2B2AE35)
@@ -172,7 +172,7 @@ def _noise(row: int, size: int) -> _Doubles:
 
 
 def _orthonormalize(rows: _Doubles) -> None:
-    """Gram–Schmidt, each row twice against those before it; one that lies in them becomes zero."""
+    """Gram–Schmidt with reorthogonalization. A linearly dependent row becomes zero."""
     for index, row in enumerate(rows):
         before = np.einsum("i,i", row, row)
         for _ in range(2):
@@ -183,7 +183,7 @@ def _orthonormalize(rows: _Doubles) -> None:
 
 
 def _product(factors: Numbers, part: _Part) -> Iterator[tuple[int, Numbers]]:
-    """Σ left · rightᵀ in singles, one pair after the other."""
+    """Σ left · rightᵀ in float32, accumulated pair by pair."""
     lefts, rights = factors[:, : part.rows, None], factors[:, None, part.rows :]
     memory = np.empty((2, min(_SUM, part.rows * part.columns)), np.float32)
     for rows, columns in part.tiles(_SUM):

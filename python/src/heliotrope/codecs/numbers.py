@@ -1,4 +1,4 @@
-"""Codecs that treat all numbers alike. Scales, where there are any, stand in front of all codes."""
+"""Dense codecs, which quantize every value. The payload holds all scales (if any), then all codes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _scale_bytes(name: str, elements: int) -> int:
 
 
 class NumberWriter:
-    """Fills a payload with numbers, in chunks."""
+    """Encodes values into a payload, chunk by chunk."""
 
     def __init__(self, name: str, elements: int) -> None:
         self.payload: Bytes = np.empty(encoded_bytes(name, elements), np.uint8)
@@ -53,7 +53,7 @@ class NumberWriter:
         self._held = self._written = 0
 
     def write(self, start: int, chunk: Numbers) -> None:
-        """Encodes a chunk that begins with a block, and leaves in it what the payload does not carry."""
+        """Encode a block-aligned chunk and overwrite it with its quantization error."""
         whole = chunk.size - chunk.size % BLOCK
         first = start // BLOCK
         codes = self._codes[start * self._coder.bits // 8 :]
@@ -65,7 +65,7 @@ class NumberWriter:
             self._write_last(chunk[whole:], self._scales[-1:], codes[whole * self._coder.bits // 8 :])
 
     def append(self, numbers: Numbers) -> None:
-        """Encodes numbers behind those that were appended before."""
+        """Encode values after those already appended."""
         while numbers.size > 0:
             taken = numbers[: self._gathered.size - self._held]
             self._gathered[self._held : self._held + taken.size] = taken
@@ -77,14 +77,14 @@ class NumberWriter:
                 self._held = 0
 
     def _write_last(self, rest: Numbers, scales: Numbers, codes: Bytes) -> None:
-        """Encodes the last block, which is shorter."""
+        """Encode the final, partial block."""
         bits = self._coder.bits
         block = np.zeros((1, BLOCK), np.float32)
         block[0, : rest.size] = rest
         filled = np.empty(BLOCK * bits // 8, np.uint8)
         self._encode(block, rest.size, scales, filled)
         codes[...] = filled[: codes.size]
-        # Bits that no number takes are zero, so that equal numbers are equal bytes.
+        # Zero the padding bits, so that equal values give equal bytes.
         if rest.size * bits % 8 > 0:
             codes[-1] &= (1 << rest.size * bits % 8) - 1
         rest[...] = block[0, : rest.size]
@@ -96,14 +96,14 @@ class NumberWriter:
 
 
 def encode_numbers(name: str, numbers: Numbers) -> Bytes:
-    """Encodes numbers as they are. Raises HELIO-2002 when one is not finite."""
+    """Encode values without error feedback. Raises HELIO-2002 if one is NaN or infinite."""
     writer = NumberWriter(name, numbers.size)
     writer.append(numbers)
     return writer.payload
 
 
 class NumberReader:
-    """Reads numbers of a payload that may come from anywhere. Raises HELIO-4004 when it cannot be one."""
+    """Decodes an untrusted payload. Raises HELIO-4004 if it is malformed."""
 
     def __init__(self, name: str, elements: int, payload: Bytes) -> None:
         expected = encoded_bytes(name, elements)
@@ -117,11 +117,11 @@ class NumberReader:
         if not np.isfinite(self._scales).all():
             raise malformed("a scale is not finite")
         self._codes = payload[front:]
-        # A chunk may begin and end within a block.
+        # One extra block, because a chunk may start and end in the middle of a block.
         self._numbers = np.empty((-(-min(elements, CHUNK) // BLOCK) + 1, BLOCK), np.float32)
 
     def read(self, start: int, count: int) -> Numbers:
-        """At most a chunk of numbers, from any place on. They are good until the next call."""
+        """Decode up to one chunk of values from any index. The result is valid until the next call."""
         first, end = start // BLOCK, -(-(start + count) // BLOCK)
         numbers = self._numbers[: end - first]
         block_bytes = BLOCK * self._coder.bits // 8

@@ -12,7 +12,7 @@ from heliotrope.codecs.codec import Buffer, Bytes, Codec, Numbers, Update, malfo
 
 @dataclass(frozen=True)
 class WithStatistics(Codec):
-    """The payload of the parameters, then the statistics' own values (not differences) in float32."""
+    """The parameters' payload, followed by the running statistics as absolute float32 values."""
 
     inner: Codec
 

@@ -1,4 +1,4 @@
-"""An island's connection to its coordinator. Read `coordinator_connection.py` first."""
+"""An island's connection to its coordinator. Start with `coordinator_connection.py`."""
 
 from heliotrope.connection.coordinator_connection import CoordinatorConnection
 from heliotrope.connection.incoming import Connected, Incoming, Lost, Received, Told

@@ -1,4 +1,4 @@
-"""Frozen weights go into files as they arrive: they may be larger than memory."""
+"""Streams frozen base weights to temporary files, because they may not fit in memory."""
 
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -7,24 +7,26 @@ from heliotrope.errors import HelioError, explain_os_error
 
 
 class BaseFile:
-    """One payload, put together in a file."""
+    """One payload, assembled in a file."""
 
     def __init__(self, file: Path) -> None:
         self.payload = file
-        # Without a buffer of its own: whoever opens the file finds all of it.
+        # Unbuffered, so that other processes see every byte at once.
         self._written = file.open("xb", buffering=0)
 
     def put(self, piece: memoryview, offset: int) -> None:
         if self._written.closed:
             raise HelioError(
-                "HELIO-3004", f"{self.payload} is gone: newer bases have come since.", "Join the run again."
+                "HELIO-3004",
+                f"{self.payload} was deleted because newer base weights arrived.",
+                "Join the run again.",
             )
         try:
             self._written.seek(offset)
             while len(piece) > 0:
                 piece = piece[self._written.write(piece) :]
         except OSError as error:
-            raise explain_os_error(error, f"keep the base in {self.payload}") from error
+            raise explain_os_error(error, f"store the base weights in {self.payload}") from error
 
     def close(self) -> None:
         self._written.close()
@@ -32,7 +34,7 @@ class BaseFile:
 
 
 class BaseFiles:
-    """The bases that an island is sent: files of a folder that nobody else may read, until it is closed."""
+    """Base weight files in a private temporary folder, which `close` deletes."""
 
     def __init__(self) -> None:
         self._folder: TemporaryDirectory[str] | None = None
@@ -40,13 +42,13 @@ class BaseFiles:
         self._count = 0
 
     def make(self) -> BaseFile:
-        """A file for another one. The newest two are kept: what was begun before may go on."""
+        """Create a new file. The two newest are kept, so that an interrupted transfer can resume."""
         try:
             if self._folder is None:
                 self._folder = TemporaryDirectory(prefix="heliotrope-base-")
             made = BaseFile(Path(self._folder.name, f"{self._count}.safetensors"))
         except OSError as error:
-            raise explain_os_error(error, "keep the base in the temporary folder") from error
+            raise explain_os_error(error, "store the base weights in the temporary folder") from error
         self._count += 1
         for old in self._newest[1:]:
             old.close()

@@ -1,4 +1,4 @@
-"""The way from an island to its coordinator. It breaks and is opened again, until patience is over."""
+"""The connection from an island to its coordinator. Reconnects until the reconnect timeout expires."""
 
 import asyncio
 import random
@@ -20,75 +20,75 @@ from heliotrope.protocol.frames import Beginning, Content, Memory, Sink, encode_
 from heliotrope.protocol.hashes import PIECE_BYTES, Bytes
 from heliotrope.protocol.messages import BeginningSaid, IslandMessage, is_final
 
-# Unread items, and bytes of their payloads, at which the island stops reading from the socket.
+# Backpressure: stop reading from the socket at this many unread items or payload bytes.
 _MOST_UNREAD: Final = 256
 _MOST_UNREAD_BYTES: Final = 2**30
-# Share of the lease after which a route is given up: with several, early enough for the next before the lease
-# expires.
-_OF_LEASE_ALONE: Final = 1.0
-_OF_LEASE_OF_SEVERAL: Final = 2 / 3
-# Malformed answers in a row on each route, after which it is another program or version.
+# Fraction of the lease after which a silent route is dropped. With several routes, this leaves time to fail
+# over before the lease expires.
+_LEASE_FRACTION_ONE_ROUTE: Final = 1.0
+_LEASE_FRACTION_MANY_ROUTES: Final = 2 / 3
+# After this many consecutive malformed responses per route, assume a different program or version.
 _MOST_FAULTS: Final = 5
 _TICK_S: Final = 0.5
 _MOST_TICK_S: Final = 2.0
 
 
 class CoordinatorConnection:
-    """A connection with an inbox. What is sent while it is lost is dropped, and is asked for again.
+    """A reconnecting connection with an inbox.
 
-    Use it with `async with`, or `close` it and then await `wait_closed`, so that the last words leave this
-    process.
+    Messages sent while disconnected are dropped; the coordinator requests them again. Use `async with`, or
+    call `close` and await `wait_closed`, so that the final messages are flushed.
     """
 
     def __init__(self, routes: Sequence[Route], *, patience_s: float, log: Callable[[str], None]) -> None:
-        """`routes` lead to the same coordinator, the best first (`routes_of`).
+        """`routes` lead to the same coordinator, in order of preference (see `routes_of`).
 
-        `patience_s` is how long to look for a coordinator that does not answer (any more). `log` is told
-        sentences for the island's owner.
+        `patience_s` is how long to retry an unresponsive coordinator. `log` receives messages for the user.
         """
         self._routes = tuple(routes)
-        self._patience_s = patience_s
+        self._reconnect_timeout_s = patience_s
         self._log = log
         self._clock = ListeningClock(_MOST_TICK_S, time.monotonic())
         self._search = self._new_search()
         self._inbox: deque[tuple[Incoming, CoordinatorSocket]] = deque()
         self._unread_bytes = 0
-        self._news = asyncio.Event()
-        self._room = asyncio.Event()
+        self._inbox_changed = asyncio.Event()
+        self._inbox_has_space = asyncio.Event()
         self._awake = asyncio.Event()
         self._awake.set()
         self._closing = asyncio.Event()
-        # The connection that is open, and the one that the session has been told of: only on that it speaks.
+        # The open socket, and the socket that the session last saw as connected. Messages are sent only on
+        # the latter.
         self._socket: CoordinatorSocket | None = None
         self._known: CoordinatorSocket | None = None
-        self._beginnings: tuple[Beginning, ...] = ()
+        self._partial_transfers: tuple[Beginning, ...] = ()
         self._bases = BaseFiles()
         self._fault: Exception | None = None
         self._faults = 0
-        # After the coordinator's last word nothing comes any more.
-        self._has_last_word = False
+        # Set by a `stop` or a final refusal, after which there is no reconnect.
+        self._got_final_message = False
         self._was_admitted = False
-        self._said: dict[Route, str] = {}
+        self._logged_errors: dict[Route, str] = {}
         self._ticking = asyncio.create_task(self._tick())
-        self._keeping = asyncio.create_task(self._keep_connected())
+        self._reconnect_task = asyncio.create_task(self._keep_connected())
 
     async def next(self, timeout_s: float) -> Incoming | Literal["timeout"] | None:
-        """What comes next; None once this side has closed it.
+        """Return the next item, or None after `close`.
 
-        Raises what ended it: HELIO-4002 when the coordinator stays away, HELIO-4004 when it makes no sense.
+        Raises HELIO-4002 if the coordinator stays unreachable, or HELIO-4004 if it violates the protocol.
         """
         if not self._inbox and self._fault is None and not self._closing.is_set():
-            self._news.clear()
+            self._inbox_changed.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
-                    await self._news.wait()
+                    await self._inbox_changed.wait()
         if self._inbox:
             item, socket = self._inbox.popleft()
             self._unread_bytes -= _bytes_of(item)
             if not self._is_full:
-                self._room.set()
-            # While the session was at work one connection may have ended and the next begun: an answer goes
-            # where the question came from.
+                self._inbox_has_space.set()
+            # The socket may have been replaced while the session was busy. A reply must use the socket on
+            # which its request arrived.
             if isinstance(item, Connected):
                 self._known = socket
             elif isinstance(item, Lost):
@@ -103,10 +103,9 @@ class CoordinatorConnection:
             self._known.send(message)
 
     async def transfer(self, content: Content, payload: Bytes, hash: str, from_bytes: int = 0) -> None:
-        """Returns when the last byte has left this process, or the connection is gone.
+        """Upload a payload. Returns when the last byte is sent or the connection is lost.
 
-        `from_bytes` is how much of it the coordinator says that it has. It is sent whole where that cannot
-        be.
+        `from_bytes` is the offset that the coordinator reports having. An invalid offset restarts the upload.
         """
         if self._known is not None:
             total_bytes = memoryview(payload).nbytes
@@ -115,46 +114,49 @@ class CoordinatorConnection:
 
     @property
     def route(self) -> Route:
-        """Of the newest connection."""
+        """The route of the latest connection."""
         return self._known.route if self._known is not None else self._search.route
 
     @property
     def base_url(self) -> str:
-        """Where the coordinator answers HTTP: at the address of the newest connection."""
+        """The coordinator's HTTP address on the latest route."""
         url = urlsplit(self.route.url)
         return f"{'https' if url.scheme == 'wss' else 'http'}://{url.netloc}"
 
     @property
     def beginnings(self) -> list[BeginningSaid]:
-        """What came of transfers before their connection broke, as `resume` says it."""
-        return [{"hash": each.hash, "bytes": each.received_bytes} for each in self._beginnings]
+        """Partially received transfers, in the format of the `resume` message."""
+        return [{"hash": each.hash, "bytes": each.received_bytes} for each in self._partial_transfers]
 
     def wake(self) -> None:
-        """Ends the current wait, as if it had timed out. Like all here it is for the event loop's thread."""
-        self._news.set()
+        """End the current `next` call as if it timed out.
+
+        Like all methods, call it on the event loop's thread.
+        """
+        self._inbox_changed.set()
 
     def sleep(self) -> None:
-        """Ends the connection, without a goodbye, until it is awakened: what is unsent is sent first."""
+        """Flush and disconnect, without leaving the run, until `awaken` is called."""
         self._awake.clear()
         if self._socket is not None:
             self._socket.close()
 
     def awaken(self) -> None:
-        """Patience begins anew: nobody was looked for meanwhile."""
+        """Reconnect after `sleep`. The reconnect timeout restarts."""
         self._search = self._new_search()
         self._awake.set()
 
     def close(self) -> None:
-        """Ends it for good: what was sent before still arrives, where that takes a moment."""
+        """Close permanently. Queued messages get a short time to be sent."""
         self._closing.set()
         self._awake.set()
-        self._news.set()
+        self._inbox_changed.set()
         if self._socket is not None:
             self._socket.close()
 
     async def wait_closed(self) -> None:
-        """Waits for the end of what `close` began, and removes what it kept on the disk."""
-        await self._keeping
+        """Wait for `close` to finish, then delete the temporary files."""
+        await self._reconnect_task
         self._bases.close()
 
     async def __aenter__(self) -> Self:
@@ -174,19 +176,19 @@ class CoordinatorConnection:
                     await self._connect()
         except Exception as error:
             self._fault = error
-            self._news.set()
+            self._inbox_changed.set()
         finally:
             self._ticking.cancel()
 
     async def _connect(self) -> None:
-        """One connection on the present route, and the wait after it."""
+        """Run one connection on the current route, then wait out the backoff."""
         search = self._search
         route = search.route
         socket = CoordinatorSocket(
             route,
             connect_s=search.connect_s(self._now_s()),
-            share_of_lease=_OF_LEASE_OF_SEVERAL if search.has_others else _OF_LEASE_ALONE,
-            before=self._beginnings,
+            share_of_lease=_LEASE_FRACTION_MANY_ROUTES if search.has_others else _LEASE_FRACTION_ONE_ROUTE,
+            before=self._partial_transfers,
             sink=self._sink,
             now_s=self._now_s,
             put=self._put,
@@ -195,35 +197,35 @@ class CoordinatorConnection:
         self._socket = socket
         ended = await socket.run()
         self._socket = None
-        self._beginnings = socket.beginnings
+        self._partial_transfers = socket.beginnings
         if socket.is_opened:
             self._deliver(Lost(), socket)
         if self._is_over:
             return
-        self._count(socket.fault, ended)
+        self._count_faults(socket.fault, ended)
         if not self._awake.is_set() or search is not self._search:
             return
         wait_s = search.after(ended, self._now_s())
         if wait_s is None:
             raise search.unreachable
-        self._say(route, ended, wait_s)
+        self._log_error(route, ended, wait_s)
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 await self._closing.wait()
 
     async def _has_room(self) -> None:
         while self._is_full:
-            self._room.clear()
-            await self._room.wait()
+            self._inbox_has_space.clear()
+            await self._inbox_has_space.wait()
 
     def _put(self, item: Incoming) -> None:
         socket = self._socket
         assert socket is not None
         if isinstance(item, Told):
             if item.message["kind"] == "refused":
-                self._has_last_word = is_final(item.message)
+                self._got_final_message = is_final(item.message)
             elif item.message["kind"] == "stop":
-                self._has_last_word = True
+                self._got_final_message = True
             elif item.message["kind"] == "admitted":
                 self._admitted()
         self._deliver(item, socket)
@@ -231,7 +233,7 @@ class CoordinatorConnection:
     def _deliver(self, item: Incoming, socket: CoordinatorSocket) -> None:
         self._inbox.append((item, socket))
         self._unread_bytes += _bytes_of(item)
-        self._news.set()
+        self._inbox_changed.set()
 
     @property
     def _is_full(self) -> bool:
@@ -239,18 +241,18 @@ class CoordinatorConnection:
 
     @property
     def _is_over(self) -> bool:
-        return self._closing.is_set() or self._has_last_word
+        return self._closing.is_set() or self._got_final_message
 
     def _admitted(self) -> None:
-        self._said.clear()
+        self._logged_errors.clear()
         if self._search.is_detour:
-            self._log(f"connected by {self._search.route}")
+            self._log(f"connected via {self._search.route}")
         elif self._was_admitted:
-            self._log("connected again")
+            self._log("reconnected")
         self._was_admitted = True
 
-    def _count(self, fault: HelioError | None, ended: Ended) -> None:
-        """After a malformed message it is tried again: the connection may have damaged it."""
+    def _count_faults(self, fault: HelioError | None, ended: Ended) -> None:
+        """Count protocol errors. A few are retried, because the network may have corrupted the message."""
         if fault is not None:
             self._faults += 1
             if self._faults >= _MOST_FAULTS * len(self._routes):
@@ -259,32 +261,32 @@ class CoordinatorConnection:
             self._faults = 0
 
     @property
-    def _trying(self) -> str:
-        """What is done about a coordinator that does not answer."""
-        minutes = round(self._patience_s / 60)
+    def _retry_notice(self) -> str:
+        """The end of a connection error message: how long the island will retry."""
+        minutes = round(self._reconnect_timeout_s / 60)
         if self._was_admitted or minutes < 2:
-            return "trying on."
-        return f"trying for {minutes} min. If the run is over, nobody answers there any more."
+            return "retrying."
+        return f"retrying for {minutes} min. If the run has ended, this address no longer responds."
 
-    def _say(self, route: Route, ended: Ended, wait_s: float) -> None:
-        """Reports the error of each route once, until it changes."""
+    def _log_error(self, route: Route, ended: Ended, wait_s: float) -> None:
+        """Log each route's error once, until it changes."""
         if ended.is_to_first:
-            self._log("its relay is back; going by it again")
+            self._log("the relay is back; reconnecting through it")
         elif ended.joined_s is not None:
-            self._log(f"connection lost ({ended.why}); looking for the coordinator")
-        elif self._said.get(route) != ended.why:
-            self._said[route] = ended.why
+            self._log(f"connection lost ({ended.why}); reconnecting")
+        elif self._logged_errors.get(route) != ended.why:
+            self._logged_errors[route] = ended.why
             if ended.retry_after_s is not None:
-                self._log(f"{ended.why} Asking again in {max(1, round(wait_s))} s")
+                self._log(f"{ended.why} Retrying in {max(1, round(wait_s))} s")
             else:
                 remedy = f" {ended.remedy}" if ended.remedy else ""
-                self._log(f"{route}: {ended.why.removesuffix('.')}; {self._trying}{remedy}")
+                self._log(f"{route}: {ended.why.removesuffix('.')}; {self._retry_notice}{remedy}")
 
     def _sink(self, content: Content, total_bytes: int) -> Sink:
         return self._bases.make() if content["kind"] == "base" else Memory(total_bytes)
 
     def _new_search(self) -> RouteSearch:
-        return RouteSearch(self._routes, self._patience_s, self._now_s(), random.random)
+        return RouteSearch(self._routes, self._reconnect_timeout_s, self._now_s(), random.random)
 
     def _now_s(self) -> float:
         return self._clock.at(time.monotonic())

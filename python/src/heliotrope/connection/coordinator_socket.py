@@ -1,4 +1,4 @@
-"""One WebSocket to the coordinator, from the attempt to open it to its end."""
+"""One WebSocket to the coordinator, from the connection attempt until it closes."""
 
 import asyncio
 import json
@@ -26,21 +26,20 @@ from heliotrope.protocol.messages import (
 )
 from heliotrope.protocol.schema import displayable
 
-# How often the island checks for signs of life; it gives one of its own half as often.
-_LOOK_S: Final = 1.0
-# From the challenge to the answer whether this island may join: many others may be waiting.
+# Interval between heartbeat checks. The island sends its own heartbeat half as often.
+_HEARTBEAT_CHECK_S: Final = 1.0
+# Timeout from the challenge to admission. Many other islands may be queued.
 _ADMISSION_S: Final = 30.0
 _LEAST_LEASE_S: Final = 1.0
 _MOST_LEASE_S: Final = 3_600.0
 _CLOSE_NORMAL: Final = 1000
 _CLOSE_POLICY: Final = 1008
-# With this code the coordinator ends a connection whose island came through a relay before: that relay is
-# back.
+# Close code: the relay that this island used before is available again.
 _RELAY_IS_BACK: Final = 4001
 
 
 class CoordinatorSocket:
-    """Sends signs of life, and ends when the coordinator is silent for too long."""
+    """Sends heartbeats, and closes when the coordinator's heartbeats time out."""
 
     def __init__(
         self,
@@ -54,15 +53,16 @@ class CoordinatorSocket:
         put: Callable[[Incoming], None],
         has_room: Callable[[], Awaitable[None]],
     ) -> None:
-        """
-        `connect_s`: how long the route may take until the coordinator's first message.
-        `share_of_lease`: after which a silent coordinator is given up.
-        `now_s`: a clock that counts what could be heard (`listening_clock.py`).
-        `put` takes what comes, in order; `has_room` returns when there may come more.
+        """Configure the socket; `run` opens it.
+
+        `connect_s`: timeout for the coordinator's first message.
+        `share_of_lease`: heartbeat timeout, as a fraction of the lease.
+        `now_s`: a clock that excludes local stalls (`ListeningClock`).
+        `put` receives items in order. `has_room` returns when the inbox has space.
         """
         self.is_opened = False
         self.fault: HelioError | None = None
-        """What the coordinator did that makes no sense, or what broke on this side."""
+        """The protocol violation or local error that closed the socket."""
         self.route = route
         self._connect_s = connect_s
         self._share_of_lease = share_of_lease
@@ -71,20 +71,20 @@ class CoordinatorSocket:
         self._has_room = has_room
         self._frames = FrameAssembler(lambda content: most_bytes_of(content, self._fragments), sink, before)
         self._fragments: Sequence[Fragment] = ()
-        # Texts and transfers in order, and last the code of the goodbye.
+        # Send queue: text messages and transfers in order, then the close code.
         self._outgoing: asyncio.Queue[str | tuple[Iterator[bytes], asyncio.Event] | int] = asyncio.Queue()
         self._deadline = asyncio.timeout(connect_s)
         self._watching: list[asyncio.Task[None]] = []
         self._is_greeted = False
-        self._is_held = False
+        self._is_backpressured = False
         self._lease_s = _ADMISSION_S
         self._since_s: float | None = None
-        # When the coordinator was last heard; whether it has said anything about this island.
+        # When the coordinator last sent anything, and whether it has responded to this island's hello.
         self._heard_s = now_s()
         self._has_spoken = False
         self._joined_s: float | None = None
-        # Why it ends: once this is set, nothing is taken or sent any more.
-        self._why: str | None = None
+        # The close reason. Once it is set, nothing more is received or sent.
+        self._close_reason: str | None = None
         self._remedy: str | None = None
         self._is_silent = False
         self._is_to_first = False
@@ -92,30 +92,30 @@ class CoordinatorSocket:
         self._route_after_s: float | None = None
 
     async def run(self) -> Ended:
-        """Opens it, and takes what comes until it is over."""
+        """Open the socket and receive until it closes."""
         wire: Wire | None = None
         try:
             async with self._deadline:
                 wire = await open_web_socket(self.route)
                 self.is_opened = True
                 self._put(Connected())
-                await self._converse(wire)
+                await self._run_tasks(wire)
         except Exception as error:
             if self._deadline.expired():
-                self._why = self._why or f"no answer within {round(self._connect_s)} s"
+                self._close_reason = self._close_reason or f"no answer within {round(self._connect_s)} s"
             elif wire is None:
-                self._why, self._remedy = why_of(error, self.route)
+                self._close_reason, self._remedy = why_of(error, self.route)
                 self._route_after_s = error.after_s if isinstance(error, Answered) else None
             else:
                 raise
         finally:
-            self._why = self._why or "closed"
+            self._close_reason = self._close_reason or "closed"
             if wire is not None:
                 wire.transport.abort()
             while not self._outgoing.empty():
                 self._release(self._outgoing.get_nowait())
         return Ended(
-            why=self._why,
+            why=self._close_reason,
             remedy=self._remedy,
             heard_s=self._heard_s if self._has_spoken else None,
             joined_s=self._joined_s,
@@ -126,38 +126,38 @@ class CoordinatorSocket:
         )
 
     def send(self, message: IslandMessage) -> None:
-        if self._why is None:
+        if self._close_reason is None:
             self._is_greeted = self._is_greeted or message["kind"] == "hello"
             self._outgoing.put_nowait(json.dumps(message, allow_nan=False, separators=(",", ":")))
 
     async def transfer(self, frames: Iterator[bytes]) -> None:
-        """Returns when the last frame has left this process, or the connection is gone."""
-        if self._why is None:
+        """Send frames. Returns when the last one is sent or the connection is lost."""
+        if self._close_reason is None:
             sent = asyncio.Event()
             self._outgoing.put_nowait((frames, sent))
             await sent.wait()
 
     def end(self, why: str) -> None:
-        """Ends it at once, or the attempt to open it."""
-        if self._why is None:
-            self._why = why
+        """Abort the connection, or the connection attempt, immediately."""
+        if self._close_reason is None:
+            self._close_reason = why
             self._deadline.reschedule(asyncio.get_running_loop().time())
 
     def close(self) -> None:
-        """Closes cleanly: what was sent before still arrives, where that takes a moment."""
+        """Close gracefully. Queued messages get a short time to be sent."""
         if not self.is_opened:
             self.end("closed by this side")
-        elif self._why is None:
-            self._why = "closed by this side"
+        elif self._close_reason is None:
+            self._close_reason = "closed by this side"
             self._outgoing.put_nowait(_CLOSE_NORMAL)
             self._deadline.reschedule(asyncio.get_running_loop().time() + GOODBYE_S)
 
     @property
     def beginnings(self) -> tuple[Beginning, ...]:
-        """What came of transfers: the next connection may go on with them."""
+        """Partially received transfers, which the next connection can resume."""
         return self._frames.beginnings
 
-    async def _converse(self, wire: Wire) -> None:
+    async def _run_tasks(self, wire: Wire) -> None:
         async with asyncio.TaskGroup() as tasks:
             writing = tasks.create_task(self._write(wire))
             await self._read(wire, tasks)
@@ -168,24 +168,24 @@ class CoordinatorSocket:
         try:
             while True:
                 data = await wire.recv()
-                if self._why is not None:
+                if self._close_reason is not None:
                     continue
-                item = self._told(data, wire, tasks) if isinstance(data, str) else self._transferred(data)
+                item = self._on_message(data, wire, tasks) if isinstance(data, str) else self._on_frame(data)
                 if item is not None:
                     self._put(item)
-                    self._is_held = True
+                    self._is_backpressured = True
                     await self._has_room()
-                    self._is_held = False
+                    self._is_backpressured = False
         except ConnectionClosed as closed:
             self._is_to_first = closed.rcvd is not None and closed.rcvd.code == _RELAY_IS_BACK
-            self._why = self._why or _why_closed(closed)
+            self._close_reason = self._close_reason or _why_closed(closed)
         except HelioError as fault:
-            # What comes after a damaged transfer is for whoever has that one: nothing more is taken.
+            # Later messages may depend on the corrupt transfer, so stop receiving.
             self.fault = fault
-            self._why = self._why or str(fault)
+            self._close_reason = self._close_reason or str(fault)
             await wire.close(_CLOSE_POLICY)
 
-    def _told(self, text: str, wire: Wire, tasks: asyncio.TaskGroup) -> Incoming | None:
+    def _on_message(self, text: str, wire: Wire, tasks: asyncio.TaskGroup) -> Incoming | None:
         message = read_coordinator_message(text)
         if message is None:
             return None
@@ -206,15 +206,18 @@ class CoordinatorSocket:
         return Told(message) if self._is_for_session(message) else None
 
     def _is_for_session(self, message: CoordinatorMessage) -> bool:
-        """Not a refusal that is not final: the connection comes again when the coordinator allows it. Only a
-        model that is awaited is the session's affair, too."""
+        """Whether to pass a message to the session.
+
+        Heartbeats and retryable refusals are handled here, except the refusal that says the run still needs a
+        model.
+        """
         if message["kind"] != "refused" or is_final(message):
             return message["kind"] != "alive"
         self._retry_after_s = message.get("retryAfterS")
         self.end(message["what"])
         return message["code"] == MODEL_AWAITED
 
-    def _transferred(self, frame: bytes) -> Incoming | None:
+    def _on_frame(self, frame: bytes) -> Incoming | None:
         since_s = self._since_s = self._since_s or time.monotonic()
         transfer = self._frames.accept(frame)
         if transfer is None:
@@ -238,40 +241,40 @@ class CoordinatorSocket:
                     self._release(item)
 
     def _release(self, item: object) -> None:
-        """Whoever waits for a transfer goes on."""
+        """Wake the task that waits for this transfer."""
         if isinstance(item, tuple):
             item[1].set()
 
     def _watch(self, wire: Wire, tasks: asyncio.TaskGroup) -> None:
-        """Gives and expects signs of life from now on, as often as the lease asks for."""
+        """Start, or restart, sending and checking heartbeats at the rate that the lease requires."""
         for task in self._watching:
             task.cancel()
-        look_s = min(_LOOK_S, self._lease_s / 8)
+        check_s = min(_HEARTBEAT_CHECK_S, self._lease_s / 8)
         self._watching = [
-            tasks.create_task(self._speak(wire, 2 * look_s)),
-            tasks.create_task(self._listen(wire, look_s)),
+            tasks.create_task(self._send_heartbeats(wire, 2 * check_s)),
+            tasks.create_task(self._check_heartbeats(wire, check_s)),
         ]
 
-    async def _speak(self, wire: Wire, every_s: float) -> None:
-        """It waits for nothing, and passes between the pieces of a transfer."""
+    async def _send_heartbeats(self, wire: Wire, every_s: float) -> None:
+        """Send heartbeats. They bypass the send queue and are interleaved with the frames of a transfer."""
         with suppress(ConnectionClosed):
             while True:
                 await asyncio.sleep(every_s)
                 if self._is_greeted:
                     await wire.send('{"kind":"alive"}')
 
-    async def _listen(self, wire: Wire, every_s: float) -> None:
+    async def _check_heartbeats(self, wire: Wire, every_s: float) -> None:
         heard_bytes = wire.read_bytes
         while True:
             await asyncio.sleep(every_s)
-            # Bytes of a large piece over a thin link count; while this side does not read, nobody can be
-            # heard.
-            if self._has_spoken and (wire.read_bytes != heard_bytes or self._is_held):
+            # Any received byte counts as a heartbeat, because one frame can take long on a slow link. The
+            # timeout is suspended while backpressure pauses reading.
+            if self._has_spoken and (wire.read_bytes != heard_bytes or self._is_backpressured):
                 self._heard_s = self._now_s()
             heard_bytes = wire.read_bytes
             silent_s = self._now_s() - self._heard_s
             if silent_s > self._lease_s * (self._share_of_lease if self._has_spoken else 1):
-                self._is_silent = self._why is None
+                self._is_silent = self._close_reason is None
                 self.end(f"silent for {round(silent_s)} s")
 
 
@@ -280,4 +283,4 @@ def _why_closed(closed: ConnectionClosed) -> str:
         return displayable(f"closed: {closed.rcvd.code} {closed.rcvd.reason}".rstrip())
     if closed.sent is not None:
         return f"closed by this side: {closed.sent.code} {closed.sent.reason}".rstrip()
-    return "it broke off"
+    return "the connection dropped"

@@ -1,4 +1,4 @@
-"""HTTP to the coordinator: through a proxy of the environment, to the certificate that is expected."""
+"""HTTP connections to the coordinator, with proxy support and certificate pinning."""
 
 from __future__ import annotations
 
@@ -12,12 +12,13 @@ from urllib.request import getproxies, proxy_bypass
 def http_connection(
     base_url: str, fingerprint: str | None, timeout_s: float, tls: ssl.SSLContext | None = None
 ) -> tuple[HTTPConnection, str]:
-    """
+    """Create an unopened connection, and return it with the prefix for request paths.
+
+    The prefix is the base URL for plain HTTP through a proxy, and empty otherwise.
+
     :param base_url: `https://HOST:PORT`
-    :param fingerprint: SHA-256 of the one certificate that counts, in hex; None: as any website's
-    :param timeout_s: of silence
-    :returns: a connection that is not open yet, and what stands before a path there: the whole address with a
-        proxy and without encryption
+    :param fingerprint: SHA-256 (hex) of the pinned certificate; None verifies against the system's CAs
+    :param timeout_s: socket inactivity timeout
     """
     url = urlsplit(base_url)
     host, port = url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
@@ -35,14 +36,14 @@ def http_connection(
 def tls_for(fingerprint: str | None) -> ssl.SSLContext:
     context = ssl.create_default_context()
     if fingerprint is not None:
-        # No authority vouches for it; the connection itself looks at the certificate.
+        # The certificate is self-signed. `_Pinned.connect` checks its fingerprint instead.
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context
 
 
 class _Pinned(HTTPSConnection):
-    """Nothing is said, and no token shown, before the certificate is the one of the invitation."""
+    """Verifies the certificate's fingerprint before any request or token is sent."""
 
     fingerprint: str | None = None
 
@@ -51,4 +52,4 @@ class _Pinned(HTTPSConnection):
         shown = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
         if self.fingerprint not in (None, shown):
             self.close()
-            raise ConnectionError("the certificate there is not the one that the invitation names")
+            raise ConnectionError("the server's certificate is not the one that the invitation names")

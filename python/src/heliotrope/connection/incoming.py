@@ -1,4 +1,4 @@
-"""What a session hears of its connection."""
+"""Events that the connection delivers to the session."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,12 +9,12 @@ from heliotrope.protocol.messages import CoordinatorMessage
 
 @dataclass(frozen=True, slots=True)
 class Connected:
-    """A connection was opened: what is sent from now on goes there."""
+    """A connection opened. Later messages are sent on it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """It is gone. Another one is looked for; what is sent meanwhile is dropped."""
+    """The connection was lost. Messages are dropped until it reconnects."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,13 +24,13 @@ class Told:
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """A transfer came whole, and its hash is right."""
+    """A transfer completed and its hash was verified."""
 
     content: Content
     payload: memoryview | Path
-    """Its bytes, the receiver's own; of a `base` the file that it is in, until the connection is closed."""
+    """The bytes, owned by the receiver. For `base`, a file that exists until the connection is closed."""
     since_s: float
-    """When its first byte came, by `time.monotonic`."""
+    """Arrival time of the first byte (`time.monotonic`)."""
 
 
 Incoming = Connected | Lost | Told | Received

@@ -1,4 +1,4 @@
-"""How large a payload may be: an island knows from the welcome's manifest what there is to send."""
+"""Size limits for incoming payloads, derived from the manifest in `welcome`."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -7,17 +7,17 @@ from heliotrope.protocol.frames import Content
 from heliotrope.protocol.manifest import Fragment
 
 MOST_PREPARATION_BYTES: Final = 2**28
-"""A tokenizer, or the layout of a table."""
+"""Limit for a tokenizer or a table layout."""
 MOST_BASE_BYTES: Final = 2**34
-"""Frozen weights, which go to the disk: four billion in float32."""
+"""Limit for frozen base weights, which are streamed to disk: four billion float32 parameters."""
 
-# No codec of an update needs more for a number, nor more beside its numbers.
+# Upper bounds over all codecs: bytes per value, and fixed overhead.
 _BYTES_PER_ELEMENT: Final = 8
-_BYTES_BESIDE: Final = 2**20
+_OVERHEAD_BYTES: Final = 2**20
 
 
 def most_bytes_of(content: Content, fragments: Sequence[Fragment]) -> int:
-    """`fragments` are those of the welcome; before it nothing of a fragment is expected."""
+    """Maximum payload size. `fragments` is empty before `welcome`, so no fragment is accepted until then."""
     match content["kind"]:
         case "preparation":
             return MOST_PREPARATION_BYTES
@@ -29,4 +29,4 @@ def most_bytes_of(content: Content, fragments: Sequence[Fragment]) -> int:
             number = content["fragment"]
             if number >= len(fragments):
                 return 0
-            return _BYTES_PER_ELEMENT * fragments[number].elements + _BYTES_BESIDE
+            return _BYTES_PER_ELEMENT * fragments[number].elements + _OVERHEAD_BYTES

@@ -1,4 +1,4 @@
-"""Why a route failed, and what the island's owner can do, where that is known."""
+"""Turns connection errors into a reason and a remedy for the user."""
 
 import os
 import ssl
@@ -10,8 +10,7 @@ from heliotrope.connection.route_search import Route
 from heliotrope.connection.web_socket import OtherCertificate
 from heliotrope.protocol.schema import displayable
 
-# What OpenSSL says of a certificate that no authority vouches for (X509_V_ERR_…): its own, or of an unknown
-# one.
+# OpenSSL X509_V_ERR_* codes for a self-signed certificate or an unknown issuer.
 _UNKNOWN_AUTHORITY: Final = (18, 19, 20, 21)
 _EXPIRED: Final = 10
 _OTHER_NAME: Final = (62, 64)
@@ -19,31 +18,30 @@ _MOST_CHARACTERS: Final = 300
 
 
 def why_of(error: Exception, route: Route) -> tuple[str, str | None]:
-    """What stands behind an error of a WebSocket that could not be opened: why, and a remedy."""
+    """Return the reason why a WebSocket could not be opened, and a remedy if one is known."""
     is_secure = route.url.startswith("wss:")
     match error:
         case OtherCertificate():
             return (
-                "its certificate is not the one that the invitation names: "
-                "somebody may be listening in between",
-                "Ask the host whether its certificate was replaced. If so, take a new invitation link; "
-                "if not, somebody is in between.",
+                "its certificate is not the one that the invitation names: the connection may be intercepted",
+                "Ask the host whether its certificate was replaced. If so, get a new invitation link. If "
+                "not, a third party is intercepting the connection.",
             )
         case ssl.SSLCertVerificationError(verify_code=code) if code in _UNKNOWN_AUTHORITY:
             return (
-                "no authority vouches for its certificate, and the link names no fingerprint of it",
-                "Copy the invitation link whole, in quotes: the fingerprint is a part of it.",
+                "its certificate is not signed by a trusted authority, and the link has no fingerprint",
+                "Copy the whole invitation link, in quotes: it includes the fingerprint.",
             )
         case ssl.SSLCertVerificationError(verify_code=code) if code == _EXPIRED or code in _OTHER_NAME:
             return error.verify_message, "Ask the host to renew its certificate for the name in the link."
         case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "PACKET_LENGTH_TOO_LONG" | "RECORD_LAYER_FAILURE"):
             return (
-                "what answers there does not encrypt",
+                "the server does not use TLS",
                 "Copy the invitation link as the host printed it: it may begin with http:// and not https://.",
             )
         case ConnectionResetError() if is_secure:
             return (
-                "the connection was closed before it was encrypted",
+                "the connection was closed before the TLS handshake finished",
                 "Copy the invitation link as the host printed it: it may begin with http:// and not https://.",
             )
         case ConnectionResetError() | InvalidMessage() | ConnectionClosed() if not is_secure:
@@ -54,13 +52,13 @@ def why_of(error: Exception, route: Route) -> tuple[str, str | None]:
         case InvalidProxyStatus():
             status = error.response.status_code
             return (
-                f"the proxy of this machine answers HTTP {status}",
+                f"the proxy returned HTTP {status}",
                 "Check HTTPS_PROXY, HTTP_PROXY and NO_PROXY.",
             )
         case InvalidURI() | ValueError():
-            return "it is no address", "Copy the invitation link whole, in quotes."
+            return "the address is invalid", "Copy the whole invitation link, in quotes."
         case ImportError():
-            return str(error), "Install python-socks, or name an HTTP proxy."
+            return str(error), "Install python-socks, or use an HTTP proxy."
         case OSError(errno=int(code)) if code > 0 and not isinstance(error, ssl.SSLError):
             return os.strerror(code), None
         case _:

@@ -1,4 +1,4 @@
-"""Opens a WebSocket: through a proxy where the environment names one, to the certificate that is expected."""
+"""Opens a WebSocket, with proxy support and certificate pinning."""
 
 import hashlib
 import ssl
@@ -11,19 +11,19 @@ from heliotrope.connection.route_search import Route
 from heliotrope.protocol.messages import MOST_WELCOME_BYTES
 
 GOODBYE_S: Final = 1.0
-"""The other side's time to close as well."""
+"""Timeout for the WebSocket closing handshake."""
 
-# Messages that wait to be read before the socket is paused. Each may be as long as a welcome.
+# Messages buffered before the socket pauses. Each can be as large as a `welcome`.
 _MOST_WAITING: Final = 4
 
 
-class Answered(Exception):  # noqa: N818 - an answer, though not the one that was hoped for.
-    """What is there speaks HTTP, and opened no WebSocket."""
+class Answered(Exception):  # noqa: N818 - named after the response
+    """The server sent an HTTP response instead of upgrading to WebSocket."""
 
     def __init__(self, status: int, after_s: float | None) -> None:
         super().__init__(f"HTTP {status}")
         self.after_s = after_s
-        """How long it asks not to be asked again."""
+        """The Retry-After header, in seconds."""
 
 
 class OtherCertificate(ssl.SSLError):
@@ -31,7 +31,7 @@ class OtherCertificate(ssl.SSLError):
 
 
 class Wire(ClientConnection):
-    """A WebSocket that counts what it reads, and follows nobody elsewhere."""
+    """A WebSocket that counts received bytes and does not follow redirects."""
 
     read_bytes = 0
 
@@ -43,13 +43,13 @@ class Wire(ClientConnection):
         try:
             await super().handshake(*args, **kwargs)
         except InvalidStatus as error:
-            # Raised as it is, a redirection would be followed to wherever it says.
+            # `websockets` would follow a redirect if InvalidStatus were raised unchanged.
             after = error.response.headers.get("Retry-After", "")
             raise Answered(error.response.status_code, float(after) if after.isdecimal() else None) from None
 
 
 async def open_web_socket(route: Route) -> Wire:
-    """Raises what `why_of` (`route_errors.py`) explains. The caller sets a time."""
+    """Open a WebSocket. The caller sets the timeout; `why_of` explains the errors."""
     secured: dict[str, Any] = {} if route.fingerprint is None else {"ssl": _pinned(route.fingerprint)}
     connection = await connect(
         route.url,
@@ -68,7 +68,7 @@ async def open_web_socket(route: Route) -> Wire:
 
 
 def _pinned(fingerprint: str) -> ssl.SSLContext:
-    """Takes one certificate, by its SHA-256, and needs no authority. To another nothing is said."""
+    """A TLS context that accepts only the certificate with this SHA-256, checked before any data is sent."""
 
     class Pinned(ssl.SSLObject):
         def do_handshake(self) -> None:

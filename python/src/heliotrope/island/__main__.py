@@ -1,6 +1,6 @@
-"""The exchange process of an island: socket, codecs and decisions, so that training never waits for them.
+"""Entry point of the exchange process, which runs networking, codecs and the state machine beside training.
 
-It is started by :class:`heliotrope.island.process.ExchangeProcess`, which hands it one end of a pipe.
+:class:`heliotrope.island.process.ExchangeProcess` starts it and passes it one end of a pipe.
 """
 
 from __future__ import annotations
@@ -64,7 +64,10 @@ async def run(pipe: Pipe, board: Board) -> None:
     except Exception as error:
         if session is not None:
             await session.leave(leave_reason(error))
-        over("failed", HelioError("HELIO-0000", f"The exchange stopped: {error!r}.", "Please report it."))
+        over(
+            "failed",
+            HelioError("HELIO-0000", f"The exchange process crashed: {error!r}.", "Please report it."),
+        )
         raise
     finally:
         if session is not None:
@@ -78,7 +81,7 @@ async def run(pipe: Pipe, board: Board) -> None:
 
 
 def main() -> None:
-    # To be stopped is the training process's affair: it says goodbye in good order. Slurm tells both.
+    # The training process handles stop signals and shuts this process down cleanly. Slurm signals both.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     pipe, board = Pipe(int(sys.argv[1])), Board(int(sys.argv[2]))

@@ -1,4 +1,4 @@
-"""Work beside training: codecs on a thread of their own, one after the other, and whatever waits for them."""
+"""Background work of the exchange process: one codec thread, and asyncio tasks that wait for it."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ T = TypeVar("T")
 
 class Background:
     def __init__(self, failed: Callable[[], None]) -> None:
-        """`failed` is called when something went wrong that :meth:`check` raises."""
+        """`failed` is called when a task fails. :meth:`check` then raises its error."""
         self._failed = failed
-        # The exchange's state is theirs, so there is one thread.
+        # A single thread, because codec calls share the exchange state.
         self._codecs = ThreadPoolExecutor(1, "codecs")
         self._tasks: set[asyncio.Task[None]] = set()
         self._fault: BaseException | None = None
@@ -24,7 +24,7 @@ class Background:
         return self._fault is not None
 
     def check(self) -> None:
-        """Raises the first thing that went wrong."""
+        """Raise the first error of a background task, if any."""
         if self._fault is not None:
             raise self._fault
 

@@ -1,7 +1,7 @@
-"""What the exchange process asks of the training process, between two of its steps.
+"""The RPC protocol between the exchange process and the training process.
 
-The training process asks only when the board says so, or when as many steps are taken as it was allowed; it
-then does what it is told until it is told to go on.
+Calls run between two optimizer steps. The training process polls only when the shared-memory flag is set or
+its step budget is used up. It then executes calls until it receives `Go`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from heliotrope.island.shared import Floats
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What the exchange process is started with."""
+    """Startup options of the exchange process."""
 
     link: str
     name: str
@@ -28,24 +28,24 @@ class Options:
     evaluates: bool
     threads: int
     device: str
-    # What runs it: "process", or "cluster" for several ranks.
+    # Kind of island: "process", or "cluster" for multiple ranks.
     host: str
     patience_s: float
-    # How long its training loop may take for a step.
+    # Timeout for one step of the training loop.
     step_timeout_s: float
-    # The owner's site file, whose rules it keeps; None where it may always train.
+    # Site file with the owner's energy policy; None to train at all times.
     site: Path | None = None
     quiet: bool = False
-    # Whether its loop has a model of its own, which it can describe to a run.
+    # Whether the training loop has its own model, which it can describe to the host.
     describes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class HostWeights:
-    """What the host says of `model.weights` before an island describes its model."""
+    """The run's `model.weights` setting, as the host reports it before an island describes its model."""
 
     are_named: bool = False
-    # The text of their config.json.
+    # Contents of the config.json that belongs to those weights.
     config: str | None = None
 
 
@@ -54,13 +54,16 @@ class Evaluation:
     # Summed over tokens (or examples): cross-entropy in nats, or squared error.
     loss_sum: float
     tokens: int
-    # Of a classifier: examples that were right.
+    # Classifiers only: number of correct predictions.
     correct: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """What was trained since the last time. Loss and norm are the newest; 0 where nobody says them."""
+    """Training since the previous report.
+
+    Loss and gradient norm are the latest values, or 0 if unreported.
+    """
 
     tokens: int
     loss: float = 0.0
@@ -69,57 +72,63 @@ class Work:
 
 
 class Trainer(Protocol):
-    """What the exchange process asks for. Arrays are a fragment's numbers, laid end to end as the manifest
-    says."""
+    """Methods that the exchange process calls. Each array is a flattened fragment in manifest order."""
 
     def write_model(self, file: Path) -> None:
-        """Writes what is trained into a safetensors file: the run begins with it.
+        """Write the trainable parameters to a safetensors file, as the run's initial model.
 
-        :raises HelioError: HELIO-4006 when it has no model of its own"""
+        :raises HelioError: HELIO-4006 if the trainer has no model of its own
+        """
 
     def write_description(self, file: Path, weights: HostWeights, names: tuple[str, ...]) -> None:
-        """Writes a safetensors file with the description of its model, and the named saved tensors."""
+        """Write a safetensors file with the model's description and the named tensors."""
 
     def prepare(self, assignment: Assignment) -> None:
-        """:raises HelioError: HELIO-4006 when its model is not the one that the fragments are made of"""
+        """Set up for the run. Raises HELIO-4006 if the local model does not match the run's fragments."""
 
     def read(self, fragment: int, into: Floats) -> bool:
-        """Copies where it is with a fragment. :returns: whether the copy is there; else `Copied` follows when
-        it is"""
+        """Copy a fragment's current parameters.
+
+        Returns False if the copy is asynchronous; `Copied` follows.
+        """
 
     def take(self, fragment: int, parameters: Floats, share: float, moved_from: Floats | None) -> None:
-        """Takes global parameters: θ ← share · θ + (1 − share) · global, or θ ← global + (θ − moved_from)."""
+        """Apply global parameters: θ ← share · θ + (1 − share) · global, or θ ← global + (θ − moved_from)."""
 
     def evaluate(self, parameters: tuple[Floats, ...], part: int, of: int) -> Evaluation:
-        """Measures the given global parameters on a part of the held-out data, and trains on from where it
-        was."""
+        """Evaluate global parameters on one part of the held-out data, then restore the local parameters."""
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
-        """The coordinator said anew where the run's data are, on another connection."""
+        """Update the location of the run's data after a reconnect."""
 
     def go_to(self, place: int) -> int:
-        """Moves ahead in schedule and data. :returns: where it is now"""
+        """Fast-forward the learning rate schedule and the data to step `place`.
+
+        Returns the resulting step.
+        """
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
-        """Keeps all that it needs to go on from here: its own state, the clocks, and the exchange's arrays.
+        """Checkpoint the trainer's state, the fragment clocks and the codec state.
 
-        :param checkpoint: the run's name for it; None when its user asks for it"""
+        :param checkpoint: the run's name for the checkpoint; None if the user's loop requested it
+        """
 
     def restore(
         self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...]
     ) -> tuple[Clock, ...] | None:
-        """Goes on from its own checkpoint, the named or the newest, and fills in the exchange's arrays.
+        """Load the named or latest local checkpoint and fill in the codec state.
 
-        :returns: the clocks where the global fragments have not moved since; None where they have, or there
-            is none: then it is given the global ones"""
+        :returns: the clocks, if the global fragments are unchanged since the checkpoint. Otherwise, or
+        without a checkpoint, None: the trainer then receives the global parameters.
+        """
 
 
-# What goes over the pipe.
+# Messages on the pipe.
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One of the trainer's methods. Arrays are named by their number (:class:`Shared`)."""
+    """Call a `Trainer` method. Arrays are passed by id (:class:`Shared`)."""
 
     method: str
     arguments: tuple[Any, ...]
@@ -127,14 +136,14 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """An array of shared memory, by the number that it was shown with."""
+    """Reference to a shared-memory array, by the id under which it was announced."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Show:
-    """A new array of shared memory follows."""
+    """Announces a new shared-memory array. Its file descriptor follows."""
 
     number: int
     elements: int
@@ -142,16 +151,16 @@ class Show:
 
 @dataclass(frozen=True, slots=True)
 class Go:
-    """Train, for so many steps at most before asking."""
+    """Resume training for at most `steps` steps before polling again."""
 
     steps: int
-    # The run's place: steps that it has merged, and that this island has taken since.
+    # The run's step: merged steps plus this island's steps since then.
     place: int
 
 
 @dataclass(frozen=True, slots=True)
 class Over:
-    """The island's part is over: `finished`, `interrupted`, `failed`, or an error."""
+    """The island has left the run: `finished`, `interrupted`, `failed`, or an error."""
 
     reason: str
     error: HelioError | None = None
@@ -165,9 +174,9 @@ class Done:
 
 @dataclass(frozen=True, slots=True)
 class Asks:
-    """The training process is between two steps, and does what it is told."""
+    """The training process is between two steps and ready for calls."""
 
-    # Whether its user wants the island's state for a checkpoint of his own.
+    # Whether the user's loop wants the island's state for its own checkpoint.
     saves: bool = False
 
 

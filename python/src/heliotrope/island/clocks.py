@@ -1,8 +1,6 @@
-"""An island's view of each fragment: what it did since it last received it (Decoupled DiLoCo's counters).
-Pure.
+"""Per-fragment counters of local work since the last global version (as in Decoupled DiLoCo). Pure.
 
-The same rules as `src/island/core/fragment-clock.ts`; a transcript of that one is replayed against these in the
-tests.
+Mirrors `src/island/core/fragment-clock.ts`. The tests replay a transcript of that implementation.
 """
 
 from __future__ import annotations
@@ -22,33 +20,33 @@ class Work:
 @dataclass(frozen=True, slots=True)
 class Clock:
     version: int
-    # Number of the round that it counts.
+    # The round to which these counters belong.
     round: int
     steps: int = 0
     tokens: int = 0
-    # Steps since receipt at which it reports the fragment due; 0 once the run needs no more of it.
+    # Step count at which the fragment is reported due for a merge; 0 once the run needs no more updates.
     steps_until_due: int = 0
     reported: bool = False
-    # Its counters at its last contribution; None before that, and after a restart, which has no copy.
+    # Counters at the last upload. None before the first upload and after a restart.
     handed_in: Work | None = None
-    # When the island began to hold for this fragment; it holds once a version, at most for the grace.
+    # When the island began to wait for this merge. It waits once per version, at most for the grace period.
     held_since_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Unmerged:
-    """What an island did that is in no merge yet, when it receives one."""
+    """Local work that is not included in a merge that has just arrived."""
 
     since: Literal["receipt", "handing-in"]
     steps: int
     tokens: int
-    # Steps of it for which a merge was due before: they make none due again.
+    # Steps that already counted toward an earlier due merge, and do not count again.
     due_before: int
 
 
 @dataclass(frozen=True, slots=True)
 class Outer:
-    """What an island has to know of the run's outer settings (`job.outer`)."""
+    """The outer-loop settings that an island needs (`job.outer`)."""
 
     inner_steps: int
     fragments: int
@@ -62,25 +60,25 @@ class Outer:
     pull: str
     up_codec: str
     error_feedback: bool
-    # Whether only some of the islands train each round.
+    # Whether each round trains only a sample of the islands.
     sampled: bool = False
-    # Whether updates are added up under masks.
+    # Whether secure aggregation is on.
     masked: bool = False
-    # H grows with the run, as this times √step, from `inner_steps` up to 100.
+    # The number of inner steps grows as this factor times √step, from `inner_steps` up to 100.
     inner_steps_growth: float = 0.0
 
 
-_MOST_GROWN = 100
+_MAX_GROWN_INNER_STEPS = 100
 
 
 def inner_steps_at(outer: Outer, run_step: int) -> int:
-    """H of the round that begins at the run's step `run_step`."""
+    """Number of inner steps (H) in the round that begins at `run_step`."""
     grown = math.floor(outer.inner_steps_growth * math.sqrt(run_step) + 0.5)
-    return max(outer.inner_steps, min(_MOST_GROWN, run_step, grown))
+    return max(outer.inner_steps, min(_MAX_GROWN_INNER_STEPS, run_step, grown))
 
 
 def received(version: int, round: int, steps_until_due: int, carried: Unmerged | None = None) -> Clock:
-    """:param carried: work that is kept on top of what was received"""
+    """The clock after receiving a global version. `carried` is local work that is kept on top of it."""
     if carried is None:
         return Clock(version, round, steps_until_due=steps_until_due)
     due = 0 if steps_until_due == 0 else steps_until_due + carried.due_before
@@ -96,8 +94,11 @@ def handed_in(clock: Clock) -> Clock:
 
 
 def unmerged(clock: Clock, merged: int) -> Unmerged | None:
-    """What is in no merge when one comes that has the island's rounds up to `merged`: what it did since it
-    handed in, or since it received if that came too late. None when it does not know."""
+    """Local work missing from a merge that includes this island's rounds up to `merged`.
+
+    This is the work since the upload, or since the last global version if the upload missed the merge.
+    Returns None if it is unknown.
+    """
     before = clock.handed_in
     if merged < clock.round:
         due_before = clock.steps if before is None else before.steps
@@ -108,7 +109,7 @@ def unmerged(clock: Clock, merged: int) -> Unmerged | None:
 
 
 def steps_to_writing(clock: Clock, outer: Outer, steps_until_due: int) -> int:
-    """With an exact overlap: in how many steps what was merged is to be written. 0 or less: now."""
+    """With exact overlap: steps left until the merged fragment is applied. Zero or less means now."""
     if clock.handed_in is None:
         return 0
     return min(outer.overlap_steps, steps_until_due) - (clock.steps - clock.handed_in.steps)
@@ -121,14 +122,13 @@ def is_due(clock: Clock) -> bool:
 def holds_until_s(
     clocks: Sequence[Clock], outer: Outer, now_s: float, *, is_joined: bool = True
 ) -> float | None:
-    """Until when the island has to hold; None when it may train on.
+    """Time until which the island must wait for a merge; None if it can keep training.
 
-    It may run `overlap_steps` ahead of a fragment's merge, then waits; after the grace it trains on whether
-    or not the merge came. When the run needs no more of any fragment, it holds for good. Once it has handed
-    in all of them it waits for the first merge, however long that takes: it would take the place of all that
-    was trained meanwhile.
+    The island runs up to `overlap_steps` ahead of a fragment's merge, then waits for at most the grace
+    period. It waits indefinitely in two cases: the run needs no more updates, or all fragments are uploaded
+    and the next merge would overwrite any further training.
 
-    :param is_joined: whether a merge may come
+    :param is_joined: whether the island is connected, so that a merge can arrive
     """
     if all(clock.steps_until_due == 0 or (is_joined and _is_replaced(clock, outer)) for clock in clocks):
         return math.inf
@@ -138,7 +138,7 @@ def holds_until_s(
 
 
 def holding(clocks: Sequence[Clock], outer: Outer, now_s: float) -> tuple[Clock, ...]:
-    """Marks since when the island holds for each fragment that it is ahead of."""
+    """Record the start of the wait for each fragment whose overlap is used up."""
     return tuple(
         replace(clock, held_since_s=now_s)
         if clock.held_since_s is None and _is_ahead(clock, outer)
@@ -148,11 +148,10 @@ def holding(clocks: Sequence[Clock], outer: Outer, now_s: float) -> tuple[Clock,
 
 
 def steps_to_hold(clock: Clock, outer: Outer) -> int | None:
-    """In how many steps it may have to hold for this fragment; None where it will not, or has done so
-    already."""
+    """Steps left until the island may have to wait for this fragment; None if it will not wait (again)."""
     if clock.steps_until_due == 0 or clock.held_since_s is not None:
         return None
-    return _end_of_stretch(clock, outer) + outer.overlap_steps - clock.steps
+    return _last_useful_step(clock, outer) + outer.overlap_steps - clock.steps
 
 
 def _held_since_s(clock: Clock, now_s: float) -> float:
@@ -160,21 +159,23 @@ def _held_since_s(clock: Clock, now_s: float) -> float:
 
 
 def _is_ahead(clock: Clock, outer: Outer) -> bool:
-    return clock.steps_until_due > 0 and clock.steps >= _end_of_stretch(clock, outer) + outer.overlap_steps
+    return clock.steps_until_due > 0 and clock.steps >= _last_useful_step(clock, outer) + outer.overlap_steps
 
 
 def _is_replaced(clock: Clock, outer: Outer) -> bool:
-    """Whether the merge takes the place of what is trained now."""
+    """Whether the next merge will overwrite the steps being trained now."""
     is_kept = outer.carry_over or outer.exact_overlap or outer.local_share > 0
-    # Where too few handed in, as in a secure sum, nothing is merged, and they are asked for more.
+    # With secure aggregation or sampling, a merge can miss its quorum, and islands are then asked again.
     is_asked_again = outer.masked or outer.sampled
     return clock.handed_in is not None and _is_ahead(clock, outer) and not is_kept and not is_asked_again
 
 
-def _end_of_stretch(clock: Clock, outer: Outer) -> int:
-    """The step at which its work for a merge ends: where it is due, or where it has handed in before, as one
-    does that rested or was slower than the others. What it trained beyond, the merge would take the place of,
-    unless the run carries it over."""
+def _last_useful_step(clock: Clock, outer: Outer) -> int:
+    """The step at which work for the next merge ends.
+
+    This is the due step, or the step of an earlier upload by a paused or slow island. The merge overwrites
+    later steps unless the run carries them over.
+    """
     before = clock.handed_in
     if outer.carry_over or outer.exact_overlap or before is None or before.steps == 0:
         return clock.steps_until_due

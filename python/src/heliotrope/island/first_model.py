@@ -1,4 +1,4 @@
-"""Uploads the initial model to a run that has none (docs/reference/protocol.md, "External models")."""
+"""Uploads the first island's model to a run that has none yet (`architecture: external`)."""
 
 from __future__ import annotations
 
@@ -18,57 +18,57 @@ from heliotrope.errors import HelioError
 from heliotrope.island.calls import HostWeights
 from heliotrope.protocol.schema import displayable
 
-TAKEN = "the run has the model of this island, and begins"
+TAKEN = "the run has started with this island's model"
 
-# The host may hash all of its weights before it answers.
-_SILENCE_S = 600
-# An answer may name every tensor of the model.
+# The host may hash all of its weights before it responds.
+_TIMEOUT_S = 600
+# A response may list every tensor of the model.
 _MOST_ANSWER_BYTES = 2**27
-# The model may be another's by now, or the host busy: whoever connects anew is told.
-_ASK_AGAIN = (408, 409, 429, 500, 502, 503, 504)
+# Retryable: another island may have supplied the model, or the host is busy. Reconnecting shows which.
+_RETRYABLE = (408, 409, 429, 500, 502, 503, 504)
 
 
 def give_model(route: Route, invitation: str | None, file: Path) -> str:
-    """Sends a safetensors file of all that is trained, to a host that takes no description.
+    """Upload the trainable parameters as safetensors, for hosts that do not accept a model description.
 
-    :returns: what came of it, as a sentence for the island's owner; then it connects as everybody does
-    :raises HelioError: what the host has against the model, in its own words
+    :returns: the outcome as a log message; the island then connects normally
+    :raises HelioError: the host's error, if it rejects the model
     """
     try:
-        status, said = _request("PUT", route, invitation, file)
+        status, content = _request("PUT", route, invitation, file)
     except (OSError, HTTPException) as error:
-        return f"the model did not arrive: {error or type(error).__name__}"
+        return f"the model upload failed: {error or type(error).__name__}"
     if status == 201:
         return TAKEN
-    if status in _ASK_AGAIN:
-        what = _problem_of(said).get("what", f"HTTP {status}")
-        return f"the run did not take the model of this island: {what}"
-    raise _refusal(status, said)
+    if status in _RETRYABLE:
+        what = _problem_of(content).get("what", f"HTTP {status}")
+        return f"the run did not accept this island's model: {what}"
+    raise _refusal(status, content)
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    # Beside the host's own: `busy` (ask again), `unreachable`, and `unsupported` by an earlier version.
+    # The host's states, plus `busy` (retry), `unreachable`, and `unsupported` (an older host).
     state: Literal["open", "incomplete", "taken", "settled", "busy", "unreachable", "unsupported"]
     weights: HostWeights = field(default_factory=HostWeights)
     missing: tuple[str, ...] = ()
 
 
 def send_description(route: Route, invitation: str | None, file: Path | None) -> Answer:
-    """Sends a model's description; without a file, asks whether the run takes one.
+    """Upload a model description. Without a file, only ask whether the run accepts one.
 
-    :raises HelioError: what the host has against the model, in its own words
+    :raises HelioError: the host's error, if it rejects the model
     """
     try:
-        status, said = _request("POST", route, invitation, file)
+        status, content = _request("POST", route, invitation, file)
     except (OSError, HTTPException):
         return Answer("unreachable")
     if status == 409:
         return Answer("busy")
-    if status in _ASK_AGAIN:
+    if status in _RETRYABLE:
         return Answer("unreachable")
     try:
-        body = json.loads(said)
+        body = json.loads(content)
         if status == 200 and body["state"] in ("open", "incomplete", "taken", "settled"):
             config = body.get("config")
             weights = HostWeights(body.get("weights") is True, config if isinstance(config, str) else None)
@@ -77,7 +77,7 @@ def send_description(route: Route, invitation: str | None, file: Path | None) ->
         pass
     if file is None:
         return Answer("unsupported")
-    raise _refusal(status, said)
+    raise _refusal(status, content)
 
 
 def _request(method: str, route: Route, invitation: str | None, file: Path | None) -> tuple[int, bytes]:
@@ -86,7 +86,7 @@ def _request(method: str, route: Route, invitation: str | None, file: Path | Non
     with io.BytesIO() if file is None else file.open("rb") as model:
         digest = base64.b64encode(hashlib.file_digest(model, "sha256").digest()).decode()
         model.seek(0)
-        connection, prefix = http_connection(base_url, route.fingerprint, _SILENCE_S)
+        connection, prefix = http_connection(base_url, route.fingerprint, _TIMEOUT_S)
         headers = {
             "Authorization": f"Bearer {invitation or ''}",
             "Content-Length": str(0 if file is None else file.stat().st_size),
@@ -101,19 +101,19 @@ def _request(method: str, route: Route, invitation: str | None, file: Path | Non
             connection.close()
 
 
-def _refusal(status: int, said: bytes) -> HelioError:
-    problem = _problem_of(said)
+def _refusal(status: int, content: bytes) -> HelioError:
+    problem = _problem_of(content)
     return HelioError(
         problem.get("code", "HELIO-4003"),
-        problem.get("what", f"The host did not take the model of this island: HTTP {status}."),
+        problem.get("what", f"The host rejected this island's model: HTTP {status}."),
         problem.get("remedy", "Ask the host of the run."),
     )
 
 
-def _problem_of(said: bytes) -> dict[str, str]:
-    """What of an answer (RFC 9457) can be read."""
+def _problem_of(content: bytes) -> dict[str, str]:
+    """The readable fields of a problem response (RFC 9457)."""
     try:
-        body = json.loads(said)
+        body = json.loads(content)
     except ValueError:
         return {}
     names = {"code": "code", "what": "detail", "remedy": "remedy"}

@@ -1,5 +1,4 @@
-"""The global parameters of each fragment that are still needed, where the training process sees them: the
-newest, the ones that it trains from, and those that are on their way."""
+"""Pool of shared-memory arrays for global parameters: the latest, the base, and those being decoded."""
 
 from __future__ import annotations
 
@@ -19,21 +18,21 @@ class GlobalArrays:
         new_array: Callable[[int], Floats],
         of_exchange: Callable[[int], Sequence[Floats]],
     ) -> None:
-        """`of_exchange` says which arrays of a fragment the exchange still needs."""
+        """`of_exchange` returns the arrays of a fragment that the exchange still uses."""
         self._elements = elements
         self._new_array = new_array
         self._of_exchange = of_exchange
         self._arrays: list[list[Floats]] = [[] for _ in elements]
-        # Given out by `free`, and neither taken nor dropped yet.
-        self._on_their_way: list[list[Floats]] = [[] for _ in elements]
+        # Returned by `free`, and not yet passed to `set_newest` or `drop`.
+        self._in_flight: list[list[Floats]] = [[] for _ in elements]
         self.newest: list[Floats] = []
-        # What it trains from since it last took a fragment.
+        # The global parameters that training last started from.
         self.received: list[Floats] = []
 
     def free(self, fragment: int) -> Floats:
-        """An array for the next version: one that nobody needs any more, or a new one."""
+        """Return an unused array for the next version, allocating one if necessary."""
         needed = chain(
-            self._on_their_way[fragment],
+            self._in_flight[fragment],
             self.newest[fragment : fragment + 1],
             self.received[fragment : fragment + 1],
             self._of_exchange(fragment),
@@ -43,11 +42,11 @@ class GlobalArrays:
         if array is None:
             array = self._new_array(self._elements[fragment])
             self._arrays[fragment].append(array)
-        self._on_their_way[fragment].append(array)
+        self._in_flight[fragment].append(array)
         return array
 
     def begin(self, whole: Sequence[npt.NDArray[np.float32]]) -> None:
-        """Takes what an island was sent when it joined."""
+        """Store the parameters received on joining."""
         for fragment, parameters in enumerate(whole):
             array = self.free(fragment)
             np.copyto(array, parameters)
@@ -60,9 +59,9 @@ class GlobalArrays:
         self.newest[fragment] = array
 
     def set_received(self, fragment: int) -> None:
-        """The island trains from the newest now."""
+        """Record that training now continues from the latest version."""
         self.received[fragment] = self.newest[fragment]
 
     def drop(self, fragment: int, array: Floats) -> None:
-        """It is not on its way any more."""
-        self._on_their_way[fragment] = [each for each in self._on_their_way[fragment] if each is not array]
+        """Release an array that `free` returned."""
+        self._in_flight[fragment] = [each for each in self._in_flight[fragment] if each is not array]

@@ -1,4 +1,4 @@
-"""How an island hands in what it has learned: a copy between two steps, and the rest beside training."""
+"""Uploads updates. Parameters are copied between two steps; encoding and sending overlap with training."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from heliotrope.protocol.hashes import content_hash
 from heliotrope.protocol.identity import Identity, update_text
 from heliotrope.protocol.manifest import Fragment
 
-# Sends the rest of a contribution, of which so many bytes are there.
+# Sends an update, starting at the given byte offset.
 Upload = Callable[[Outgoing, int], Coroutine[Any, Any, None]]
 
 
@@ -38,26 +38,26 @@ class HandingIn:
         self._packing: dict[int, asyncio.Future[Outgoing]] = {}
         self.outbox = Outbox()
         self._sends_again = False
-        # Where the island was with each fragment when it was read last.
+        # The latest snapshot of each fragment's local parameters.
         self.own: list[Floats] = []
 
     def begin(
         self, run: str, layout: Sequence[Fragment], exchange: FragmentExchange, carries_over: bool
     ) -> None:
         self._run, self._layout, self._exchange = run, layout, exchange
-        # Then what is carried over counts from the newest copy.
+        # With carry-over, carried work is measured from the latest snapshot, so every request needs a new
+        # upload.
         self._sends_again = carries_over
 
     async def read(self, fragment: int) -> None:
-        """Copies where it is with a fragment now, once the copy before is packed."""
+        """Snapshot a fragment, after its previous snapshot has been encoded."""
         packing = self._packing.pop(fragment, None)
         if packing is not None:
             await asyncio.wait([packing])
         self._copying[fragment] = await self._trainer.read(fragment, self.own[fragment])
 
     async def contribute(self, asked: Contribute, place: int) -> None:
-        """Hands in where it is, or was when it was read, or goes on with what is under way. It returns as
-        soon as training may go on."""
+        """Upload a fragment, or resume its interrupted upload. Returns as soon as training can continue."""
         if self.outbox.is_leaving(asked) and not self._sends_again:
             return
         before = self.outbox.under_way(asked)
@@ -100,7 +100,7 @@ class HandingIn:
         return Outgoing({**update, "signature": signature}, encoded.payload, hash_)
 
 
-# Numbers that are looked at at once: they stay in the processor's cache.
+# Values checked at a time, sized to fit the CPU cache.
 _CHUNK = 65_536
 
 

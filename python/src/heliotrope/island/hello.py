@@ -1,4 +1,4 @@
-"""An island's hello: who it is, with the challenge signed for this run only."""
+"""Builds the `hello` message: the island's identity, and the challenge signed for this run only."""
 
 from __future__ import annotations
 
@@ -12,13 +12,16 @@ from heliotrope.version import VERSION
 
 
 def hello_of(options: Options, identity: Identity, invitation: str | None, nonce: str, run: str) -> Message:
-    """:raises HelioError: HELIO-4003 when the invitation is for another run than is hosted there: a host must
-    not get a signature that is good with another one"""
+    """Build the `hello` message.
+
+    :raises HelioError: HELIO-4003 if the invitation is for a different run. The host must not obtain a
+    signature that is valid elsewhere.
+    """
     invited = None if invitation is None else run_invited_to(invitation)
     if invited is not None and invited != run:
         raise HelioError(
             "HELIO-4003",
-            f"The run {run} is hosted there, and the invitation is for {invited}.",
+            f"That address hosts the run {run}, but the invitation is for {invited}.",
             "Ask the host for an invitation to this run.",
         )
     return {

@@ -1,7 +1,6 @@
-"""Why an island leaves, as the coordinator is told.
+"""The reason for leaving that an island reports to the coordinator.
 
-Messages for the owner name files and may quote their content; the host is told the kind of error, and nothing
-about the owner's disk.
+Local error messages can name files and quote their contents, so the host receives only the error category.
 """
 
 from __future__ import annotations
@@ -10,26 +9,26 @@ from typing import Final
 
 from heliotrope.errors import HelioError
 
-_LONGEST = 1_900
+_MAX_CHARACTERS = 1_900
 
-# By code, or by kind of code.
+# Keyed by error code or code prefix.
 _KINDS: Final = {
     "HELIO-1003": "its data cannot be used",
     "HELIO-1004": "its data cannot be used",
     "HELIO-1006": "its options do not fit the run",
-    "HELIO-1007": "it has no data of its own, and the run sends none",
+    "HELIO-1007": "it has no local data, and the run provides none",
     "HELIO-2002": "its training diverged",
-    "HELIO-2": "its engine could not go on",
+    "HELIO-2": "its training engine failed",
     "HELIO-3": "its disk could not be used",
-    "HELIO-5": "a process of it stands still or is gone",
+    "HELIO-5": "one of its processes hung or exited",
 }
 
 
 def leave_reason(error: BaseException) -> str:
     if not isinstance(error, HelioError):
-        return "an unexpected error of its own; its log has the details"
-    # What came over the connection is known to the coordinator.
+        return "an unexpected internal error; its log has the details"
+    # Connection errors reveal nothing that the coordinator does not already know.
     if error.code.startswith("HELIO-4"):
-        return str(error)[:_LONGEST]
-    kind = _KINDS.get(error.code) or _KINDS.get(error.code[:7]) or "it could not go on"
+        return str(error)[:_MAX_CHARACTERS]
+    kind = _KINDS.get(error.code) or _KINDS.get(error.code[:7]) or "it failed"
     return f"{kind} ({error.code}); its log has the details"

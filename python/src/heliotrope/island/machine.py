@@ -1,5 +1,7 @@
-"""The island's one decision function: pure, with time as an argument. The same as `src/island/core/state-machine.ts`,
-which a recorded transcript holds it to. `session.py` does what it decides."""
+"""The island's state machine. Pure: time is an argument, and `session.py` executes the effects.
+
+Mirrors `src/island/core/state-machine.ts`. The tests replay a transcript of that implementation.
+"""
 
 from __future__ import annotations
 
@@ -62,26 +64,28 @@ from heliotrope.protocol.versions import Versions, agreed_version
 
 T = TypeVar("T")
 
-# A host may name a command of ours, and nothing else that its reader might type.
-_OUR_COMMAND = re.compile(r"heliotrope( [\w./:=@-]+)+")
-# Codes of a refusal that mean the same here; others are passed on in the sentence.
+# The host is untrusted: show a command that it suggests only if it is a plain `heliotrope` command.
+_HELIOTROPE_COMMAND = re.compile(r"heliotrope( [\w./:=@-]+)+")
+# Refusal codes that are raised unchanged. Others become HELIO-4003 and are quoted in the message.
 _KNOWN_REFUSALS = ("HELIO-4005", "HELIO-4006")
-# Longest time without a word from its trainer: whoever watches the run sees figures of then.
-_QUIET_S = 2.0
-# Places come before their fragments: of so many versions that are still on their way.
-_MOST_UNDERWAY = 3
+# Maximum time between polls by the trainer, which bounds the age of the progress shown for the run.
+_MAX_POLL_INTERVAL_S = 2.0
+# A `place` message precedes its fragment. Keep those of this many in-flight versions per fragment.
+_MAX_IN_FLIGHT = 3
 
 
 def react(state: IslandState, event: Event) -> tuple[IslandState, list[Effect]]:
-    """:raises HelioError: HELIO-4003 when the coordinator refuses the island, HELIO-4004 when it says what
-    makes no sense"""
+    """Apply one event, and return the new state and the effects to execute.
+
+    :raises HelioError: HELIO-4003 if the coordinator refuses the island, HELIO-4004 on a protocol violation
+    """
     turn = Turn(state)
     _accept(turn, event)
     return turn.state, turn.effects
 
 
 def activity(state: IslandState, now_s: float) -> tuple[IslandState, Activity]:
-    """Whether to step or to hold. The state remembers since when it holds."""
+    """Decide whether to train or wait. The returned state records when the wait began."""
     if not state.training or state.outer is None or state.rest is not None:
         return state, FOR_GOOD
     clocks = holding(state.clocks, state.outer, now_s)
@@ -91,11 +95,13 @@ def activity(state: IslandState, now_s: float) -> tuple[IslandState, Activity]:
 
 
 def quiet_steps(state: IslandState) -> int:
-    """How many steps it may take before there is something to decide, if it hears of nothing meanwhile: none
-    of them makes a fragment due, has it hold, or is one at which a merged fragment is to be written."""
+    """Number of steps that the trainer can take without polling, provided that no message arrives.
+
+    During these steps no fragment becomes due, forces a wait, or has to be applied.
+    """
     if state.outer is None:
         return 1
-    until = [int(_QUIET_S / state.step_s)] if state.step_s > 0 else [1]
+    until = [int(_MAX_POLL_INTERVAL_S / state.step_s)] if state.step_s > 0 else [1]
     for clock, newest in zip(state.clocks, state.newest, strict=True):
         if not clock.reported and clock.steps_until_due > 0:
             until.append(clock.steps_until_due - clock.steps)
@@ -112,13 +118,13 @@ def _accept(turn: Turn, event: Event) -> None:
         case Connected():
             turn.update(link="joining", awaited=None, places=())
         case Lost():
-            # What was asked on the old connection is asked again on the next; that the run is over is final.
-            final = tuple(word for word in turn.state.later if word.message["kind"] == "stop")
+            # The coordinator repeats its requests after a reconnect. Only `stop` must be kept.
+            final = tuple(queued for queued in turn.state.later if queued.message["kind"] == "stop")
             turn.update(link="lost", awaited=None, later=final)
         case Ruled(rest):
             ruled(turn, rest)
         case Told(message):
-            _told(turn, message)
+            _on_message(turn, message)
         case Received(content):
             _receive(turn, content)
         case Prepared():
@@ -138,17 +144,17 @@ def _accept(turn: Turn, event: Event) -> None:
 
 
 def _require_same_run(state: IslandState, run: str) -> None:
-    """An island signs for the run that it is part of, and for no other."""
+    """An island signs only for the run that it joined."""
     if state.run is None or state.run == run:
         return
     raise HelioError(
         "HELIO-4003",
-        f"Another run is hosted there now: {run}, and this island is part of {state.run}.",
-        "Join again to take part in that one.",
+        f"That address now hosts the run {run}, but this island is part of {state.run}.",
+        "Join again to take part in the new run.",
     )
 
 
-def _told(turn: Turn, message: Message) -> None:
+def _on_message(turn: Turn, message: Message) -> None:
     match message["kind"]:
         case "challenge":
             agreed_version(Versions(message["protocol"], message.get("oldest", message["protocol"])))
@@ -157,12 +163,11 @@ def _told(turn: Turn, message: Message) -> None:
             _require_same_run(turn.state, message["run"])
             turn.effect(Hello(message["nonce"], message["run"]))
         case "standing":
-            turn.effect(Say(_describe_standing(message)))
+            turn.effect(Say(_describe_status(message)))
         case "admitted":
             _admitted(turn, message)
         case "alive" | "missing":
-            # Its connection has heard that the coordinator is there; and this island asks for nothing by its
-            # hash.
+            # The connection handles heartbeats, and this island never requests payloads by hash.
             pass
         case "place":
             place = Place(message["fragment"], message["version"], message["stepsUntilDue"], message["round"])
@@ -173,7 +178,7 @@ def _told(turn: Turn, message: Message) -> None:
             turn.effect(Planned(message["plan"]))
         case "paused":
             turn.update(training=False)
-            turn.effect(Say("the host has paused the run; it goes on by itself"))
+            turn.effect(Say("the host has paused the run; training resumes automatically when the run does"))
         case "welcome":
             _welcomed(turn, message)
         case "refused":
@@ -201,11 +206,11 @@ def _admitted(turn: Turn, message: Message) -> None:
 
 
 def _handle_queued(turn: Turn) -> None:
-    """Handles the queued messages that wait for no fragment (any more)."""
+    """Handle queued messages once the fragments that preceded them are decoded."""
     while turn.state.later and turn.state.later[0].after <= turn.state.opened:
-        word, *rest = turn.state.later
+        queued, *rest = turn.state.later
         turn.update(later=tuple(rest))
-        message = word.message
+        message = queued.message
         match message["kind"]:
             case "pull":
                 contribute(turn, message["fragment"])
@@ -222,13 +227,13 @@ def _handle_queued(turn: Turn) -> None:
 
 
 def outer_of(job: Message) -> Outer:
-    """What an island has to know of a run's outer settings. Raises HELIO-4006 of what it cannot do."""
+    """Read the job's outer settings. Raises HELIO-4006 if one is unsupported."""
     outer = job["outer"]
     if outer.get("shareMomentumEvery") is not None:
         raise HelioError(
             "HELIO-4006",
-            "The run has outer.shareMomentumEvery, which PyTorch islands cannot do.",
-            "Join it with an island of Node: heliotrope join LINK.",
+            "The run sets outer.shareMomentumEvery, which PyTorch islands do not support.",
+            "Join with a Node island instead: heliotrope join LINK.",
         )
     return Outer(
         inner_steps=outer["innerSteps"],
@@ -291,7 +296,7 @@ def _receive(turn: Turn, content: Message) -> None:
 
 
 def is_wanted(state: IslandState, content: Message) -> bool:
-    """Whether a fragment that came whole is one that it joins with, or newer than what it has."""
+    """Whether a full fragment is needed for joining, or is newer than the local version."""
     fragment = content["fragment"]
     if state.awaited is not None and fragment in state.awaited.fragments:
         return True
@@ -304,7 +309,7 @@ def _receive_whole(turn: Turn, content: Message) -> None:
         return
     whole = _global_of(turn, content)
     if awaited is None or fragment not in awaited.fragments:
-        return _shown(turn, whole)
+        return _on_unrequested_fragment(turn, whole)
     left = tuple(each for each in awaited.fragments if each != fragment)
     turn.update(awaited=replace(awaited, fragments=left))
     _take_whole(turn, whole)
@@ -312,7 +317,7 @@ def _receive_whole(turn: Turn, content: Message) -> None:
 
 
 def _require_base(turn: Turn, content: Message) -> None:
-    """A difference is to the version before, and to nothing else."""
+    """A delta applies only to the version immediately before it."""
     fragment, version, has = content["fragment"], content["version"], turn.state.came[content["fragment"]]
     if content["form"] != "update" or has == version - 1:
         return
@@ -322,9 +327,11 @@ def _require_base(turn: Turn, content: Message) -> None:
     )
 
 
-def _shown(turn: Turn, content: Global) -> None:
-    """A fragment that came whole though nobody waited for it: this island missed its merge, and is to measure
-    it. It is the newest from now on; training goes on from where it is, and so does the round."""
+def _on_unrequested_fragment(turn: Turn, content: Global) -> None:
+    """Handle an unrequested full fragment: the island missed its merge and must evaluate it.
+
+    The fragment becomes the latest version. Local training and the round continue unchanged.
+    """
     fragment = content.fragment
     turn.update(
         newest=with_item(turn.state.newest, fragment, content),
@@ -337,16 +344,16 @@ def _shown(turn: Turn, content: Global) -> None:
 def _with_place(places: tuple[Place, ...], place: Place) -> tuple[Place, ...]:
     others = tuple(each for each in places if each.fragment != place.fragment)
     before = (each for each in places if each.fragment == place.fragment and each.version != place.version)
-    return (*others, place, *islice(before, _MOST_UNDERWAY - 1))
+    return (*others, place, *islice(before, _MAX_IN_FLIGHT - 1))
 
 
 def _global_of(turn: Turn, content: Message) -> Global:
-    """A fragment with what was told of its version before it came."""
+    """Combine a fragment with the `place` message that announced its version."""
     fragment, version = content["fragment"], content["version"]
     told = (each for each in turn.state.places if each.fragment == fragment and each.version == version)
     place = next(told, None)
     if place is None:
-        raise malformed(f"sent version {version} of fragment {fragment} without its place")
+        raise malformed(f"sent version {version} of fragment {fragment} without its place message")
     return Global(
         fragment,
         version,
@@ -358,15 +365,15 @@ def _global_of(turn: Turn, content: Message) -> Global:
     )
 
 
-def _describe_standing(message: Message) -> str:
+def _describe_status(message: Message) -> str:
     next_, fix = message["next"], message["fix"]
     what = "" if next_ is None else f": {next_['what']}"
-    command = f" · {fix}" if fix is not None and _OUR_COMMAND.fullmatch(fix) else ""
+    command = f" · {fix}" if fix is not None and _HELIOTROPE_COMMAND.fullmatch(fix) else ""
     return f"{message['state']} ({message['reason']}){what}{command}"
 
 
 def _take_whole(turn: Turn, content: Global) -> None:
-    """Before everything is prepared, fragments are only noted: they are prepared together."""
+    """Reset a fragment to a full global version. Before the trainer is prepared, it is only recorded."""
     fragment, state = content.fragment, turn.state
     clock = received(content.version, content.round + 1, content.steps_until_due)
     turn.update(
@@ -382,14 +389,14 @@ def _take_whole(turn: Turn, content: Global) -> None:
 
 
 def _placed(items: tuple[T, ...], at: int, item: T) -> tuple[T, ...]:
-    """Fragments come in order when an island is new, and any of them when it comes back."""
+    """A new island receives fragments in order. A reconnecting island can receive any subset."""
     if at > len(items):
-        raise malformed(f"sent fragment {at} before those in front of it")
+        raise malformed(f"sent fragment {at} out of order")
     return (*items, item) if at == len(items) else with_item(items, at, item)
 
 
 def _finish_joining(turn: Turn) -> None:
-    """Everything is there: a returning island is ready; a new one once it has prepared."""
+    """Once all transfers have arrived, a reconnecting island is ready and a new island prepares its trainer."""
     awaited = turn.state.awaited
     if awaited is None or not awaited.is_complete:
         return
@@ -401,7 +408,7 @@ def _finish_joining(turn: Turn) -> None:
 
 def _prepared(turn: Turn, event: Prepared) -> None:
     before = turn.state.clocks
-    # A restored stretch of work goes on, but when it is due is the run's affair.
+    # Restore the step counters, but keep the due steps that the coordinator sent.
     clocks = (
         before
         if event.clocks is None
@@ -412,7 +419,7 @@ def _prepared(turn: Turn, event: Prepared) -> None:
     )
     turn.update(prepared=True, place=event.place, clocks=clocks)
     awaited = turn.state.awaited
-    # A connection that came meanwhile has its own welcome, which is still under way.
+    # After a reconnect during preparation, the new welcome may still be incomplete.
     if awaited is not None and awaited.is_complete:
         _become_ready(turn, event.restored)
 

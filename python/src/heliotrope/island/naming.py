@@ -1,4 +1,4 @@
-"""What an island is called, and where it keeps what has to outlive it."""
+"""The island's name and the location of its persistent state."""
 
 from __future__ import annotations
 
@@ -18,29 +18,30 @@ _NAME = re.compile("[a-z0-9][a-z0-9-]{0,62}")
 
 
 class IslandName:
-    """What an island is called, for as long as it is in a run."""
+    """An island's name, reserved while the island is in a run."""
 
     def __init__(self, given: str | None, state: Path) -> None:
-        """The name that was given, or HELIOTROPE_NAME. Without one it is the machine's, with what tells this
-        key from others: an island that comes back has the name that it had.
+        """Use `given`, else HELIOTROPE_NAME, else the hostname plus a hash of the key, which survives
+        restarts.
 
-        :raises HelioError: HELIO-1006 when it cannot be one, HELIO-3002 … when it cannot be kept"""
+        :raises HelioError: HELIO-1006 if the name is invalid, HELIO-3002 to 3004 if it cannot be reserved
+        """
         self._lock: IO[str] | None = None
         self.text = given or os.environ.get("HELIOTROPE_NAME") or self._first_free(state)
         if _NAME.fullmatch(self.text) is None:
             raise HelioError(
                 "HELIO-1006",
-                f"{self.text!r} is no name for an island.",
+                f"{self.text!r} is not a valid island name.",
                 "Use up to 63 lower-case letters, digits and dashes.",
             )
 
     def release(self) -> None:
-        """Another island may have it."""
+        """Release the name for other islands."""
         if self._lock is not None:
             self._lock.close()
 
     def _first_free(self, state: Path) -> str:
-        """Several islands may run at once: each holds a file of its name, until its process ends."""
+        """Several islands can share a machine. Each locks a file with its name until its process exits."""
         host = re.sub("[^a-z0-9]+", "-", socket.gethostname().lower()).strip("-")[:40]
         key = kept_identity(key_file(state)).public_key
         own = f"{host or 'island'}-{sha256(key.encode()).hexdigest()[:4]}"
@@ -59,7 +60,7 @@ class IslandName:
                 continue
             self._lock = lock
             return name
-        raise AssertionError("there are always more numbers")
+        raise AssertionError("unreachable")
 
 
 def key_file(state: Path) -> Path:
@@ -68,7 +69,7 @@ def key_file(state: Path) -> Path:
 
 
 def state_folder(given: str | Path | None) -> Path:
-    """The folder that was given, or HELIOTROPE_STATE, or the one of Heliotrope's islands on Node."""
+    """Return `given`, else HELIOTROPE_STATE, else the state folder that Node islands use."""
     folder = given or os.environ.get("HELIOTROPE_STATE") or os.environ.get("HELIOTROPE_HOME")
     if folder:
         return Path(folder)

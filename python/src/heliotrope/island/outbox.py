@@ -1,5 +1,4 @@
-"""What an island handed in of each fragment, until the next merge: if the connection breaks meanwhile, the
-transfer goes on where it was."""
+"""Keeps each fragment's last update until it is merged, so that an interrupted upload can resume."""
 
 from __future__ import annotations
 
@@ -13,7 +12,7 @@ from heliotrope.protocol.hashes import Bytes
 
 @dataclass(frozen=True, slots=True)
 class Outgoing:
-    # A frame's content: the contribution, signed.
+    # Frame header: the signed contribution.
     content: Message
     payload: Bytes
     hash: str
@@ -22,23 +21,26 @@ class Outgoing:
 class Outbox:
     def __init__(self) -> None:
         self._outgoing: dict[int, Outgoing] = {}
-        # What the coordinator had of its transfers when it welcomed the island.
+        # The partial uploads that the coordinator listed in `welcome`.
         self._known: Sequence[Mapping[str, Any]] = ()
-        # Of each fragment the round whose contribution waits for the link, or is on it.
-        self._leaving: dict[int, int] = {}
+        # For each fragment, the round whose update is queued or being sent.
+        self._in_flight: dict[int, int] = {}
 
     def welcomed(self, beginnings: Sequence[Mapping[str, Any]]) -> None:
         self._known = beginnings
-        self._leaving = {}
+        self._in_flight = {}
 
     def is_leaving(self, asked: Contribute) -> bool:
-        """Over a thin link the contributions to other fragments go first, and the coordinator asks again
-        meanwhile: what is sent twice would keep the next ones waiting."""
-        return self._leaving.get(asked.fragment) == asked.round
+        """Whether this update is already queued.
+
+        On a slow link, the coordinator repeats its request while other fragments upload. A duplicate would
+        delay later updates.
+        """
+        return self._in_flight.get(asked.fragment) == asked.round
 
     def leave(self, asked: Contribute, sending: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
-        """Has a contribution leave, which is not to leave again meanwhile."""
-        leaving = self._leaving
+        """Wrap an upload, and mark it as in flight until it finishes."""
+        leaving = self._in_flight
         leaving[asked.fragment] = asked.round
 
         async def leave() -> None:
@@ -57,8 +59,7 @@ class Outbox:
         self._outgoing[outgoing.content["fragment"]] = outgoing
 
     def under_way(self, asked: Contribute) -> tuple[Outgoing, int] | None:
-        """A contribution that is asked for again, as it was handed in; and how much of it the coordinator
-        has."""
+        """Return the interrupted upload for this request, and the number of bytes that the coordinator has."""
         outgoing = self._outgoing.get(asked.fragment)
         if outgoing is None or outgoing.content["round"] != asked.round:
             return None

@@ -1,4 +1,4 @@
-"""The training process's end: starts the exchange process, and does what it asks between two steps."""
+"""The training process's side of the pipe: starts the exchange process and runs its calls between steps."""
 
 from __future__ import annotations
 
@@ -32,19 +32,19 @@ from heliotrope.island.calls import (
 )
 from heliotrope.island.shared import Board, Floats, new_file, receive_floats
 
-# How long the goodbye may take: what is under way is handed in or let go.
-_GOODBYE_S = 5.0
-# Longest single wait for an order: whoever waits beside this process hears that it is still there.
-_PATIENCE_S = 5.0
+# Timeout for a graceful exit, in which uploads in flight finish or are abandoned.
+_EXIT_TIMEOUT_S = 5.0
+# Maximum single wait for a command. Between waits, `waiting` signals that this process is alive.
+_POLL_TIMEOUT_S = 5.0
 
 
 class ExchangeProcess:
-    """Speaks for a trainer that is called between two steps, and not otherwise."""
+    """Runs the exchange process for a trainer. The trainer is called only between two steps."""
 
     def __init__(
         self, options: Options, trainer: Trainer, waiting: Callable[[], None] = lambda: None
     ) -> None:
-        """`waiting` is called now and then while there is nothing to do."""
+        """`waiting` is called periodically while the trainer is idle."""
         self._trainer = trainer
         self._waiting = waiting
         self._arrays: dict[int, Floats] = {}
@@ -53,28 +53,27 @@ class ExchangeProcess:
         self._compute_s = 0.0
         self._trained_since_s = 0.0
         self.place = 0
-        # How the run ended for this island; None while it goes on.
+        # How the run ended for this island; None while it is running.
         self.ending: str | None = None
         board = new_file(Board.SIZE_BYTES)
         self._pipe, theirs = Pipe()
-        # A process of its own, and no fork: a fork of one that has used a GPU is broken. It does not run the
-        # user's script again either, as Python's own way to start one would. It finds modules where this one
-        # does, whoever has told it where.
+        # Use a fresh process: fork is unsafe after CUDA is initialized, and multiprocessing's spawn would run
+        # the user's script again. PYTHONPATH gives it the same module search path as this process.
         self._process = subprocess.Popen(
             [sys.executable, "-m", "heliotrope.island", str(theirs.fileno()), str(board)],
             pass_fds=(theirs.fileno(), board),
             stdin=subprocess.DEVNULL,
-            # Ctrl-C is for the training process, which says goodbye.
+            # Only the training process receives Ctrl-C; it then shuts this one down.
             process_group=0,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
         )
         theirs.close()
         self.board = Board(board)
         self._pipe.send(options)
-        self._copies = threading.Lock()
+        self._send_lock = threading.Lock()
 
     def stepped(self, steps: int = 1) -> bool:
-        """Steps were taken. :returns: whether to call :meth:`ask` now; mostly not"""
+        """Record completed steps. Returns whether to call :meth:`ask` now, which is rare."""
         now_s = time.perf_counter()
         compute_s = now_s - self._trained_since_s
         self._compute_s += compute_s
@@ -88,17 +87,16 @@ class ExchangeProcess:
 
     @property
     def steps_left(self) -> int:
-        """How many steps it may take before it has to ask, if nothing comes meanwhile."""
+        """Steps left until the next poll, unless a message arrives first."""
         return self._steps_left
 
     def ask(self, work: Work | None = None, *, saves: bool = False, timeout_s: float = math.inf) -> bool:
-        """Does what the exchange wants of the trainer, until it says to go on.
+        """Execute the exchange process's calls until it lets training resume.
 
-        :param work: what was trained since the last time
-        :param saves: has the trainer keep the island's state (`Trainer.save` without a name)
-        :returns: whether training goes on; False after `timeout_s` without a word: then ask again before the
-            next step
-        :raises HelioError: what has ended the island's part in the run
+        :param work: training done since the previous call
+        :param saves: request the island's state (`Trainer.save` without a checkpoint name)
+        :returns: True to resume; False on timeout, in which case call again before the next step
+        :raises HelioError: the error that ended the island's participation
         """
         if self.ending is not None:
             return True
@@ -112,75 +110,71 @@ class ExchangeProcess:
             self._send(Asks(saves))
         until_s = time.monotonic() + timeout_s
         while self._is_asking and self.ending is None:
-            wait_s = max(0.0, min(_PATIENCE_S, until_s - time.monotonic()))
+            wait_s = max(0.0, min(_POLL_TIMEOUT_S, until_s - time.monotonic()))
             if not self._pipe.poll(wait_s):
                 if time.monotonic() >= until_s:
                     return False
                 self._waiting()
                 continue
             try:
-                order: Order = self._pipe.recv()
+                command: Order = self._pipe.recv()
             except (EOFError, ConnectionError):
-                self._hear_end()
+                self._on_pipe_closed()
             else:
-                self._do(order)
+                self._do(command)
         self._trained_since_s = time.perf_counter()
         return True
 
     def copied(self, fragment: int) -> None:
-        """The copy of a fragment, of which `read` said that it was under way, is there. Any thread may say
-        so."""
+        """Report that an asynchronous `read` has finished. Thread-safe."""
         self._send(Copied(fragment))
 
     def close(self, reason: str) -> None:
-        """Leaves the run in good order.
+        """Leave the run gracefully.
 
-        :raises HelioError: what had ended the island's part before, where nobody has asked since"""
+        :raises HelioError: an earlier fatal error that has not been raised yet
+        """
         try:
             if self.ending is None and not self._has_ended():
                 self._send(Leave(reason))
         finally:
             try:
-                self._process.wait(_GOODBYE_S)
+                self._process.wait(_EXIT_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 self._process.kill()
                 self._process.wait()
             self._pipe.close()
 
     def _has_ended(self) -> bool:
-        """Whether the exchange has said its last word while nobody asked.
-
-        :raises HelioError: when that was an error"""
+        """Check for an unread final message from the exchange process, and raise its error if it has one."""
         with contextlib.suppress(EOFError, OSError):
             while self._pipe.poll():
-                order = self._pipe.recv()
-                if isinstance(order, Over):
-                    self._do(order)
+                command = self._pipe.recv()
+                if isinstance(command, Over):
+                    self._do(command)
                     return True
         return False
 
-    def _hear_end(self) -> None:
-        """The exchange process is gone: in good order, or not.
-
-        :raises HelioError: when it was not"""
+    def _on_pipe_closed(self) -> None:
+        """Handle a closed pipe. Raises HelioError unless the exchange process ended cleanly."""
         if self._has_ended():
             return
         self.ending = "failed"
         raise HelioError(
             "HELIO-5002",
-            f"The process that exchanges with the run has ended, with status {self._process.wait()}.",
-            "See its output above; joining again goes on with the run's model.",
+            f"The exchange process exited with status {self._process.wait()}.",
+            "See its output above. Join again to continue from the run's current model.",
         )
 
     def _send(self, answer: Answer) -> None:
         try:
-            with self._copies:
+            with self._send_lock:
                 self._pipe.send(answer)
         except OSError:
-            self._hear_end()
+            self._on_pipe_closed()
 
-    def _do(self, order: Order) -> None:
-        match order:
+    def _do(self, command: Order) -> None:
+        match command:
             case Go(steps, place):
                 self._steps_left, self.place = steps, place
                 self._is_asking = False
@@ -196,27 +190,27 @@ class ExchangeProcess:
 
     def _called(self, method: str, arguments: tuple[Any, ...]) -> Done:
         try:
-            return Done(getattr(self._trainer, method)(*(self._real(each) for each in arguments)))
+            return Done(getattr(self._trainer, method)(*(self._resolve_arrays(each) for each in arguments)))
         except HelioError as error:
             return Done(error=error)
         except Exception as error:
-            # It is its user's, who may catch it: then the island's part in the run is over all the same.
-            said = f"{type(error).__name__}: {error}"
+            # The user's code may catch this exception, but the island must leave the run regardless.
+            detail = f"{type(error).__name__}: {error}"
             self._send(
                 Done(
                     error=HelioError(
                         "HELIO-2003",
-                        f"What the training loop was asked for ({method}) failed with {said}.",
-                        "Mend that, and join again.",
+                        f"The trainer call `{method}` failed with {detail}.",
+                        "Fix that error and join again.",
                     )
                 )
             )
             raise
 
-    def _real(self, argument: Any) -> Any:
-        """Arrays go by their numbers."""
+    def _resolve_arrays(self, argument: Any) -> Any:
+        """Replace array references with their shared-memory arrays."""
         if isinstance(argument, Shared):
             return self._arrays[argument.number]
         if isinstance(argument, tuple) and any(isinstance(each, Shared) for each in argument):
-            return tuple(self._real(each) for each in argument)
+            return tuple(self._resolve_arrays(each) for each in argument)
         return argument

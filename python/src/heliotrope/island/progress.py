@@ -1,4 +1,4 @@
-"""What an island has done since it was started, for the coordinator and for its owner."""
+"""Training statistics since the island started, for progress reports and the local log."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import Any
 
 from heliotrope.island.shared import Board
 
-# How often the coordinator is told, where there is nothing else to tell.
+# Interval between progress reports to the coordinator.
 _REPORT_S = 0.4
-# How often the owner is told.
-_OWNER_S = 60.0
+# Interval between progress lines in the local log.
+_LOG_INTERVAL_S = 60.0
 _MOST_LOSS = 1e300
-# Of a loop that nobody else knows.
-_MOST_OF_EXTERNAL = 2**24
+# Default limit on tokens per step for a user-defined training loop.
+_MAX_EXTERNAL_TOKENS = 2**24
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,50 +32,53 @@ class Progress:
         self._board = board
         self._seen = Trained(0, 0, 0.0)
         self._unit = "tokens"
-        self._most_per_step = 0
-        self._told_most = False
-        self._told_none = False
+        self._max_per_step = 0
+        self._warned_too_many = False
+        self._warned_zero = False
         self._tokens_per_s = 0.0
         self._wait_s = 0.0
         self._exchange_s = 0.0
         self._evaluate_s = 0.0
         self._reported_s = 0.0
-        self._told_owner_s = 0.0
+        self._logged_s = 0.0
 
     def begin(self, job: Mapping[str, Any]) -> None:
         self._unit = _unit_of(job)
-        self._most_per_step = most_per_step(job)
+        self._max_per_step = most_per_step(job)
 
     def trained(self) -> Trained | None:
-        """What was trained since the last call; None where that is nothing."""
+        """Training done since the previous call; None if there was none."""
         board, seen = self._board, self._seen
         now = Trained(board.steps, board.tokens, board.compute_s)
         if now.steps == seen.steps:
             return None
         self._seen = now
         work = Trained(now.steps - seen.steps, now.tokens - seen.tokens, now.compute_s - seen.compute_s)
-        # A clock may be coarse.
+        # A coarse clock can report zero elapsed time.
         if work.compute_s > 0:
             self._tokens_per_s = work.tokens / work.compute_s
         return work
 
     def counted(self, work: Trained, say: Callable[[str], None]) -> int:
-        """What of it the run takes into account: in one step no more than a batch of its own has."""
-        if work.tokens == 0 and not self._told_none:
-            self._told_none = True
-            say(f"its steps count no {self._unit}, so its work counts little: say how many, with tokens=")
-        most = work.steps * self._most_per_step
-        if work.tokens > most and not self._told_most:
-            self._told_most = True
+        """Tokens that count toward the merge weight: at most the run's batch size per step."""
+        if work.tokens == 0 and not self._warned_zero:
+            self._warned_zero = True
             say(
-                f"a step here has {work.tokens // work.steps:,} {self._unit}; "
-                f"the run counts {self._most_per_step:,} of them, as many as its own batches have"
+                f"steps report 0 {self._unit}, so this island has little weight in merges: pass tokens= to "
+                "join()"
             )
-        return min(work.tokens, most)
+        limit = work.steps * self._max_per_step
+        if work.tokens > limit and not self._warned_too_many:
+            self._warned_too_many = True
+            say(
+                f"a step here has {work.tokens // work.steps:,} {self._unit}; the run counts only "
+                f"{self._max_per_step:,} of them, its own batch size"
+            )
+        return min(work.tokens, limit)
 
     @property
     def tokens_per_s(self) -> float:
-        """Of the newest steps; 0 before the first."""
+        """Throughput of the latest steps; 0 before the first."""
         return self._tokens_per_s
 
     def waited(self, seconds: float) -> None:
@@ -92,7 +95,7 @@ class Progress:
         return time.monotonic() - self._reported_s >= _REPORT_S
 
     def report(self, place: int) -> dict[str, Any]:
-        """The fields of `progress`."""
+        """The fields of the `progress` message."""
         board = self._board
         self._reported_s = time.monotonic()
         return {
@@ -111,10 +114,10 @@ class Progress:
         }
 
     def news_for_owner(self, place: int) -> str | None:
-        """Now and then, that the island is at work."""
-        if self._reported_s - self._told_owner_s < _OWNER_S or self._tokens_per_s == 0:
+        """A progress line for the local log, if one is due."""
+        if self._reported_s - self._logged_s < _LOG_INTERVAL_S or self._tokens_per_s == 0:
             return None
-        self._told_owner_s = self._reported_s
+        self._logged_s = self._reported_s
         loss = "" if self._board.loss == 0 else f" · loss {self._board.loss:.4f}"
         return f"step {place}{loss} · {self._tokens_per_s:,.0f} {self._unit}/s"
 
@@ -124,8 +127,8 @@ class Progress:
         if steps == 0:
             return None
         plural = "" if steps == 1 else "s"
-        seconds = f"{self._board.compute_s:,.0f} s of computing"
-        return f"it trained {steps:,} step{plural} on {tokens:,} {self._unit}, in {seconds}"
+        seconds = f"{self._board.compute_s:,.0f} s of compute time"
+        return f"trained {steps:,} step{plural} on {tokens:,} {self._unit}, in {seconds}"
 
 
 def _is_external(job: Mapping[str, Any]) -> bool:
@@ -133,16 +136,16 @@ def _is_external(job: Mapping[str, Any]) -> bool:
 
 
 def _unit_of(job: Mapping[str, Any]) -> str:
-    """What a run counts."""
+    """The unit in which the run counts work: tokens or examples."""
     if _is_external(job):
         return str(job["model"].get("unit", "tokens"))
     return "tokens" if "paths" in job["data"] else "examples"
 
 
 def most_per_step(job: Mapping[str, Any]) -> int:
-    """Tokens or examples that the coordinator believes of a step."""
+    """Maximum tokens or examples per step that the coordinator accepts."""
     if _is_external(job):
-        return int(job["model"].get("tokensPerStep", _MOST_OF_EXTERNAL))
+        return int(job["model"].get("tokensPerStep", _MAX_EXTERNAL_TOKENS))
     return int(job["batch"] * (job["context"] if "paths" in job["data"] else 1))
 
 

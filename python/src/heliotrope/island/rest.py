@@ -1,4 +1,4 @@
-"""An island that rests by its owner's rules: what it says and hands in, and when it may sleep. Pure."""
+"""State transitions for pausing under the owner's energy policy, and when to disconnect. Pure."""
 
 from __future__ import annotations
 
@@ -10,17 +10,20 @@ from heliotrope.island.state import IslandState, Send
 from heliotrope.island.turn import Turn
 from heliotrope.protocol.standing import Standing, standing
 
-# One that rests for a moment stays connected: the next merge could pass while it connects again.
-_MOMENT_S = 5.0
-# How long one stays connected for a merge of what it has. After that it sleeps, and hands in when it is back.
-_HAND_IN_S = 600.0
+# Stay connected during short pauses, because a reconnect could miss the next merge.
+_MIN_PAUSE_S = 5.0
+# Maximum wait for pending work to be merged. After that the island disconnects and uploads on its return.
+_UPLOAD_TIMEOUT_S = 600.0
 
-_BACK = standing("training", "at-work", "Its owner's rules let it train again.")
+_RESUMED = standing("training", "at-work", "The owner's energy policy allows training again.")
 
 
 def ruled(turn: Turn, rest: Standing | None) -> None:
-    """Its owner's rules come before the run. It takes no further step, says why and until when, and hands in
-    what it has of every fragment at its next merge. When it may train again it goes on from there."""
+    """Pause or resume by the owner's policy, which takes priority over the run.
+
+    A paused island takes no more steps, reports why and until when, and uploads each fragment at its next
+    merge.
+    """
     before = turn.state.rest
     turn.update(rest=rest)
     if turn.state.link != "joined":
@@ -29,8 +32,8 @@ def ruled(turn: Turn, rest: Standing | None) -> None:
         return say_away(turn, rest)
     if before is None:
         return
-    turn.effect(Send({"kind": "standing", **_BACK}))
-    # What was said while it was away counts no longer.
+    turn.effect(Send({"kind": "standing", **_RESUMED}))
+    # Due reports sent before or during the pause are obsolete.
     turn.update(clocks=tuple(replace(clock, reported=False) for clock in turn.state.clocks))
     report_due(turn)
 
@@ -45,19 +48,19 @@ def say_away(turn: Turn, rest: Standing) -> None:
 
 
 def may_sleep(state: IslandState, rested_s: float) -> bool:
-    """Whether an island that has rested for so long may end its connection and sleep."""
-    return rested_s >= _MOMENT_S and (
-        _has_handed_in(state) or (state.link == "joined" and rested_s > _HAND_IN_S)
+    """Whether an island that has been paused for `rested_s` can disconnect."""
+    return rested_s >= _MIN_PAUSE_S and (
+        _is_all_merged(state) or (state.link == "joined" and rested_s > _UPLOAD_TIMEOUT_S)
     )
 
 
 def _has_work(clock: Clock) -> bool:
-    """Whether it has steps of a fragment that were never handed in."""
+    """Whether the fragment has steps that were never uploaded."""
     return clock.steps > (0 if clock.handed_in is None else clock.handed_in.steps)
 
 
-def _has_handed_in(state: IslandState) -> bool:
-    """Whether everything that it had trained is merged."""
+def _is_all_merged(state: IslandState) -> bool:
+    """Whether all local work has been merged."""
     return state.link == "joined" and (
         not state.training
         or all(

@@ -1,4 +1,4 @@
-"""The rounds of each fragment: it is due, read, handed in, merged by the coordinator, and written. Pure."""
+"""State transitions of a fragment's round: due, snapshot, upload, merge, apply. Pure."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from heliotrope.island.state import (
 )
 from heliotrope.island.turn import Turn, no_such_fragment, with_item
 
-# The longest slack that a message can tell.
+# Largest `slackMs` that the protocol allows.
 _MOST_SLACK_MS = 1e9
 
 
@@ -28,7 +28,7 @@ def contribute(turn: Turn, fragment: int) -> None:
     if fragment >= len(turn.state.clocks):
         raise no_such_fragment(fragment)
     if outer.exact_overlap:
-        # Asked for the next merge before it has written the last.
+        # The next update was requested before the previous merge was applied.
         if _is_unwritten(turn.state, fragment):
             _write(turn, fragment)
         _read(turn, fragment)
@@ -44,8 +44,7 @@ def contribute(turn: Turn, fragment: int) -> None:
 
 
 def begin(turn: Turn) -> None:
-    """It trains from now on. Where others have trained rounds meanwhile, what it has done since an older
-    model is worth nothing any more."""
+    """Start training. With island sampling, first apply the rounds that others trained in the meantime."""
     if turn.state.outer is not None and turn.state.outer.sampled:
         for fragment in range(len(turn.state.clocks)):
             if _is_unwritten(turn.state, fragment):
@@ -63,20 +62,20 @@ def opened(turn: Turn, content: Global) -> None:
     if outer.one_step_delay:
         turn.update(place=max(turn.state.place, content.run_step))
         turn.effect(Take(fragment, EVERYTHING, turn.state.place))
-        # A report that came before this merge was one for it.
+        # Any earlier due report referred to the merge that has just arrived.
         turn.set_clock(fragment, replace(turn.state.clocks[fragment], reported=False))
     elif outer.exact_overlap:
-        # It is measured at once.
+        # Make the new version available for evaluation immediately, without changing the local parameters.
         turn.effect(Take(fragment, EVERYTHING, turn.state.place))
         write_all(turn)
     else:
         _write(turn, fragment)
-    # It may be due again already.
+    # The fragment may already be due again.
     report_due(turn)
 
 
 def write_all(turn: Turn) -> None:
-    """With an exact overlap: writes what has come and is to be written at this step."""
+    """With exact overlap: apply the merged fragments that are scheduled for this step."""
     if turn.state.outer is None or not turn.state.outer.exact_overlap:
         return
     for fragment, clock in enumerate(turn.state.clocks):
@@ -86,15 +85,14 @@ def write_all(turn: Turn) -> None:
 
 
 def is_news(state: IslandState, fragment: int, version: int) -> bool:
-    """Whether what was unpacked is still news: a newer one may have come whole meanwhile, on another
-    connection."""
+    """Whether a decoded version is still the latest. A newer one may have arrived after a reconnect."""
     return version > state.newest[fragment].version
 
 
 def report_due(turn: Turn) -> None:
     if turn.state.rest is not None:
         return
-    # It is read at its step, whether or not there is somebody to tell.
+    # Snapshot at the exact due step, even while disconnected.
     if turn.state.outer is not None and turn.state.outer.exact_overlap:
         for fragment, clock in enumerate(turn.state.clocks):
             if is_due(clock):
@@ -113,7 +111,7 @@ def report_due(turn: Turn) -> None:
 
 
 def _read(turn: Turn, fragment: int) -> None:
-    """Keeps where it is with a fragment, once a round."""
+    """Snapshot a fragment, once per round."""
     clock = turn.state.clocks[fragment]
     if clock.handed_in is not None:
         return
@@ -122,8 +120,7 @@ def _read(turn: Turn, fragment: int) -> None:
 
 
 def _next_round(turn: Turn, fragment: int) -> None:
-    """One step of delay: what was merged meanwhile, or the same again, is what the next contribution differs
-    from."""
+    """With one-step delay: rebase on the latest merged version, which may be unchanged, and start a round."""
     newest, clock = turn.state.newest[fragment], turn.state.clocks[fragment]
     turn.effect(Rebase(fragment, newest.version))
     turn.update(place=max(turn.state.place, newest.run_step))
@@ -134,8 +131,7 @@ def _next_round(turn: Turn, fragment: int) -> None:
 
 
 def _write(turn: Turn, fragment: int) -> None:
-    """Takes the newest global parameters of a fragment in the place of its own, or mixed with them, and goes
-    on."""
+    """Replace or mix the local parameters with the latest global ones, and start the next round."""
     outer, newest, clock = turn.outer, turn.state.newest[fragment], turn.state.clocks[fragment]
     carried = unmerged(clock, newest.round) if outer.carry_over or outer.exact_overlap else None
     keep = (
@@ -158,12 +154,15 @@ def _is_unwritten(state: IslandState, fragment: int) -> bool:
 
 
 def _next_place(state: IslandState, run_step: int) -> int:
-    """Where islands are merged one by one, the run's step is the mean of theirs, and says nothing of this
-    one's own."""
+    """The step from which to continue.
+
+    With asynchronous merges, the run's step is a mean over islands, so the island's own step is never
+    lowered.
+    """
     assert state.outer is not None
     if state.outer.pull == "due":
         return max(state.place, run_step)
-    # Of one that was only shown it has done its steps since an earlier version.
+    # If a version was received only for evaluation, the clock counts from an earlier one, so skip it.
     return max(
         known.run_step + clock.steps if known.version == clock.version else 0
         for known, clock in zip(state.newest, state.clocks, strict=True)

@@ -1,5 +1,4 @@
-"""Keeps an island to its owner's rules: between two steps, so that what it has trained is whole. What its
-machine uses is told to the run from the owner's energy books."""
+"""Enforces the owner's energy policy between steps, and reports energy use to the coordinator."""
 
 from __future__ import annotations
 
@@ -14,7 +13,7 @@ from heliotrope.protocol.standing import Standing
 
 Tell = Callable[[Message], None]
 
-# Steps are no clockwork: a plan is not made anew for less.
+# Throughput is noisy. A change by less than this factor does not trigger a new energy plan.
 _SAME_SPEED = 1.25
 
 
@@ -29,25 +28,25 @@ class RuleKeeper:
         self._resting_since_s: float | None = None
         self._is_asleep = False
         self._run_plans = False
-        # Sums that were told, by the object that they came as.
-        self._told_energy: Mapping[str, Any] | None = None
-        self._told_share: tuple[Mapping[str, Any], float | None] | None = None
+        # The last totals and forecast that were sent, compared by identity.
+        self._sent_energy: Mapping[str, Any] | None = None
+        self._sent_forecast: tuple[Mapping[str, Any], float | None] | None = None
 
     @property
     def rest(self) -> Standing | None:
-        """Why it may not train, and until when; None while it may."""
+        """Why training is paused and until when; None if training is allowed."""
         return None if self._owner is None else self._owner.rest
 
     @property
     def duty_share(self) -> float:
-        """Share of the time that it may compute while it trains, in (0, 1]."""
+        """Duty cycle: the fraction of time in which the island may compute, in (0, 1]."""
         return 1.0 if self._owner is None else min(1.0, max(0.01, self._owner.duty_share))
 
     def is_news(self, state: IslandState) -> bool:
         return state.rest != self.rest
 
     def keep_to(self, state: IslandState, connection: Sleeper) -> None:
-        """Ends the connection once everything is handed in, and opens it again when training may go on."""
+        """Disconnect once a paused island has uploaded everything, and reconnect when it may train again."""
         if state.rest is None:
             self._resting_since_s = None
             if self._is_asleep:
@@ -56,7 +55,7 @@ class RuleKeeper:
             return
         if self._resting_since_s is None:
             self._resting_since_s = time.monotonic()
-        # Who rests by the run's own plan stays where the run can call it.
+        # An island paused by the run's own energy plan stays connected, so that the run can resume it.
         if state.rest["reason"] == "planned-later" or self._is_asleep:
             return
         if may_sleep(state, time.monotonic() - self._resting_since_s):
@@ -64,7 +63,7 @@ class RuleKeeper:
             connection.sleep()
 
     def begin(self, run: str, island: str, job: Message) -> None:
-        """From now on what the machine uses is for this run."""
+        """Attribute energy use to this run from now on."""
         self._run_plans = job.get("energy", {}).get("plan") is not None
         if self._owner is not None:
             self._owner.begin(run, island)
@@ -74,44 +73,43 @@ class RuleKeeper:
             self._owner.trained(tokens, compute_s)
 
     def planned(self, plan: Message | None) -> None:
-        """When the run plans that it takes power from the grid; None: by its owner's rules alone."""
+        """Pass on the run's schedule for using grid power. With None, only the owner's policy applies."""
         if self._owner is not None:
             self._owner.planned(plan)
 
     def connected(self, tell: Tell) -> None:
-        """The island is connected, and the coordinator may have nothing of its energy."""
-        self._told_energy = None
+        """Resend the energy totals, which the coordinator may not have after a reconnect."""
+        self._sent_energy = None
         self.news(tell)
 
     def news(self, tell: Tell) -> None:
-        """Says what the machine has used, where that was not said yet."""
+        """Send the energy totals if they have changed."""
         energy = None if self._owner is None else self._owner.energy
-        if energy is None or energy is self._told_energy:
+        if energy is None or energy is self._sent_energy:
             return
-        self._told_energy = energy
+        self._sent_energy = energy
         tell({"kind": "energy", **energy})
 
     async def settle(self, rest: Standing | None, tell: Tell) -> None:
-        """Writes down what was used until now: the machine rests, or its part in the run is over (None)."""
+        """Log the energy used so far, when the island pauses (`rest`) or leaves the run (None)."""
         if self._owner is not None:
             await self._owner.settle(rest)
             self.news(tell)
 
     def forecast(self, state: IslandState, tokens_per_s: float) -> Message | None:
-        """What its home expects to have for training, where the run plans with it and does not know it
-        yet."""
+        """The site's power forecast, if the run uses an energy plan and the forecast has changed."""
         share = None if self._owner is None or not self._run_plans else self._owner.share
-        # Whoever answers on another connection may be another process, that knows of nothing.
+        # After a reconnect, the coordinator may be a new process that has no forecast.
         if state.link != "joined" or share is None:
-            self._told_share = None
+            self._sent_forecast = None
             return None
         tokens_per_wh = (
             3600 * tokens_per_s / share["mostW"] if tokens_per_s > 0 and share["mostW"] > 0 else None
         )
-        told = self._told_share
-        if told is not None and told[0] is share and _is_same_speed(told[1], tokens_per_wh):
+        sent = self._sent_forecast
+        if sent is not None and sent[0] is share and _is_same_speed(sent[1], tokens_per_wh):
             return None
-        self._told_share = (share, tokens_per_wh)
+        self._sent_forecast = (share, tokens_per_wh)
         return {**share, "tokensPerWh": tokens_per_wh}
 
 

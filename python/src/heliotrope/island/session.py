@@ -1,5 +1,7 @@
-"""Does what the island's machine decides, with a trainer in another process and a real connection, until the
-run is over. Read `machine.py` first: here is only how it is done."""
+"""Executes the state machine's effects against the trainer process and the connection until the run ends.
+
+All decisions are made in `state_machine.py`; read that first.
+"""
 
 from __future__ import annotations
 
@@ -40,15 +42,15 @@ from heliotrope.protocol.messages import MODEL_AWAITED, IslandMessage
 
 T = TypeVar("T")
 
-# Longest single wait: signs of life and reports go on beside it.
+# Maximum single wait. Heartbeats and progress reports continue meanwhile.
 _IDLE_S = 1.0
 _MAX_FAILED_OFFERS = 5
-# The handshake of a connection that broke and was opened again is answered while the trainer computes.
+# Messages that are handled while the trainer computes, so that a reconnect does not wait for a step.
 _HANDSHAKE = ("challenge", "admitted", "standing", "alive")
 
 
 class Session:
-    """One island's part in a run."""
+    """One island's participation in a run."""
 
     def __init__(
         self,
@@ -73,42 +75,43 @@ class Session:
         self._progress = Progress(board)
         self._receipts = ReceiptFile()
         self._background = Background(self._wake)
-        self._handing_in = HandingIn(trainer, identity, self._background, self._upload)
+        self._uploader = HandingIn(trainer, identity, self._background, self._upload)
         self._exchange: FragmentExchange | None = None
         self._layout: tuple[Fragment, ...] = ()
         self._globals: GlobalArrays | None = None
-        # Payloads of merged fragments that the machine is to be asked about.
+        # Payloads of merged fragments by (fragment, version), until the state machine asks to decode them.
         self._payloads: dict[tuple[int, int], bytes | memoryview] = {}
-        # Merged fragments that are open and wait for the end of the step.
-        self._opened: list[tuple[decided.Global, Floats]] = []
+        # Decoded merged fragments that wait for the end of the current step.
+        self._decoded: list[tuple[decided.Global, Floats]] = []
         self._whole: dict[int, Floats] = {}
-        self._kept: tuple[Floats, ...] | None = None
+        self._shared_codec_state: tuple[Floats, ...] | None = None
         self._preparation = ""
         self._base: Path | None = None
-        # Whether the run may still take a description of its model, and how often asking has failed.
+        # Whether the run may still accept a model description, and the number of failed attempts.
         self._may_describe = options.describes and link.invitation is not None
         self._failed_offers = 0
         self._host_key = ""
-        # A message that came during work, and is handled after it. None: the connection is closed.
-        self._left: list[Incoming | None] = []
+        # An item that arrived while the trainer was busy and is handled next. None: the connection closed.
+        self._deferred: list[Incoming | None] = []
         self._ending: str | None = None
 
     async def run(self) -> str:
-        """:returns: how the run ended for this island: `finished`, `interrupted` or `failed`
-        :raises HelioError: when the coordinator refuses the island or stays away, or its own part cannot be
-            done"""
-        # Its trainer stands still, and does what it is told, until it is first let go.
+        """Run until the island's part ends. Returns `finished`, `interrupted` or `failed`.
+
+        :raises HelioError: if the coordinator refuses the island or is unreachable, or local work fails
+        """
+        # The trainer polls first, then executes calls until the first `Go`.
         await self._trainer.asked()
         while True:
-            # Its end is not heard of while it has nothing to do, as without a host.
+            # An idle session makes no trainer calls, so check explicitly that the trainer is still alive.
             self._trainer.require_there()
-            await self._keep_to_rules()
-            await self._take_opened()
+            await self._apply_policy()
+            await self._apply_decoded()
             if self._ending is not None:
                 return await self._finish(self._ending)
             wait_s = self._wait_s()
             started_s = time.monotonic()
-            item = self._left.pop() if self._left else await self._connection.next(wait_s)
+            item = self._deferred.pop() if self._deferred else await self._connection.next(wait_s)
             if self._state.training and self._state.rest is None and wait_s > 0:
                 self._progress.waited(time.monotonic() - started_s)
             if item is None:
@@ -119,27 +122,27 @@ class Session:
                 await self._train()
 
     async def leave(self, reason: str) -> None:
-        """Says goodbye, whatever it is doing, and ends the connection."""
-        await self._rules.settle(None, self._tell)
+        """Tell the coordinator that the island is leaving, and close the connection."""
+        await self._rules.settle(None, self._send_if_joined)
         self._send({"kind": "leaving", "reason": reason})
         self._connection.close()
 
     @property
     def summary(self) -> list[str]:
-        """What it did, for its owner, and where his account is."""
+        """Final log lines: the work done and the location of its receipts."""
         count, file = self._receipts.count, self._receipts.file
-        signed = f"the host has signed {count:,} receipt{'' if count == 1 else 's'} for it: {file}"
+        signed = f"the host signed {count:,} receipt{'' if count == 1 else 's'} for this work: {file}"
         return [*([self._progress.summary] if self._progress.summary else []), *([signed] if file else [])]
 
     async def close(self) -> None:
         self._background.close()
 
-    # The trainer computes.
+    # Training.
 
     async def _train(self) -> None:
         steps = quiet_steps(self._state)
-        self._board.asks = bool(self._opened) or self._background.has_failed
-        asks = await self._meanwhile(self._stepping(self._trainer.go(steps, self._state.place)))
+        self._board.asks = bool(self._decoded) or self._background.has_failed
+        asks = await self._await_trainer(self._with_step_timeout(self._trainer.go(steps, self._state.place)))
         work = self._progress.trained()
         if work is not None:
             self._rules.trained(work.tokens, work.compute_s)
@@ -149,64 +152,67 @@ class Session:
         if asks.saves:
             await self._save(None, self._state.clocks)
 
-    async def _meanwhile(self, work: Awaitable[T]) -> T:
-        """Work of the trainer that may take minutes: the handshake of a new connection is answered during it,
-        and whatever else comes has it ask after its step."""
+    async def _await_trainer(self, work: Awaitable[T]) -> T:
+        """Await a trainer call that may take minutes.
+
+        A reconnect handshake is answered meanwhile. Any other message makes the trainer poll after its step.
+        """
         task = asyncio.ensure_future(work)
         task.add_done_callback(lambda _: self._connection.wake())
-        while not task.done() and not self._left:
+        while not task.done() and not self._deferred:
             item = await self._connection.next(_IDLE_S)
             if item == "timeout":
                 self._report_if_due()
             elif item is not None and _is_handshake(item):
                 await self._handle(item)
             else:
-                self._left.append(item)
+                self._deferred.append(item)
                 self._board.asks = True
         return await task
 
-    async def _stepping(self, training: Awaitable[T]) -> T:
-        """Others wait for an island that trains: one whose loop has stopped leaves."""
-        task, most_s = asyncio.ensure_future(training), self._options.step_timeout_s
+    async def _with_step_timeout(self, training: Awaitable[T]) -> T:
+        """Await training, and fail if it stalls, because other islands wait for this one."""
+        task, timeout_s = asyncio.ensure_future(training), self._options.step_timeout_s
         while True:
             steps = self._board.steps
-            done, _ = await asyncio.wait([task], timeout=most_s)
+            done, _ = await asyncio.wait([task], timeout=timeout_s)
             if done:
                 return task.result()
             if self._board.steps == steps:
                 raise HelioError(
                     "HELIO-5001",
-                    f"The training loop has taken no step for {most_s:,.0f} s.",
-                    "See what it waits for. If a step takes so long: join with a longer step_timeout_s.",
+                    f"The training loop has taken no step for {timeout_s:,.0f} s.",
+                    "Check what is blocking it. If a step really takes this long, pass a larger "
+                    "step_timeout_s.",
                 )
 
     def _wake(self) -> None:
-        """Something is to be done between two steps."""
+        """Request a poll after the current step."""
         self._board.asks = True
         self._connection.wake()
 
     def _wait_s(self) -> float:
-        """0 when there is a step to take; otherwise how long to wait for the next message."""
+        """How long to wait for the next message; 0 if the island can train."""
         now_s = time.monotonic()
         self._state, next_ = activity(self._state, now_s)
         if next_.hold_until_s is None:
             return 0.0
         return max(0.001, min(_IDLE_S, next_.hold_until_s - now_s))
 
-    async def _keep_to_rules(self) -> None:
+    async def _apply_policy(self) -> None:
         if self._rules.is_news(self._state):
             rest = self._rules.rest
             self._report()
             if rest is not None:
-                await self._rules.settle(rest, self._tell)
+                await self._rules.settle(rest, self._send_if_joined)
             await self._dispatch(decided.Ruled(rest))
         self._board.duty_share = self._rules.duty_share
         self._rules.keep_to(self._state, self._connection)
         forecast = self._rules.forecast(self._state, self._progress.tokens_per_s)
         if forecast is not None:
-            self._tell({"kind": "forecast", "forecast": forecast})
+            self._send_if_joined({"kind": "forecast", "forecast": forecast})
 
-    # What comes.
+    # Incoming messages.
 
     async def _handle(self, item: Incoming) -> None:
         match item:
@@ -217,7 +223,7 @@ class Session:
             case Told(message):
                 if message["kind"] == "refused" and message["code"] == MODEL_AWAITED:
                     if not await self._offer_description():
-                        await self._give_model()
+                        await self._upload_model()
                     return
                 is_external = message["kind"] == "challenge" and message.get("model") == "external"
                 if is_external and await self._offer_description():
@@ -246,16 +252,17 @@ class Session:
         await self._dispatch(decided.Received(content))
 
     async def _offer_description(self) -> bool:
-        """Describes its model, if it is the run's first island.
+        """Send the model description if this is the run's first island.
 
-        :returns: whether it connects anew; otherwise it goes on with this connection"""
+        :returns: True if the island reconnects, False if it continues on this connection
+        """
         if not self._may_describe:
             return False
         answer = await asyncio.to_thread(
             send_description, self._connection.route, self._link.invitation, None
         )
         self._failed_offers = self._failed_offers + 1 if answer.state == "unreachable" else 0
-        # A proxy may pass on WebSockets alone.
+        # A proxy may forward WebSockets but block these HTTP requests.
         if answer.state in ("settled", "unsupported") or self._failed_offers >= _MAX_FAILED_OFFERS:
             self._may_describe = False
             return False
@@ -271,7 +278,7 @@ class Session:
         return True
 
     async def _describe(self, route: Route, weights: HostWeights) -> Answer:
-        """First the description alone, then with the tensors that the host lacks."""
+        """Send the description, then again with the tensors that the host is missing."""
         file = self._options.state / "islands" / f"{self._options.name}.safetensors"
         try:
             file.parent.mkdir(parents=True, exist_ok=True)
@@ -279,27 +286,29 @@ class Session:
             answer = await asyncio.to_thread(send_description, route, self._link.invitation, file)
             if answer.state != "incomplete":
                 return answer
-            self._say(f"the run lacks {len(answer.missing):,} tensors of this model: they are uploaded")
+            self._say(f"uploading {len(answer.missing):,} tensors of this model that the run does not have")
             await self._trainer.call("write_description", file, weights, answer.missing)
             answer = await asyncio.to_thread(send_description, route, self._link.invitation, file)
             if answer.state == "unreachable":
-                self._say("the model did not arrive: it is sent again")
+                self._say("the model upload failed; retrying")
             return answer
         except OSError as error:
             raise explain_os_error(error, f"write {file}") from None
         finally:
             file.unlink(missing_ok=True)
 
-    async def _give_model(self) -> None:
-        """The run has no model yet, and begins with this island's."""
+    async def _upload_model(self) -> None:
+        """Upload this island's parameters as the initial model of a run that has none."""
         route = self._connection.route
         self._connection.sleep()
         file = self._options.state / "islands" / f"{self._options.name}.safetensors"
         try:
             file.parent.mkdir(parents=True, exist_ok=True)
-            self._say("the run has no model yet: it is given this one")
+            self._say("the run has no model yet: uploading this one")
             if self._options.describes:
-                self._say("its host takes no description of a model: it saves the trained parameters alone")
+                self._say(
+                    "the host does not accept model descriptions: it will save only the trained parameters"
+                )
             await self._trainer.call("write_model", file)
             self._say(await asyncio.to_thread(give_model, route, self._link.invitation, file))
         except OSError as error:
@@ -313,32 +322,32 @@ class Session:
         fault = fault_of(manifest, outer_of(welcome["job"]).fragments)
         if fault is not None:
             raise HelioError(
-                "HELIO-4004", f"The run's manifest is wrong: {fault}.", "Report it to the host of the run."
+                "HELIO-4004", f"The run's manifest is invalid: {fault}.", "Report it to the host of the run."
             )
         if self._state.prepared and fragments_in(manifest) != self._layout:
             raise HelioError(
-                "HELIO-4006", "The run exchanges other tensors than when this island joined.", "Join again."
+                "HELIO-4006", "The run's tensors have changed since this island joined.", "Join again."
             )
         self._may_describe = False
         self._layout = fragments_in(manifest)
-        self._handing_in.outbox.welcomed(welcome["beginnings"])
+        self._uploader.outbox.welcomed(welcome["beginnings"])
         self._host_key = welcome["hostKey"]
         if self._state.prepared:
             await self._trainer.call("renew", self._connection.base_url, welcome["data"])
 
-    async def _take_opened(self) -> None:
-        while self._opened:
-            content, parameters = self._opened.pop(0)
+    async def _apply_decoded(self) -> None:
+        while self._decoded:
+            content, parameters = self._decoded.pop(0)
             assert self._globals is not None
             if is_news(self._state, content.fragment, content.version):
                 self._globals.set_newest(content.fragment, parameters)
-                self._handing_in.outbox.merged(content.fragment)
+                self._uploader.outbox.merged(content.fragment)
             else:
                 self._globals.drop(content.fragment, parameters)
             await self._dispatch(decided.Opened(content))
         self._background.check()
 
-    # What is decided.
+    # Effects.
 
     async def _dispatch(self, event: Event) -> None:
         before = self._state
@@ -361,17 +370,17 @@ class Session:
             case decided.Say(sentence):
                 self._say(sentence)
             case decided.Send(message):
-                # Whoever hears that it is due also knows how fast it is.
+                # Send the throughput first: the coordinator uses it to schedule the merge.
                 if message["kind"] == "due":
                     self._report()
-                    self._rules.news(self._tell)
+                    self._rules.line(self._send_if_joined)
                 self._send(message)
                 if message["kind"] == "ready":
-                    self._rules.connected(self._tell)
+                    self._rules.connected(self._send_if_joined)
             case decided.Prepare(welcome):
                 await self._prepare(welcome)
             case decided.Open(content):
-                self._open(content)
+                self._decode(content)
             case decided.Take():
                 await self._take(effect)
             case decided.Show(content):
@@ -379,9 +388,9 @@ class Session:
             case decided.Reset(content):
                 await self._take_whole(content, shown=False)
             case decided.Rebase(fragment, version):
-                # The trainer stands still, and need not wait until another fragment is packed: whatever comes
-                # after in that thread finds it done.
-                self._background.in_codecs(self._of_run.rebase, fragment, version)
+                # Not awaited, so the trainer does not wait for another fragment's encoding. The codec thread
+                # runs in order, so later calls see the result.
+                self._background.in_codecs(self._fragment_exchange.rebase, fragment, version)
             case decided.Read(fragment):
                 await self._read(fragment)
             case decided.Contribute():
@@ -390,13 +399,13 @@ class Session:
                 await self._evaluate(message)
             case decided.Save(checkpoint, clocks):
                 await self._save(checkpoint, clocks)
-                self._tell({"kind": "saved", "checkpoint": checkpoint})
+                self._send_if_joined({"kind": "saved", "checkpoint": checkpoint})
             case decided.End(reason):
-                await self._rules.settle(None, self._tell)
+                await self._rules.settle(None, self._send_if_joined)
                 self._ending = reason
 
     @property
-    def _of_run(self) -> FragmentExchange:
+    def _fragment_exchange(self) -> FragmentExchange:
         assert self._exchange is not None
         return self._exchange
 
@@ -411,14 +420,14 @@ class Session:
         )
 
     def _folder_of(self, run: str) -> Path:
-        """What the island keeps of a run."""
+        """The folder for this island's state in a run."""
         return self._options.state / "islands" / f"{run}-{self._options.name}"
 
     def _keep_receipt(self, message: Message) -> None:
         public_key = self._identity.public_key
         folder = self._folder_of(message["receipt"]["run"])
         if not self._receipts.keep(folder, message, self._options.name, public_key, self._host_key):
-            self._say("the coordinator sent a receipt that its host has not signed")
+            self._say("the coordinator sent a receipt without a valid host signature")
 
     async def _prepare(self, welcome: Message) -> None:
         self._progress.begin(welcome["job"])
@@ -438,12 +447,12 @@ class Session:
             evaluates=self._options.evaluates,
             state=self._folder_of(welcome["run"]),
         )
-        await self._meanwhile(self._trainer.call("prepare", assignment))
-        self._handing_in.own = [self._trainer.array(fragment.elements) for fragment in self._layout]
+        await self._await_trainer(self._trainer.call("prepare", assignment))
+        self._uploader.own = [self._trainer.array(fragment.elements) for fragment in self._layout]
         arrays = GlobalArrays(
             [fragment.elements for fragment in self._layout],
             self._trainer.array,
-            lambda fragment: self._of_run.needed(fragment) if self._exchange is not None else (),
+            lambda fragment: self._fragment_exchange.needed(fragment) if self._exchange is not None else (),
         )
         arrays.begin([self._whole.pop(fragment) for fragment in range(len(self._layout))])
         self._globals = arrays
@@ -452,7 +461,7 @@ class Session:
         self._exchange = FragmentExchange(
             self._layout, outer.up_codec, outer.max_staleness, arrays.newest, outer.error_feedback
         )
-        self._handing_in.begin(welcome["run"], self._layout, self._exchange, outer.carry_over)
+        self._uploader.begin(welcome["run"], self._layout, self._exchange, outer.carry_over)
         clocks = await self._restore(welcome["restore"])
         if clocks is None:
             for fragment in range(len(self._layout)):
@@ -462,31 +471,31 @@ class Session:
         await self._dispatch(decided.Prepared(restored, clocks, place))
 
     async def _restore(self, checkpoint: str | None) -> tuple[Any, ...] | None:
-        """Its own checkpoint, with what the exchange keeps; None where the run has moved on since, or there
-        is none."""
+        """Load the local checkpoint and codec state.
+
+        Returns None if there is none or the run has moved on.
+        """
         kept = await self._exchange_arrays()
         versions = tuple(clock.version for clock in self._state.clocks)
-        clocks: tuple[Any, ...] | None = await self._meanwhile(
+        clocks: tuple[Any, ...] | None = await self._await_trainer(
             self._trainer.call("restore", checkpoint, versions, kept)
         )
         half = len(kept) // 2
-        self._of_run.load(ExchangeState(kept[:half], kept[half:]))
+        self._fragment_exchange.load(ExchangeState(kept[:half], kept[half:]))
         return clocks
 
     async def _exchange_arrays(self) -> tuple[Floats, ...]:
-        """What the exchange keeps between rounds, copied to where the trainer sees it: residuals, then
-        memories."""
-        state = self._of_run.save()
+        """Copy the codec state to shared memory for the trainer: residuals first, then codec memories."""
+        state = self._fragment_exchange.save()
         arrays = (*state.residuals, *state.memories)
-        if self._kept is None:
-            self._kept = tuple(self._trainer.array(each.size) for each in arrays)
-        for shared, array in zip(self._kept, arrays, strict=True):
+        if self._shared_codec_state is None:
+            self._shared_codec_state = tuple(self._trainer.array(each.size) for each in arrays)
+        for shared, array in zip(self._shared_codec_state, arrays, strict=True):
             await self._background.in_codecs(np.copyto, shared, array)
-        return self._kept
+        return self._shared_codec_state
 
-    def _open(self, content: decided.Global) -> None:
-        """Opens a merged fragment in the background; it is taken at the end of the step that is then under
-        way."""
+    def _decode(self, content: decided.Global) -> None:
+        """Decode a merged fragment in the background. It is applied after the step in progress."""
         assert self._globals is not None
         fragment, version = content.fragment, content.version
         encoded = EncodedFragment(content.form, content.codec, self._payloads.pop((fragment, version)))
@@ -494,9 +503,9 @@ class Session:
 
         async def opened() -> None:
             parameters = await self._background.in_codecs(
-                self._of_run.receive, fragment, version, encoded, content.round, into
+                self._fragment_exchange.receive, fragment, version, encoded, content.round, into
             )
-            self._opened.append((content, parameters))
+            self._decoded.append((content, parameters))
             self._wake()
 
         self._background.start(opened())
@@ -504,13 +513,13 @@ class Session:
     async def _take(self, take: decided.Take) -> None:
         assert self._globals is not None
         fragment, keep = take.fragment, take.keep
-        # It trains on from where it is: what is global is only measured.
+        # The local parameters stay. The global version is only used for evaluation.
         if keep.share == 1:
             return
         started_s = time.monotonic()
         moved_from = None
         if keep.moved_from == "handing-in":
-            moved_from = self._handing_in.own[fragment]
+            moved_from = self._uploader.own[fragment]
         elif keep.moved_from == "receipt":
             moved_from = self._globals.received[fragment]
         newest = self._globals.newest[fragment]
@@ -525,7 +534,7 @@ class Session:
         parameters = self._globals.free(fragment)
         np.copyto(parameters, self._whole.pop(fragment))
         self._globals.set_newest(fragment, parameters)
-        exchange, in_codecs = self._of_run, self._background.in_codecs
+        exchange, in_codecs = self._fragment_exchange, self._background.in_codecs
         if shown:
             await in_codecs(exchange.show, fragment, content.version, parameters, content.round)
         else:
@@ -533,18 +542,18 @@ class Session:
 
     async def _read(self, fragment: int) -> None:
         started_s = time.monotonic()
-        await self._handing_in.read(fragment)
+        await self._uploader.read(fragment)
         self._progress.exchanged(time.monotonic() - started_s)
 
     async def _contribute(self, asked: decided.Contribute) -> None:
-        """A copy at this step's boundary; packing and sending go on in the background."""
+        """Snapshot at this step boundary. Encoding and uploading continue in the background."""
         started_s = time.monotonic()
-        await self._handing_in.contribute(asked, self._state.place)
+        await self._uploader.contribute(asked, self._state.place)
         self._progress.exchanged(time.monotonic() - started_s)
         self._report()
 
     async def _upload(self, outgoing: Outgoing, from_bytes: int) -> None:
-        # Asked for on a connection that is gone, it is asked for again on the next.
+        # If the connection was lost, the coordinator requests the update again after the reconnect.
         if self._state.link == "joined":
             await self._connection.transfer(
                 cast(Contribution, outgoing.content), outgoing.payload, outgoing.hash, from_bytes
@@ -555,13 +564,13 @@ class Session:
         started_s = time.monotonic()
         for part in message["parts"]:
             newest = tuple(self._globals.newest)
-            measured = await self._meanwhile(self._trainer.call("evaluate", newest, part, message["of"]))
-            # A model that has diverged has no loss that is a number: so large a one is believed by nobody.
+            measured = await self._await_trainer(self._trainer.call("evaluate", newest, part, message["of"]))
+            # JSON has no NaN or infinity, so a diverged model reports the largest finite loss.
             loss_sum = (
                 measured.loss_sum if np.isfinite(measured.loss_sum) else float(np.finfo(np.float64).max)
             )
             right = {} if measured.correct is None else {"correct": measured.correct}
-            self._tell(
+            self._send_if_joined(
                 {
                     "kind": "evaluated",
                     "evaluation": message["evaluation"],
@@ -575,30 +584,30 @@ class Session:
 
     async def _save(self, checkpoint: str | None, clocks: tuple[Any, ...]) -> None:
         kept = await self._exchange_arrays() if self._exchange is not None else ()
-        await self._meanwhile(self._trainer.call("save", checkpoint, clocks, kept))
+        await self._await_trainer(self._trainer.call("save", checkpoint, clocks, kept))
 
     async def _finish(self, reason: str) -> str:
-        """The model that its user is left with is the run's."""
+        """Leave the user's model with the run's final parameters."""
         if reason == "finished" and self._globals is not None:
             for fragment, newest in enumerate(self._globals.newest):
                 await self._trainer.call("take", fragment, newest, 0.0, None)
         return reason
 
-    # What is told.
+    # Outgoing messages.
 
     def _send(self, message: Message) -> None:
         self._connection.send(cast(IslandMessage, message))
 
-    def _tell(self, message: Message) -> None:
-        """Messages without a connection, or before the island has joined again, are dropped."""
+    def _send_if_joined(self, message: Message) -> None:
+        """Send a message if the island is joined; otherwise drop it."""
         if self._state.link == "joined":
             self._send(message)
 
     def _report(self) -> None:
-        self._tell({"kind": "progress", **self._progress.report(self._state.place)})
-        news = self._progress.news_for_owner(self._state.place) if self._state.training else None
-        if news is not None:
-            self._say(news)
+        self._send_if_joined({"kind": "progress", **self._progress.report(self._state.place)})
+        line = self._progress.news_for_owner(self._state.place) if self._state.training else None
+        if line is not None:
+            self._say(line)
 
     def _report_if_due(self) -> None:
         if self._state.training and self._progress.is_report_due:

@@ -1,7 +1,7 @@
-"""Memory that the training process and the exchange process both see.
+"""Shared memory between the training process and the exchange process.
 
-Arrays lie in files without a name, whose descriptor is handed from one to the other: nothing is left behind
-by a process that is killed, and a container's small /dev/shm does not matter.
+Arrays are backed by anonymous files whose descriptors are passed over the pipe. A killed process leaves
+nothing behind, and a container's small /dev/shm is not a limit.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Floats = npt.NDArray[np.float32]
 
 
 def new_file(size_bytes: int) -> int:
-    """A file without a name, of zeros that take no memory until they are written. :returns: its descriptor"""
+    """Create an anonymous sparse file and return its descriptor."""
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("heliotrope", os.MFD_CLOEXEC)
     else:
@@ -30,7 +30,7 @@ def new_file(size_bytes: int) -> int:
 
 
 def map_floats(descriptor: int, elements: int) -> Floats:
-    """The float32 numbers in a file; the descriptor is closed, the memory lives as long as the array."""
+    """Map a file as a float32 array and close the descriptor. The memory lives as long as the array."""
     try:
         if elements == 0:
             return np.empty(0, np.float32)
@@ -40,7 +40,7 @@ def map_floats(descriptor: int, elements: int) -> Floats:
 
 
 def send_floats(connection: Connection, peer_pid: int, elements: int) -> Floats:
-    """Makes an array, and shows it to the process at the other end, which calls :func:`receive_floats`."""
+    """Create an array and share it with the peer process, which calls :func:`receive_floats`."""
     descriptor = new_file(4 * elements)
     reduction.send_handle(connection, descriptor, peer_pid)
     return map_floats(descriptor, elements)
@@ -51,8 +51,10 @@ def receive_floats(connection: Connection, elements: int) -> Floats:
 
 
 class Board:
-    """Numbers that the training process writes at every step, and the exchange process reads when it likes;
-    and the one word back: that it should ask. Reading and writing take well below a microsecond."""
+    """Shared-memory counters that the training process writes at every step, and a flag that requests a poll.
+
+    Each access takes well under a microsecond.
+    """
 
     SIZE_BYTES = 72
 
@@ -62,7 +64,7 @@ class Board:
 
     @property
     def asks(self) -> bool:
-        """Whether the exchange process has something for the training process."""
+        """Whether the exchange process wants the training process to poll."""
         return self._numbers[0] != 0
 
     @asks.setter
@@ -83,7 +85,7 @@ class Board:
 
     @property
     def compute_s(self) -> float:
-        """Seconds of the loop outside of everything that this package does in it."""
+        """Seconds spent in the training loop, excluding time in this package."""
         return float(self._numbers[3])
 
     @property
@@ -100,7 +102,7 @@ class Board:
 
     @property
     def cpu_s(self) -> float:
-        """Processor seconds of the training process since it joined."""
+        """CPU seconds of the training process since it joined."""
         return float(self._numbers[8])
 
     @cpu_s.setter
@@ -109,7 +111,7 @@ class Board:
 
     @property
     def duty_share(self) -> float:
-        """Share of the time that it may compute: how power is capped where the device cannot be."""
+        """Duty cycle, which limits power use where the device has no power cap."""
         return float(self._numbers[7])
 
     @duty_share.setter
@@ -117,7 +119,7 @@ class Board:
         self._numbers[7] = share
 
     def count(self, tokens: int, compute_s: float, loss: float, grad_norm: float, skipped_steps: int) -> None:
-        """What was trained since the last time."""
+        """Add the work done since the previous call."""
         numbers = self._numbers
         numbers[2] += tokens
         numbers[3] += compute_s

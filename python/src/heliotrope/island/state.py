@@ -1,4 +1,4 @@
-"""What an island knows of its run, what happens to it, and what it decides."""
+"""The state, events and effects of the island's state machine."""
 
 from __future__ import annotations
 
@@ -10,38 +10,38 @@ from typing import Any, Literal
 from heliotrope.island.clocks import Clock, Outer
 from heliotrope.protocol.standing import Standing
 
-# A control message or the content of a transfer, checked at the edge (`protocol/messages.py`).
+# A control message or transfer header, already validated by `protocol/messages.py`.
 Message = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """What the coordinator told this island alone of a fragment that it is sent."""
+    """This island's position in a fragment's rounds, which the coordinator sends before the fragment."""
 
     fragment: int
     version: int
     steps_until_due: int
-    # The newest round of this island's that was merged, or is there for the next merge.
+    # This island's latest round that is merged, or stored for the next merge.
     round: int
 
 
 @dataclass(frozen=True, slots=True)
 class Global:
-    """Global parameters of a fragment, whole or merged, with the place that was told for them."""
+    """Metadata of a global fragment version, combined with its `place` message."""
 
     fragment: int
     version: int
     run_step: int
     steps_until_due: int
     round: int
-    # Of a merged one: how it came.
+    # Encoding of a merged fragment.
     form: Literal["parameters", "update"] = "parameters"
     codec: str = "f32"
 
 
 @dataclass(frozen=True, slots=True)
 class Awaited:
-    """What it is still sent while it joins."""
+    """The transfers that are still outstanding while the island joins."""
 
     welcome: Message
     preparation: bool
@@ -55,8 +55,7 @@ class Awaited:
 
 @dataclass(frozen=True, slots=True)
 class Later:
-    """A message after fragments that are still being decoded: it takes effect in the order in which it was
-    sent."""
+    """A message queued behind fragments that are still being decoded, to preserve the sending order."""
 
     after: int
     message: Message
@@ -64,36 +63,35 @@ class Later:
 
 @dataclass(frozen=True, slots=True)
 class IslandState:
-    # lost: no connection · joining: has sent its hello, and gets the state of the run · joined: may answer
-    # and report.
+    # lost: no connection. joining: receiving the run's state. joined: may respond and report.
     link: Literal["lost", "joining", "joined"] = "lost"
-    # What it was welcomed to; None before the first time.
+    # The run's id; None before the first `welcome`.
     run: str | None = None
     outer: Outer | None = None
     awaited: Awaited | None = None
-    # Whether model, data and parameters are there.
+    # Whether the model, data and parameters are loaded.
     prepared: bool = False
     training: bool = False
-    # Why its owner's rules keep it from training now.
+    # Why the owner's energy policy has paused training; None if it has not.
     rest: Standing | None = None
     clocks: tuple[Clock, ...] = ()
-    # The newest of each fragment that it has; with one step of delay its clock may be of the one before.
+    # Latest decoded version of each fragment. With one-step delay, the clock may refer to the one before.
     newest: tuple[Global, ...] = ()
-    # Of each fragment the newest version that came, also while it is still being opened.
+    # Latest received version of each fragment, including versions still being decoded.
     came: tuple[int, ...] = ()
-    # Of each fragment the places that were told for the versions that come next, newest first.
+    # Positions announced for upcoming versions of each fragment, newest first.
     places: tuple[Place, ...] = ()
-    # Merged fragments that came, and those of them that are open.
+    # Numbers of merged fragments received and decoded.
     arrived: int = 0
     opened: int = 0
     later: tuple[Later, ...] = ()
-    # Its place in schedule and data: as many steps as the run has merged and it has taken since.
+    # Step in the learning rate schedule and data: the run's merged steps plus local steps since then.
     place: int = 0
-    # Seconds of an inner step, smoothed.
+    # Seconds per inner step (moving average).
     step_s: float = 0.0
 
 
-# What happens to it.
+# Events.
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,8 +106,7 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class Ruled:
-    """Its owner's rules stop it, or let it go on (None). Said again when the reason or the time is
-    another."""
+    """The owner's policy paused training (or allowed it: None). Repeated when the reason or time changes."""
 
     rest: Standing | None
 
@@ -121,14 +118,14 @@ class Told:
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """A transfer is there; whoever does the work keeps its payload."""
+    """A transfer completed. The session holds its payload."""
 
     content: Message
 
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    # The checkpoint of its own that it goes on from; None clocks: with its moments alone.
+    # The local checkpoint that was restored. If `clocks` is None, at most the optimizer state was restored.
     restored: str | None
     clocks: tuple[Clock, ...] | None
     place: int
@@ -141,7 +138,7 @@ class Opened:
 
 @dataclass(frozen=True, slots=True)
 class Stepped:
-    """Steps between which there was nothing to decide ({@link quiet_steps}), and seconds of each."""
+    """Steps taken since the last poll, and the seconds per step."""
 
     steps: int
     tokens: int
@@ -151,7 +148,7 @@ class Stepped:
 Event = Connected | Lost | Ruled | Told | Received | Prepared | Opened | Stepped
 
 
-# What it decides: done one after the other, in this order.
+# Effects, which the session executes in order.
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,23 +192,25 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Prepare:
-    """Model, parameters and the own checkpoint; answered by `Prepared`."""
+    """Load the model, parameters and local checkpoint. Followed by a `Prepared` event."""
 
     welcome: Message
 
 
 @dataclass(frozen=True, slots=True)
 class Open:
-    """Unpacks a merged fragment beside training; answered by `Opened`."""
+    """Decode a merged fragment in the background. Followed by an `Opened` event."""
 
     content: Global
 
 
 @dataclass(frozen=True, slots=True)
 class Keep:
-    """What an island keeps of its own when it takes global parameters: a share α of where it is, θ ← α θ + (1
-    − α) θ_global; or the way that it went since it handed in, or since it received the fragment, θ ← θ_global
-    + (θ − θ_from)."""
+    """How much local progress survives when global parameters are applied.
+
+    With `share` α: θ ← α θ + (1 − α) θ_global. With `moved_from`: θ ← θ_global + (θ − θ_from), where θ_from
+    is the last upload ("handing-in") or the last received version ("receipt").
+    """
 
     share: float = 0.0
     moved_from: Literal["handing-in", "receipt"] | None = None
@@ -223,7 +222,7 @@ EVERYTHING = Keep(1.0)
 
 @dataclass(frozen=True, slots=True)
 class Take:
-    """Takes the newest global parameters of a fragment, and goes on from a place in schedule and data."""
+    """Apply the latest global parameters of a fragment, and continue from step `place`."""
 
     fragment: int
     keep: Keep
@@ -232,21 +231,21 @@ class Take:
 
 @dataclass(frozen=True, slots=True)
 class Show:
-    """A fragment that came whole to be measured is the newest of the exchange."""
+    """Store a full fragment, sent for evaluation, as the latest version."""
 
     content: Global
 
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """Makes a fragment that came whole the newest of the exchange."""
+    """Reset a fragment's base to a full global version."""
 
     content: Global
 
 
 @dataclass(frozen=True, slots=True)
 class Rebase:
-    """The next contribution differs from that version of the global parameters."""
+    """Use this global version as the base of the next delta."""
 
     fragment: int
     version: int
@@ -254,14 +253,14 @@ class Rebase:
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Keeps a copy of where it is with a fragment, to hand it in when it is asked."""
+    """Snapshot a fragment's local parameters for a later upload."""
 
     fragment: int
 
 
 @dataclass(frozen=True, slots=True)
 class Contribute:
-    """Packs and sends a copy of now, or the one that was read before, beside training."""
+    """Encode and upload an update in the background, from a new snapshot or from the last `Read`."""
 
     fragment: int
     version: int
@@ -310,7 +309,7 @@ Effect = (
 
 @dataclass(frozen=True, slots=True)
 class Activity:
-    """What it would do next: train (`hold_until_s` None), or hold until then at the latest."""
+    """The next action: train if `hold_until_s` is None, otherwise wait until that time at most."""
 
     hold_until_s: float | None
 

@@ -15,7 +15,7 @@ from heliotrope.island.shared import Floats, send_floats
 
 
 class TrainerLeftError(Exception):
-    """The training process has said goodbye, or is gone."""
+    """The training process has left the run or exited."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -23,7 +23,7 @@ class TrainerLeftError(Exception):
 
 
 class TrainerPort:
-    """Calls the trainer's methods while it asks what to do, and lets it train in between."""
+    """Calls the trainer's methods while it is polling, and lets it train in between."""
 
     def __init__(self, connection: Connection, trainer_pid: int) -> None:
         self._connection = connection
@@ -32,12 +32,12 @@ class TrainerPort:
         self._waiting: asyncio.Future[None] | None = None
         self._left: TrainerLeftError | None = None
         self._arrays: dict[int, int] = {}
-        # Copies that are under way beside training.
+        # Asynchronous copies in progress, by fragment.
         self._copies: dict[int, asyncio.Future[None]] = {}
         asyncio.get_running_loop().add_reader(connection.fileno(), self._read)
 
     def array(self, elements: int) -> Floats:
-        """An array that the training process sees as well; it must be asking, or about to."""
+        """Allocate an array shared with the training process, which must be polling or about to poll."""
         number = len(self._arrays)
         self._send(Show(number, elements))
         array = send_floats(self._connection, self._trainer_pid, elements)
@@ -45,7 +45,7 @@ class TrainerPort:
         return array
 
     async def call(self, method: str, *arguments: Any) -> Any:
-        """:raises HelioError: what the trainer raised"""
+        """Call a `Trainer` method. Raises the HelioError that the trainer raised, if any."""
         self._send(Call(method, tuple(self._named(argument) for argument in arguments)))
         answer = await self._answer()
         assert isinstance(answer, Done)
@@ -54,23 +54,23 @@ class TrainerPort:
         return answer.value
 
     def require_there(self) -> None:
-        """:raises TrainerLeftError: when there is nobody to speak for any more"""
+        """Raise TrainerLeftError if the training process is gone."""
         if self._left is not None:
             raise self._left
 
     async def asked(self) -> Asks:
-        """Waits until the training process asks what to do."""
+        """Wait until the training process polls."""
         answer = await self._answer()
         assert isinstance(answer, Asks)
         return answer
 
     async def go(self, steps: int, place: int) -> Asks:
-        """Lets it train until it asks again."""
+        """Resume training until the next poll."""
         self._send(Go(steps, place))
         return await self.asked()
 
     async def read(self, fragment: int, into: Floats) -> asyncio.Future[None] | None:
-        """Has a fragment copied. :returns: what to wait for where the copy is still under way"""
+        """Copy a fragment. Returns a future if the copy is still in progress."""
         copying = asyncio.get_running_loop().create_future()
         self._copies[fragment] = copying
         return None if await self.call("read", fragment, into) else copying

@@ -1,4 +1,4 @@
-"""One decision on its way: the state as it is by now, and what is to be done."""
+"""Accumulates the state changes and effects of one state machine transition."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Turn:
 
     @property
     def outer(self) -> Outer:
-        """The settings of the run that it was welcomed to."""
+        """The outer settings of the joined run."""
         assert self.state.outer is not None
         return self.state.outer
 
@@ -44,4 +44,4 @@ def malformed(did: str) -> HelioError:
 
 
 def no_such_fragment(fragment: int) -> HelioError:
-    return malformed(f"spoke of fragment {fragment}, which does not exist")
+    return malformed(f"referred to fragment {fragment}, which does not exist")

@@ -1,3 +1,1 @@
-"""Our own training loop on PyTorch. See `trainer.OurTrainer`; this file imports nothing, as PyTorch may be
-missing.
-"""
+"""The built-in PyTorch trainer; start with `trainer.py`. Imports nothing, because PyTorch may be missing."""

@@ -1,8 +1,6 @@
-"""Which activations a step drops: the same as on a Node island (Srivastava et al. 2014;
-`src/ml/engine/ir/functions.ts`).
+"""Dropout masks (Srivastava et al. 2014), identical to those of `src/ml/engine/functions.ts`.
 
-A mask follows from two short rows of random numbers, of a step's rows and of a layer's columns;
-`models/layers.py` has the formula.
+A mask is computed from one random number per row and one per column. `models/layers.py` has the formula.
 """
 
 from __future__ import annotations
@@ -16,15 +14,17 @@ from numpy.typing import NDArray
 from heliotrope.ours.models.layers import DROPOUT_PRIME, Dropout
 from heliotrope.ours.seeded_random import integers, random_words
 
-# Steps whose numbers are drawn together: a generator goes word by word, but many go at once.
+# Steps whose random numbers are drawn together. Each generator is sequential, so numpy vectorizes across
+# them.
 _STEPS_AT_ONCE = 16
 
 
 class DropoutMasks:
-    """
-    :param seed: the island's own
-    :param shape: of a micro-batch: (rows, context), or (rows,) of examples
-    :param widths: of the activations at each place in the model where some are dropped
+    """Generates each step's dropout masks.
+
+    :param seed: the island's seed
+    :param shape: micro-batch shape: (rows, context) for text, (rows,) for examples
+    :param widths: activation width at each dropout layer
     """
 
     def __init__(
@@ -36,21 +36,19 @@ class DropoutMasks:
         self._words: NDArray[np.uint32] = np.empty(0, np.uint32)
 
     def of(self, step: int, rows: slice, device: torch.device) -> Dropout | None:
-        """
-        :param rows: of the step's whole batch
-        """
+        """The masks for `rows` of the step's full batch; None if dropout is off."""
         if self._rate == 0:
             return None
         first = step - step % _STEPS_AT_ONCE
         if first != self._first:
             self._first, self._words = first, self._draw(first)
-        # [numbers, micro-batches, places]
+        # [values, micro-batches, dropout layers]
         drawn = 1 + integers(self._words[:, step - first], DROPOUT_PRIME - 1).astype(np.int32)
         count = int(np.prod(self._shape))
         residues = []
         for place, width in enumerate(self._widths):
             by_row = drawn[:count, :, place].T.reshape(-1, *self._shape[1:], 1)
-            # Rows of a micro-batch share their columns.
+            # All rows of a micro-batch use the same column values.
             by_column = drawn[count : count + width, :, place].T.reshape(
                 -1, *(1 for _ in self._shape[1:]), width
             )

@@ -1,4 +1,4 @@
-"""Our training loop as an island: it needs no line of its user's."""
+"""Connects the built-in trainer to the exchange process."""
 
 from __future__ import annotations
 
@@ -24,23 +24,23 @@ from heliotrope.ours.trainer import OurTrainer
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.ranks import Ranks
 
-# Checkpoints that an island keeps: as many as a run does, and one under way.
+# Checkpoints to keep: as many as the run keeps, plus one in progress.
 _KEPT_CHECKPOINTS = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """What the island may use."""
+    """The local resources that the island may use."""
 
     device: torch.device
     threads: int | None = None
-    # Text of the island's owner, instead of the run's data.
+    # Local text to train on instead of the run's data.
     data: Path | None = None
     compile: bool = False
 
 
 class OurLoop(Loop):
-    """Made before the run is known; its trainer is there once the run has said what to do."""
+    """The built-in loop. Its trainer is created when the run's assignment arrives."""
 
     def __init__(self, ranks: Ranks, group: dist.ProcessGroup | None, machine: Machine) -> None:
         super().__init__(ranks)
@@ -59,7 +59,7 @@ class OurLoop(Loop):
         self.trainer.renew_data(base_url, data_offer)
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
-        """Writes a checkpoint whole or not at all, and forgets the oldest ones."""
+        """Write a checkpoint atomically and delete the oldest ones."""
         trainer = self.trainer
         tensors = {f"parameter/{name}": parameter.detach() for name, parameter in trainer.parameters.items()}
         numbers: dict[str, float] = {}
@@ -85,7 +85,7 @@ class OurLoop(Loop):
     def restore(
         self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...]
     ) -> tuple[Clock, ...] | None:
-        """All of it where the global fragments have not moved since; otherwise its moments alone."""
+        """Restore everything if the global fragments are unchanged; otherwise only the optimizer state."""
         known = self._checkpoints()
         file = known[-1] if known else None
         if checkpoint is not None:
@@ -122,7 +122,7 @@ class OurLoop(Loop):
     def _opened(self, assignment: Assignment) -> tuple[nn.Module, dict[str, nn.Parameter]]:
         machine = self._machine
         if assignment.job["model"]["architecture"] == "external":
-            raise _only_owners_loops()
+            raise _needs_user_loop()
         self._folder, self._run = assignment.state, assignment.run
         self._trainer = OurTrainer(
             assignment,
@@ -141,7 +141,7 @@ class OurLoop(Loop):
         return new
 
     def _own_parameters(self) -> dict[str, nn.Parameter]:
-        raise _only_owners_loops()
+        raise _needs_user_loop()
 
     def _measured(self, part: int, of: int) -> Evaluation:
         return self.trainer.evaluate(part, of)
@@ -157,14 +157,15 @@ class OurLoop(Loop):
             self.trainer.parameters[name].copy_(parameter)
 
     def _checkpoints(self) -> list[Path]:
-        """Those that are there, oldest first."""
+        """Existing checkpoints, oldest first."""
         return sorted(self._folder.glob("checkpoint-*.safetensors"))
 
 
-def _only_owners_loops() -> HelioError:
+def _needs_user_loop() -> HelioError:
     return HelioError(
         "HELIO-4006",
-        "This run trains a model that only its islands know, and this loop has none.",
+        "This run trains a user-defined model (architecture: external), which the built-in trainer cannot "
+        "build.",
         "Join it from your own training loop: `with heliotrope.join(link, model, optimizer):`.",
     )
 
@@ -176,7 +177,7 @@ def _opened(file: Path) -> Any:
         raise HelioError(
             "HELIO-3001",
             f"{file} is damaged.",
-            "Delete it: the island then goes on with the run's model and fresh moments.",
+            "Delete it. The island then continues with the run's model and a fresh optimizer state.",
         ) from error
 
 
@@ -186,7 +187,7 @@ def _clock(fields: Mapping[str, Any]) -> Clock:
 
 
 class Told:
-    """Counts what the trainer says that a step had."""
+    """A token counter that is fed by the built-in trainer."""
 
     def __init__(self) -> None:
         self._tokens = 0

@@ -1,5 +1,6 @@
-"""The inner optimizers of a run (`src/ml/training/optimizer.ts`): AdamW is PyTorch's own, Muon and SGD are
-ours.
+"""Inner optimizers, matching `src/ml/training/optimizer.ts`.
+
+AdamW is PyTorch's; Muon and SGD are defined here.
 """
 
 from __future__ import annotations
@@ -14,14 +15,17 @@ from torch.optim import AdamW, Optimizer
 
 from heliotrope.ours.models.layers import Kind
 
-# Elements of matrices that Muon works on together.
+# Maximum elements in one batch of matrices that Muon orthogonalizes together.
 _STACK_ELEMENTS = 2**24
 
 
 def optimizers_of(
     job: Mapping[str, Any], parameters: Mapping[str, nn.Parameter], kinds: Mapping[str, Kind]
 ) -> list[Optimizer]:
-    """As the job's `inner` says. A group's `initial_lr` is the rate at the top of the schedule."""
+    """Build the optimizers from the job's `inner` settings.
+
+    A group's `initial_lr` is its peak learning rate.
+    """
     inner = job["inner"]
     by_muon: dict[object, dict[str, Any]] = {}
     others: dict[object, dict[str, Any]] = {}
@@ -29,7 +33,7 @@ def optimizers_of(
         kind = kinds[name]
         decay = _decay_of(inner["weightDecay"], kind)
         if inner["optimizer"] == "muon" and kind.role == "matrix":
-            # Matrices of a shape are worked on together.
+            # Group matrices by shape, so that they can be batched.
             group = by_muon.setdefault(
                 (kind, parameter.shape, decay), {"kind": kind, "initial_lr": inner["rate"]}
             )
@@ -51,7 +55,7 @@ def optimizers_of(
 
 
 def moments_of(optimizer: Optimizer) -> tuple[str, ...]:
-    """Keys of what it keeps of each parameter, in that one's shape."""
+    """Keys of the optimizer's per-parameter state tensors."""
     if isinstance(optimizer, AdamW):
         return ("exp_avg", "exp_avg_sq")
     has_slow = isinstance(optimizer, Muon) and optimizer.slow is not None
@@ -59,7 +63,7 @@ def moments_of(optimizer: Optimizer) -> tuple[str, ...]:
 
 
 def _decay_of(decay: float | Mapping[str, float], kind: Kind) -> float:
-    """One number exempts biases and norms, or there is one for each group of parameters."""
+    """A single value applies to all but biases and norms. A mapping gives one value per parameter role."""
     if isinstance(decay, Mapping):
         return decay.get(kind.role, 0)
     return 0 if kind.role == "vector" else decay
@@ -91,10 +95,10 @@ class Sgd(Optimizer):
 
 
 class Muon(Sgd):
-    """Muon (Jordan et al. 2024, kellerjordan.github.io/posts/muon): the nearest semi-orthogonal matrix of the
-    update, scaled by √max(1, outputs / inputs).
+    """Muon (Jordan et al. 2024, kellerjordan.github.io/posts/muon).
 
-    PyTorch's own computes in bfloat16, takes five steps and knows no matrices that lie side by side.
+    Replaces each update with the nearest semi-orthogonal matrix, scaled by √max(1, outputs / inputs).
+    PyTorch's Muon is not used: it computes in bfloat16, takes five steps, and cannot split fused matrices.
     """
 
     def __init__(
@@ -109,7 +113,7 @@ class Muon(Sgd):
         self.slow = slow
 
     def _mix_slow(self, updates: list[Tensor], group: Mapping[str, Any], slow: Mapping[str, float]) -> None:
-        """Moves the slow momentum on, and mixes it into the updates (after MT-DAO, arXiv 2510.05361)."""
+        """Update the slow momentum and mix it into the updates (after MT-DAO, arXiv 2510.05361)."""
         for parameter, update in zip(group["params"], updates, strict=True):
             state = self.state[parameter]
             if "slow" not in state:
@@ -134,17 +138,16 @@ class Muon(Sgd):
         return directions
 
 
-# Coefficients of the quintic iteration, from the same source.
+# Coefficients of the quintic Newton–Schulz iteration (Jordan et al. 2024).
 _A, _B, _C = 3.4445, -4.775, 2.0315
-# From this ratio of sides on the iteration goes by the Gram matrix: its small products then cost less than
-# X's.
-_LONG = 1.5
+# From this aspect ratio upward, iterating on the Gram matrix is cheaper than iterating on X.
+_GRAM_ASPECT_RATIO = 1.5
 
 
 def orthogonalize(matrices: Tensor, steps: int) -> Tensor:
-    """Newton–Schulz: X ← P X with P = aI + bA + cA² and A = XXᵀ drives all singular values of X towards 1.
+    """Newton–Schulz: X ← P X with P = aI + bA + cA² and A = XXᵀ drives all singular values of X toward 1.
 
-    Where X is long, only A is iterated, A ← P A P, and the product of all P multiplies X once, at the end.
+    For a wide X, only A is iterated (A ← P A P), and X is multiplied once by the product of all P.
 
     :param matrices: […, rows, columns]
     """
@@ -157,7 +160,7 @@ def orthogonalize(matrices: Tensor, steps: int) -> Tensor:
     def polynomial(gram: Tensor) -> Tensor:
         return gram @ (_C * gram + _B * one) + _A * one
 
-    if columns < _LONG * rows:
+    if columns < _GRAM_ASPECT_RATIO * rows:
         for _ in range(steps):
             x = polynomial(x @ x.mT) @ x
         return x

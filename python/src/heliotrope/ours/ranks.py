@@ -1,4 +1,4 @@
-"""The processes that compute one island together."""
+"""Collective operations for the data-parallel ranks of one island."""
 
 from __future__ import annotations
 
@@ -14,9 +14,7 @@ T = TypeVar("T")
 
 
 class Ranks:
-    """
-    :param group: None where there is one process
-    """
+    """The ranks of `group`, or a single process if it is None."""
 
     def __init__(self, group: dist.ProcessGroup | None) -> None:
         self._group = group
@@ -24,8 +22,9 @@ class Ranks:
         self.count = 1 if group is None else dist.get_world_size(group)
 
     def of_first(self, make: Callable[[], T]) -> T:
-        """What the first rank makes, on all of them. Its error is everybody's, so that nobody waits for it in
-        vain.
+        """Run `make` on rank 0 and broadcast the result.
+
+        A HelioError is raised on all ranks, so none hangs.
         """
         if self._group is None:
             return make()
@@ -41,6 +40,6 @@ class Ranks:
         return box[0]  # type: ignore[no-any-return]
 
     def add_up(self, tensor: Tensor) -> None:
-        """In place, over all ranks."""
+        """All-reduce (sum) in place."""
         if self._group is not None:
             dist.all_reduce(tensor, group=self._group)

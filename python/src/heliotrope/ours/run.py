@@ -1,4 +1,4 @@
-"""Runs an island with our own loop, from its invitation to the end of the run."""
+"""Runs an island with the built-in trainer, from joining until the run ends."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from heliotrope.ours.loop import Machine, OurLoop, Told
 from heliotrope.torch.island import Island, Parts
 from heliotrope.torch.ranks import Ranks
 
-# How long a rank may do nothing before the others give it up.
+# How long the ranks wait for a stalled rank.
 _STEP_TIMEOUT_S = 1800.0
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What its owner asks for; None: as it is usual."""
+    """The command-line options. None selects the default."""
 
     link: str
     name: str | None = None
@@ -38,8 +38,10 @@ class Request:
 
 
 def run_island(request: Request) -> str:
-    """:returns: how the run ended for this island: `finished`, `interrupted` or `failed`
-    :raises HelioError: with what was wrong, and what to do"""
+    """Train until the run ends.
+
+    Returns `finished`, `interrupted` or `failed`; raises HelioError on errors.
+    """
     device = _device(request.device)
     if int(os.environ.get("WORLD_SIZE", "1")) > 1 and not dist.is_initialized():
         dist.init_process_group("nccl" if device.type == "cuda" else "gloo")
@@ -61,13 +63,13 @@ def run_island(request: Request) -> str:
         site=request.site,
         quiet=request.quiet,
     )
-    told = Told()
-    with Island(Parts(options, name, loop, ranks, told, ())) as island:
+    counter = Told()
+    with Island(Parts(options, name, loop, ranks, counter, ())) as island:
         while not island.is_over:
             result = loop.trainer.step()
-            # Every rank knows what the whole batch had: it is counted once.
+            # Every rank has the token count of the whole batch, so only rank 0 reports it.
             if ranks.is_first:
-                told.tell(result.tokens)
+                counter.tell(result.tokens)
             if result.skipped:
                 island.skipped()
             else:
@@ -77,13 +79,14 @@ def run_island(request: Request) -> str:
 
 
 def _device(asked: str | None) -> torch.device:
-    there = {"cuda": torch.cuda.is_available(), "mps": torch.backends.mps.is_available(), "cpu": True}
-    chosen = asked or next(name for name, is_there in there.items() if is_there)
-    if not there[chosen]:
+    available = {"cuda": torch.cuda.is_available(), "mps": torch.backends.mps.is_available(), "cpu": True}
+    chosen = asked or next(name for name, usable in available.items() if usable)
+    if not available[chosen]:
         raise HelioError(
             "HELIO-2003",
             f"PyTorch sees no {chosen} device on this machine.",
-            f"Install a driver and a PyTorch that fit it (this is {torch.__version__}), or take the cpu.",
+            f"Install a matching driver and PyTorch build (this is {torch.__version__}), or pass --device "
+            "cpu.",
         )
     if chosen != "cuda":
         return torch.device(chosen)

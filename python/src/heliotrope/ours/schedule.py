@@ -8,12 +8,13 @@ from typing import Any
 
 
 def schedule_factor(job: Mapping[str, Any], step: int) -> float:
-    """Factor on the top rate for `step`, counted from 1.
+    """Multiplier on the peak learning rate at `step`, counted from 1.
 
-    All warm up linearly. Then `cosine` falls along half a cosine (Loshchilov and Hutter, arXiv 1608.03983,
-    without restarts), `constant` stays, `wsd` stays and falls linearly over the last `decayShare` of the
-    steps (Hu et al., arXiv 2404.06395, section 4), and `inverse-time` stays until `holdSteps` and falls as
-    1 / step from there on (Robbins and Monro 1951).
+    All schedules warm up linearly. After that:
+    - `cosine` decays along half a cosine (Loshchilov and Hutter, arXiv 1608.03983, without restarts);
+    - `constant` stays at the peak;
+    - `wsd` decays linearly over the last `decayShare` of the steps (Hu et al., arXiv 2404.06395, section 4);
+    - `inverse-time` decays as 1 / step after `holdSteps` (Robbins and Monro 1951).
     """
     inner, total_steps = job["inner"], job["stop"]["steps"]
     warm_up_steps, final_share = inner["warmUpSteps"], inner["finalShare"]

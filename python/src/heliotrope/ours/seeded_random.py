@@ -1,20 +1,20 @@
-"""The same random numbers as on every other island of a run (`src/util/random.ts`)."""
+"""A seeded random number generator that matches `src/util/random.ts` bit for bit."""
 
 from __future__ import annotations
 
 import numpy as np
 from numpy.typing import NDArray
 
-# Steps that mix a seed into the state.
+# Generator steps that mix each seed into the state.
 _MIXING = 12
 
 
 def random_words(count: int, *seeds: int | NDArray[np.int64]) -> NDArray[np.uint32]:
-    """The first `count` words of sfc32 (Chris Doty-Humphrey's Small Fast Counter, PractRand).
+    """The first `count` 32-bit outputs of sfc32 (Chris Doty-Humphrey's Small Fast Counter, PractRand).
 
-    Seeds that are arrays give many generators at once, as each goes word by word.
+    Array seeds run many generators in parallel.
 
-    :returns: `[count, …]`, with the shape that the seeds have together
+    :returns: `[count, …]`, with the broadcast shape of the seeds
     """
     columns = np.broadcast_arrays(*(np.atleast_1d(np.asarray(seed, np.int64)) for seed in seeds))
     a, b, c, counter = (
@@ -42,5 +42,5 @@ def random_words(count: int, *seeds: int | NDArray[np.int64]) -> NDArray[np.uint
 
 
 def integers(words: NDArray[np.uint32], below: int) -> NDArray[np.int64]:
-    """Whole numbers from 0 on and below `below`, one a word."""
+    """Map each 32-bit word to an integer in [0, below)."""
     return np.floor(words / 2.0**32 * below).astype(np.int64)

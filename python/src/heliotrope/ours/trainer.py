@@ -1,7 +1,6 @@
-"""Our training loop: one island's model, its data, its optimizer, step by step, as
-`src/ml/training/trainer.ts` has it.
+"""The built-in training loop, equivalent to `src/ml/training/trainer.ts`.
 
-A step is: the batch by its number, loss and gradients in micro-batches, a look at their norm, and one update.
+Each step loads its batch, accumulates gradients over micro-batches, clips their norm, and updates the model.
 """
 
 from __future__ import annotations
@@ -34,41 +33,40 @@ from heliotrope.ours.optimizers import moments_of, optimizers_of
 from heliotrope.ours.ranks import Ranks
 from heliotrope.ours.schedule import schedule_factor
 
-# Steps in a row whose gradient is not finite, after which training has diverged.
+# Consecutive steps with non-finite gradients after which training counts as diverged.
 _MOST_SKIPPED = 10
-# In float16 the loss is multiplied by a power of two, so that small gradients survive (arXiv 1710.03740).
+# Dynamic loss scaling for float16 (arXiv 1710.03740).
 _FIRST_LOSS_SCALE, _MOST_LOSS_SCALE = 2.0**15, 2.0**24
-# Good steps after which that is doubled.
+# The loss scale doubles after this many steps without overflow.
 _GROWTH_STEPS = 200
 _HALF = {"float16": torch.float16, "bfloat16": torch.bfloat16}
-# What optimizers call the moments that a checkpoint names like a Node island's.
-_MOMENTS = {"exp_avg": "mean", "exp_avg_sq": "square", "momentum": "momentum", "slow": "slow"}
+# PyTorch optimizer state keys → the names in a Node island's checkpoint.
+_STATE_NAMES = {"exp_avg": "mean", "exp_avg_sq": "square", "momentum": "momentum", "slow": "slow"}
 
 
 @dataclass(frozen=True)
 class StepResult:
-    # Mean loss (nats a token or example, squared error in a regression) before the step's update.
+    # Mean loss before the update: nats per token or example, or squared error for regression.
     loss: float
     # Global gradient norm before clipping.
     grad_norm: float
-    # Tokens or examples that counted; 0 in a skipped step.
+    # Tokens or examples trained on; 0 for a skipped step.
     tokens: int
-    # The gradient was not finite, so parameters and moments were left as they were.
+    # The gradient was not finite, so the parameters and optimizer state are unchanged.
     skipped: bool
 
 
 class OurTrainer:
-    """Drive it from one thread. With several ranks all of them call the same methods in the same order.
+    """One island's model, data and optimizers. Not thread-safe; all ranks must make the same calls in order.
 
-    :param threads: of the processor; None: as many as PyTorch takes
-    :param own_data: text of the island's owner, a file or a folder, instead of the run's
-    :param compile: whether `torch.compile` makes the step faster, after a minute or so
-    :param ranks: the processes of this island, where there are several; each computes every n-th row of its
-        batch
-    :param tls: how the host's certificate is checked where data are delivered; None: as any website's
-    :param fingerprint: SHA-256 in hex of the one certificate that counts, where the invitation names it
-    :raises HelioError: HELIO-4006 for a model that is not known here, HELIO-4009, HELIO-4002, HELIO-1007 for
-        the data
+    :param threads: CPU threads; None uses PyTorch's default
+    :param own_data: local text (a file or folder) to train on instead of the run's data
+    :param compile: use `torch.compile`, which is faster after a warm-up of about a minute
+    :param ranks: the island's process group; each of n ranks computes every n-th row of the batch
+    :param tls: TLS context for data downloads; None uses the system's CAs
+    :param fingerprint: SHA-256 (hex) of the pinned certificate, if the invitation has one
+    :raises HelioError: HELIO-4006 for an unsupported model; HELIO-4009, HELIO-4002 or HELIO-1007 for data
+    errors
     """
 
     def __init__(
@@ -86,14 +84,13 @@ class OurTrainer:
         if threads is not None:
             torch.set_num_threads(threads)
         job = assignment.job
-        _require_doable(job)
+        _require_supported(job)
         preparation = json.loads(assignment.preparation)
         self._job, self._device, self._ranks = job, device, Ranks(ranks)
         self.model = _model_of(job, preparation, assignment.base).to(device)
-        # What is exchanged, under the names of the run's manifest. They are zero until the run's are written
-        # into them.
+        # The exchanged parameters, by manifest name. The run's values are loaded into them later.
         self.parameters = {name: p for name, p in self.model.named_parameters() if p.requires_grad}
-        # End to end in one array: one norm, and one sum over the ranks.
+        # One flat gradient buffer, so that a step needs one norm and one all-reduce.
         self._gradients = torch.zeros(sum(p.numel() for p in self.parameters.values()), device=device)
         sizes = [p.numel() for p in self.parameters.values()]
         for parameter, gradient in zip(
@@ -105,9 +102,9 @@ class OurTrainer:
             {n: p.detach().clone() for n, p in self.parameters.items()} if job["outer"]["proximal"] else {}
         )
 
-        # Place in schedule and data: steps taken or skipped.
+        # Position in the learning rate schedule and the data, including skipped steps.
         self.steps = 0
-        # Updates that the moments have seen.
+        # Optimizer updates so far, for Adam's bias correction.
         self._age = 0
         self._loss_scale = _FIRST_LOSS_SCALE if job["inner"]["precision"] == "float16" else 1.0
         self._good_steps = 0
@@ -131,15 +128,13 @@ class OurTrainer:
         self._held_out_count = self._ranks.of_first(open_data)
 
     def go_to(self, place: int) -> None:
-        """Goes on from another place in schedule and data."""
+        """Move to step `place` in the learning rate schedule and the data."""
         self.steps = place
 
     def step(self) -> StepResult:
-        """Takes one optimizer step on the batch whose turn it is; waits for its data where they have not come
-        yet.
+        """Take one optimizer step, waiting for its data if necessary.
 
-        :raises HelioError: HELIO-2002 when too many steps in a row had a gradient that is not finite; those
-            of the data
+        :raises HelioError: HELIO-2002 after too many consecutive non-finite gradients, or a data error
         """
         batch = self._batch("training", self.steps)
         tokens = int(batch.weights.sum(dtype="float64"))
@@ -147,7 +142,7 @@ class OurTrainer:
         loss_sum = self._accumulate(batch, self._loss_scale / max(1, tokens))
         self._ranks.add_up(self._gradients)
         self._ranks.add_up(loss_sum)
-        # One look at both, as each makes the processor wait for the device.
+        # Read both values at once, because each read synchronizes with the device.
         loss, norm = torch.stack(
             [loss_sum / max(1, tokens), torch.linalg.vector_norm(self._gradients)]
         ).tolist()
@@ -160,7 +155,7 @@ class OurTrainer:
 
     @torch.no_grad()
     def evaluate(self, part: int, of: int) -> Evaluation:
-        """Measures the present parameters, in float32, on the held-out batches whose number modulo `of` is
+        """Evaluate the current parameters in float32 on the held-out batches whose index modulo `of` is
         `part`.
         """
         sums = torch.zeros(2, device=self._device)
@@ -184,26 +179,27 @@ class OurTrainer:
 
     @torch.no_grad()
     def anchor(self, taken: Mapping[str, Tensor]) -> None:
-        """To be told of global parameters that were taken: `outer.proximal` pulls towards them."""
+        """Record newly applied global parameters as the anchor of the FedProx term (`outer.proximal`)."""
         for name in taken.keys() & self._anchors.keys():
             self._anchors[name].copy_(taken[name])
 
     def renew_data(self, base_url: str, offer: Mapping[str, Any]) -> None:
-        """To be told on each new connection where the run's data are: another host may go on with it."""
+        """Update the data location after a reconnect, which may have reached another host."""
         if self._data is not None:
             self._data.renew(base_url, offer)
 
     def state(self) -> dict[str, Tensor | float]:
-        """Place, and the moments by `parameter:moment`. The tensors are the optimizers' own: use them before
-        the next step.
+        """Step counters, and optimizer state keyed by `parameter:name`.
+
+        The tensors are not copies. Use them before the next step.
         """
         names: dict[Tensor, str] = {parameter: name for name, parameter in self.parameters.items()}
         moments = {
-            f"{names[parameter]}:{_MOMENTS[key]}": value
+            f"{names[parameter]}:{_STATE_NAMES[key]}": value
             for optimizer in self.optimizers
             for parameter, state in optimizer.state.items()
             for key, value in state.items()
-            if key in _MOMENTS
+            if key in _STATE_NAMES
         }
         numbers = {
             "step": self.steps,
@@ -214,7 +210,7 @@ class OurTrainer:
         return {**moments, **numbers}
 
     def load(self, state: Mapping[str, Tensor | float]) -> None:
-        """Goes on from what `state` gave; parameters are the caller's affair."""
+        """Restore the result of `state`. The caller restores the parameters."""
         self.steps, self._age, self._good_steps = (int(state[key]) for key in ("step", "age", "goodSteps"))
         self._loss_scale = float(state["lossScale"])
         names = {parameter: name for name, parameter in self.parameters.items()}
@@ -223,18 +219,18 @@ class OurTrainer:
             for parameter in (p for group in optimizer.param_groups for p in group["params"]):
                 own = optimizer.state[parameter]
                 for key in moments_of(optimizer):
-                    moment = state.get(f"{names[parameter]}:{_MOMENTS[key]}", torch.zeros_like(parameter))
+                    moment = state.get(f"{names[parameter]}:{_STATE_NAMES[key]}", torch.zeros_like(parameter))
                     own[key] = torch.as_tensor(moment).to(parameter, copy=True).view_as(parameter)
                 if is_adam:
                     own["step"] = torch.tensor(float(self._age), device=self._device)
 
     def close(self) -> None:
-        """Ends its threads and connections."""
+        """Stop the data loader's threads and connections."""
         if self._data is not None:
             self._data.close()
 
     def _batch(self, kind: str, number: int) -> Batch:
-        """The first rank alone reads data."""
+        """Load a batch on rank 0 and broadcast it."""
 
         def read() -> Batch:
             assert self._data is not None
@@ -248,7 +244,7 @@ class OurTrainer:
         return inputs, targets, weights
 
     def _accumulate(self, batch: Batch, loss_weight: float) -> Tensor:
-        """Adds the gradients of this rank's rows to what is there. Returns their summed loss."""
+        """Accumulate gradients for this rank's rows and return their summed loss."""
         half = _HALF.get(self._job["inner"]["precision"])
         loss_sum = torch.zeros((), device=self._device)
         ranks = self._ranks
@@ -286,7 +282,7 @@ class OurTrainer:
 
     def _skip(self, loss: float, grad_norm: float) -> StepResult:
         if self._loss_scale > 1:
-            # In float16 an overflow is nothing bad: the next step is tried with half the scale.
+            # Overflows are expected with loss scaling. Halve the scale and continue.
             self._loss_scale /= 2
             self._good_steps = 0
             return StepResult(loss, grad_norm, 0, skipped=True)
@@ -302,7 +298,7 @@ class OurTrainer:
 
 
 def _loss_of(outputs: Tensor, targets: Tensor, weights: Tensor, smoothing: float) -> Tensor:
-    """Summed over rows by their weights: cross-entropy in nats, or the outputs' mean squared error."""
+    """Weighted sum of per-row losses: cross-entropy in nats, or mean squared error."""
     if targets.is_floating_point():
         losses = (outputs.float() - targets).square().mean(1)
     else:
@@ -311,8 +307,8 @@ def _loss_of(outputs: Tensor, targets: Tensor, weights: Tensor, smoothing: float
     return (losses * weights.flatten()).sum()
 
 
-def _require_doable(job: Mapping[str, Any]) -> None:
-    """What islands do beside their steps, and this loop does not."""
+def _require_supported(job: Mapping[str, Any]) -> None:
+    """Reject run settings that only Node islands implement."""
     settings = {
         "outer.strategy scaffold": job["outer"]["strategy"] == "scaffold",
         "model.personal": "personal" in job["model"],
@@ -323,8 +319,8 @@ def _require_doable(job: Mapping[str, Any]) -> None:
         return
     raise HelioError(
         "HELIO-4006",
-        f"The run has {setting}, which PyTorch islands cannot do.",
-        "Join it with an island of Node: heliotrope join LINK.",
+        f"The run sets {setting}, which PyTorch islands do not support.",
+        "Join with a Node island instead: heliotrope join LINK.",
     )
 
 
@@ -340,7 +336,7 @@ def _model_of(job: Mapping[str, Any], preparation: Mapping[str, Any], base: Path
 
 
 def _read_base(frozen: Mapping[str, nn.Parameter], base: Path | None) -> None:
-    """What adapters are trained on, tensor by tensor: it may be large."""
+    """Load the frozen base weights one tensor at a time, to limit peak memory."""
     missing = sorted(frozen)
     if base is not None:
         with safe_open(base, "pt") as file:

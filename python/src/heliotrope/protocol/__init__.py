@@ -1,1 +1,1 @@
-"""What islands and the coordinator say to each other: docs/reference/protocol.md. Read `messages.py`."""
+"""The wire protocol between islands and the coordinator (docs/protocol.md). Start with `messages.py`."""

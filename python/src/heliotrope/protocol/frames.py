@@ -1,8 +1,7 @@
-"""Bulk data in binary frames.
+"""Binary frames for bulk data.
 
-"HELI", a version byte, three zero bytes, the header's length (uint32, little-endian), the header (JSON), and
-a piece of the payload. A larger payload travels in several frames in order, so that control messages pass
-between.
+A frame is "HELI", a version byte, three zero bytes, the header length (uint32, little-endian), a JSON header,
+and a piece of the payload. Large payloads span several frames, so that control messages can be interleaved.
 """
 
 import json
@@ -32,7 +31,7 @@ MOST_FRAME_BYTES: Final = _PREFIX.size + _MOST_HEADER_BYTES + PIECE_BYTES
 """Largest frame that a peer may send."""
 
 MOST_BEGINNINGS: Final = 8
-"""Payloads that came in part, and may be gone on with: as many as a message can name."""
+"""Maximum number of resumable partial transfers that a message can list."""
 
 _CODEC_PATTERN: Final = (
     r"(top-1/([2-9]|[1-9][0-9]{1,2}|[1-3][0-9]{3}|40[0-8][0-9]|409[0-6])\+"
@@ -47,7 +46,7 @@ Codec = Annotated[str, Limits(pattern=_CODEC_PATTERN)]
 
 
 class Contribution(TypedDict):
-    """Island → coordinator: where it is with a fragment, and what it did since it received `version`."""
+    """Island → coordinator: an update for a fragment, with the work done since `version` was received."""
 
     kind: Literal["contribution"]
     fragment: Counter
@@ -61,7 +60,7 @@ class Contribution(TypedDict):
 
 
 class Merged(TypedDict):
-    """Coordinator → island: what was merged. `runStep` is the run's step at that merge."""
+    """Coordinator → island: the result of a merge. `runStep` is the run's step at that merge."""
 
     kind: Literal["merged"]
     fragment: Counter
@@ -72,7 +71,7 @@ class Merged(TypedDict):
 
 
 class Global(TypedDict):
-    """Coordinator → island: a fragment as it is now, in float32."""
+    """Coordinator → island: a fragment's current global parameters, in float32."""
 
     kind: Literal["global"]
     fragment: Counter
@@ -81,13 +80,13 @@ class Global(TypedDict):
 
 
 class Preparation(TypedDict):
-    """Coordinator → island: how data become numbers in this run, as JSON."""
+    """Coordinator → island: the run's preprocessing settings, such as the tokenizer, as JSON."""
 
     kind: Literal["preparation"]
 
 
 class Base(TypedDict):
-    """Coordinator → island: the frozen weights that adapters are trained on, as a safetensors file."""
+    """Coordinator → island: the frozen base weights for LoRA, as a safetensors file."""
 
     kind: Literal["base"]
 
@@ -103,7 +102,7 @@ class _Header(TypedDict):
 
 
 class Sink(Protocol):
-    """Where a payload is put together."""
+    """Destination in which a payload is assembled."""
 
     @property
     def payload(self) -> memoryview | Path: ...
@@ -112,7 +111,7 @@ class Sink(Protocol):
 
 
 class Memory:
-    """A payload that is put together in memory."""
+    """A sink in memory."""
 
     def __init__(self, total_bytes: int) -> None:
         self.payload = memoryview(bytearray(total_bytes))
@@ -123,19 +122,19 @@ class Memory:
 
 @dataclass(slots=True)
 class Beginning:
-    """What came of a payload before its connection broke: its beginning, or all of it."""
+    """The part of a payload that arrived before the connection broke (possibly all of it)."""
 
     hash: str
     total_bytes: int
     sink: Sink
     received_bytes: int = 0
-    # Kept with it: what came need not be read again when it goes on.
+    # Kept so that a resumed transfer need not hash its earlier bytes again.
     hasher: PieceHasher = field(default_factory=PieceHasher)
 
 
 @dataclass(frozen=True, slots=True)
 class Transfer:
-    """A payload that came whole; its hash was checked."""
+    """A complete payload whose hash has been verified."""
 
     content: Content
     payload: memoryview | Path
@@ -143,7 +142,7 @@ class Transfer:
 
 
 def encode_frames(content: Content, payload: Bytes, hash: str, from_bytes: int = 0) -> Iterator[bytes]:
-    """Cuts a payload into frames. `from_bytes` is how much of it the other side has: whole pieces, or all."""
+    """Split a payload into frames. `from_bytes` is the resume offset: a piece boundary, or the full size."""
     whole = memoryview(payload).cast("B")
     for offset in range(from_bytes, max(len(whole), from_bytes + 1), PIECE_BYTES):
         header = {"content": content, "totalBytes": len(whole), "offset": offset, "hash": hash}
@@ -154,7 +153,7 @@ def encode_frames(content: Content, payload: Bytes, hash: str, from_bytes: int =
 
 
 class FrameAssembler:
-    """Puts the frames of one connection together again: one transfer at a time, bounded in size."""
+    """Reassembles the frames of one connection: one transfer at a time, with a size limit."""
 
     def __init__(
         self,
@@ -162,22 +161,25 @@ class FrameAssembler:
         sink: Callable[[Content, int], Sink] = lambda _, total_bytes: Memory(total_bytes),
         before: Sequence[Beginning] = (),
     ) -> None:
-        """`most_bytes` says how large a payload may be; `before` is what came on earlier connections."""
-        self._most_bytes = most_bytes
+        """`most_bytes` returns a payload's size limit.
+
+        `before` holds partial transfers of earlier connections.
+        """
+        self._max_bytes = most_bytes
         self._sink = sink
         self._before = tuple(before)
         self._open: tuple[Content, Beginning] | None = None
 
     @property
     def beginnings(self) -> tuple[Beginning, ...]:
-        """What the next connection may go on with, the newest last."""
+        """Partial transfers that the next connection can resume, newest last."""
         begun = () if self._open is None or self._open[1].received_bytes == 0 else (self._open[1],)
         return (*self._before, *begun)[-MOST_BEGINNINGS:]
 
     def accept(self, frame: bytes) -> Transfer | None:
-        """Takes the next frame; the last one of a transfer gives it.
+        """Add a frame. Returns the transfer if this frame completes it.
 
-        Raises HELIO-4004 on a foreign, oversized, disordered or damaged frame.
+        Raises HELIO-4004 for a malformed, oversized, out-of-order or corrupt frame.
         """
         header, piece = _read_frame(frame)
         if self._open is None:
@@ -198,7 +200,7 @@ class FrameAssembler:
             raise _damaged("it is longer than its header says")
         whole_end = min(begun.total_bytes, offset - offset % PIECE_BYTES + PIECE_BYTES)
         if end > whole_end:
-            raise _damaged(f"it has {len(piece)} bytes, and a whole piece ends before")
+            raise _damaged(f"it has {len(piece)} bytes, which cross a piece boundary")
         if end != whole_end and (len(piece) == 0 or len(piece) % SHORT_PIECE_BYTES != 0):
             raise _damaged(f"it has {len(piece)} bytes and is not the last one")
         if len(piece) > 0:
@@ -209,18 +211,18 @@ class FrameAssembler:
             return None
         self._open = None
         if begun.hasher.end() != begun.hash:
-            raise _damaged("its hash is not the one that it names")
+            raise _damaged("its payload does not match its hash")
         if content["kind"] == "merged":
-            # Joining is over, and with it what these were for.
+            # Joining is complete, so the partial transfers are no longer needed.
             self._before = ()
         elif content["kind"] == "base" and end > 0:
-            # Large, and always the same: it need not come twice, even if the connection breaks again.
+            # Base weights are large and constant. Keep them in case the connection breaks again.
             self._before = (*self._before, begun)
         return Transfer(content, begun.sink.payload, begun.hash)
 
     def _begin(self, header: _Header) -> Beginning:
         content, total_bytes, name = header["content"], header["totalBytes"], header["hash"]
-        most_bytes = self._most_bytes(content)
+        most_bytes = self._max_bytes(content)
         if total_bytes > most_bytes:
             raise _damaged(f"it announces {total_bytes} bytes and at most {most_bytes} are expected")
         known = next((each for each in self._before if each.hash == name), None)
@@ -257,5 +259,5 @@ def _damaged(detail: str) -> HelioError:
     return HelioError(
         "HELIO-4004",
         f"A frame is damaged: {detail}.",
-        "The connection is closed; the island reconnects by itself.",
+        "The connection is closed; the island reconnects automatically.",
     )

@@ -1,16 +1,16 @@
-"""What payloads are called by: SHA-256 over the SHA-256s of their pieces.
+"""Content hashes of payloads: SHA-256 over the SHA-256 digests of their pieces.
 
-So hashing goes on while the pieces come, and whoever relays a payload can check each of them.
+A payload can be hashed as it arrives, and a relay can verify each piece.
 """
 
 import hashlib
 from typing import Final
 
 PIECE_BYTES: Final = 1024 * 1024
-"""Bytes of a piece; the last one of a payload is shorter."""
+"""Piece size. The last piece of a payload may be shorter."""
 
 SHORT_PIECE_BYTES: Final = 16 * 1024
-"""What is sent of a piece at a time, on a thin link, is a multiple of this."""
+"""On a slow link, a piece is sent in parts whose size is a multiple of this."""
 
 HASH_PATTERN: Final = "[0-9a-f]{64}"
 """A SHA-256 in hexadecimal digits."""
@@ -19,7 +19,7 @@ Bytes = bytes | bytearray | memoryview
 
 
 class PieceHasher:
-    """Takes a payload piece by piece. It costs 32 bytes a piece, so one that was begun can be kept."""
+    """Hashes a payload incrementally. Its state is 32 bytes per piece, cheap to keep for resuming."""
 
     def __init__(self) -> None:
         self._digests = bytearray()
@@ -27,7 +27,7 @@ class PieceHasher:
         self._piece_bytes = 0
 
     def add(self, part: Bytes) -> None:
-        """A piece, or a part of it that does not reach beyond its end."""
+        """Add a piece, or a part that does not cross a piece boundary."""
         self._piece.update(part)
         self._piece_bytes += len(part)
         if self._piece_bytes == PIECE_BYTES:
@@ -44,7 +44,7 @@ class PieceHasher:
 
 
 def content_hash(payload: Bytes) -> str:
-    """The hash of a payload that is there whole. An empty one has no pieces."""
+    """Hash a complete payload. An empty payload has no pieces."""
     whole = memoryview(payload).cast("B")
     hasher = PieceHasher()
     for begin in range(0, len(whole), PIECE_BYTES):

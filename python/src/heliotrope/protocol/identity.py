@@ -1,6 +1,6 @@
-"""Ed25519 (RFC 8032) identities of islands and hosts, and what they sign.
+"""Ed25519 (RFC 8032) identities of islands and hosts, and the texts that they sign.
 
-Keys and signatures are sent in base64url without padding. A key's file is the one that all islands keep.
+Keys and signatures are sent as unpadded base64url. The key file has the same format as on Node islands.
 """
 
 import binascii
@@ -38,7 +38,7 @@ class Identity:
 
     @property
     def pem(self) -> str:
-        """The private key in PKCS #8: for a file, or a process, that nobody else may read."""
+        """The private key in PKCS #8. Keep it secret."""
         return self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
 
     def sign(self, text: str) -> str:
@@ -50,37 +50,37 @@ def new_identity() -> Identity:
 
 
 def identity_from_pem(pem: str) -> Identity:
-    """Raises ValueError when the text is no private Ed25519 key."""
+    """Raises ValueError if the text is not an Ed25519 private key."""
     try:
         key = load_pem_private_key(pem.encode(), None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise ValueError("it holds no private key in PKCS #8") from error
+        raise ValueError("it contains no PKCS #8 private key") from error
     if not isinstance(key, Ed25519PrivateKey):
-        raise ValueError("it holds a private key of another kind than Ed25519")
+        raise ValueError("its private key is not an Ed25519 key")
     return Identity(key)
 
 
 def kept_identity(file: Path) -> Identity:
-    """The key in a file that nobody else may read; made when it is not there yet.
+    """Load the key from `file`, or create it with owner-only permissions.
 
-    Raises HELIO-3001 when the file is no Ed25519 key, HELIO-3002 to 3004 when it cannot be read or written.
+    Raises HELIO-3001 if the file is not an Ed25519 key, or HELIO-3002 to 3004 on a file system error.
     """
     try:
         if not file.exists():
             _make(file)
         return identity_from_pem(file.read_text())
     except OSError as error:
-        raise explain_os_error(error, f"keep the island's key in {file}") from error
+        raise explain_os_error(error, f"store the island's key in {file}") from error
     except ValueError as error:
         raise HelioError(
             "HELIO-3001",
-            f"{file} is no private Ed25519 key.",
-            "Restore it from a copy; without it this machine is a stranger to runs that know it.",
+            f"{file} is not an Ed25519 private key.",
+            "Restore it from a backup. With a new key, runs will not recognize this machine.",
         ) from error
 
 
 def _make(file: Path) -> None:
-    """Of two processes that make it at once, one does, and both use that."""
+    """Create the key file atomically. If two processes race, both use the winner's key."""
     file.parent.mkdir(parents=True, exist_ok=True)
     temporary = file.with_name(f"{file.name}.{os.getpid()}.tmp")
     try:
@@ -96,7 +96,7 @@ def _make(file: Path) -> None:
 
 
 def is_signed_by(public_key: str, text: str, signature: str) -> bool:
-    """Whether the holder of a public key has signed a text; false for whatever is no key or no signature."""
+    """Verify a signature. Returns False for a malformed key or signature."""
     if re.fullmatch(KEY_PATTERN, public_key) is None or re.fullmatch(SIGNATURE_PATTERN, signature) is None:
         return False
     try:
@@ -113,26 +113,26 @@ def base64url(data: bytes) -> str:
 
 
 def from_base64url(text: str) -> bytes:
-    """Raises ValueError when it is none."""
+    """Raises ValueError if the text is not base64url."""
     try:
         return urlsafe_b64decode(text + "=" * (-len(text) % 4))
     except binascii.Error as error:
-        raise ValueError("it is no base64url") from error
+        raise ValueError("it is not base64url") from error
 
 
 def hello_text(nonce: str, run: str, island: str) -> str:
-    """What an island signs to show that it holds its key now, to the coordinator of this run alone."""
+    """The text that an island signs to prove that it holds its key, bound to a nonce and a run."""
     return f"heliotrope hello\n{nonce}\n{run}\n{island}"
 
 
 def update_text(run: str, contribution: Mapping[str, object], hash: str) -> str:
-    """What an island signs with a contribution: bound to run, round and bytes, it is of use nowhere else."""
+    """The text that an island signs with an update, bound to run, round and payload to prevent replay."""
     names = ("fragment", "version", "round", "steps", "tokens", "form", "codec")
     return f"heliotrope update\n{signed_list([run, *map(contribution.__getitem__, names), hash])}"
 
 
 def signed_list(fields: Iterable[object]) -> str:
-    """Texts and numbers as both sides sign them: JSON without spaces, numbers as ECMAScript has them."""
+    """Canonical form for signing: JSON without spaces, with numbers formatted as in ECMAScript."""
     return "[" + ",".join(map(_signed, fields)) + "]"
 
 

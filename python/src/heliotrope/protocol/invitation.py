@@ -1,4 +1,4 @@
-"""Invitations, and the links that carry them: where a run is, and how to get in."""
+"""Parses invitation links, which hold a run's address and the credential to join it."""
 
 import json
 import re
@@ -13,7 +13,7 @@ MOST_INVITATION_CHARACTERS: Final = 1_024
 
 _PATH: Final = re.compile("/join(?:/([A-Za-z0-9][A-Za-z0-9._-]{0,95}))?")
 _NONE: Final = "none"
-# What is said, and an Ed25519 signature of 64 bytes.
+# The claims, and a 64-byte Ed25519 signature.
 _WHOLE: Final = re.compile("[A-Za-z0-9_-]+[.][A-Za-z0-9_-]{86}")
 _FINGERPRINT: Final = re.compile("[0-9a-f]{64}")
 _ORIGIN: Final = re.compile("(https?)://([^/?#@\\s]+:[0-9]{1,5})")
@@ -23,23 +23,23 @@ _MOST_FIELDS: Final = 100
 @dataclass(frozen=True, slots=True)
 class InvitationLink:
     addresses: tuple[str, ...]
-    """HOST:PORT, the first one first; the others are other ways to the same coordinator."""
+    """HOST:PORT addresses of the same coordinator, in order of preference."""
     run: str | None
-    """Which of the host's runs; None: the only one that it has."""
+    """The run's id; None if the host has only one run."""
     is_secure: bool
     fingerprint: str | None
-    """SHA-256 of the coordinator's certificate in hex, where no authority vouches for it."""
+    """SHA-256 (hex) of the coordinator's certificate, if it is self-signed."""
     invitation: str | None
-    """None: the host will be asked."""
+    """The signed invitation; None if the island must request admission."""
     beyond: "InvitationLink | None" = None
-    """Where the coordinator itself is, when the addresses are a relay's."""
+    """The coordinator's own addresses, if `addresses` belong to a relay."""
 
 
 def read_link(text: str) -> InvitationLink:
-    """Raises HELIO-1006 when the text is no invitation link, or was cut short."""
+    """Parse a link. Raises HELIO-1006 if it is invalid or truncated."""
     try:
         url = urlsplit(text.strip())
-        # Behind the # stands a query. The invitation comes last, as it shows whether it is whole.
+        # The URL fragment is a query string. The invitation comes last, so that truncation is detectable.
         secrets = parse_qs(url.fragment, keep_blank_values=True, max_num_fields=_MOST_FIELDS)
         host, port = url.hostname, url.port
     except ValueError:
@@ -56,7 +56,7 @@ def read_link(text: str) -> InvitationLink:
         or (fingerprint is not None and _FINGERPRINT.fullmatch(fingerprint) is None)
         or (invitation is not None and _WHOLE.fullmatch(invitation) is None)
     ):
-        raise _refused(f"The invitation to {_shown(text)} is not whole.")
+        raise _refused(f"The invitation to {_redacted(text)} is incomplete.")
     bracketed = f"[{host}]" if ":" in host else host
     address = f"{bracketed}:{port or (443 if is_secure else 80)}"
     beyond = _beyond(text, secrets, path[1])
@@ -77,14 +77,14 @@ def _beyond(text: str, secrets: dict[str, list[str]], run: str | None) -> Invita
         or len({way[1] for way in ways}) > 1
         or (fingerprint is not None and _FINGERPRINT.fullmatch(fingerprint) is None)
     ):
-        raise _refused(f"The invitation to {_shown(text)} is not whole.")
+        raise _refused(f"The invitation to {_redacted(text)} is incomplete.")
     return InvitationLink(tuple(way[2] for way in ways), run, ways[0][1] == "https", fingerprint, None)
 
 
 def run_invited_to(invitation: str) -> str | None:
-    """The run that an invitation says it is for, whoever has signed it; None where it cannot be read.
+    """The run named in an invitation, without verifying the signature; None if it is unreadable.
 
-    An island signs its hello for that run alone: a host must not get a signature that is good with another.
+    An island signs its hello only for that run, so that a host cannot reuse the signature elsewhere.
     """
     try:
         said = json.loads(from_base64url(invitation.partition(".")[0]))
@@ -95,19 +95,19 @@ def run_invited_to(invitation: str) -> str | None:
 
 
 def _no_link(text: str) -> HelioError:
-    return _refused(f"{_shown(text) if text.strip() else 'An empty text'} is no invitation to a run.")
+    return _refused(f"{_redacted(text) if text.strip() else 'An empty string'} is not an invitation link.")
 
 
 def _refused(what: str) -> HelioError:
     return HelioError(
         "HELIO-1006",
         what,
-        "Copy it whole, in quotes, from what `heliotrope serve` or `heliotrope invite` printed: "
+        "Copy the whole link, in quotes, from the output of `heliotrope serve` or `heliotrope invite`: "
         "https://HOST:PORT/join/RUN#fingerprint=…&invitation=…",
     )
 
 
-def _shown(text: str) -> str:
-    """A link that is whole, or nearly, lets people in: it is for no log."""
+def _redacted(text: str) -> str:
+    """Redact the link's secret for messages and logs."""
     before, mark, _ = text.partition("#")
     return (before + (mark and "#…"))[:200]

@@ -1,6 +1,6 @@
-"""What a run exchanges: its tensors, in the order in which they are laid end to end in their fragments.
+"""The manifest: the tensors that a run exchanges, and their layout in flat fragments.
 
-An island works from this, and not from the order of its own parameters.
+Islands follow this order, not the order of their own parameters.
 """
 
 import math
@@ -28,14 +28,14 @@ class ManifestTensor(TypedDict):
 
 
 class Manifest(TypedDict):
-    """As a welcome has it."""
+    """The manifest as sent in `welcome`."""
 
     tensors: Annotated[list[ManifestTensor], Limits(1, 100_000)]
 
 
 @dataclass(frozen=True, slots=True)
 class Tensor:
-    """`shape` is empty for a single number; `offset` counts numbers from the fragment's first."""
+    """`shape` is empty for a scalar. `offset` is in elements from the start of the fragment."""
 
     name: str
     shape: tuple[int, ...]
@@ -51,14 +51,14 @@ class Tensor:
 
 @dataclass(frozen=True, slots=True)
 class Fragment:
-    """A part of the parameters that is exchanged at once: its tensors end to end, in this order."""
+    """A group of tensors that is merged as a unit, flattened in this order."""
 
     elements: int
     tensors: tuple[Tensor, ...]
 
 
 def fault_of(manifest: Manifest, fragments: int) -> str | None:
-    """What is wrong with a manifest of the right form: a gap, a name that comes twice. None: nothing."""
+    """Describe the first inconsistency in a manifest, such as a gap or duplicate name; None if it is valid."""
     names: set[str] = set()
     ends = [0] * fragments
     with_statistics: set[int] = set()
@@ -70,7 +70,7 @@ def fault_of(manifest: Manifest, fragments: int) -> str | None:
         if fragment >= fragments:
             return f"it puts {name} into fragment {fragment} of {fragments}"
         if offset != ends[fragment]:
-            return f"{name} begins at {offset} of fragment {fragment}, where {ends[fragment]} belongs"
+            return f"{name} begins at {offset} of fragment {fragment} instead of {ends[fragment]}"
         if "statistic" in entry:
             if offset == 0:
                 return f"fragment {fragment} has no parameter before {name}"
@@ -84,7 +84,7 @@ def fault_of(manifest: Manifest, fragments: int) -> str | None:
 
 
 def fragments_in(manifest: Manifest) -> tuple[Fragment, ...]:
-    """The fragments by their number. That they have no gaps, `fault_of` says."""
+    """The manifest's fragments by index. Validate the manifest with `fault_of` first."""
     tensors: list[list[Tensor]] = [
         [] for _ in range(1 + max(entry["fragment"] for entry in manifest["tensors"]))
     ]

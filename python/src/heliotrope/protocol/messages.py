@@ -1,7 +1,7 @@
-"""Control messages: JSON objects, each with a `kind`, named and typed as docs/reference/protocol.md has them.
+"""Control messages: JSON objects tagged by `kind`, with the fields that docs/protocol.md specifies.
 
-A field that is not known is left out, a kind that is not known is passed over: so that one side may be newer.
-What must not be passed over is a capability (`versions.py`), and only sent to those who have it.
+Unknown fields and kinds are ignored, so that either side can be newer. A message that must not be ignored
+needs a capability (`versions.py`) and is sent only to peers that have it.
 """
 
 import json
@@ -18,9 +18,9 @@ from heliotrope.protocol.schema import Limits, Malformed, UnknownKind, checker
 from heliotrope.protocol.standing import Sentence, Standing
 
 MOST_ISLAND_CHARACTERS: Final = 256 * 1024
-"""Longest message of an island."""
+"""Size limit for an island's messages."""
 MOST_WELCOME_BYTES: Final = 16 * 1024 * 1024
-"""Longest message of a coordinator: its welcome names every tensor of the model."""
+"""Size limit for the coordinator's messages. `welcome` lists every tensor of the model."""
 
 Capabilities = Annotated[list[Annotated[str, Limits(most=64)]], Limits(most=64)]
 CheckpointName = Annotated[str, Limits(pattern="[a-z0-9-]{1,64}")]
@@ -29,12 +29,12 @@ _Positive = Annotated[int, Limits(1)]
 
 
 def island_path(run: str | None) -> str:
-    """Where islands connect. `run` is the name of the run's folder; None: the only one that is there."""
+    """URL path at which islands connect. `run` is the run folder's name; None selects the host's only run."""
     return "/v1/run" if run is None else f"/v1/runs/{run}/island"
 
 
 class BeginningSaid(TypedDict):
-    """The first `bytes` of the payload with this hash are there: sent again, it may go on from them."""
+    """The receiver has the first `bytes` of the payload with this hash, so a transfer can resume there."""
 
     hash: Hash
     bytes: _Positive
@@ -43,7 +43,7 @@ class BeginningSaid(TypedDict):
 Beginnings = Annotated[list[BeginningSaid], Limits(most=MOST_BEGINNINGS)]
 
 
-# What the coordinator says.
+# Coordinator → island.
 
 
 class Challenge(TypedDict):
@@ -58,13 +58,13 @@ class Challenge(TypedDict):
 
 
 class StandingTold(Standing):
-    """Where the coordinator has this island, and why."""
+    """The island's status as the coordinator sees it."""
 
     kind: Literal["standing"]
 
 
 class Admitted(TypedDict):
-    """The island is let in. After `leaseS` seconds of silence either side gives the other up."""
+    """The island is admitted. `leaseS` is the heartbeat timeout for both sides."""
 
     kind: Literal["admitted"]
     protocol: Counter
@@ -74,7 +74,7 @@ class Admitted(TypedDict):
 
 
 class Alive(TypedDict):
-    """Of either side: it is there."""
+    """Heartbeat, sent by both sides."""
 
     kind: Literal["alive"]
 
@@ -85,9 +85,9 @@ class Shard(TypedDict):
 
 
 class Welcome(TypedDict):
-    """The state of the run. `job` is the resolved run file: whoever reads it checks what it uses.
+    """The run's state. `job` is the resolved run file; readers validate the keys that they use.
 
-    `fragments` are those that are sent next, whole. `restore` names a checkpoint to go on from.
+    `fragments` lists the full fragments that follow. `restore` names a checkpoint to resume from.
     """
 
     kind: Literal["welcome"]
@@ -107,9 +107,10 @@ class Start(TypedDict):
 
 
 class Place(TypedDict):
-    """Comes before a transfer of that version of the fragment, and is this island's alone.
+    """This island's position in a fragment's rounds, sent before the transfer of that version.
 
-    After `stepsUntilDue` steps the fragment is due. `round` is the island's newest that the coordinator has.
+    The fragment is due after `stepsUntilDue` steps. `round` is the island's latest round that the coordinator
+    has.
     """
 
     kind: Literal["place"]
@@ -120,14 +121,14 @@ class Place(TypedDict):
 
 
 class Missing(TypedDict):
-    """The answer to a `fetch` of what is not there."""
+    """Response to a `fetch` for an unknown hash."""
 
     kind: Literal["missing"]
     hash: Hash
 
 
 class ReceiptTold(TypedDict):
-    """What was merged of the island's work, signed by the host."""
+    """A host-signed receipt for merged work."""
 
     kind: Literal["receipt"]
     receipt: Receipt
@@ -135,13 +136,19 @@ class ReceiptTold(TypedDict):
 
 
 class Paused(TypedDict):
-    """The host pauses the run, and will end the connection: no step more until `start` comes on another."""
+    """The host is pausing the run and will disconnect.
+
+    Training resumes with `start` on a later connection.
+    """
 
     kind: Literal["paused"]
 
 
 class Wait(TypedDict):
-    """Others train this round: it holds until `start`, and begins with the newest model that it was sent."""
+    """The island is not sampled for this round.
+
+    It waits for `start`, then continues from the latest model.
+    """
 
     kind: Literal["wait"]
 
@@ -170,7 +177,7 @@ class Stop(TypedDict):
 
 
 class Refused(TypedDict):
-    """The last message on a connection. With `retryAfterS` it is not final."""
+    """The last message on a connection. With `retryAfterS`, the island may retry."""
 
     kind: Literal["refused"]
     code: Annotated[str, Limits(most=16)]
@@ -179,15 +186,14 @@ class Refused(TypedDict):
     retryAfterS: NotRequired[Annotated[float, Limits(0)]]
 
 
-# The coordinator will not have this island; it is banned; no version is known to both. Asking again changes
-# nothing.
+# Refusals that a retry cannot fix: not admitted, banned, or no common protocol version.
 _FINAL: Final = ("HELIO-4003", "HELIO-4005", "HELIO-4006")
 MODEL_AWAITED: Final = "HELIO-4010"
-"""The code of a refusal that an island can help with: the run has no model yet."""
+"""Refusal code for a run that has no model yet. The island can respond by uploading one."""
 
 
 def is_final(refused: Refused) -> bool:
-    """Whether it is the coordinator's last word. Of others the cause may pass, such as a limit."""
+    """Whether a refusal is permanent. Others have temporary causes, such as a rate limit."""
     return "retryAfterS" not in refused and refused["code"] in _FINAL
 
 
@@ -211,18 +217,18 @@ CoordinatorMessage = (
 )
 
 
-# What an island says.
+# Island → coordinator.
 
 
 class Engine(TypedDict):
-    """Where it computes, and which operators its device leaves to the processor."""
+    """The island's device, and the operators that fall back to the CPU."""
 
     device: Annotated[str, Limits(most=32)]
     onProcessor: Annotated[list[Annotated[str, Limits(most=64)]], Limits(most=256)]
 
 
 class MapPlace(TypedDict):
-    """Where an island is, for the run's map: as exactly as its owner lets others know."""
+    """The island's location for the run's map, at the precision that its owner allows."""
 
     latitudeDeg: Annotated[float, Limits(-90, 90)]
     longitudeDeg: Annotated[float, Limits(-180, 180)]
@@ -230,7 +236,7 @@ class MapPlace(TypedDict):
 
 
 class Hello(TypedDict):
-    """`signature` is of `hello_text`. Who is known to the run, or asks to join, has no `invitation`."""
+    """`signature` signs `hello_text`. `invitation` is None for a known island or one requesting admission."""
 
     kind: Literal["hello"]
     protocol: Counter
@@ -249,7 +255,7 @@ class Hello(TypedDict):
 
 
 class Held(TypedDict):
-    """Of a fragment: the version it trains from, the newest it has, its round, and the hash of the newest."""
+    """Per fragment: the base version, the latest version, the round, and the latest version's hash."""
 
     version: Counter
     newest: Counter
@@ -258,7 +264,7 @@ class Held(TypedDict):
 
 
 class Resume(TypedDict):
-    """The run that it has parameters of, and where it is with each fragment; None and empty if it is new."""
+    """The run and fragment versions that the island already has; None and empty for a new island."""
 
     kind: Literal["resume"]
     run: Run | None
@@ -272,7 +278,7 @@ class Ready(TypedDict):
 
 
 class Progress(TypedDict):
-    """Counters since its process began. `skippedSteps` had a gradient that was not finite."""
+    """Counters since the process started. `skippedSteps` counts steps with non-finite gradients."""
 
     kind: Literal["progress"]
     step: Counter
@@ -290,7 +296,7 @@ class Progress(TypedDict):
 
 
 class Due(TypedDict):
-    """`slackMs`: how long it can train on before it holds."""
+    """A fragment is due for a merge. `slackMs` is how long the island can train before it must wait."""
 
     kind: Literal["due"]
     fragment: FragmentNumber
@@ -299,7 +305,7 @@ class Due(TypedDict):
 
 
 class Evaluated(TypedDict):
-    """`correct`, of a classifier, counts the examples that were right."""
+    """Evaluation result. For a classifier, `correct` counts the correct predictions."""
 
     kind: Literal["evaluated"]
     evaluation: Counter
@@ -320,7 +326,7 @@ class DueVersion(TypedDict):
 
 
 class StandingSaid(Standing):
-    """Where it is, and why. When it goes away, `due` names the fragments of which it has steps to hand in."""
+    """The island's status. When it pauses, `due` lists the fragments with work to upload."""
 
     kind: Literal["standing"]
     due: NotRequired[Annotated[list[DueVersion], Limits(most=1_000)]]
@@ -335,20 +341,20 @@ IslandMessage = Hello | Resume | Ready | Progress | Due | Evaluated | Saved | St
 
 
 def read_coordinator_message(text: str) -> CoordinatorMessage | None:
-    """None for a kind that this version does not know. Raises HELIO-4004 when it is malformed."""
+    """Parse a message; None for an unknown kind. Raises HELIO-4004 if it is malformed."""
     return cast(CoordinatorMessage | None, _read(CoordinatorMessage, text, MOST_WELCOME_BYTES))
 
 
 def read_island_message(text: str) -> IslandMessage | None:
-    """None for a kind that this version does not know. Raises HELIO-4004 when it is malformed."""
+    """Parse a message; None for an unknown kind. Raises HELIO-4004 if it is malformed."""
     return cast(IslandMessage | None, _read(IslandMessage, text, MOST_ISLAND_CHARACTERS))
 
 
-def _read(union: Any, text: str, most_characters: int) -> object:
-    if len(text) > most_characters:
-        raise _malformed(f"{len(text)} characters, more than {most_characters}")
+def _read(union: Any, text: str, max_characters: int) -> object:
+    if len(text) > max_characters:
+        raise _malformed(f"{len(text)} characters, more than {max_characters}")
     try:
-        # What Python reads beside JSON, such as NaN, is no number anywhere else.
+        # Python's parser accepts NaN and Infinity, which are not JSON.
         message = json.loads(text, parse_constant=_refuse_constant)
     except (ValueError, RecursionError):
         raise _malformed("it is not JSON") from None
@@ -370,5 +376,5 @@ def _malformed(detail: str) -> HelioError:
     return HelioError(
         "HELIO-4004",
         f"A control message is malformed: {detail}.",
-        "The connection is closed; the island connects again by itself.",
+        "The connection is closed; the island reconnects automatically.",
     )

@@ -1,4 +1,4 @@
-"""What was merged of an island's work: it signs its contribution, the host signs that it was merged."""
+"""Receipts for merged work: the island signs its update, and the host signs that it was merged."""
 
 from typing import Annotated, Final, NotRequired, TypedDict
 
@@ -11,7 +11,7 @@ Run = Annotated[str, Limits(pattern="[A-Za-z0-9._-]{1,80}")]
 IslandName = Annotated[str, Limits(pattern="[a-z0-9][a-z0-9-]{0,62}")]
 
 
-# In this order, before what the island claimed.
+# Signed fields in order. The `claimed` fields follow them.
 _SIGNED: Final = (
     "run",
     "island",
@@ -30,7 +30,7 @@ _SIGNED: Final = (
 
 
 class Claim(TypedDict):
-    """What the island has signed beside what the receipt says."""
+    """The values that the island signed, which can differ from the coordinator's counts."""
 
     steps: Counter
     tokens: Counter
@@ -39,9 +39,9 @@ class Claim(TypedDict):
 
 
 class Receipt(TypedDict):
-    """`version` is what the work differs from, `merged` what it went into, `share` its part of that merge.
+    """`version` is the update's base, `merged` the resulting version, and `share` its weight in the merge.
 
-    `steps` and `tokens` are the coordinator's counts. `atS` is in seconds since 1970.
+    `steps` and `tokens` are the coordinator's counts. `atS` is Unix time in seconds.
     """
 
     run: Run
@@ -62,7 +62,7 @@ class Receipt(TypedDict):
 
 
 def receipt_text(receipt: Receipt) -> str:
-    """What the host signs."""
+    """The text that the host signs."""
     fields: list[object] = [receipt[name] for name in _SIGNED]
     if "claimed" in receipt:
         claimed = receipt["claimed"]
@@ -71,10 +71,10 @@ def receipt_text(receipt: Receipt) -> str:
 
 
 def is_genuine(receipt: Receipt, signature: str, host_key: str) -> bool:
-    """Whether the host has signed it, and the island what it handed in."""
+    """Verify the host's signature on the receipt and the island's signature on its update."""
     if not is_signed_by(host_key, receipt_text(receipt), signature):
         return False
     if "claimed" not in receipt:
         return True
-    handed_in = update_text(receipt["run"], {**receipt, **receipt["claimed"]}, receipt["hash"])
-    return is_signed_by(receipt["key"], handed_in, receipt["handedIn"])
+    signed_update = update_text(receipt["run"], {**receipt, **receipt["claimed"]}, receipt["hash"])
+    return is_signed_by(receipt["key"], signed_update, receipt["handedIn"])

@@ -1,7 +1,7 @@
-"""Checks what comes from outside against the type that describes it, once, at the edge.
+"""Validates untrusted JSON against a type annotation, once, at the boundary.
 
-A `TypedDict` is the one declaration of a message: type checkers read it, and so does `checker`. Fields that
-it does not name are left out, as another version may have more.
+Each message is declared once as a `TypedDict`, which both mypy and `checker` read. Undeclared fields are
+dropped, because a newer peer may send more.
 """
 
 import math
@@ -24,10 +24,10 @@ from typing import (
 )
 
 Check = Callable[[object], object]
-"""Gives a value as it is kept, or raises `Malformed`."""
+"""Returns the normalized value, or raises `Malformed`."""
 
 MOST_INTEGER = 2**53 - 1
-"""The largest whole number that every language reads alike."""
+"""The largest integer that JavaScript and Python represent identically."""
 
 _N = TypeVar("_N", int, float)
 
@@ -36,18 +36,18 @@ _CONTROLS = re.compile("[\x00-\x1f\x7f-\x9f]")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Of a number's value, a text's characters or a list's items."""
+    """Bounds on a number's value, or on the length of a string or list."""
 
     least: float = -math.inf
     most: float = math.inf
     pattern: str = ""
 
 
-class Malformed(Exception):  # noqa: N818 - it is told as a HelioError by whoever knows what was read.
-    """Where in a value something is wrong, and what."""
+class Malformed(Exception):  # noqa: N818 - internal; callers convert it to a HelioError
+    """A validation error and its path in the value."""
 
     def __init__(self, problem: str, path: tuple[str, ...] = ()) -> None:
-        super().__init__(f"{'.'.join(path) or 'its form'}: {problem}")
+        super().__init__(f"{'.'.join(path) or 'top level'}: {problem}")
         self.problem = problem
         self.path = path
 
@@ -56,12 +56,12 @@ class Malformed(Exception):  # noqa: N818 - it is told as a HelioError by whoeve
 
 
 class UnknownKind(Malformed):
-    """A `kind` that this version does not have."""
+    """A `kind` that this version does not know."""
 
 
 @cache
 def checker(kind: Any) -> Check:
-    """The check for a type: a `TypedDict`, a union of them by `kind`, a list, text or number in `Limits`."""
+    """Build the validator for a `TypedDict`, a union tagged by `kind`, or a list, string or number."""
     if kind is object:
         return lambda value: value
     if is_typeddict(kind):
@@ -72,17 +72,17 @@ def checker(kind: Any) -> Check:
     if origin is Literal:
         return _one_of(arguments)
     if origin in (Union, UnionType):
-        return _either(arguments)
+        return _union(arguments)
     return _plain(kind, Limits())
 
 
 def _plain(kind: Any, limits: Limits) -> Check:
     if kind is int:
-        return lambda value: _whole(value, limits)
+        return lambda value: _integer(value, limits)
     if kind is float:
         return lambda value: _number(value, limits)
     if kind is bool:
-        return _truth
+        return _boolean
     if kind is str:
         pattern = re.compile(limits.pattern) if limits.pattern else None
         return lambda value: _text(value, limits, pattern)
@@ -91,21 +91,21 @@ def _plain(kind: Any, limits: Limits) -> Check:
         return lambda value: _items(value, limits, check)
     if get_origin(kind) is dict:
         return _object
-    raise TypeError(f"no value from outside can be checked against {kind}")
+    raise TypeError(f"there is no validator for {kind}")
 
 
-def _whole(value: object, limits: Limits) -> int:
-    # Some languages write 5 as 5.0.
+def _integer(value: object, limits: Limits) -> int:
+    # Some JSON encoders write 5 as 5.0.
     if isinstance(value, float) and value.is_integer():
         value = int(value)
     if not isinstance(value, int) or isinstance(value, bool) or abs(value) > MOST_INTEGER:
-        raise Malformed("it is no whole number")
+        raise Malformed("expected an integer")
     return _bounded(value, limits)
 
 
 def _number(value: object, limits: Limits) -> float:
     if not isinstance(value, int | float) or isinstance(value, bool):
-        raise Malformed("it is no number")
+        raise Malformed("expected a number")
     try:
         number = float(value)
     except OverflowError:
@@ -121,31 +121,31 @@ def _bounded(value: _N, limits: Limits) -> _N:
     return value
 
 
-def _truth(value: object) -> bool:
+def _boolean(value: object) -> bool:
     if not isinstance(value, bool):
-        raise Malformed("it is neither true nor false")
+        raise Malformed("expected a boolean")
     return value
 
 
 def _text(value: object, limits: Limits, pattern: re.Pattern[str] | None) -> str:
     if not isinstance(value, str):
-        raise Malformed("it is no text")
+        raise Malformed("expected a string")
     if not limits.least <= len(value) <= limits.most:
         raise Malformed(f"it has {len(value)} characters")
     if pattern is not None and pattern.fullmatch(value) is None:
-        raise Malformed("it is not of the form that it should have")
+        raise Malformed("it does not match the expected pattern")
     return displayable(value)
 
 
 def displayable(text: str) -> str:
-    """A text that can be shown and written: it moves no terminal's cursor, and has no half of a character."""
+    """Make a string safe to print: replace control characters and lone surrogates."""
     whole = text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
     return _CONTROLS.sub(" ", whole)
 
 
 def _items(value: object, limits: Limits, check: Check) -> list[object]:
     if not isinstance(value, list):
-        raise Malformed("it is no list")
+        raise Malformed("expected a list")
     if not limits.least <= len(value) <= limits.most:
         raise Malformed(f"it has {len(value)} items")
     kept = []
@@ -159,14 +159,14 @@ def _items(value: object, limits: Limits, check: Check) -> list[object]:
 
 def _object(value: object) -> dict[str, object]:
     if not isinstance(value, dict):
-        raise Malformed("it is no object")
+        raise Malformed("expected an object")
     return value
 
 
 def _one_of(values: tuple[object, ...]) -> Check:
     def check(value: object) -> object:
         if not isinstance(value, str) or value not in values:
-            raise Malformed(f"it is none of {', '.join(map(str, values))}")
+            raise Malformed(f"expected one of {', '.join(map(str, values))}")
         return value
 
     return check
@@ -185,9 +185,9 @@ def _record(kind: Any) -> Check:
     def check(value: object) -> dict[str, object]:
         given = _object(value)
         kept = {}
-        for name, check_field, may_lack in fields:
+        for name, check_field, is_optional in fields:
             if name not in given:
-                if may_lack:
+                if is_optional:
                     continue
                 raise Malformed("it is missing", (name,))
             try:
@@ -199,8 +199,8 @@ def _record(kind: Any) -> Check:
     return check
 
 
-def _either(kinds: tuple[Any, ...]) -> Check:
-    """Nothing or something, or one of several records."""
+def _union(kinds: tuple[Any, ...]) -> Check:
+    """Validator for an optional value or a tagged union."""
     some = [kind for kind in kinds if kind is not NoneType]
     check = checker(some[0]) if len(some) == 1 else _by_kind(some)
     return check if len(some) == len(kinds) else lambda value: None if value is None else check(value)
@@ -212,7 +212,7 @@ def _by_kind(records: list[Any]) -> Check:
     def check(value: object) -> object:
         kind = _object(value).get("kind")
         if not isinstance(kind, str):
-            raise Malformed("it is no text", ("kind",))
+            raise Malformed("expected a string", ("kind",))
         if kind not in checks:
             raise UnknownKind("this version does not know it", ("kind",))
         return checks[kind](value)

@@ -1,6 +1,6 @@
-"""Where an island is, as a person understands it: a word, the cause, what comes next, a command that helps.
+"""An island's status for display: state, reason, next event, and a suggested command.
 
-It travels both ways: an island says why it does not train, the coordinator says what it makes of it.
+Both sides send it: the island to explain why it is not training, the coordinator to give its own view.
 """
 
 from typing import Annotated, Literal, TypedDict
@@ -8,13 +8,13 @@ from typing import Annotated, Literal, TypedDict
 from heliotrope.protocol.schema import Limits
 
 State = Literal["waiting", "joining", "training", "holding", "away", "gone", "banned", "finished"]
-"""Those that this version says. Another may say others: whoever shows them shows the word."""
+"""The states that this version sends. Unknown states from a newer peer are displayed as they are."""
 
 Sentence = Annotated[str, Limits(most=2_000)]
 
 
 class Next(TypedDict):
-    """What happens next; `atS` in seconds since 1970, null where nobody knows."""
+    """The next expected event. `atS` is Unix time in seconds, or null if unknown."""
 
     what: Sentence
     atS: float | None
@@ -30,7 +30,7 @@ class Standing(TypedDict):
 def standing(
     state: State, reason: str, what: str | None = None, at_s: float | None = None, fix: str | None = None
 ) -> Standing:
-    """`reason` is a word of docs/reference/protocol.md, such as `quiet-hours`."""
+    """Build a status. `reason` is a code from docs/protocol.md, such as `quiet-hours`."""
     return {
         "state": state,
         "reason": reason,

@@ -1,4 +1,4 @@
-"""Versions of the protocol: each side says a range, and both speak the newest that they share."""
+"""Protocol version negotiation: each side sends a range, and both use the highest common version."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -25,7 +25,7 @@ OWN_VERSIONS: Final = Versions(PROTOCOL_VERSION, OLDEST_PROTOCOL)
 
 
 def agreed_version(other: Versions, own: Versions = OWN_VERSIONS) -> int:
-    """The version that this side and the coordinator speak. Raises HELIO-4006 where there is none."""
+    """Return the highest common version. Raises HELIO-4006 if there is none."""
     newest = min(own.protocol, other.protocol)
     if newest >= max(own.oldest, other.oldest):
         return newest
@@ -33,5 +33,5 @@ def agreed_version(other: Versions, own: Versions = OWN_VERSIONS) -> int:
     raise HelioError(
         "HELIO-4006",
         f"The coordinator speaks protocol {other}, this side {own}.",
-        f"Install a newer Heliotrope where the older is: {older}.",
+        f"Upgrade Heliotrope on {older}.",
     )

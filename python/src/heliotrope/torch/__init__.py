@@ -1,1 +1,1 @@
-"""A PyTorch training loop as an island of a run. `heliotrope.join` is its public face."""
+"""Runs a PyTorch training loop as an island. The public entry point is `heliotrope.join`."""

@@ -1,5 +1,4 @@
-"""Copies from a GPU beside training: a quick one on the device at the step's end, from which a stream of its
-own fills memory that the exchange sees."""
+"""Asynchronous GPU-to-host copies: a fast on-device snapshot, then a transfer on a separate CUDA stream."""
 
 from __future__ import annotations
 
@@ -13,29 +12,29 @@ from heliotrope.island.shared import Floats
 
 class BackgroundCopies:
     def __init__(self, done: Callable[[int], None]) -> None:
-        """`done` is called with a fragment once its copy is there, from another thread."""
+        """`done` is called from another thread with the index of each fragment whose copy has finished."""
         self._done = done
         self._waiter = ThreadPoolExecutor(1, "copies")
         self._stream: torch.cuda.Stream | None = None
-        # Host memory that the device may write by itself, by its address; and what could not be made so.
+        # Whether each host buffer, by address, could be pinned (page-locked).
         self._pinned: dict[int, bool] = {}
 
     def begin(self, fragment: int, tensors: Sequence[torch.Tensor], into: Floats) -> bool:
-        """:returns: False where the device has no such copies: then nothing was done"""
+        """Start a copy. Returns False, without copying, if the tensors are not on CUDA or pinning fails."""
         if not all(tensor.is_cuda for tensor in tensors) or not self._pin(into):
             return False
         if self._stream is None:
             self._stream = torch.cuda.Stream(tensors[0].device)  # type: ignore[no-untyped-call]
-        # Training may write into the parameters from here on.
+        # After this snapshot, training can modify the parameters again.
         snapshot = torch.cat([tensor.reshape(-1) for tensor in tensors])
         self._stream.wait_stream(torch.cuda.current_stream(snapshot.device))
         with torch.cuda.stream(self._stream):
             torch.from_numpy(into).copy_(snapshot, non_blocking=True)
             snapshot.record_stream(self._stream)
-            there = self._stream.record_event()
+            copied = self._stream.record_event()
 
         def wait() -> None:
-            there.synchronize()
+            copied.synchronize()
             self._done(fragment)
 
         self._waiter.submit(wait)

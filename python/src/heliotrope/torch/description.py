@@ -38,12 +38,12 @@ class Saved:
     tensor: torch.Tensor
     # Shape, strides and offset.
     view: tuple[tuple[int, ...], tuple[int, ...], int] | None = None
-    # Other names that the host's weights may have it under.
+    # Other names that this tensor may have in the host's weights.
     aliases: tuple[str, ...] = ()
     is_of_base: bool = False
 
     def values(self) -> torch.Tensor:
-        """All ranks call it together."""
+        """The full values. A collective: all ranks must call it."""
         whole = whole_of(self.tensor)
         if self.view is None:
             return whole
@@ -63,10 +63,10 @@ class SavedModel:
 
 
 def describe(state: ModelState, has_weights: bool, host_config: str | None) -> tuple[str, list[Saved]]:
-    """All ranks call it together.
+    """Describe the model. A collective: all ranks must call it.
 
-    :param has_weights: whether the run file names `model.weights`
-    :param host_config: the config.json of those
+    :param has_weights: whether the run file sets `model.weights`
+    :param host_config: the config.json of those weights
     :returns: the description as JSON, and the tensors that it lists
     :raises HelioError: HELIO-2003 for a tensor that safetensors cannot store
     """
@@ -128,7 +128,8 @@ def _saved_model(
     adapter = _adapter(model, exchanged, has_weights) if _is_peft(model) else None
     if adapter is not None:
         return adapter
-    # A LightningModule around one model is saved as that model only where the run began with its weights.
+    # A wrapper such as a LightningModule is saved as its inner model only if the run started from its
+    # weights.
     if not _is_peft(model) and (model is root or has_weights):
         if _is_transformers(model):
             return _transformers(model, has_weights, host_config)
@@ -166,7 +167,7 @@ def _as_they_are(state: Tensors) -> list[Saved]:
 def _transformers(model: Any, has_weights: bool, host_config: str | None) -> SavedModel:
     state = _state_dict(model)
     if not has_weights:
-        # As `save_pretrained`: a tied tensor once. With weights, the host keeps the names that those have.
+        # Like `save_pretrained`, list a tied tensor once. With initial weights, the host keeps their names.
         first = {id(tensor): key for key, tensor in reversed(state.items())}
         state = {key: tensor for key, tensor in state.items() if first[id(tensor)] == key}
     config = copy.deepcopy(model.config)
@@ -191,7 +192,7 @@ def _means_the_same(text: str, config: Any) -> bool:
 
 
 def _as_checkpoint(model: Any, state: Tensors) -> list[Saved]:
-    """Under the names of `save_pretrained`. Before version 5, `transformers` converts nothing."""
+    """List tensors under the names that `save_pretrained` uses. Before version 5, these are unchanged."""
     revert = getattr(sys.modules.get("transformers.core_model_loading"), "revert_weight_conversion", None)
     if revert is None or not _is_transformers(model):
         saved = _as_they_are(state)
@@ -201,7 +202,7 @@ def _as_checkpoint(model: Any, state: Tensors) -> list[Saved]:
 
     def aliases(each: Saved) -> tuple[str, ...]:
         names = [each.name] if each.view else [each.name, each.key]
-        # A checkpoint of the model without its head has no prefix, and the other way round.
+        # A checkpoint of the base model (without its head) has no prefix, so accept both forms.
         others = [name.removeprefix(prefix) if name.startswith(prefix) else prefix + name for name in names]
         return tuple(name for name in dict.fromkeys([*names, *others]) if name != each.name)
 
@@ -209,7 +210,7 @@ def _as_checkpoint(model: Any, state: Tensors) -> list[Saved]:
 
 
 def _renamed(convert: Callable[[Tensors], Tensors], state: Tensors) -> tuple[list[Saved], Tensors]:
-    """:returns: the tensors that a conversion only renames, and placeholders of its other results"""
+    """Return the tensors that `convert` only renames, and meta placeholders for its other outputs."""
     empty = {key: torch.empty(each.shape, dtype=each.dtype, device="meta") for key, each in state.items()}
     keys = {id(placeholder): key for key, placeholder in empty.items()}
     results = convert(empty)
@@ -222,7 +223,10 @@ def _renamed(convert: Callable[[Tensors], Tensors], state: Tensors) -> tuple[lis
 
 
 def _traced(convert: Callable[[Tensors], Tensors], state: Tensors) -> list[Saved]:
-    """Tensors whose conversion is no view keep their names in memory, which `from_pretrained` also loads."""
+    """Trace a conversion as strided views.
+
+    Other tensors keep their names, which `from_pretrained` also loads.
+    """
     try:
         renamed, expected = _renamed(convert, state)
     except Exception:
@@ -245,7 +249,7 @@ def _traced(convert: Callable[[Tensors], Tensors], state: Tensors) -> list[Saved
 
 
 def _view_of(part: torch.Tensor, indices: torch.Tensor) -> tuple[tuple[int, ...], tuple[int, ...], int]:
-    """:raises ValueError: or RuntimeError, when `part` is no strided view of `indices`"""
+    """Shape, strides and offset. Raises ValueError or RuntimeError if `part` is not a view of `indices`."""
     offset = int(part[(0,) * part.ndim])
     strides = tuple(
         int(part[tuple(int(other == axis) for other in range(part.ndim))]) - offset if size > 1 else 0
@@ -257,7 +261,7 @@ def _view_of(part: torch.Tensor, indices: torch.Tensor) -> tuple[tuple[int, ...]
 
 
 def _adapter(model: Any, exchanged: Tensors, has_weights: bool) -> SavedModel | None:
-    """None where PEFT's file cannot hold what is trained: with several adapters, or prompt learning."""
+    """Describe a PEFT adapter. Returns None for multiple adapters or prompt learning."""
     peft = import_module("peft")
     (adapter, config), *others = model.peft_config.items()
     if others or config.is_prompt_learning:
@@ -276,7 +280,7 @@ def _adapter(model: Any, exchanged: Tensors, has_weights: bool) -> SavedModel | 
     done = {each.key for each in saved}
     rest = {key: each for key, each in state.items() if key not in done and REPLACED_BY_PEFT not in key}
     keys = {key.removeprefix(PEFT_PREFIX).replace(".base_layer.", "."): key for key in rest}
-    # A base that was built in code is nowhere else, and is saved with the adapter.
+    # A base model built in code has no checkpoint elsewhere, so it is saved with the adapter.
     is_elsewhere = has_weights or bool(config.base_model_name_or_path)
     trained = {id(each) for each in exchanged.values()}
     whole = {key for key, each in rest.items() if id(each) in trained or not is_elsewhere}
@@ -296,7 +300,7 @@ def _adapter(model: Any, exchanged: Tensors, has_weights: bool) -> SavedModel | 
         saved = [replace(each, name=PEFT_PREFIX + each.name) if not each.view else each for each in saved]
     config = copy.deepcopy(config)
     config.inference_mode = True
-    # As `save_pretrained`: without a task, AutoPeftModel finds the base's class by this.
+    # Like `save_pretrained`: without a task type, AutoPeftModel needs this to find the base class.
     kind = next(each for each in type(base).__mro__ if not each.__name__.startswith("FSDP"))
     mapping = {"base_model_class": kind.__name__, "parent_library": kind.__module__}
     with tempfile.TemporaryDirectory() as folder:
@@ -311,6 +315,6 @@ def _timm_files(model: nn.Module) -> dict[str, str]:
         try:
             import_module("timm.models._hub").save_config_for_hf(model, file)
         except ValueError:
-            # Built with arguments that are no JSON: only the user's code can build it again.
+            # The model's arguments are not JSON-serializable, so only the user's code can rebuild it.
             return {}
         return {"config.json": file.read_text()}

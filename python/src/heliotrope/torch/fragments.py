@@ -1,6 +1,6 @@
-"""Reads and writes a run's fragments in a model that lies on one device, or in parts on several ranks.
+"""Reads and writes fragments in a model that is on one device or sharded across ranks.
 
-A fragment passes through rank 0 alone: each rank has its own part in memory, and no other.
+Only rank 0 holds a whole fragment. Other ranks hold only their own shards.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class ModelFragments:
             each.name for fragment in fragments for each in fragment.tensors if each.statistic
         }
         mine = [[part_of(named[tensor.name]) for tensor in fragment.tensors] for fragment in fragments]
-        # By rank, fragment and tensor.
+        # Indexed by rank, fragment and tensor.
         self._parts: list[list[list[Part]]] = ranks.gathered(mine)
         self._is_whole = all(parts == self._parts[0] for parts in self._parts)
         if self._is_whole and any(
@@ -45,15 +45,16 @@ class ModelFragments:
         ):
             raise HelioError(
                 "HELIO-2003",
-                "Every rank has the same part of a parameter, and nobody has the rest.",
+                "All ranks hold the same shard of a parameter, and no rank holds the rest.",
                 "Shard the model over all ranks of this island.",
             )
 
     @torch.no_grad()
     def read(self, fragment: int, into: Floats | None) -> bool:
-        """Copies where the model is with a fragment. Only rank 0 gives an array.
+        """Copy a fragment's parameters into `into`, which only rank 0 passes.
 
-        :returns: whether the copy is there; a GPU makes it beside training, and `copies` tells when it has"""
+        :returns: False if the copy is asynchronous; `copies` then reports its completion
+        """
         locals_ = self._locals(fragment)
         if self._is_whole:
             if into is None:
@@ -77,8 +78,7 @@ class ModelFragments:
         return True
 
     def received(self, fragment: int, parameters: Floats | None) -> dict[str, torch.Tensor]:
-        """What this rank has of a fragment's parameters, by name. Only rank 0 gives an array, of all of
-        them."""
+        """Scatter a full fragment from rank 0, and return this rank's shards by name."""
         flat, at = self._part_for_me(fragment, parameters), 0
         parts = {}
         for tensor, local in zip(self._fragments[fragment].tensors, self._locals(fragment), strict=True):
@@ -109,7 +109,7 @@ class ModelFragments:
         return [local_of(self._named[tensor.name]) for tensor in self._fragments[fragment].tensors]
 
     def _part_for_me(self, fragment: int, whole: Floats | None) -> torch.Tensor:
-        """This rank's numbers of a fragment, of which rank 0 has all."""
+        """This rank's flattened shard of a fragment. Only rank 0 passes `whole`."""
         if self._is_whole:
             flat = (
                 torch.empty(self._fragments[fragment].elements) if whole is None else torch.from_numpy(whole)
@@ -128,7 +128,10 @@ class ModelFragments:
         return self._cut(fragment, 0, whole)
 
     def _sends(self, fragment: int, rank: int) -> bool:
-        """Whether a rank has what no rank before it has (with replicas of shards, several have the same)."""
+        """Whether this rank is the first holder of its shard.
+
+        With HSDP, several ranks hold the same shard.
+        """
         mine = self._parts[rank][fragment]
         return self._elements(fragment, rank) > 0 and all(
             self._parts[before][fragment] != mine for before in range(rank)
@@ -138,9 +141,9 @@ class ModelFragments:
         return sum(int(np.prod(part.shape)) for part in self._parts[rank][fragment])
 
     def _boxes(self, fragment: int, rank: int, whole: Floats) -> Iterator[Floats]:
-        """Of each tensor what a rank has of it, in the array of the whole fragment."""
+        """Views of a rank's shard of each tensor, within the full fragment."""
         for tensor, part in zip(self._fragments[fragment].tensors, self._parts[rank][fragment], strict=True):
-            # With an ellipsis a single number is a view, too.
+            # The ellipsis makes indexing return a view even for a scalar.
             place: Any = (*part.slices, ...)
             yield _shaped(tensor, whole)[place]
 

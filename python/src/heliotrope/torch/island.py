@@ -1,4 +1,4 @@
-"""`heliotrope.join`: three lines around a training loop make it an island of a run."""
+"""`heliotrope.join` and `Island`: the public API for running a training loop as an island."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.tokens import TokenCounter
 from heliotrope.torch.user_loop import Measure, State, UserLoop
 
-# Share of the time that ranks may spend on agreeing whether there is something to do.
-_AGREEING_SHARE = 0.005
-_MOST_STEPS_APART = 50
+# Target fraction of training time that ranks spend synchronizing on whether to poll.
+_SYNC_TIME_FRACTION = 0.005
+_MAX_SYNC_INTERVAL = 50
 
 
 def join(
@@ -48,40 +48,40 @@ def join(
     local_buffers: Sequence[str] = (),
     quiet: bool = False,
 ) -> Island:
-    """Makes a training loop an island of a run, as a context around it::
+    """Join a run from a PyTorch training loop. Use the result as a context manager.
+
+    An optimizer hook uploads updates and applies merged parameters when the run requests it. Under torchrun,
+    every rank calls this, with DDP or FSDP2. Example::
 
         with heliotrope.join(link, model, optimizer) as island:
             for batch in loader:
-                loss = model(**batch).loss
-                loss.backward()
+                model(**batch).loss.backward()
                 optimizer.step()
                 optimizer.zero_grad()
                 if island.is_over:
                     break
 
-    After a step of the optimizer the island hands in what it has learned, or takes what others have, when the
-    run asks for it; in between nothing is done here. Under torchrun every rank calls it, with DDP or FSDP2.
-
-    :param link: an invitation; None: the one in HELIOTROPE_INVITATION, and without one nothing happens at
-        all, so that one script trains alone and in a run
-    :param optimizer: a `torch.optim.Optimizer`, accelerate's around one, or several in the order in which
-        they step
-    :param name: this island's name in the run, the same whenever it comes back; default: the machine's
-    :param tokens: how many tokens (or examples) the last step was trained on; default: counted from what the
-        model is given
-    :param evaluate: `evaluate(part, of) -> (loss_sum, tokens)` measures the model, which then has the run's
-        parameters, on held-out batches whose number modulo `of` is `part`; None: others measure
-    :param site: site.yaml of its owner, whose rules the island keeps
-    :param state: folder of its key and receipts; default: HELIOTROPE_STATE, or a folder of the user's
-    :param patience_s: how long to look for a coordinator that does not answer (any more)
-    :param step_timeout_s: how long a step may take, on every rank; then the island gives up
-    :param local_statistics: keeps running statistics of batch norms on this island; by default they are
-        averaged over the islands
-    :param trainable_later: parameters that are frozen now and will be trained, so that they are exchanged
-        from the start. Each entry is a name, a module's name, or a pattern with `*`
-    :param merged_buffers: other buffers that training changes, to be averaged over the islands
-    :param local_buffers: buffers that may differ between islands; the result has their initial values
-    :raises HelioError: with what was wrong, and what to do
+    :param link: invitation link; None reads HELIOTROPE_INVITATION. Without a link, the script trains alone.
+    :param model: the model, with float32 parameters
+    :param optimizer: a `torch.optim.Optimizer`, an accelerate wrapper, or a list in stepping order
+    :param name: the island's name in the run; defaults to a stable name derived from the hostname
+    :param tokens: returns the tokens (or examples) in the last step; by default they are counted from the
+    model's inputs
+    :param evaluate: `evaluate(part, of) -> (loss_sum, tokens)` evaluates the model, which then holds the
+    global parameters, on the held-out batches whose index modulo `of` is `part`. None leaves this to other
+    islands.
+    :param site: site file with the owner's energy policy
+    :param state: folder for the island's key and receipts; defaults to HELIOTROPE_STATE, then the user's
+    state folder
+    :param patience_s: how long to retry an unreachable coordinator
+    :param step_timeout_s: timeout for one training step, on every rank
+    :param local_statistics: keep batch norm running statistics local instead of averaging them across islands
+    :param trainable_later: frozen parameters that will be unfrozen, and so are exchanged from the start. Each
+    entry is a parameter name, a module name, or a pattern with `*`.
+    :param merged_buffers: other buffers that training changes, to average across islands
+    :param local_buffers: buffers that may differ between islands; the saved model has their initial values
+    :param quiet: print only errors
+    :raises HelioError: if the model or optimizer is unsupported, or the run cannot be joined
     """
     invitation = link or os.environ.get("HELIOTROPE_INVITATION")
     if not invitation:
@@ -99,7 +99,7 @@ def join(
     ranks = Ranks(step_timeout_s)
     device = next(iter(named.values())).device.type
     folder = state_folder(state)
-    # The other ranks are part of the same island.
+    # Only rank 0 uses the island's name. The other ranks belong to the same island.
     island = IslandName(name if ranks.is_first else "rank", folder)
     options = Options(
         link=invitation,
@@ -120,7 +120,7 @@ def join(
 
 
 class Counter(Protocol):
-    """Counts what steps are trained on."""
+    """Counts the tokens or examples of each step."""
 
     def tell(self, tokens: int) -> None: ...
     def stepped(self) -> None: ...
@@ -130,20 +130,23 @@ class Counter(Protocol):
 
 @dataclass
 class Parts:
-    """What an island is made of."""
+    """The components of an `Island`."""
 
     options: Options
     name: IslandName
     loop: Loop
     ranks: Ranks
     counter: Counter
-    # In the order in which they step. None: whoever steps says so (`Island.step`).
+    # In stepping order. If empty, the loop must call `Island.step` itself.
     optimizers: Sequence[torch.optim.Optimizer]
     process: ExchangeProcess | None = None
 
 
 class Island:
-    """A training loop's part in a run; without a run, nothing."""
+    """A training loop's handle on its run, returned by `join`.
+
+    Without an invitation, its methods do nothing.
+    """
 
     def __init__(self, parts: Parts | None) -> None:
         self._parts = parts
@@ -152,11 +155,11 @@ class Island:
         self._loss: torch.Tensor | float = 0.0
         self._grad_norm = 0.0
         self._skipped_steps = 0
-        # Steps since the ranks last agreed, and until they do again.
+        # Steps since the ranks last synchronized, and the interval until the next time.
         self._steps = 0
-        self._steps_to_agreeing = 1
-        self._agreed_s = 0.0
-        self._agreeing_s = 0.0
+        self._sync_interval = 1
+        self._synced_s = 0.0
+        self._sync_duration_s = 0.0
         self._ending: str | None = None
 
     def __enter__(self) -> Island:
@@ -170,12 +173,12 @@ class Island:
             parts.process = ExchangeProcess(parts.options, parts.loop, self._wait)
             parts.loop.copies_beside_training(parts.process.copied)
         try:
-            self._do_as_told(None)
+            self._poll(None)
         except BaseException as error:
             self._leave(error)
             raise
         if parts.optimizers:
-            # The last of several: by then all of them have stepped.
+            # Hook the last optimizer, so that all of them have stepped.
             self._hook = parts.optimizers[-1].register_step_post_hook(lambda *_: self.step())
         return self
 
@@ -186,88 +189,95 @@ class Island:
 
     @property
     def is_in_run(self) -> bool:
-        """Whether it learns with others; without an invitation it does not."""
+        """Whether the loop is part of a run. False without an invitation."""
         return self._is_in_run
 
     @property
     def is_over(self) -> bool:
-        """Whether the run needs no more steps of this island. The model then has the run's parameters; with
-        `strategy: async`, the newest that this island was sent."""
+        """Whether the run needs no more steps from this island.
+
+        The model then holds the run's final parameters or, with `strategy: async`, the latest that it
+        received.
+        """
         return self._ending is not None
 
     @property
     def ending(self) -> str | None:
-        """How the run ended for this island: `finished`, `interrupted` or `failed`; None while it goes on."""
+        """`finished`, `interrupted` or `failed`; None while the run continues."""
         return self._ending
 
     @property
     def place(self) -> int:
-        """The run's step, as this island knows it: on rank 0."""
+        """The run's current step as this island knows it. Available on rank 0 only."""
         process = None if self._parts is None else self._parts.process
         return 0 if process is None else process.place
 
     def tokens(self, count: int) -> None:
-        """Says what a step is trained on, where that is not what the model is given."""
+        """Report the tokens (or examples) of the current step. This turns off automatic counting."""
         if self._parts is not None:
             self._parts.counter.tell(count)
 
     def loss(self, value: torch.Tensor | float, *, grad_norm: float = 0.0) -> None:
-        """Shows the loss of the newest step to those who watch the run. It is read when it is sent, not
-        now.
+        """Report the latest loss for monitoring. A tensor is read later, so this does not wait for the GPU.
 
-        :raises HelioError: HELIO-1006 when it is not one number"""
+        :raises HelioError: HELIO-1006 if the value is not a scalar
+        """
         if isinstance(value, torch.Tensor) and value.numel() != 1:
             raise HelioError(
-                "HELIO-1006", f"A loss was shown that has {value.numel()} numbers.", "Show their mean."
+                "HELIO-1006", f"island.loss() was given {value.numel()} values.", "Pass their mean."
             )
         self._loss = value.detach() if isinstance(value, torch.Tensor) else value
         self._grad_norm = grad_norm
 
     def skipped(self) -> None:
-        """The last step changed nothing, as its gradient was not finite."""
+        """Report that the last step was skipped because its gradient was not finite."""
         self._skipped_steps += 1
 
     def step(self) -> None:
-        """A step was taken. Called by the optimizer; by its user where no optimizer steps (optimizer in
-        backward)."""
+        """Report a step.
+
+        Call this only if `optimizer.step()` is never called, as with optimizer-in-backward.
+        """
         parts = self._parts
         if parts is None or self._ending is not None:
             return
         self._require_entered()
         parts.counter.stepped()
         self._steps += 1
-        if self._steps < self._steps_to_agreeing:
+        if self._steps < self._sync_interval:
             return
-        if self._is_asked():
-            self._do_as_told(self._work())
+        if self._should_poll():
+            self._poll(self._work())
 
     def may_train(self, *, wait: bool = True) -> bool:
-        """Whether the owner's rules and the run let it train now. With `wait` it returns when they do."""
+        """Whether the energy policy and the run allow training now. With `wait`, blocks until they do."""
         parts = self._parts
         if parts is None or self._ending is not None:
             return True
-        return self._do_as_told(self._work(), timeout_s=None if wait else 0.0)
+        return self._poll(self._work(), timeout_s=None if wait else 0.0)
 
     def state_dict(self) -> State:
-        """What belongs into its user's own checkpoint, beside model and optimizer: with it the island goes on
-        as if it had never stopped, where the run has not moved on meanwhile. All ranks call it; rank 0 has
-        the content."""
+        """The island's state, to save in your checkpoint with the model and optimizer.
+
+        Restoring it resumes exactly, unless the run has advanced meanwhile. All ranks must call this; only
+        rank 0 gets the content.
+        """
         parts = self._parts
         if parts is None or self._ending is not None:
             return {}
-        self._do_as_told(self._work(), saves=True)
+        self._poll(self._work(), saves=True)
         assert isinstance(parts.loop, UserLoop)
         kept, parts.loop.kept = parts.loop.kept, None
         return kept or {}
 
     def load_state_dict(self, state: State) -> None:
-        """Before the context is entered."""
+        """Restore the result of `state_dict`. Call this before entering the context."""
         if self._parts is not None and state:
             assert isinstance(self._parts.loop, UserLoop)
             self._parts.loop.restored = state
 
-    def _is_asked(self) -> bool:
-        """Whether there is something to do; all ranks learn the same."""
+    def _should_poll(self) -> bool:
+        """Whether to poll the exchange process now. All ranks get the same result."""
         assert self._parts is not None
         ranks, process = self._parts.ranks, self._parts.process
         steps, self._steps = self._steps, 0
@@ -277,15 +287,15 @@ class Island:
         before_s = time.perf_counter()
         steps_apart = 0
         if process is not None and not process.stepped(steps):
-            steps_apart = max(1, min(process.steps_left, self._steps_apart(steps, before_s)))
-        self._steps_to_agreeing = ranks.told_number(steps_apart)
-        self._agreeing_s, self._agreed_s = time.perf_counter() - before_s, time.perf_counter()
-        return self._steps_to_agreeing == 0
+            steps_apart = max(1, min(process.steps_left, self._next_sync_interval(steps, before_s)))
+        self._sync_interval = ranks.told_number(steps_apart)
+        self._sync_duration_s, self._synced_s = time.perf_counter() - before_s, time.perf_counter()
+        return self._sync_interval == 0
 
-    def _steps_apart(self, steps: int, now_s: float) -> int:
-        """How many steps to take before agreeing again, so that it takes a small share of the time."""
-        step_s = max(1e-6, (now_s - self._agreed_s) / steps)
-        return min(_MOST_STEPS_APART, 1 + int(self._agreeing_s / (_AGREEING_SHARE * step_s)))
+    def _next_sync_interval(self, steps: int, now_s: float) -> int:
+        """Steps until the next synchronization, chosen to keep its cost near `_SYNC_TIME_FRACTION`."""
+        step_s = max(1e-6, (now_s - self._synced_s) / steps)
+        return min(_MAX_SYNC_INTERVAL, 1 + int(self._sync_duration_s / (_SYNC_TIME_FRACTION * step_s)))
 
     def _work(self) -> Work:
         assert self._parts is not None
@@ -293,8 +303,8 @@ class Island:
         skipped_steps, self._skipped_steps = self._skipped_steps, 0
         return Work(tokens, float(self._loss), self._grad_norm, skipped_steps)
 
-    def _do_as_told(self, work: Work | None, *, saves: bool = False, timeout_s: float | None = None) -> bool:
-        """:returns: whether training goes on"""
+    def _poll(self, work: Work | None, *, saves: bool = False, timeout_s: float | None = None) -> bool:
+        """Execute the exchange process's calls on all ranks. Returns whether training can continue."""
         assert self._parts is not None
         self._require_entered()
         loop, process = self._parts.loop, self._parts.process
@@ -304,27 +314,29 @@ class Island:
                 self._ending, error = argument
                 if error is not None:
                     raise error
-            self._steps_to_agreeing = 1
+            self._sync_interval = 1
             return word == "over" or bool(argument)
         error = None
         try:
-            goes_on = process.ask(
+            can_continue = process.ask(
                 work, saves=saves, timeout_s=float("inf") if timeout_s is None else timeout_s
             )
         except HelioError as raised:
-            error, goes_on = raised, False
+            error, can_continue = raised, False
         self._ending = process.ending
         if self._parts.ranks.size > 1:
-            loop.end(*(("go", goes_on) if self._ending is None else ("over", (self._ending, error))))
-        self._steps_to_agreeing = 1
+            loop.end(*(("go", can_continue) if self._ending is None else ("over", (self._ending, error))))
+        self._sync_interval = 1
         if error is not None:
             raise error
-        return goes_on
+        return can_continue
 
     def _require_entered(self) -> None:
         parts = self._parts
         if parts is not None and parts.process is None and parts.ranks.is_first:
-            raise HelioError("HELIO-1006", "This island is not in its run yet.", "Enter it: `with island:`.")
+            raise HelioError(
+                "HELIO-1006", "This island has not joined its run yet.", "Enter it: `with island:`."
+            )
 
     def _wait(self) -> None:
         assert self._parts is not None
@@ -345,7 +357,7 @@ class Island:
                     "stopped by its owner" if is_stopped else "its training loop ended with an error"
                 )
         except HelioError:
-            # The loop's own error is on its way.
+            # Do not mask the training loop's own exception.
             if error is None:
                 raise
         finally:
@@ -354,14 +366,14 @@ class Island:
 
 
 def _plain_optimizers(optimizer: Any) -> list[torch.optim.Optimizer]:
-    """accelerate's and Lightning's optimizers hold one of PyTorch, whose hooks they do not have."""
+    """Unwrap accelerate's and Lightning's optimizers, which lack PyTorch's step hooks."""
     given = list(optimizer) if isinstance(optimizer, list | tuple) else [optimizer]
     plain = [
         each if isinstance(each, torch.optim.Optimizer) and _has_hooks(each) else each.optimizer
         for each in given
     ]
     if not plain:
-        raise HelioError("HELIO-2003", "No optimizer was given.", "Give those that train the model.")
+        raise HelioError("HELIO-2003", "No optimizer was given.", "Pass the optimizers that train the model.")
     return plain
 
 
@@ -370,7 +382,7 @@ def _has_hooks(optimizer: torch.optim.Optimizer) -> bool:
 
 
 def explain_errors() -> None:
-    """What a user is meant to read is a sentence, and of several ranks only one says it."""
+    """Install an excepthook that prints a HelioError as one line, on rank 0 only."""
     before = sys.excepthook
 
     def explain(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
@@ -380,7 +392,7 @@ def explain_errors() -> None:
                 print(f"error {error.code}: {error}", file=sys.stderr)
         elif isinstance(error, KeyboardInterrupt):
             if is_first:
-                print("stopped; the same command joins again", file=sys.stderr)
+                print("stopped; run the same command to rejoin", file=sys.stderr)
         else:
             before(kind, error, trace)
 

@@ -1,4 +1,4 @@
-"""A training loop as the exchange sees it: what it asks of rank 0 is done by all ranks together."""
+"""Base class that implements the exchange process's `Trainer` calls across all ranks."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ from heliotrope.torch.ranks import Ranks
 
 
 class Loop(ABC):
-    """Rank 0 is asked, and has the others do the same (:meth:`follow`). Arrays are rank 0's alone."""
+    """Rank 0 receives each call and broadcasts it to the others (:meth:`follow`).
+
+    Only rank 0 has the arrays.
+    """
 
     def __init__(self, ranks: Ranks) -> None:
         self._ranks = ranks
@@ -33,31 +36,31 @@ class Loop(ABC):
         self._count = 0
 
     def copies_beside_training(self, copied: Callable[[int], None]) -> None:
-        """Lets a GPU copy while it trains. `copied` is told of a fragment when its copy is there."""
+        """Enable asynchronous GPU copies. `copied` is called with each fragment whose copy has finished."""
         if self._ranks.size == 1:
             self._copies = BackgroundCopies(copied)
 
     def follow(self) -> tuple[str, Any]:
-        """On ranks beside 0: does what that one is asked for. :returns: what it says in the end"""
+        """On ranks other than 0: execute broadcast calls, and return the final `go` or `over` command."""
         while True:
-            order: tuple[str, Any] = self._ranks.told(None)
-            method, arguments = order
+            command: tuple[str, Any] = self._ranks.told(None)
+            method, arguments = command
             if method in ("go", "over"):
-                return order
+                return command
             if method != "wait":
-                # Rank 0 has the same error, and says so in the end.
+                # Rank 0 gets the same error and broadcasts it in the final command.
                 with suppress(HelioError):
                     getattr(self, f"_{method}")(*arguments)
 
     def end(self, word: str, argument: Any) -> None:
-        """On rank 0: lets the others go."""
+        """On rank 0: release the other ranks from `follow`."""
         self._ranks.told((word, argument))
 
     def wait(self) -> None:
-        """On rank 0: there is nothing to do, and nobody is lost."""
+        """On rank 0: send a keepalive, so that the other ranks do not time out."""
         self._ranks.told(("wait", ()))
 
-    # What rank 0 is asked for (`heliotrope.island.calls.Trainer`).
+    # Calls that rank 0 receives (`heliotrope.island.calls.Trainer`).
 
     def write_model(self, file: Path) -> None:
         self._tell("write_model", None)
@@ -105,21 +108,22 @@ class Loop(ABC):
         if self._copies is not None:
             self._copies.close()
 
-    # What each rank does of it.
+    # The per-rank implementations.
 
     @abstractmethod
     def _opened(self, assignment: Assignment) -> tuple[nn.Module, Mapping[str, torch.Tensor]]:
-        """The model, and what of it is exchanged, by name."""
+        """Return the model and its exchanged tensors by name."""
 
     @abstractmethod
     def _own_parameters(self) -> dict[str, nn.Parameter]:
-        """What is trained here, before the run has said anything.
+        """The trainable parameters, before the run's assignment is known.
 
-        :raises HelioError: HELIO-4006 where it is the run that brings the model"""
+        :raises HelioError: HELIO-4006 if this loop gets its model from the run
+        """
 
     @abstractmethod
     def _measured(self, part: int, of: int) -> Evaluation:
-        """The model as it is now, on a part of the held-out data; all ranks together."""
+        """Evaluate the current model on one part of the held-out data. A collective."""
 
     @abstractmethod
     def _go_to(self, place: int) -> int: ...
@@ -128,11 +132,11 @@ class Loop(ABC):
         write_model(self._own_parameters(), self._ranks, file)
 
     def _write_description(self, file: Path | None, weights: HostWeights, names: tuple[str, ...]) -> None:
-        """Only a loop with a model of its own is asked (`Options.describes`)."""
+        """Called only for loops with their own model (`Options.describes`)."""
         raise NotImplementedError
 
     def _before_read(self) -> None:  # noqa: B027
-        """:raises HelioError: when an update of this island would not be one of the run's model"""
+        """Hook before an upload. Raises HelioError if the local model no longer matches the run's."""
 
     def _prepare(self, assignment: Assignment) -> None:
         def open_model() -> None:
@@ -155,7 +159,7 @@ class Loop(ABC):
         parameters: Floats | None = None,
         moved_from: Floats | None = None,
     ) -> dict[str, torch.Tensor]:
-        """:returns: this rank's part of the global parameters"""
+        """Apply a global fragment, and return this rank's shards of it."""
         reshard(self._model)
         fragments = self._of_model
         new = fragments.received(fragment, parameters)
@@ -163,12 +167,12 @@ class Loop(ABC):
         return new
 
     def _evaluate(self, part: int, of: int, parameters: Sequence[Floats] | None = None) -> Evaluation:
-        """Measures the global parameters in the place of its own, and puts those back."""
+        """Swap in the global parameters, evaluate them, and restore the local ones."""
         own = {name: parameter.detach().clone() for name, parameter in self._named.items()}
         for fragment in range(self._count):
             whole = None if parameters is None else parameters[fragment]
             self._of_model.write(self._of_model.received(fragment, whole), 0.0, None)
-        # A part of the model may be in another mode than the whole.
+        # Submodules can be in a different train/eval mode than the root.
         modes = {module: module.training for module in self._model.modules()}
         self._model.eval()
         try:

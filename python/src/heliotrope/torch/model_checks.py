@@ -17,10 +17,10 @@ _DDP_PREFIX = "module."
 
 
 def require_model_of_run(state: ModelState, assignment: Assignment) -> str:
-    """All ranks call it together.
+    """Check the local model against the run's. A collective: all ranks must call it.
 
-    :returns: what the run's names have before the model's own; usually nothing
-    :raises HelioError: HELIO-4006 or HELIO-2003, with the first difference
+    :returns: the prefix that the run's tensor names have, usually empty
+    :raises HelioError: HELIO-4006 or HELIO-2003, naming the first difference
     """
     model = assignment.job["model"]
     lora = model.get("lora")
@@ -31,7 +31,7 @@ def require_model_of_run(state: ModelState, assignment: Assignment) -> str:
             "Add them with peft.get_peft_model, with the rank, alpha and targets of the run file.",
         )
     run = Fingerprint.of_run(assignment.preparation) if model["architecture"] == "external" else None
-    # Before any check that one rank alone could fail: the ranks compute it together.
+    # The fingerprint is a collective, so compute it before any check that could fail on only one rank.
     own = None if run is None else state.fingerprint
     prefix = _require_exchanged(state, assignment)
     if run is not None and own is not None:
@@ -70,11 +70,14 @@ def _require_exchanged(state: ModelState, assignment: Assignment) -> str:
 
 
 def _require_base(state: ModelState, file: Path) -> None:
-    """A base in half precision passes if it is the run's, rounded. A quantized one cannot be compared."""
+    """Compare the frozen base with the run's.
+
+    A rounded half-precision copy passes; quantized tensors are skipped.
+    """
     from safetensors import safe_open
 
     frozen = {name.replace(".base_layer.", "."): tensor for name, tensor in state.frozen().items()}
-    # Only rank 0 is sure to have the file, and all ranks gather each tensor.
+    # Only rank 0 is certain to have the file, but all ranks must take part in each gather.
     wholes = ((name, whole_of(tensor)) for name, tensor in frozen.items() if tensor.dtype in FLOATS)
     if not file.exists():
         for _ in wholes:

@@ -1,4 +1,4 @@
-"""Writes a model into a safetensors file, tensor by tensor: the model may fill half of the memory."""
+"""Writes a model to safetensors one tensor at a time, because a second full copy may not fit in memory."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ _Entry = tuple[str, torch.dtype, tuple[int, ...]]
 
 
 def write_model(named: Mapping[str, torch.Tensor], ranks: Ranks, file: Path | None) -> None:
-    """The trained parameters alone, for a host that takes no description.
+    """Write only the trained parameters, for a host that does not accept model descriptions.
 
-    All ranks call it, as each may have parts of a parameter; rank 0 names the file.
+    A collective: all ranks must call it, and only rank 0 passes `file`.
 
-    :param named: parameters of 32 bits
-    :raises HelioError: HELIO-3002 … when the disk does not take it
+    :param named: float32 parameters
+    :raises HelioError: HELIO-3002 to 3004 on a file system error
     """
     tensors = [Tensor(name, tuple(each.shape), "other", i, 0) for i, (name, each) in enumerate(named.items())]
     model = ModelFragments(named, [Fragment(each.elements, (each,)) for each in tensors], ranks)
@@ -51,9 +51,10 @@ def write_model(named: Mapping[str, torch.Tensor], ranks: Ranks, file: Path | No
 
 
 def write_described(description: str, tensors: Sequence[Saved], file: Path | None) -> None:
-    """A model's description, and some of its tensors. Called as :func:`write_model` is.
+    """Write a model description and selected tensors. A collective, like :func:`write_model`.
 
-    :raises HelioError: also HELIO-2003 for a type that safetensors does not have"""
+    :raises HelioError: also HELIO-2003 for a dtype that safetensors does not support
+    """
     entries = [(each.name, each.tensor.dtype, each.shape) for each in tensors]
     _write(file, entries, (bytes_of(each.values()) for each in tensors), {"heliotrope": description})
 
@@ -83,7 +84,7 @@ def _write(
                 written.write(len(text).to_bytes(8, "little") + text)
         except OSError as raised:
             error = raised
-        # Also when the disk is full: the other ranks send on, and are told in the end.
+        # Keep consuming after a write error: the other ranks are still sending and would hang.
         for content in contents:
             try:
                 if file is not None and error is None:

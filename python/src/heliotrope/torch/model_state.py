@@ -1,4 +1,4 @@
-"""Sorts a model's tensors by what a run does with them, and checks that the frozen ones stay as they are."""
+"""Classifies a model's tensors by how a run treats them, and checks that frozen ones do not change."""
 
 from __future__ import annotations
 
@@ -22,22 +22,22 @@ FLOATS = (torch.float32, torch.float16, torch.bfloat16, torch.float64)
 REPLACED_BY_PEFT = ".original_module."
 
 _NORM_STATISTICS: Mapping[str, Statistic] = {"running_mean": "mean", "running_var": "variance"}
-# Attributes of layers that change their function and no shape.
+# Layer attributes that affect outputs but not tensor shapes.
 _LAYER_SETTINGS = (
     *("eps", "variance_epsilon", "stride", "padding", "dilation"),
     *("num_heads", "negative_slope", "approximate"),
 )
 # Keys of a config that concern only training, generation or saving.
-_NOT_OF_THE_FUNCTION = re.compile(
+_IGNORED_CONFIG_KEYS = re.compile(
     r"^_|^output_|drop|_token_ids?$|^initializer_|^(torch_)?dtype$|^transformers_version$|^use_cache$"
     r"|^architectures$|^problem_type$|^return_dict$|^gradient_checkpointing$|^quantization_config$"
 )
 
 
 class ModelState:
-    """Each tensor is trained, a statistic (merged by its mean), local (may differ between islands) or frozen.
+    """Each tensor is trained, a statistic (averaged), local (may differ between islands) or frozen.
 
-    Under torchrun all ranks use it together.
+    Under torchrun, all ranks must make the same calls.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class ModelState:
         merged_buffers: Sequence[str] = (),
         local_buffers: Sequence[str] = (),
     ) -> None:
-        """:raises HelioError: HELIO-2003 for an unmatched pattern, or a buffer that cannot be merged"""
+        """Raises HELIO-2003 for a pattern that matches nothing, or a buffer that cannot be merged."""
         self.model = unwrapped(model)
         self.trained = trained
         self.statistics: dict[str, Statistic] = {}
@@ -78,7 +78,7 @@ class ModelState:
                     f"{name} is in merged_buffers, and is empty or not float32.",
                     "Keep it in float32, or name it in local_buffers.",
                 )
-        # Of this rank's part of each frozen tensor: a quick checksum, and the hash that decides.
+        # For this rank's shard of each frozen tensor: a fast checksum, and a SHA-256 to confirm a change.
         self._watched: dict[str, tuple[int, str]] = {}
         self._scaling: dict[str, Any] = {}
 
@@ -110,7 +110,7 @@ class ModelState:
         return Fingerprint(hashes, sketches, self.adapter_scaling() | dict(self._settings()))
 
     def adapter_scaling(self) -> dict[str, float]:
-        """What each PEFT layer multiplies its adapter with."""
+        """The scaling factor of each PEFT adapter layer."""
         found = {}
         for name, module in self.model.named_modules():
             scaling = vars(module).get("scaling")
@@ -122,7 +122,7 @@ class ModelState:
         return found
 
     def configs(self) -> Iterator[dict[str, Any]]:
-        """Those of the `transformers` models in it, the outermost first."""
+        """The configs of all `transformers` submodels, outermost first."""
         seen = set()
         for module in self.model.modules():
             config = vars(module).get("config")
@@ -198,7 +198,7 @@ def bytes_of(tensor: torch.Tensor) -> memoryview:
 
 
 def sha256_of(tensor: torch.Tensor) -> str:
-    """As the host computes it: floats as float32, so that a file in half precision matches its model."""
+    """Hash a tensor as the host does: floats as float32, so a half-precision file matches its model."""
     tensor = tensor.detach()
     return hashlib.sha256(bytes_of(tensor.cpu().float() if tensor.dtype in FLOATS else tensor)).hexdigest()
 
@@ -230,7 +230,7 @@ def _layer(name: str) -> str:
 
 def _flattened(prefix: str, config: Mapping[Any, Any]) -> Iterator[tuple[str, Any]]:
     for key, value in config.items():
-        if _NOT_OF_THE_FUNCTION.search(str(key)):
+        if _IGNORED_CONFIG_KEYS.search(str(key)):
             continue
         if isinstance(value, Mapping):
             yield from _flattened(f"{prefix}{key}.", value)

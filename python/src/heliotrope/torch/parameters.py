@@ -1,4 +1,4 @@
-"""A user's parameters as the run's manifest has them: names, shapes, and what each rank holds of them."""
+"""Maps a user's parameters to the run's manifest: names, shapes, and each rank's shard."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from heliotrope.protocol.manifest import Fragment
 if TYPE_CHECKING:
     from torch.distributed.tensor import DTensor
 
-# What wrappers put into names: torch.compile, activation checkpointing, FSDP1, PEFT.
+# Name components added by torch.compile, activation checkpointing, FSDP1 and PEFT.
 _WRAPPERS = ("_orig_mod.", "_checkpoint_wrapped_module.", "_fsdp_wrapped_module.")
 PEFT_PREFIX = "base_model.model."
 _PEFT_ADAPTER = ".default."
 
-# As many names as a sentence has room for.
+# Maximum number of names listed in a message.
 _MOST_NAMED = 3
 
 
@@ -32,7 +32,7 @@ def without_wrappers(name: str) -> str:
 
 
 def plain_name(name: str) -> str:
-    """A parameter's name in the model itself, whatever it is wrapped in."""
+    """A parameter's name without the components that wrappers add."""
     return without_wrappers(name).removeprefix(PEFT_PREFIX).replace(_PEFT_ADAPTER, ".")
 
 
@@ -47,10 +47,10 @@ def unwrapped(model: nn.Module) -> nn.Module:
 def trained_parameters(
     model: nn.Module, optimizers: Sequence[torch.optim.Optimizer], trainable_later: Sequence[str] = ()
 ) -> dict[str, nn.Parameter]:
-    """What the optimizers train of a model, by its plain names. A tensor that two layers share is there once.
+    """The trainable parameters by unwrapped name. A tied tensor appears once.
 
-    :param trainable_later: patterns of frozen parameters that count as trained
-    :raises HelioError: HELIO-2003 for what cannot be an island: other parameters, too few bits
+    :param trainable_later: patterns of frozen parameters to include
+    :raises HelioError: HELIO-2003 if a parameter is not float32, or is in none of the optimizers
     """
     inner = unwrapped(model)
     reshard(inner)
@@ -67,7 +67,7 @@ def trained_parameters(
             dtype = str(parameter.dtype).removeprefix("torch.")
             raise HelioError(
                 "HELIO-2003",
-                f"{name} is kept in {dtype}: of many small steps most would be lost to rounding.",
+                f"{name} is stored in {dtype}, where most small updates would be lost to rounding.",
                 "Keep parameters in float32 (model.float(), or dtype=torch.float32 in from_pretrained), and "
                 "compute in bfloat16 with torch.autocast or FSDP2's MixedPrecisionPolicy.",
             )
@@ -75,7 +75,7 @@ def trained_parameters(
 
 
 def matching(patterns: Sequence[str], names: Mapping[str, object], kind: str) -> set[str]:
-    """:raises HelioError: HELIO-2003 for a pattern that matches no name"""
+    """The names that match any pattern. Raises HELIO-2003 for a pattern that matches none."""
     found: set[str] = set()
     for pattern in [patterns] if isinstance(patterns, str) else patterns:
         matched = {name for name in names if fnmatchcase(name, pattern) or name.startswith(f"{pattern}.")}
@@ -90,9 +90,7 @@ def matching(patterns: Sequence[str], names: Mapping[str, object], kind: str) ->
 
 
 def require_no_statistics(model: nn.Module) -> None:
-    """For runs that do not merge running statistics.
-
-    :raises HelioError: HELIO-2003 when the model has a batch norm that keeps some"""
+    """For runs that do not merge running statistics: raise HELIO-2003 if a batch norm tracks them."""
     for name, module in model.named_modules():
         if isinstance(module, nn.modules.batchnorm._BatchNorm) and module.track_running_stats:
             raise statistics_not_merged(f"{plain_name(name)} is a batch norm, whose statistics")
@@ -103,8 +101,8 @@ def statistics_not_merged(subject: str) -> HelioError:
         "HELIO-2003",
         f"{subject} this run does not merge: the run's model would lack them. Its host or its first island "
         "has an earlier version of Heliotrope, or joined with other options.",
-        "Update both and begin a new run; or join with local_statistics=True (or local_buffers), and compute "
-        "the statistics anew on the saved model.",
+        "Update both and start a new run. Or join with local_statistics=True (or local_buffers), and "
+        "recompute the statistics on the saved model.",
     )
 
 
@@ -114,14 +112,14 @@ def _require_same(named: dict[str, nn.Parameter], optimizers: Sequence[torch.opt
     if missing:
         raise HelioError(
             "HELIO-2003",
-            f"No optimizer that was given trains {listed(missing)}.",
-            "Give all optimizers, made from this model's parameters after it was wrapped; "
-            "freeze what is not trained (requires_grad_(False)).",
+            f"None of the given optimizers trains {listed(missing)}.",
+            "Pass all optimizers, created from this model's parameters after wrapping it. Freeze "
+            "parameters that are not trained: requires_grad_(False).",
         )
 
 
 def require_manifest(named: Mapping[str, torch.Tensor], fragments: Iterable[Fragment]) -> None:
-    """What is exchanged has to be what is trained here; in which order is the run's affair.
+    """Check that the local tensors match the manifest by name and shape, in any order.
 
     :raises HelioError: HELIO-4006, naming the first tensor that differs
     """
@@ -133,7 +131,7 @@ def require_manifest(named: Mapping[str, torch.Tensor], fragments: Iterable[Frag
         raise HelioError(
             "HELIO-4006",
             f"{name} {_is(given.get(name))} in the run, and {_is(own.get(name))} in the model here.",
-            "Build the model as the host has it: the same configuration, and the same parameters frozen.",
+            "Build the same model as the host: the same configuration, and the same parameters frozen.",
         )
 
 
@@ -147,8 +145,11 @@ def listed(names: Sequence[str]) -> str:
 
 
 def reshard(model: nn.Module) -> None:
-    """Frees what FSDP2 gathered. After a forward without a backward the root's parameters stay whole, and
-    what is written into their shards would not be seen (pytorch/pytorch#144289)."""
+    """Reshard FSDP2 modules.
+
+    After a forward pass without a backward pass, the root's parameters stay gathered, and writes to their
+    shards would be ignored (pytorch/pytorch#144289).
+    """
     for module in model.modules():
         if hasattr(module, "reshard") and hasattr(module, "unshard"):
             cast(Any, module).reshard()
@@ -156,7 +157,7 @@ def reshard(model: nn.Module) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What a rank holds of a tensor: a box of it."""
+    """A rank's rectangular shard of a tensor."""
 
     offsets: tuple[int, ...]
     shape: tuple[int, ...]
@@ -167,7 +168,7 @@ class Part:
 
 
 def part_of(parameter: torch.Tensor) -> Part:
-    """This rank's box of a parameter; the whole of one that is not sharded."""
+    """This rank's shard of a parameter; the whole tensor if it is not sharded."""
     sharded = _as_sharded(parameter)
     if sharded is None:
         return Part((0,) * parameter.ndim, tuple(parameter.shape))
@@ -180,14 +181,14 @@ def part_of(parameter: torch.Tensor) -> Part:
 
 
 def local_of(parameter: torch.Tensor) -> torch.Tensor:
-    """The memory that this rank has of a parameter; to be written into as well."""
+    """A writable view of this rank's shard."""
     sharded = _as_sharded(parameter)
     detached = parameter.detach()
     return detached if sharded is None else cast(Any, detached).to_local()
 
 
 def whole_of(tensor: torch.Tensor) -> torch.Tensor:
-    """All of a tensor. All ranks call it together, as each may have a part."""
+    """The full tensor. A collective if it is sharded."""
     detached = tensor.detach()
     return detached if _as_sharded(tensor) is None else cast(Any, detached).full_tensor()
 

@@ -1,5 +1,7 @@
-"""The ranks of an island: one process, or several under torchrun. Rank 0 speaks with the run; all do the same
-at the same step."""
+"""Collectives for the ranks of one island.
+
+Rank 0 talks to the coordinator; all ranks act at the same step.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +19,10 @@ T = TypeVar("T")
 
 
 class Ranks:
-    """A group of our own, on processors: it disturbs no order of the user's."""
+    """Uses a separate gloo group, so it cannot disturb the order of the user's collectives."""
 
     def __init__(self, timeout_s: float) -> None:
-        """:raises HelioError: HELIO-2003 under torchrun without a process group: each rank would be an
-        island"""
+        """Raises HELIO-2003 under torchrun without a process group, where each rank would join as an island."""
         self._timeout_s = timeout_s
         self._group: dist.ProcessGroup | None = None
         world = int(os.environ.get("WORLD_SIZE", "1"))
@@ -29,7 +30,7 @@ class Ranks:
             if world > 1:
                 raise HelioError(
                     "HELIO-2003",
-                    f"There are {world} ranks, and no process group that joins them.",
+                    f"There are {world} ranks, but no process group is initialized.",
                     "Call torch.distributed.init_process_group() before heliotrope.join().",
                 )
             self.rank, self.size = 0, 1
@@ -46,9 +47,9 @@ class Ranks:
             reason = str(error).splitlines()[0]
             raise HelioError(
                 "HELIO-5001",
-                f"The ranks of this island do not reach one another: {reason}",
-                "If torchrun has started them again: set TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1 for it, "
-                "or they look for the ranks of before.",
+                f"The ranks of this island cannot reach each other: {reason}",
+                "If torchrun restarted them, set TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1 for it; otherwise "
+                "they try to connect to the previous ranks.",
             ) from error
 
     @property
@@ -56,31 +57,32 @@ class Ranks:
         return self.rank == 0
 
     def told(self, value: T | None) -> T:
-        """What rank 0 says; others pass None."""
+        """Broadcast an object from rank 0. The other ranks pass None."""
         box = [value]
         if self.size > 1:
-            self._in_time(lambda: dist.broadcast_object_list(box, 0, group=self._group))
+            self._with_timeout(lambda: dist.broadcast_object_list(box, 0, group=self._group))
         return box[0]  # type: ignore[return-value]
 
     def told_number(self, number: int) -> int:
-        """The same for a number, which takes a fraction of a millisecond."""
+        """Broadcast an integer from rank 0. Faster than `told`: a fraction of a millisecond."""
         if self.size == 1:
             return number
         box = torch.tensor([number])
-        self._in_time(lambda: dist.broadcast(box, 0, group=self._group))
+        self._with_timeout(lambda: dist.broadcast(box, 0, group=self._group))
         return int(box[0])
 
     def gathered(self, value: T) -> list[T]:
-        """What every rank says, in their order; on all of them."""
+        """All-gather one object per rank, in rank order."""
         values: list[Any] = [value] * self.size
         if self.size > 1:
-            self._in_time(lambda: dist.all_gather_object(values, value, group=self._group))
+            self._with_timeout(lambda: dist.all_gather_object(values, value, group=self._group))
         return values
 
     def together(self, work: Callable[[], None]) -> None:
-        """Does the same on all ranks. What goes wrong on one goes wrong on all, so that nobody waits for it.
+        """Run `work` on all ranks.
 
-        :raises HelioError: the first rank's that had one"""
+        If any rank raises a HelioError, all raise the first one, so none hangs.
+        """
         error = None
         try:
             work()
@@ -91,16 +93,16 @@ class Ranks:
             raise first
 
     def send(self, tensor: torch.Tensor, rank: int) -> None:
-        self._in_time(lambda: dist.send(tensor, rank, group=self._group))
+        self._with_timeout(lambda: dist.send(tensor, rank, group=self._group))
 
     def receive(self, tensor: torch.Tensor, rank: int) -> None:
-        self._in_time(lambda: dist.recv(tensor, rank, group=self._group))
+        self._with_timeout(lambda: dist.recv(tensor, rank, group=self._group))
 
     def broadcast(self, tensor: torch.Tensor) -> None:
         if self.size > 1:
-            self._in_time(lambda: dist.broadcast(tensor, 0, group=self._group))
+            self._with_timeout(lambda: dist.broadcast(tensor, 0, group=self._group))
 
-    def _in_time(self, work: Callable[[], Any]) -> None:
+    def _with_timeout(self, work: Callable[[], Any]) -> None:
         try:
             work()
         except RuntimeError as error:
@@ -108,5 +110,5 @@ class Ranks:
                 "HELIO-5001",
                 f"A rank of this island is gone, or did nothing for {self._timeout_s:.0f} s "
                 f"(seen by rank {self.rank} of {self.size}).",
-                "Start all ranks again; torchrun --max-restarts does it. The run goes on meanwhile.",
+                "Restart all ranks, for example with torchrun --max-restarts. The run continues meanwhile.",
             ) from error

@@ -1,4 +1,4 @@
-"""Counts what a step was trained on: a run weighs the work of its islands by that."""
+"""Counts the tokens of each step, which determine an island's weight in a merge."""
 
 from __future__ import annotations
 
@@ -10,39 +10,39 @@ from torch import nn
 
 from heliotrope.errors import HelioError
 
-# Marks a target that does not count, in PyTorch's losses and in transformers.
+# The `ignore_index` of PyTorch's losses and of transformers.
 _IGNORED = -100
 
 
 class TokenCounter:
-    """Counts by what its user says, else by what the model is given.
+    """Uses the count that the user reports, or else counts the model's inputs.
 
-    Of a language model those are the targets that count (`labels`, else `input_ids`), of others the examples
-    of a batch. Counts stay on the device until they are asked for, so that no step waits for it.
+    For a language model it counts unmasked targets (`labels`, else `input_ids`); for other models, examples.
+    The count stays on the device until it is read, so no step waits for a synchronization.
     """
 
     def __init__(self, model: nn.Module, count: Callable[[], int] | None) -> None:
         self._count = count
-        self._told = 0
-        # A tensor that is added to: in a compiled model, a number that changes would be another graph.
+        self._reported = 0
+        # A tensor, because a changing Python number would make torch.compile recompile.
         self._seen = torch.zeros((), dtype=torch.int64, device=next(model.parameters()).device)
         self._hook = (
             None if count is not None else model.register_forward_pre_hook(self._see, with_kwargs=True)
         )
 
     def tell(self, tokens: int) -> None:
-        # Who says it once says it always: nothing is to be counted twice.
+        # A manual count turns off automatic counting, to avoid counting twice.
         self.close()
-        self._told += _checked(tokens)
+        self._reported += _checked(tokens)
 
     def stepped(self) -> None:
         if self._count is not None:
-            self._told += _checked(self._count())
+            self._reported += _checked(self._count())
 
     def take(self) -> int:
-        """What was counted since the last call. It waits for the device."""
-        tokens = self._told + int(self._seen)
-        self._told = 0
+        """Return and reset the count. Synchronizes with the device."""
+        tokens = self._reported + int(self._seen)
+        self._reported = 0
         self._seen.zero_()
         return tokens
 
@@ -60,16 +60,16 @@ class TokenCounter:
 def _checked(tokens: int) -> int:
     if not 0 <= tokens < 2**53 or tokens != int(tokens):
         raise HelioError(
-            "HELIO-1006", f"A step was said to have {tokens} tokens.", "Say how many it had: 0 or more."
+            "HELIO-1006", f"A step reported {tokens} tokens.", "Report a whole number, 0 or more."
         )
     return int(tokens)
 
 
 def tokens_in(args: tuple[Any, ...], kwargs: dict[str, Any]) -> torch.Tensor | int:
-    """What a model is trained on by one call: targets that count, or examples."""
+    """The number of unmasked targets, or of examples, in one forward call."""
     labels = kwargs.get("labels")
     if isinstance(labels, torch.Tensor):
-        # Of a sequence each token is the target of the one before it.
+        # Labels are shifted by one, so the first token of a sequence is not a target.
         return (labels[..., 1:] != _IGNORED).sum() if labels.ndim > 1 else labels.numel()
     inputs = kwargs.get("input_ids")
     if not isinstance(inputs, torch.Tensor):

@@ -1,4 +1,4 @@
-"""A user's own training loop: model, data, schedule and checkpoints are his."""
+"""Adapter for a user's training loop, which owns the model, data, schedule and checkpoints."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.parameters import local_of
 from heliotrope.torch.ranks import Ranks
 
-# Measures held-out batches whose number modulo `of` is `part`: the summed loss, and of how many tokens (or
-# examples).
+# Evaluates the held-out batches whose index modulo `of` is `part`. Returns the summed loss and the number of
+# tokens (or examples).
 Measure = Callable[[int, int], tuple[float, int]]
 State = dict[str, Any]
 
@@ -44,26 +44,29 @@ class UserLoop(Loop):
         self._given = model, named
         self._state = state or ModelState(model, named)
         self._description: tuple[str, list[Saved]] | None = None
-        # Parameters and statistics, by the run's names: the model's own after this prefix.
+        # Parameters and statistics by the run's names, which are the model's names with `_prefix`.
         self._exchanged: dict[str, torch.Tensor] = {}
         self._prefix = ""
         self._optimizers = optimizers
-        # Where the run asks for FedProx (Li et al. 2020): global parameters that each step is pulled towards.
+        # FedProx (Li et al. 2020): the coefficient, and the global parameters that each step is pulled
+        # toward.
         self._pull = 0.0
         self._anchors: dict[str, torch.Tensor] = {}
         self._hooks: list[RemovableHandle] = []
         self._measure = measure
         self._run: str | None = None
-        # What its user's own checkpoint had, and what the next one gets.
+        # State loaded from the user's checkpoint, and state to store in the next one.
         self.restored: State | None = None
         self.kept: State | None = None
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
-        """Its data are its own."""
+        """Nothing to do: the user's loop loads its own data."""
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
-        """Model and optimizer are in its user's checkpoints; only for one of those is there something to
-        keep."""
+        """Collect state for the user's own checkpoint.
+
+        Checkpoints that the run requests store nothing here.
+        """
         if checkpoint is None:
             arrays = [torch.from_numpy(array.copy()) for array in exchange]
             self.kept = {"run": self._run, "clocks": [_plain(clock) for clock in clocks], "exchange": arrays}
@@ -98,7 +101,7 @@ class UserLoop(Loop):
         return self._given[0], self._exchanged
 
     def _find_exchanged(self) -> None:
-        """Before each use, as a module may have replaced a buffer."""
+        """Look the tensors up again before each use, because a module may have replaced a buffer."""
         state = self._state
         if self._exchanged and not state.statistics:
             return
@@ -143,12 +146,12 @@ class UserLoop(Loop):
         with torch.no_grad():
             each = self._ranks.gathered(self._measure(part, of))
         loss, tokens = sum(float(loss) for loss, _ in each), sum(int(tokens) for _, tokens in each)
-        # One that is not finite has diverged, and is told so.
+        # A non-finite loss passes here and is reported as divergence.
         if loss < 0 or tokens < 0:
             raise HelioError(
                 "HELIO-1006",
-                f"evaluate gave a loss of {loss:g} over {tokens}: a run compares losses from 0 on.",
-                "Give the sum of the losses, and of how many; add a constant to log densities.",
+                f"evaluate returned a loss of {loss:g} over {tokens}, but neither may be negative.",
+                "Return the summed loss and the number of tokens. Add a constant to negative log densities.",
             )
         return Evaluation(loss, tokens)
 
@@ -157,5 +160,5 @@ class UserLoop(Loop):
 
 
 def _plain(clock: Clock) -> dict[str, int]:
-    """What of a clock outlives a restart."""
+    """The fields of a clock that survive a restart."""
     return {"version": clock.version, "round": clock.round, "steps": clock.steps, "tokens": clock.tokens}

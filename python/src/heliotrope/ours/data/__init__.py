@@ -1,1 +1,1 @@
-"""An island's data, batch by batch, in the order that a Node island has. Read `batches.py` first."""
+"""Data loading, in the same batch order as a Node island. Start with `batches.py`."""

@@ -1,8 +1,7 @@
-"""Which rows of an island's data a batch has, and how they become one: the same batches as
-`src/data/batches.ts` and `examples.ts` draw.
+"""Samples and collates batches, identically to `src/data/batches.ts` and `examples.ts`.
 
-A batch is a function of the data's length, the seed and the batch's number alone. So a run resumes at any
-step, and what the next steps read is known before.
+A batch depends only on the data's length, the seed and the batch index. A run can therefore resume at any
+step, and upcoming batches can be prefetched.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ from heliotrope.ours.data.permutation import Order, Places, chapters, one_after_
 from heliotrope.ours.seeded_random import integers, random_words
 
 Numbers = NDArray[Any]
-# Where a row begins among all numbers, and how many it has.
+# (offset, length) of a row in the flat array.
 Span = tuple[int, int]
 
-# Marks a token that is no target of the loss, as those of a prompt.
+# Bit that masks a token in the loss, as for prompt tokens.
 MASKED = 0x8000_0000
-# Tokens that stay in one chapter of a long text.
+# Length of the contiguous blocks in which a long text is shuffled (see `chapters`).
 _STRETCH_TOKENS = 2**20
 
 
@@ -34,19 +33,19 @@ _STRETCH_TOKENS = 2**20
 class Batch:
     # Token ids [rows, context], or features [rows, …].
     inputs: Numbers
-    # The next token at each place, classes [rows], or numbers to predict [rows, n].
+    # Next token at each position, class labels [rows], or regression targets [rows, n].
     targets: Numbers
-    # Of each target: 0 leaves it out (padding, a prompt).
+    # Loss weight per target: 0 for padding and prompts.
     weights: NDArray[np.float32]
 
 
 class Store(Protocol):
-    """Numbers end to end: in memory, or delivered piece by piece."""
+    """A flat array, in memory or downloaded piece by piece."""
 
     def read(self, spans: Sequence[Span]) -> list[Numbers]: ...
 
     def load_ahead(self, spans: Sequence[Span]) -> bool:
-        """Begins to load what will be read. Says whether there is room for more of it."""
+        """Start prefetching. Returns whether there is room to prefetch more."""
         ...
 
 
@@ -62,9 +61,9 @@ class InMemory:
 
 
 class Batches:
-    """Batches by their number, from 0 on."""
+    """Random access to batches by index."""
 
-    # Batches whose numbers are loaded before they are needed.
+    # Number of batches to prefetch.
     _AHEAD = 32
 
     def __init__(
@@ -73,29 +72,30 @@ class Batches:
         self._store = store
         self._spans = spans
         self._pack = pack
-        self._looked = 0
+        self._next_prefetch = 0
 
     def __getitem__(self, number: int) -> Batch:
         rows = self._store.read(self._spans(number))
-        if not number < self._looked <= number + self._AHEAD + 1:
-            self._looked = number + 1
-        while self._looked <= number + self._AHEAD and self._store.load_ahead(self._spans(self._looked)):
-            self._looked += 1
+        if not number < self._next_prefetch <= number + self._AHEAD + 1:
+            self._next_prefetch = number + 1
+        while self._next_prefetch <= number + self._AHEAD and self._store.load_ahead(
+            self._spans(self._next_prefetch)
+        ):
+            self._next_prefetch += 1
         return self._pack(rows)
 
 
 def seed_of(seed: int, island: str) -> int:
-    """What an island draws its batches and dropout masks by: its own, also where several have one shard."""
+    """Per-island seed for batches and dropout masks. It differs even between islands that share a shard."""
     return int.from_bytes(hashlib.sha256(f"{seed} {island}".encode()).digest()[:4], "little")
 
 
 def window_spans(length: int, context: int, rows: int, seed: int) -> Callable[[int], list[Span]]:
-    """Windows of a text whose documents are joined, `rows` a batch.
+    """Sample `rows` windows per batch from packed text.
 
-    Each epoch starts at another offset, cuts the text into windows that do not overlap and visits them in a
-    new order.
+    Each epoch starts at a new offset, splits the text into non-overlapping windows, and shuffles them.
 
-    :param length: tokens of the text, at least `context + 1`
+    :param length: number of tokens, at least `context + 1`
     """
     windows = max(1, (length - context) // context)
     slack = length - windows * context
@@ -114,9 +114,9 @@ def window_spans(length: int, context: int, rows: int, seed: int) -> Callable[[i
 def document_spans(
     starts: Places, length: int, context: int, rows: int, seed: int
 ) -> Callable[[int], list[Span]]:
-    """Whole documents, one a row, cut to the context.
+    """Sample one document per row, truncated to the context length.
 
-    :param starts: where each document begins; the last one ends with the text
+    :param starts: start offset of each document; the last one ends at `length`
     """
     stretch = _stretch(length / len(starts))
     order = one_after_another(len(starts), lambda epoch: chapters(len(starts), stretch, seed, epoch))
@@ -124,13 +124,13 @@ def document_spans(
 
 
 def example_spans(count: int, size: int, rows: int, seed: int) -> Callable[[int], list[Span]]:
-    """Examples of `size` numbers each, in epochs."""
+    """Sample examples of `size` values each, reshuffled every epoch."""
     order = one_after_another(count, lambda epoch: permutation(count, seed, epoch))
     return lambda batch: [(size * place, size) for place in order(_rows_of(batch, rows)).tolist()]
 
 
 def held_out_windows(length: int, context: int, most_tokens: int) -> list[Span]:
-    """Spread over the whole text where it is longer than what is measured."""
+    """Evaluation windows, spread evenly if the text is longer than `most_tokens`."""
     windows = (length - 1) // context
     count = max(1, min(windows, most_tokens // context))
     return [(i * windows // count * context, context + 1) for i in range(count)]
@@ -147,9 +147,7 @@ def held_out_examples(count: int, size: int, most: int) -> list[Span]:
 
 
 def pack_text(rows: Sequence[Numbers], count: int, context: int) -> Batch:
-    """Inputs are a row's tokens without the last, targets those without the first. What fills up to `count`
-    rows of the context is masked.
-    """
+    """Build inputs and next-token targets, padded to [count, context]. The padding is masked."""
     inputs = np.zeros((count, context), np.uint32)
     targets = np.full((count, context), MASKED, np.uint32)
     for number, tokens in enumerate(rows):

@@ -32,8 +32,9 @@ _MEMORY_BYTES = 2**30
 
 
 class IslandData:
-    """
-    :param preparation: of the assignment, parsed
+    """Training and held-out batches.
+
+    :param preparation: the assignment's parsed `preparation`
     :raises HelioError: HELIO-1007 if the run's data are private and this island has none
     """
 
@@ -50,7 +51,7 @@ class IslandData:
         if own_data is None and offer["kind"] == "private":
             raise HelioError(
                 "HELIO-1007",
-                "The run's data stay with their owners: each island trains on its own, and this has none.",
+                "The run's data stay with their owners, and this island has no local data.",
                 "Join with files of your own: heliotrope-island join LINK --data ./my-texts",
             )
         self._port = (
@@ -98,7 +99,7 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
     if preparation["kind"] != "text":
         raise HelioError(
             "HELIO-1006",
-            f"The run trains on {preparation['kind']}, and PyTorch islands read only text of their own.",
+            f"The run trains on {preparation['kind']}, but PyTorch islands can read only text with --data.",
             "Leave --data out, or join with the Node island: heliotrope join LINK --data.",
         )
     rows, context, packed = job["batch"], job["context"], job["data"]["packing"]
@@ -110,7 +111,7 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
         raise HelioError(
             "HELIO-1003",
             f"The text of --data has {len(text.tokens)} tokens, and {needed} are needed.",
-            "Give more text.",
+            "Provide more text.",
         )
     length = len(text.tokens)
     spans = (

@@ -1,4 +1,4 @@
-"""Text of the island's owner (`--data`), as the token ids that a Node island makes of it."""
+"""Reads and tokenizes local text (`--data`), with the same token ids as a Node island."""
 
 from __future__ import annotations
 
@@ -25,41 +25,42 @@ from heliotrope.ours.data.tokenizer import tokenizer_json
 if TYPE_CHECKING:
     from tokenizers import Tokenizer
 
-# Files that are taken from a folder, unless they or a folder in it are hidden.
+# Files that are read from a folder. Hidden files and folders are skipped.
 _TEXTS = re.compile(r"^(?!(.*/)?\.).*\.((txt|md|jsonl|ndjson|parquet)|(txt|md|jsonl|ndjson|json)\.(gz|zst))$")
-# Taken only from a folder without other text: beside it, these are more often metadata.
+# Read only if the folder has no other text, because otherwise these are usually metadata.
 _PLAIN_JSON = re.compile(r"^(?!(.*/)?\.).*\.json$")
 _LINES = re.compile(r"\.(jsonl|ndjson|json)(\.gz)?$", re.IGNORECASE)
-_ELSEWHERE = re.compile(r"\.(zst|parquet)$", re.IGNORECASE)
+_UNSUPPORTED = re.compile(r"\.(zst|parquet)$", re.IGNORECASE)
 
-# The newest version of the text reader. A run keeps the one that it began with.
+# Latest version of the text reader. A run keeps the version that it started with.
 _READER_VERSION = 3
 
-# Characters of a piece: a long text is encoded piece by piece, so that no single call sees megabytes.
+# Long texts are tokenized in pieces of about this many characters.
 _PIECE = 16_384
-# Characters on each side that tell whether a text can be cut in a place, and places that are tried.
+# Characters of context used to test a split point, and the number of split points tried.
 _BESIDE, _TRIES = 256, 64
-_PLACES = re.compile(r"(?<=\S\n)(?=\S)|(?<=\S)(?= \S)")
+_SPLIT_POINTS = re.compile(r"(?<=\S\n)(?=\S)|(?<=\S)(?= \S)")
 _WORD = re.compile(r"\S+")
-# Documents, or pieces, that are encoded at once.
-_AT_ONCE = 1_024
+# Documents or pieces per tokenizer call.
+_BATCH_SIZE = 1_024
 
 
 @dataclass(frozen=True)
 class OwnText:
-    # Ids end to end; the highest bit marks one that is not trained on.
+    # Concatenated token ids. The highest bit masks a token in the loss.
     tokens: NDArray[np.uint32]
-    # Where each document begins.
+    # Start offset of each document.
     starts: NDArray[np.int64]
     # What was dropped, converted or guessed.
     notices: tuple[str, ...] = ()
 
 
 def read_own_text(data: Path, field: str | None, preparation: Mapping[str, Any]) -> OwnText:
-    """
-    :param data: a file of text or JSON Lines, or a folder of such
-    :param field: of JSON Lines, the one that is the text; None: `text`, or a prompt and its completion
-    :raises HelioError: HELIO-1003 when there is no text, HELIO-1006 without the package `tokenizers`
+    """Read and tokenize local text.
+
+    :param data: a text or JSON Lines file, or a folder of them
+    :param field: the JSON field that holds the text; None selects `text`, or a prompt and its completion
+    :raises HelioError: HELIO-1003 if there is no text, HELIO-1006 without a supported `tokenizers` package
     """
     encoder = _Encoder(preparation)
     blocks: list[NDArray[np.uint32]] = []
@@ -69,8 +70,9 @@ def read_own_text(data: Path, field: str | None, preparation: Mapping[str, Any])
     if reader > _READER_VERSION:
         raise HelioError(
             "HELIO-4006",
-            f"The run reads its text with reader {reader}, and this island has {_READER_VERSION}.",
-            "Install the version that the host has.",
+            f"The run uses version {reader} of the text reader, but this island supports up to "
+            f"{_READER_VERSION}.",
+            "Install the version of Heliotrope that the host has.",
         )
     options = RecordOptions(field, _has_chat_template(preparation), encoder.begin, preparation["endOfText"])
     documents = (
@@ -78,7 +80,7 @@ def read_own_text(data: Path, field: str | None, preparation: Mapping[str, Any])
         for file in _files(data)
         for document in (_documents_v1(file, field) if reader == 1 else read_documents(file, options, reader))
     )
-    while some := list(islice(documents, _AT_ONCE)):
+    while some := list(islice(documents, _BATCH_SIZE)):
         parts = [encoder.parts(document) for document in some]
         ids = iter(encoder.encode([part for document in parts for part in document]))
         for document in parts:
@@ -93,7 +95,7 @@ def read_own_text(data: Path, field: str | None, preparation: Mapping[str, Any])
 
 
 def read_documents(file: Path, options: RecordOptions, reader: int = _READER_VERSION) -> Iterator[_Document]:
-    """One document of a text file, or one for each record of JSON."""
+    """Yield one document for a text file, or one per JSON record."""
     text, encoding = decode_text(_unpacked(file), str(file))
     if encoding == "windows-1252":
         options.report.add("Text that is not UTF-8 is read as Windows-1252", str(file), "file")
@@ -126,8 +128,8 @@ def _has_chat_template(preparation: Mapping[str, Any]) -> bool:
 @dataclass(frozen=True)
 class _Part:
     text: str
-    # Whether other text ends where it begins: then no space is put in front.
-    goes_on: bool
+    # Whether this part continues earlier text, in which case no prefix space is added.
+    is_continuation: bool
     masked: bool
 
 
@@ -144,31 +146,31 @@ class _Encoder:
         parsed = tokenizer_json(preparation)
         plain = {**parsed, "truncation": None, "padding": None}
         self._first = Tokenizer.from_str(json.dumps(plain))
-        parts = {key: _going_on(plain.get(key)) for key in ("normalizer", "pre_tokenizer")}
+        parts = {key: _without_prefix(plain.get(key)) for key in ("normalizer", "pre_tokenizer")}
         self._later = Tokenizer.from_str(json.dumps({**plain, **parts}))
-        self.before, self.after = _around(self._first, preparation["endOfText"])
+        self.before, self.after = _special_tokens(self._first, preparation["endOfText"])
         self.begin = self._first.id_to_token(int(self.before[0]) - MASKED) if len(self.before) == 1 else None
-        # Whether words are cut apart first, so that each of them gets a space in front.
+        # Whether the pre-tokenizer splits words first and then adds a prefix space to each.
         words = (plain.get("pre_tokenizer") or {}).get("pretokenizers", [])
         self._spaces_words = any(part["type"] == "Metaspace" for part in words[1:])
 
     def parts(self, document: _Document) -> list[_Part]:
-        """Of a document, to be encoded one by one."""
+        """Split a document into parts that can be tokenized separately."""
         texts = [
             *((text, True) for text in self._cut(document.prompt)),
             *((text, False) for text in self._cut(document.text)),
         ]
         return [
-            _Part(part, goes_on, masked)
+            _Part(part, is_continuation, masked)
             for number, (text, masked) in enumerate(texts)
-            for part, goes_on in self._apart(text, number > 0)
+            for part, is_continuation in self._apart(text, number > 0)
         ]
 
     def encode(self, parts: Sequence[_Part]) -> list[NDArray[np.uint32]]:
         ids = [np.empty(0, np.uint32)] * len(parts)
-        for tokenizer, goes_on in ((self._first, False), (self._later, True)):
-            chosen = iter([i for i, part in enumerate(parts) if part.goes_on == goes_on])
-            while some := list(islice(chosen, _AT_ONCE)):
+        for tokenizer, is_continuation in ((self._first, False), (self._later, True)):
+            chosen = iter([i for i, part in enumerate(parts) if part.is_continuation == is_continuation])
+            while some := list(islice(chosen, _BATCH_SIZE)):
                 encodings = tokenizer.encode_batch_fast(
                     [parts[i].text for i in some], add_special_tokens=False
                 )
@@ -177,11 +179,13 @@ class _Encoder:
         return ids
 
     def _cut(self, text: str) -> Iterator[str]:
-        """Pieces of a text between which no token lies, so that their ids are those of the whole."""
+        """Split a text at token boundaries, so that the pieces tokenize to the same ids as the whole."""
         begin = 0
         while len(text) - begin > 2 * _PIECE:
-            places = (match.start() for match in islice(_PLACES.finditer(text, begin + _PIECE), _TRIES))
-            cut = next((place for place in places if self._is_cut(text, place)), None)
+            candidates = (
+                match.start() for match in islice(_SPLIT_POINTS.finditer(text, begin + _PIECE), _TRIES)
+            )
+            cut = next((place for place in candidates if self._is_cut(text, place)), None)
             if cut is None:
                 break
             yield text[begin:cut]
@@ -200,22 +204,22 @@ class _Encoder:
             for i in ids.tolist()
         ]
 
-    def _apart(self, text: str, goes_on: bool) -> list[tuple[str, bool]]:
-        """Where each word gets a space in front, the first one alone goes on."""
-        if not (goes_on and self._spaces_words):
-            return [(text, goes_on)]
+    def _apart(self, text: str, is_continuation: bool) -> list[tuple[str, bool]]:
+        """If every word gets a prefix space, only the first word is treated as a continuation."""
+        if not (is_continuation and self._spaces_words):
+            return [(text, is_continuation)]
         word = _WORD.match(text)
         end = word.end() if word else 0
         return [part for part in ((text[:end], True), (text[end:], False)) if part[0]]
 
 
-def _going_on(part: Any) -> Any:
-    """A normalizer or pre-tokenizer that puts nothing in front of a text."""
+def _without_prefix(part: Any) -> Any:
+    """Copy a normalizer or pre-tokenizer config with its prefix space disabled."""
     if part is None or part["type"] == "Prepend":
         return None
     if part["type"] == "Sequence":
         key = "normalizers" if "normalizers" in part else "pretokenizers"
-        inside = [_going_on(each) for each in part[key]]
+        inside = [_without_prefix(each) for each in part[key]]
         return {**part, key: [each for each in inside if each is not None]}
     if part["type"] == "ByteLevel":
         return {**part, "add_prefix_space": False}
@@ -224,9 +228,11 @@ def _going_on(part: Any) -> Any:
     return part
 
 
-def _around(tokenizer: Tokenizer, end_of_text: str) -> tuple[NDArray[np.uint32], NDArray[np.uint32]]:
-    """What stands before and after a document: the tokenizer's own template, and an end of text where that
-    has none. What begins a text is never a target.
+def _special_tokens(tokenizer: Tokenizer, end_of_text: str) -> tuple[NDArray[np.uint32], NDArray[np.uint32]]:
+    """Special tokens before and after a document.
+
+    They come from the tokenizer's template, plus an end-of-text token if that has none. Leading tokens are
+    masked in the loss.
     """
     example = tokenizer.encode("a")
     mask, ids = example.special_tokens_mask, example.ids
@@ -240,24 +246,24 @@ def _around(tokenizer: Tokenizer, end_of_text: str) -> tuple[NDArray[np.uint32],
 
 def _files(data: Path) -> list[Path]:
     if not data.exists():
-        raise HelioError("HELIO-1003", f"{data} (--data) is not there.", "Correct the path.")
+        raise HelioError("HELIO-1003", f"{data} (--data) does not exist.", "Correct the path.")
     files = [data]
     if data.is_dir():
         inside = sorted(path.relative_to(data).as_posix() for path in data.rglob("*") if path.is_file())
         names = list(filter(_TEXTS.search, inside)) or list(filter(_PLAIN_JSON.search, inside))
         files = [data / name for name in names]
     for file in files:
-        if _ELSEWHERE.search(file.name):
+        if _UNSUPPORTED.search(file.name):
             raise HelioError(
                 "HELIO-1003",
-                f"{file} is of a kind that PyTorch islands do not read.",
+                f"PyTorch islands cannot read the format of {file}.",
                 "Convert it to .txt or .jsonl; or join with the Node island: heliotrope join LINK --data.",
             )
     return files
 
 
 def _documents_v1(file: Path, field: str | None) -> Iterator[_Document]:
-    """Version 1 of the reader, for runs that began with it. Do not correct it."""
+    """Version 1 of the reader, for runs that started with it. Its behavior must not change."""
     try:
         text = _unpacked(file).decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
@@ -276,7 +282,7 @@ def _documents_v1(file: Path, field: str | None) -> Iterator[_Document]:
 
 
 def _document_of_v1(line: str, source: str, field: str | None) -> _Document | None:
-    """None where the field is null."""
+    """Returns None if the field is null."""
     try:
         record = json.loads(line)
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""Shuffled orders that need no memory, the same as `src/data/permutation.ts` gives."""
+"""Stateless shuffles that need no memory, identical to `src/data/permutation.ts`."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ import numpy as np
 from numpy.typing import NDArray
 
 Places = NDArray[np.int64]
-# Where each of some places of an order is found.
+# Maps positions in the shuffled order to indices in the data.
 Order = Callable[[Places], Places]
 
 _ROUNDS = 6
-# Stretches of a chapter.
+# Contiguous blocks per chapter.
 _STRETCHES = 16
 _WORD = 2**32 - 1
 
 
 def permutation(count: int, *seeds: int) -> Order:
-    """A permutation of 0 … count - 1: a Feistel network over the next power of four, walked until it falls
-    inside the range (cycle walking, Black and Rogaway 2002). So a shuffled data set of any size resumes at
-    any place at once.
+    """A pseudorandom permutation of 0 … count - 1 with random access, so any position resumes at once.
+
+    It is a Feistel network over the next power of four, with cycle walking (Black and Rogaway 2002).
     """
     bits = max(1, math.ceil(math.log2(max(2, count)) / 2))
     half = 2**bits - 1
@@ -46,10 +46,10 @@ def permutation(count: int, *seeds: int) -> Order:
 
 
 def chapters(count: int, stretch: int, *seeds: int) -> Order:
-    """The same for a sequence that may be longer than what can be held: in chapters, one after the other.
+    """A block shuffle for data that does not fit in memory.
 
-    A chapter is sixteen stretches of `stretch` neighbours, drawn from all of the sequence, and its places are
-    visited in random order. A sequence of no more than one chapter is shuffled as a whole.
+    The order is a series of chapters. Each chapter is 16 randomly drawn blocks of `stretch` consecutive
+    items, shuffled together. Data of at most one chapter is shuffled as a whole.
     """
     whole = count // stretch
     if whole <= _STRETCHES:
@@ -64,7 +64,7 @@ def chapters(count: int, stretch: int, *seeds: int) -> Order:
         def order(places: Places) -> Places:
             found = begin + inside(places)
             number, rest = np.divmod(found, stretch)
-            # What is left of the sequence behind its last whole stretch stays there.
+            # The final partial block stays in place.
             return np.where(number < whole, drawn(np.minimum(number, whole - 1)) * stretch + rest, found)
 
         return order
@@ -73,7 +73,7 @@ def chapters(count: int, stretch: int, *seeds: int) -> Order:
 
 
 def one_after_another(length: int, order_of: Callable[[int], Order]) -> Order:
-    """The order `order_of(n)` for the n-th `length` places."""
+    """Concatenate orders of `length` positions each; the n-th is `order_of(n)`."""
 
     def order(places: Places) -> Places:
         numbers, inside = np.divmod(places, length)
@@ -87,10 +87,7 @@ def one_after_another(length: int, order_of: Callable[[int], Order]) -> Order:
 
 
 def _mix(hashed: int, value: Any) -> Any:
-    """The finalizer of MurmurHash3.
-
-    :param value: whole numbers below 2³², one or an array of them
-    """
+    """The MurmurHash3 finalizer. `value` is an integer below 2³², or an array of them."""
     h = ((value ^ hashed) * 0x85EBCA6B) & _WORD
     h = ((h ^ (h >> 13)) * 0xC2B2AE35) & _WORD
     h = h ^ (h >> 16)

@@ -58,9 +58,9 @@ class DataPort:
         self._closed.set()
 
     def ask(self, what: str, most_bytes: int) -> bytes:
-        """
-        :param what: path, relative to the offer's
-        :raises HelioError: HELIO-4009 when the host refuses; HELIO-4002 when it stays unreachable
+        """GET a path relative to the data offer's path, with retries.
+
+        :raises HelioError: HELIO-4009 if the host refuses; HELIO-4002 if it stays unreachable
         """
         wait_s = _FIRST_WAIT_S
         heard_s = time.monotonic()

@@ -140,9 +140,9 @@ def begins_with_records(text: str, text_field: str | None) -> bool:
 
 
 def document_of(value: Any, source: str, options: RecordOptions) -> Document | None:
-    """
-    :returns: None for a record with nothing to learn, which the report counts
-    :raises HelioError: HELIO-1003 when it has no known layout, or a field that training cannot honor
+    """Convert a record to a document. Returns None, and counts it in the report, if it has no trainable text.
+
+    :raises HelioError: HELIO-1003 for an unknown layout, or a field that training cannot honor
     """
     named = None if isinstance(value, str) else options.text_field
     if not isinstance(value, dict):
@@ -168,7 +168,7 @@ def _named_field(record: _Record, name: str) -> Document | str:
 
 
 def _any_layout(record: _Record, options: RecordOptions) -> Document | str:
-    """A string says why the record is left out."""
+    """Detect the record's layout. A string result is the reason for skipping the record."""
     preference = record.peek(_PREFERENCES)
     if preference and not isinstance(record.values[preference], bool | Number):
         raise record.refusal(

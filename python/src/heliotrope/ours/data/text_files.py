@@ -28,9 +28,9 @@ _WINDOWS_1252 = "".join(bytes([byte]).decode("cp1252", "ignore") or chr(byte) fo
 
 
 def decode_text(data: bytes, name: str) -> tuple[str, str]:
-    """
-    :returns: the text without a byte order mark, and its encoding
-    :raises HelioError: HELIO-1003 for binary data, mixed encodings, or a legacy encoding of another alphabet
+    """Return the text without its byte order mark, and its encoding.
+
+    :raises HelioError: HELIO-1003 for binary data, mixed encodings, or a non-Western legacy encoding
     """
     encoding = next((each for mark, each in _MARKS if data.startswith(mark)), None)
     if data.startswith(_BINARY):

@@ -1,4 +1,4 @@
-"""What a run's preparation says of its tokenizer, with the tokens that only the files beside it declare."""
+"""Builds the run's tokenizer config, including added tokens that only tokenizer_config.json declares."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 def tokenizer_json(preparation: Mapping[str, Any]) -> dict[str, Any]:
-    """The `tokenizer.json` of a preparation for text."""
+    """The parsed `tokenizer.json` of a text run."""
     parsed: dict[str, Any] = json.loads(preparation["tokenizerJson"])
     beside = preparation.get("beside") or {}
     declared = json.loads(beside.get("tokenizer_config.json", "{}")).get("added_tokens_decoder") or {}
@@ -22,7 +22,7 @@ def tokenizer_json(preparation: Mapping[str, Any]) -> dict[str, Any]:
 def vocabulary_size(tokenizer: Mapping[str, Any]) -> int:
     """One more than the largest id."""
     vocabulary = tokenizer["model"]["vocab"]
-    # Unigram's is a list of tokens with their scores.
+    # A Unigram vocabulary is a list of (token, score) pairs.
     known = len(vocabulary) if isinstance(vocabulary, list) else 1 + max(vocabulary.values())
     return max([known, *(1 + int(token["id"]) for token in tokenizer["added_tokens"])])
 

@@ -1,3 +1,1 @@
-"""The models that a run file can name, one family a file, under the names of Hugging Face. Read `decoder.py`
-first.
-"""
+"""Built-in architectures, one family per file, with Hugging Face parameter names. Start with `decoder.py`."""

@@ -1,4 +1,4 @@
-"""Reads a base's `config.json`, which the run file carries as `model.config`."""
+"""Reads a base model's `config.json`, which the run file carries as `model.config`."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from heliotrope.errors import HelioError
 
 
 class BaseConfig:
-    """Every key is honoured or refused: one that is not known might change what is computed."""
+    """Every key must be consumed or known to be harmless, because an unknown key could change the outputs."""
 
     def __init__(self, values: Mapping[str, Any], name: str = "model.config") -> None:
         self._left = dict(values)
         self._name = name
 
     def take(self, key: str, otherwise: Any = None) -> Any:
-        """What stands there; `otherwise` where the key is missing or null."""
+        """Consume a key. Returns `otherwise` if it is missing or null."""
         value = self._left.pop(key, None)
         return otherwise if value is None else value
 
     def expect(self, key: str, *allowed: object) -> None:
-        """A missing key is fine, as `transformers` leaves defaults out."""
+        """Require one of the allowed values. A missing key passes, because `transformers` omits defaults."""
         value = self.take(key)
         if value is not None and value not in allowed:
             raise self.foreign(key, value)
 
     def done(self, harmless: Sequence[str] = ()) -> None:
-        """Refuses what nobody has asked for, unless it decides nothing."""
+        """Reject any key that was not consumed and is not known to be harmless."""
         for key, value in self._left.items():
             if value is not None and not key.startswith("_") and key not in _HARMLESS and key not in harmless:
                 raise self.foreign(key, value)
@@ -35,13 +35,13 @@ class BaseConfig:
     def foreign(self, key: str, value: object) -> HelioError:
         return HelioError(
             "HELIO-4006",
-            f"{self._name} has {key}: {str(value)[:80]}, and this version cannot compute that.",
+            f"{self._name} has {key}: {str(value)[:80]}, which this version does not support.",
             "Install the version of Heliotrope that the host has.",
         )
 
 
-# Names of things, special tokens, how text is drawn from the model, what PyTorch keeps
-# (`src/ml/models/config-reader.ts`).
+# Metadata, special tokens, generation settings and PyTorch runtime options. Same list as in
+# `src/ml/models/config-reader.ts`.
 _HARMLESS = frozenset(
     (
         *(

@@ -1,5 +1,6 @@
-"""A small convolutional network for images: stages of convolution, group normalization, ReLU and max pooling,
-then the mean of each channel and a linear head (`src/ml/models/cnn.ts`).
+"""A small CNN for images, as in `src/ml/models/cnn.ts`.
+
+Each stage is convolution, group norm, ReLU and max pooling. Global average pooling and a linear head follow.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What Llama (Touvron et al., arXiv 2302.13971) and its relatives have in common: RMSNorm, rotary positions,
-SwiGLU, grouped-query attention, in the layout and names of `LlamaForCausalLM`. The families' own files set
-the switches.
+"""The Llama-style decoder (Touvron et al., arXiv 2302.13971): RMSNorm, RoPE, SwiGLU, grouped-query attention.
+
+Parameter names and layout match `LlamaForCausalLM`. Each family's file sets the options.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ class DecoderConfig:
     width: int
     layers: int
     heads: int
-    # Each shared by several query heads.
+    # Each is shared by several query heads.
     key_value_heads: int
     head_width: int
-    # Inside the SwiGLU.
+    # Intermediate size of the SwiGLU MLP.
     hidden_width: int
     # Whether the output layer shares its weights with the embedding.
     tied: bool
     rope: Rope
     norm_epsilon: float
-    # Which layers of attention add a bias: none, those of q, k and v, or all four.
+    # Which attention projections have a bias: none, q/k/v, or all four.
     attention_bias: Literal["none", "inputs", "all"] = "none"
     mlp_bias: bool = False
-    # Whether q and k are normalized, head by head.
+    # Whether q and k are normalized per head.
     query_key_norm: bool = False
 
 
 class Decoder(nn.Module):
-    # Every matrix of attention and MLP.
+    # All attention and MLP projections.
     lora_targets = ("q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj")
 
     def __init__(self, config: DecoderConfig, context: int, *, recompute: bool = False) -> None:
@@ -84,9 +84,11 @@ class _Block(nn.Module):
         self.post_attention_layernorm = RmsNorm(config.width, config.norm_epsilon)
         self.mlp = _Mlp(config)
 
-    def forward(self, x: Tensor, cos: Tensor, sin: Tensor, dropout: Dropout | None, place: int) -> Tensor:
-        x = x + drop(self.self_attn(self.input_layernorm(x), cos, sin), dropout, place)
-        return x + drop(self.mlp(self.post_attention_layernorm(x)), dropout, place + 1)
+    def forward(
+        self, x: Tensor, cos: Tensor, sin: Tensor, dropout: Dropout | None, dropout_index: int
+    ) -> Tensor:
+        x = x + drop(self.self_attn(self.input_layernorm(x), cos, sin), dropout, dropout_index)
+        return x + drop(self.mlp(self.post_attention_layernorm(x)), dropout, dropout_index + 1)
 
 
 class _Attention(nn.Module):
@@ -107,8 +109,8 @@ class _Attention(nn.Module):
         q, k, v = (
             dense(x).unflatten(2, (-1, self.head_width)) for dense in (self.q_proj, self.k_proj, self.v_proj)
         )
-        turned = rotate(self.q_norm(q), cos, sin), rotate(self.k_norm(k), cos, sin)
-        return self.o_proj(attend(*turned, v))  # type: ignore[no-any-return]
+        rotated = rotate(self.q_norm(q), cos, sin), rotate(self.k_norm(k), cos, sin)
+        return self.o_proj(attend(*rotated, v))  # type: ignore[no-any-return]
 
 
 class _Mlp(nn.Module):
@@ -132,9 +134,7 @@ def read_decoder(
     mlp_bias: bool = False,
     query_key_norm: bool = False,
 ) -> DecoderConfig:
-    """What all of them have. The arguments are a family's switches, and its defaults for keys that are
-    missing.
-    """
+    """Read the keys that all families share. The arguments are the family's options and defaults."""
     config.expect("hidden_act", "silu", "swish")
     for key in ("is_encoder_decoder", "add_cross_attention"):
         config.expect(key, False)

@@ -1,4 +1,4 @@
-"""From a job to its model."""
+"""Builds the model that a job names."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from heliotrope.ours.models.mlp import Mlp
 from heliotrope.ours.models.qwen2 import read_qwen2
 from heliotrope.ours.models.qwen3 import read_qwen3
 
-# Relatives of Llama, by `model_type` of config.json.
+# Llama-style families, by `model_type` in config.json.
 _DECODERS = {"llama": read_llama, "mistral": read_mistral, "qwen2": read_qwen2, "qwen3": read_qwen3}
 
 
@@ -25,11 +25,12 @@ Model = Decoder | Gpt2 | Mlp | Cnn
 
 
 def build_model(job: Mapping[str, Any], vocabulary: int, shape: list[int], outputs: int) -> Model:
-    """The model of a job, with parameters of zero. With LoRA only its adapters are trained.
+    """Build the job's model, whose parameters are loaded later. With LoRA, only the adapters are trainable.
 
-    :param vocabulary: of text, tokens of the tokenizer
-    :param shape: of examples, that of one; outputs: their classes, or the numbers to predict
-    :raises HelioError: HELIO-4006 for what this version cannot compute
+    :param vocabulary: the tokenizer's vocabulary size (text only)
+    :param shape: shape of one example (tables and images only)
+    :param outputs: number of classes or regression targets
+    :raises HelioError: HELIO-4006 if this version does not support the model
     """
     model = job["model"]
     match model["architecture"]:
@@ -59,7 +60,7 @@ def _language_model(
 
 
 def _of_base(values: Mapping[str, Any], context: int, recompute: bool) -> Decoder | Gpt2:
-    """A base's own architecture and sizes; its vocabulary may be larger than its tokenizer's."""
+    """Build from a base model's config.json. Its vocabulary may be larger than its tokenizer's."""
     config = BaseConfig(values)
     kind = config.take("model_type")
     if kind == "gpt2":
@@ -76,6 +77,6 @@ def _of_base(values: Mapping[str, Any], context: int, recompute: bool) -> Decode
 def _unknown(architecture: object) -> HelioError:
     return HelioError(
         "HELIO-4006",
-        f"The run trains a model of the architecture {architecture}, which is not known here.",
-        "Install the version that the host has. A model of the host's own code needs that code.",
+        f"The run uses the architecture {architecture}, which this island does not support.",
+        "Install the version that the host has. A custom architecture also needs the host's code.",
     )

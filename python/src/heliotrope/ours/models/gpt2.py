@@ -18,7 +18,7 @@ from heliotrope.ours.models.layers import Dense, Dropout, Kind, Table, attend, d
 @dataclass(frozen=True)
 class Gpt2Config:
     vocabulary: int
-    # Rows of the table of positions; a run may use fewer.
+    # Rows of the position embedding; a run may use fewer.
     positions: int
     width: int
     layers: int
@@ -27,10 +27,10 @@ class Gpt2Config:
     norm_epsilon: float = 1e-5
     # Whether the output layer shares its weights with the embedding.
     tied: bool = True
-    # Whether scores of attention are divided by √(head width), and by the layer's number, from 1 on.
+    # Whether attention scores are divided by √(head width), and by the 1-based layer index.
     scaled: bool = True
     scaled_by_layer: bool = False
-    # GELU by the error function; otherwise in its tanh form, as GPT-2 has it.
+    # Exact (erf) GELU instead of GPT-2's tanh approximation.
     exact_gelu: bool = False
 
 
@@ -73,9 +73,9 @@ class _Block(nn.Module):
         self.ln_2 = nn.LayerNorm(config.width, config.norm_epsilon)
         self.mlp = _Mlp(config)
 
-    def forward(self, x: Tensor, dropout: Dropout | None, place: int) -> Tensor:
-        x = x + drop(self.attn(self.ln_1(x)), dropout, place)
-        return x + drop(self.mlp(self.ln_2(x)), dropout, place + 1)
+    def forward(self, x: Tensor, dropout: Dropout | None, dropout_index: int) -> Tensor:
+        x = x + drop(self.attn(self.ln_1(x)), dropout, dropout_index)
+        return x + drop(self.mlp(self.ln_2(x)), dropout, dropout_index + 1)
 
 
 class _Attention(nn.Module):
@@ -108,7 +108,7 @@ class _Mlp(nn.Module):
 
 
 def fresh_gpt2(model: Mapping[str, Any], vocabulary: int, context: int) -> Gpt2Config:
-    """As a run file names its sizes, with the defaults of `src/island/core/layout.ts`."""
+    """Config for training from scratch, with the defaults of `src/island/core/layout.ts`."""
     width = model.get("width", 128)
     return Gpt2Config(vocabulary, context, width, model.get("layers", 4), model.get("heads", 4), 4 * width)
 
@@ -136,8 +136,8 @@ def read_gpt2(config: BaseConfig) -> Gpt2Config:
     )
 
 
-# Dropout is set in the run file, classifier heads are not used, and everything but products is float32
-# anyway.
+# Ignored keys: the run file sets dropout, classifier heads are unused, and everything except matrix products
+# is already float32.
 GPT2_HARMLESS = (
     *("attn_pdrop", "embd_pdrop", "resid_pdrop", "n_ctx", "n_special", "predict_special_tokens"),
     *(

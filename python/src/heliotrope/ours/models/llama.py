@@ -12,7 +12,7 @@ from heliotrope.ours.models.rope import plain_rope
 
 
 def fresh_llama(model: Mapping[str, Any], vocabulary: int) -> DecoderConfig:
-    """As a run file names its sizes, with the defaults of `src/island/core/layout.ts`."""
+    """Config for training from scratch, with the defaults of `src/island/core/layout.ts`."""
     width, heads = model.get("width", 128), model.get("heads", 4)
     return DecoderConfig(
         vocabulary=vocabulary,
@@ -21,7 +21,7 @@ def fresh_llama(model: Mapping[str, Any], vocabulary: int) -> DecoderConfig:
         heads=heads,
         key_value_heads=model.get("keyValueHeads", heads),
         head_width=width // heads,
-        # As many parameters as an MLP of 4 · width has.
+        # The same parameter count as a plain MLP of size 4 · width.
         hidden_width=model.get("hiddenWidth", math.ceil(8 * width / 3 / 32) * 32),
         tied=model.get("tied", True),
         rope=plain_rope(model.get("ropeTheta", 10_000), width // heads),

@@ -9,7 +9,7 @@ from heliotrope.ours.models.decoder import DecoderConfig, read_decoder
 
 
 def read_mistral(config: BaseConfig, context: int) -> DecoderConfig:
-    # The window changes nothing up to its width, and is not computed beyond.
+    # Sliding-window attention is not implemented. It equals full attention while the context fits the window.
     window = config.take("sliding_window", context)
     if context > window:
         raise config.foreign("sliding_window", window)

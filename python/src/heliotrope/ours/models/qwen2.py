@@ -1,4 +1,4 @@
-"""Qwen2 and Qwen2.5 (arXiv 2412.15115): Llama with biases at q, k and v, as `Qwen2ForCausalLM` has it."""
+"""Qwen2 and Qwen2.5 (arXiv 2412.15115): Llama with q, k and v biases, in the layout of `Qwen2ForCausalLM`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def read_qwen2(config: BaseConfig, context: int) -> DecoderConfig:
 
 
 def check_window(config: BaseConfig, layers: int, context: int) -> None:
-    """A sliding window changes nothing up to its width, and is not computed beyond."""
+    """Reject a context longer than the sliding window, because only full attention is implemented."""
     window, full = config.take("sliding_window", 4096), config.take("max_window_layers", 28)
     is_used, types = config.take("use_sliding_window", False), config.take("layer_types")
     some = full < layers if types is None else "sliding_attention" in types

@@ -1,6 +1,4 @@
-"""Qwen3 (arXiv 2505.09388): heads of a width of their own, q and k normalized, in the layout of
-`Qwen3ForCausalLM`.
-"""
+"""Qwen3 (arXiv 2505.09388): explicit head size and QK norm, in the layout of `Qwen3ForCausalLM`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rotary positions (Su et al., arXiv 2104.09864), and their scaling for longer contexts."""
+"""Rotary position embeddings (RoPE; Su et al., arXiv 2104.09864) and their long-context scaling."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from heliotrope.ours.models.base_config import BaseConfig
 
 @dataclass(frozen=True)
 class Rope:
-    # Angle a position for each pair of a head.
+    # Radians per position for each pair of head dimensions.
     frequencies: NDArray[np.float64]
-    # What cos and sin are multiplied by.
+    # Scale factor for cos and sin.
     magnitude: float = 1.0
 
     def tables(self, positions: int) -> tuple[Tensor, Tensor]:
@@ -30,7 +30,7 @@ class Rope:
 
 
 def rotate(x: Tensor, cos: Tensor, sin: Tensor) -> Tensor:
-    """Turns each pair (xᵢ, x_{i + w/2}) by its position's angle. x is [batch, sequence, heads, width]."""
+    """Rotate each pair (xᵢ, x_{i + w/2}) by its position's angle. x is [batch, sequence, heads, width]."""
     a, b = x.chunk(2, dim=-1)
     return torch.cat((a * cos - b * sin, b * cos + a * sin), dim=-1)
 
@@ -53,7 +53,7 @@ def read_rope(config: BaseConfig, positions: int, head_width: int) -> Rope:
     kind = inner.take("rope_type", older)
     context = outer_context or inner.take("original_max_position_embeddings", positions)
     match kind:
-        # Dynamic scaling begins beyond the original positions, which are never exceeded here.
+        # Dynamic scaling applies only beyond the original context length, which is never exceeded here.
         case "default" | "dynamic":
             inner.take("factor")
         case "linear":
@@ -69,7 +69,7 @@ def read_rope(config: BaseConfig, positions: int, head_width: int) -> Rope:
 
 
 def _llama3(plain: NDArray[np.float64], config: BaseConfig, context: int) -> Rope:
-    """Llama 3.1: low frequencies divided, high ones kept, those between mixed."""
+    """Llama 3.1 scaling: divide low frequencies, keep high ones, and interpolate in between."""
     factor, low, high = (config.take(key) for key in ("factor", "low_freq_factor", "high_freq_factor"))
     turns = context * plain / (2 * math.pi)
     kept = np.clip((turns - low) / (high - low), 0, 1)

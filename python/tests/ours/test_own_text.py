@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import json
+import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -92,3 +94,21 @@ def test_without_text_of_its_own_it_is_told_so() -> None:
     with pytest.raises(HelioError, match="stay with their owners") as raised:
         IslandData(run, json.loads(run.preparation), None, None, None)
     assert raised.value.code == "HELIO-1007"
+
+
+@pytest.mark.parametrize(
+    ("module", "problem"),
+    [
+        (None, "is not installed"),
+        (SimpleNamespace(__version__="1.0.1", Tokenizer=object), r"does not work with tokenizers 1\.0\.1"),
+    ],
+)
+def test_a_missing_or_unsupported_tokenizers_names_the_versions_to_install(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, module: object, problem: str
+) -> None:
+    monkeypatch.setitem(sys.modules, "tokenizers", module)
+    (tmp_path / "a.txt").write_text("some text")
+    with pytest.raises(HelioError, match=problem) as refused:
+        read_own_text(tmp_path, None, preparation(REFERENCE["tokenizers"][1]))
+    assert refused.value.code == "HELIO-1006"
+    assert "pip install 'tokenizers>=0.20.1,<1'" in refused.value.remedy

@@ -133,21 +133,28 @@ class _Part:
     masked: bool
 
 
+def _tokenizer_class() -> type[Tokenizer]:
+    remedy = "Install a supported version: pip install 'tokenizers>=0.20.1,<1'. Or join without --data."
+    try:
+        import tokenizers
+    except ImportError as error:
+        what = "Reading local text (--data) needs the Python package tokenizers, which is not installed."
+        raise HelioError("HELIO-1006", what, remedy) from error
+    # tokenizers 1.0 replaced the encoding API.
+    if not hasattr(tokenizers.Tokenizer, "encode_batch_fast"):
+        what = f"Reading local text (--data) does not work with tokenizers {tokenizers.__version__}."
+        raise HelioError("HELIO-1006", what, remedy)
+    return tokenizers.Tokenizer
+
+
 class _Encoder:
     def __init__(self, preparation: Mapping[str, Any]) -> None:
-        try:
-            from tokenizers import Tokenizer
-        except ImportError as error:
-            raise HelioError(
-                "HELIO-1006",
-                "Text of your own (--data) needs the Python package tokenizers, which is not installed.",
-                "Install it: pip install tokenizers. Or join without --data.",
-            ) from error
+        tokenizer_class = _tokenizer_class()
         parsed = tokenizer_json(preparation)
         plain = {**parsed, "truncation": None, "padding": None}
-        self._first = Tokenizer.from_str(json.dumps(plain))
+        self._first = tokenizer_class.from_str(json.dumps(plain))
         parts = {key: _without_prefix(plain.get(key)) for key in ("normalizer", "pre_tokenizer")}
-        self._later = Tokenizer.from_str(json.dumps({**plain, **parts}))
+        self._later = tokenizer_class.from_str(json.dumps({**plain, **parts}))
         self.before, self.after = _special_tokens(self._first, preparation["endOfText"])
         self.begin = self._first.id_to_token(int(self.before[0]) - MASKED) if len(self.before) == 1 else None
         # Whether the pre-tokenizer splits words first and then adds a prefix space to each.

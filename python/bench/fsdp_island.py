@@ -18,7 +18,7 @@ from torch import nn
 
 from heliotrope.assignment import Assignment
 from heliotrope.island.calls import Options
-from heliotrope.island.naming import island_name, state_folder
+from heliotrope.island.naming import IslandName, state_folder
 from heliotrope.ours.data.island_data import IslandData
 from heliotrope.ours.loop import Told
 from heliotrope.ours.models.families import build_model
@@ -49,11 +49,13 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
     sharded(model)
     named = dict(model.named_parameters())
     ranks, counter = Ranks(TIMEOUT_S), Told()
-    loop = AssignedLoop(model, named, ranks, None)
+    loop = AssignedLoop(model, named, (), ranks, None)
+    folder = state_folder(None)
+    name = IslandName(None if ranks.is_first else "rank", folder)
     options = Options(
         link=link,
-        name=island_name(None),
-        state=state_folder(None),
+        name=name.text,
+        state=folder,
         evaluates=False,
         threads=torch.get_num_threads(),
         device="cpu",
@@ -62,7 +64,7 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
         step_timeout_s=TIMEOUT_S,
         quiet=True,
     )
-    with Island(Parts(options, loop, ranks, counter, ())) as island:
+    with Island(Parts(options, name, loop, ranks, counter, ())) as island:
         assignment = loop.assignment
         job = assignment.job
         (optimizer,) = optimizers_of(job, named, kinds)

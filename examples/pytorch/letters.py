@@ -1,4 +1,4 @@
-"""A small network that learns to write, letter by letter: alone, or with others.
+"""Trains a small character-level language model, alone or as an island of a run.
 
 Alone:          python examples/pytorch/letters.py
 In a run:       HELIOTROPE_INVITATION='https://…' python examples/pytorch/letters.py
@@ -14,12 +14,12 @@ import heliotrope
 TEXT = Path(__file__).parents[2] / "data/austen/emma.txt"
 LETTERS, BEFORE, ROWS, STEPS = 128, 12, 256, 2_000
 
-# So small a model gains nothing from more, and several islands may share this machine.
+# More threads do not speed up this model, and several islands may share the machine.
 torch.set_num_threads(1)
 letters = torch.tensor([min(ord(letter), LETTERS - 1) for letter in TEXT.read_text()])
 training, held_out = letters[:-20_000], letters[-20_000:]
 
-# It guesses a letter from the twelve before it.
+# Predicts a letter from the previous twelve.
 model = nn.Sequential(
     nn.Embedding(LETTERS, 24),
     nn.Flatten(),
@@ -37,14 +37,14 @@ def loss_of(text: torch.Tensor, starts: torch.Tensor) -> torch.Tensor:
 
 @torch.no_grad()
 def evaluate(part: int, of: int) -> tuple[float, int]:
-    """Measures the run's model on what nobody trains on: the sum of the loss, and of how many letters."""
+    """Evaluate on one part of the held-out text. Returns the summed loss and the number of letters."""
     starts = torch.arange(len(held_out) - BEFORE)[part::of]
     return float(loss_of(held_out, starts)) * len(starts), len(starts)
 
 
 with heliotrope.join(None, model, optimizer, tokens=lambda: ROWS, evaluate=evaluate) as island:
     step = 0
-    # A run says when it is over.
+    # In a run, the coordinator decides when to stop.
     while not island.is_over and (island.is_in_run or step < STEPS):
         loss = loss_of(training, torch.randint(len(training) - BEFORE, (ROWS,)))
         loss.backward()

@@ -1,4 +1,4 @@
-# A model that only its training script knows: `letters.py` beside this file. See docs/guides/pytorch.md.
+# The model is defined by the training script, `letters.py`. See docs/pytorch.md.
 model: { architecture: external }
 islands: 2
 outer: { innerSteps: 50 }

@@ -17,7 +17,7 @@ from typing import Final
 
 import numpy as np
 
-from heliotrope.codecs import Numbers, Update, codec_for
+from heliotrope.codecs import FloatArray, Update, codec_for
 from heliotrope.protocol.manifest import Fragment, Tensor
 
 MATRICES: Final = 32
@@ -53,7 +53,7 @@ def main(names: list[str]) -> None:
         print(f"{name:16}{rates.send:6.2f}{rates.read:6.2f}{rates.bits:8.2f}")
 
 
-def measured(name: str, fragment: Fragment, own: Numbers) -> Rates:
+def measured(name: str, fragment: Fragment, own: FloatArray) -> Rates:
     codec = codec_for(name, fragment)
     base, residual, into = own * np.float32(0.9), np.zeros_like(own), np.empty_like(own)
     update = Update(own, base, residual, np.zeros(codec.memory_elements, np.float32))
@@ -68,7 +68,7 @@ def measured(name: str, fragment: Fragment, own: Numbers) -> Rates:
     return Rates(send_rate, gigabytes_per_s(own, read), 8 * payload.nbytes / own.size)
 
 
-def gigabytes_per_s(numbers: Numbers, work: Callable[[], object]) -> float:
+def gigabytes_per_s(numbers: FloatArray, work: Callable[[], object]) -> float:
     seconds = []
     for _ in range(ROUNDS + 1):
         start = time.thread_time()

@@ -17,14 +17,14 @@ from small_llama import join_ranks, sharded
 from torch import nn
 
 from heliotrope.assignment import Assignment
+from heliotrope.builtin.data.island_data import IslandData
+from heliotrope.builtin.loop import ReportedTokens
+from heliotrope.builtin.models.families import build_model
+from heliotrope.builtin.models.layers import kinds_of
+from heliotrope.builtin.optimizers import build_optimizers
+from heliotrope.builtin.schedule import schedule_factor
 from heliotrope.island.calls import Options
 from heliotrope.island.naming import IslandName, state_folder
-from heliotrope.ours.data.island_data import IslandData
-from heliotrope.ours.loop import Told
-from heliotrope.ours.models.families import build_model
-from heliotrope.ours.models.layers import kinds_of
-from heliotrope.ours.optimizers import optimizers_of
-from heliotrope.ours.schedule import schedule_factor
 from heliotrope.torch.island import Island, Parts
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.user_loop import UserLoop
@@ -48,7 +48,7 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
     kinds = kinds_of(model)
     sharded(model)
     named = dict(model.named_parameters())
-    ranks, counter = Ranks(TIMEOUT_S), Told()
+    ranks, counter = Ranks(TIMEOUT_S), ReportedTokens()
     loop = AssignedLoop(model, named, (), ranks, None)
     folder = state_folder(None)
     name = IslandName(None if ranks.is_first else "rank", folder)
@@ -67,7 +67,7 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
     with Island(Parts(options, name, loop, ranks, counter, ())) as island:
         assignment = loop.assignment
         job = assignment.job
-        (optimizer,) = optimizers_of(job, named, kinds)
+        (optimizer,) = build_optimizers(job, named, kinds)
         data = IslandData(assignment, json.loads(assignment.preparation), None, None, assignment.fingerprint)
         step = 0
         while not island.is_over:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from torch import nn
 from torch.optim import Optimizer
 
-from heliotrope.torch.parameters import local_of
+from heliotrope.torch.parameters import local_tensor
 
 
 @dataclass(slots=True)
@@ -68,4 +68,4 @@ class HookTimer:
         self._now = Step()
 
     def _number(self) -> float:
-        return float(local_of(self._parameter).flatten()[0])
+        return float(local_tensor(self._parameter).flatten()[0])

@@ -9,7 +9,7 @@ import torch.distributed as dist
 import torch.nn.functional as F  # noqa: N812
 from torch import nn
 
-from heliotrope.ours.models.families import build_model
+from heliotrope.builtin.models.families import build_model
 
 VOCABULARY = 2048
 

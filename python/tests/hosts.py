@@ -1,4 +1,4 @@
-"""Runs hosted by `heliotrope serve` of this repository, for tests at real parts."""
+"""Starts this repository's `heliotrope serve` for integration tests."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ TEXT_RUN: Mapping[str, Any] = {
     "stop": {"steps": 60},
 }
 
-# Its first island gives the model.
+# The first island supplies the model.
 MODEL_RUN: Mapping[str, Any] = {
     "name": "tested",
     "model": {"architecture": "external"},
@@ -50,7 +50,7 @@ MODEL_RUN: Mapping[str, Any] = {
 
 @dataclass
 class Host:
-    """A host that is at work."""
+    """A running host process."""
 
     folder: Path
     link: str
@@ -58,7 +58,7 @@ class Host:
     said: list[str] = field(default_factory=list)
 
     def until(self, words: str, within_s: float = 60, *, before: int = 0) -> str:
-        """Waits until it says something, once more than `before`. Returns the line."""
+        """Wait until more than `before` log lines contain `words`, and return the next such line."""
         end_s = time.monotonic() + within_s
         while time.monotonic() < end_s:
             lines = [line for line in self.said if words in line]
@@ -70,7 +70,7 @@ class Host:
         raise AssertionError(f"it never said {words!r}:\n{''.join(self.said)}")
 
     def command(self, *words: str) -> str:
-        """What an owner types on this machine."""
+        """Run a CLI command against this host."""
         environment = {**os.environ, "NO_COLOR": "1", "HELIOTROPE_HOME": str(self.folder / "home")}
         done = subprocess.run(
             [*HELIOTROPE, *words], cwd=self.folder, env=environment, capture_output=True, text=True
@@ -89,7 +89,7 @@ class Host:
 
     @property
     def model(self) -> Path:
-        """What the run has trained."""
+        """The run's saved model."""
         return self.folder / "runs" / "tested" / "model.safetensors"
 
 

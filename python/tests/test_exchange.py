@@ -1,4 +1,4 @@
-"""An island's side of the exchange: the recorded calls of the TypeScript one, and what no vector can say."""
+"""`FragmentExchange`: a replay of the TypeScript calls, and cases that vectors cannot cover."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from heliotrope import HelioError
-from heliotrope.codecs import Numbers, Update, codec_for, encode_numbers
+from heliotrope.codecs import FloatArray, Update, codec_for, encode_numbers
 from heliotrope.exchange import EncodedFragment, FragmentExchange
 from heliotrope.protocol.manifest import Fragment, fragments_in
 
@@ -21,13 +21,13 @@ VECTORS = json.loads(
 FRAGMENTS = fragments_in(VECTORS["manifest"])
 
 
-def numbers_of(seed: int, fragment: Fragment) -> Numbers:
+def numbers_of(seed: int, fragment: Fragment) -> FloatArray:
     places = np.arange(fragment.elements)
     return ((seed * (places + 1) ** 2 % 1009 - 504) / 2.0 ** (10 + places % 7)).astype(np.float32)
 
 
-def merged(name: str, fragment: Fragment, numbers: Numbers) -> EncodedFragment:
-    """As a coordinator sends it: `numbers` as parameters, or as the difference in a codec."""
+def merged(name: str, fragment: Fragment, numbers: FloatArray) -> EncodedFragment:
+    """Encode `numbers` as the coordinator would: as full parameters, or as a delta in a codec."""
     if name == "parameters":
         return EncodedFragment("parameters", "f32", encode_numbers("f32", numbers).data)
     nothing = np.zeros_like(numbers)
@@ -40,7 +40,7 @@ def sha256(data: Any) -> str:
 
 
 @pytest.mark.parametrize("run", VECTORS["runs"], ids=lambda run: f"{run['upCodec']}, {run['maxStaleness']}")
-def test_every_call_gives_what_the_typescript_exchange_gives(run: dict[str, Any]) -> None:
+def test_matches_the_typescript_exchange(run: dict[str, Any]) -> None:
     first = [numbers_of(1, fragment) for fragment in FRAGMENTS]
     exchange = FragmentExchange(FRAGMENTS, run["upCodec"], run["maxStaleness"], first, run["errorFeedback"])
     for call in run["calls"]:
@@ -71,12 +71,12 @@ def test_every_call_gives_what_the_typescript_exchange_gives(run: dict[str, Any]
 CODECS = ("f32", "int4", "top-1/8+int4", "low-rank-3+int4")
 
 
-def begin(codec: str, parameters: Numbers) -> FragmentExchange:
+def begin(codec: str, parameters: FloatArray) -> FragmentExchange:
     return FragmentExchange(FRAGMENTS[:1], codec, 1, [parameters])
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_goes_on_from_its_checkpoint_to_the_same_bytes(codec: str) -> None:
+def test_resumes_from_a_checkpoint_with_identical_payloads(codec: str) -> None:
     fragment = FRAGMENTS[0]
     straight = begin(codec, numbers_of(1, fragment))
     for round in range(1, 4):
@@ -87,13 +87,13 @@ def test_goes_on_from_its_checkpoint_to_the_same_bytes(codec: str) -> None:
     resumed.load(straight.save())
     own = numbers_of(9, fragment)
     assert resumed.contribute(0, own, 4).payload == straight.contribute(0, own, 4).payload
-    with pytest.raises(HelioError, match="other sizes"):
+    with pytest.raises(HelioError, match="does not match the sizes"):
         FragmentExchange(FRAGMENTS[1:], codec, 1, [numbers_of(1, FRAGMENTS[1])]).load(straight.save())
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_names_the_arrays_that_it_still_needs(codec: str) -> None:
-    """All others may be written into, as shared memory is that serves again and again."""
+def test_lists_the_arrays_still_in_use(codec: str) -> None:
+    """The caller reuses all other arrays, as it does with shared memory."""
     fragment = FRAGMENTS[0]
     exchange, other = begin(codec, numbers_of(1, fragment)), begin(codec, numbers_of(1, fragment))
     arrays = [np.empty(fragment.elements, np.float32) for _ in range(3)]
@@ -113,7 +113,7 @@ def test_names_the_arrays_that_it_still_needs(codec: str) -> None:
         other.rebase(0, round)
 
 
-def test_is_as_before_after_a_fragment_that_it_refuses() -> None:
+def test_a_rejected_fragment_leaves_the_state_unchanged() -> None:
     fragment = FRAGMENTS[0]
     exchange = begin("int4", numbers_of(1, fragment))
     own = numbers_of(2, fragment)
@@ -125,7 +125,7 @@ def test_is_as_before_after_a_fragment_that_it_refuses() -> None:
         with pytest.raises(HelioError, match="not finite") as refused:
             exchange.receive(0, 1, EncodedFragment(form, "f32", payload), 1)  # type: ignore[arg-type]
         assert refused.value.code == "HELIO-4008"
-        with pytest.raises(HelioError, match="cannot be read") as refused:
+        with pytest.raises(HelioError, match="cannot be decoded") as refused:
             exchange.receive(0, 1, EncodedFragment(form, "f32", payload[:-1]), 1)  # type: ignore[arg-type]
         assert refused.value.code == "HELIO-4004"
     for take in (lambda: exchange.show(0, 1, own[:3], 1), lambda: exchange.reset(0, own[:3], 1)):

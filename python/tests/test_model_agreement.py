@@ -1,4 +1,4 @@
-"""What islands have to agree on, and how running statistics travel. Needs no PyTorch."""
+"""Model fingerprints and the encoding of running statistics. Needs no PyTorch."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from heliotrope.errors import HelioError
 from heliotrope.exchange import EncodedFragment, FragmentExchange
 from heliotrope.fingerprint import Fingerprint, function_settings, require_settings, settings_of_run_file
-from heliotrope.protocol.manifest import Fragment, Manifest, Tensor, fault_of
+from heliotrope.protocol.manifest import Fragment, Manifest, Tensor, manifest_error
 
 OWN = Fingerprint(
     {"stem.weight": "a", "table": "b"},
@@ -66,7 +66,7 @@ def test_a_run_of_an_earlier_version_has_no_fingerprint() -> None:
         Fingerprint.of_run('{"fingerprint": "[]"}')
 
 
-def test_a_config_is_compared_with_the_run_file_wherever_it_keeps_rotary_settings() -> None:
+def test_a_config_is_compared_with_the_run_file_in_any_rope_layout() -> None:
     config = {"num_attention_heads": 4, "rope_parameters": {"rope_type": "default", "rope_theta": 1e4}}
     require_settings(function_settings(config), settings_of_run_file({"architecture": "llama"}))
     base = {"architecture": "base", "config": {"rope_theta": 500_000, "rope_scaling": None}}
@@ -74,8 +74,8 @@ def test_a_config_is_compared_with_the_run_file_wherever_it_keeps_rotary_setting
         require_settings(function_settings(config), settings_of_run_file(base))
 
 
-def test_statistics_travel_as_exact_values_behind_the_compressed_parameters() -> None:
-    """docs/reference/protocol.md, running statistics."""
+def test_statistics_are_sent_losslessly_after_the_compressed_parameters() -> None:
+    """docs/protocol.md, running statistics."""
     weight, variance = Tensor("weight", (3,), "other", 0, 0), Tensor("var", (1,), "other", 0, 3, "variance")
     base, own = np.array([1, 1, 1, 1000], np.float32), np.array([0, 1, 2, 1e-3], np.float32)
     exchange = FragmentExchange([Fragment(4, (weight, variance))], "int4", 0, [base])
@@ -95,6 +95,6 @@ def test_a_manifest_has_statistics_only_at_the_end_of_a_fragment() -> None:
             ]
         }
 
-    assert fault_of(manifest(False, True), 1) is None
-    assert fault_of(manifest(False, True, False), 1) == "t2 follows the statistics of fragment 0"
-    assert fault_of(manifest(True), 1) == "fragment 0 has no parameter before t0"
+    assert manifest_error(manifest(False, True), 1) is None
+    assert manifest_error(manifest(False, True, False), 1) == "t2 follows the statistics of fragment 0"
+    assert manifest_error(manifest(True), 1) == "fragment 0 has no parameter before t0"

@@ -162,20 +162,40 @@ export function exportedNames(file: string): readonly string[] {
 /** Modules whose classes users call directly: their methods are listed too. */
 const PYTHON_ENTRY_POINTS = ['heliotrope.hf', 'heliotrope.lightning', 'heliotrope.torch.island'];
 
-/** Top-level names without a leading underscore, names in `__all__`, and command-line flags. */
+/** The table from which `python/src/heliotrope/_compat.py` resolves old module paths and names. */
+interface PythonRenames {
+  readonly modules: Readonly<Record<string, string>>;
+  readonly names: Readonly<Record<string, Readonly<Record<string, string>>>>;
+}
+const PYTHON_RENAMES = 'python/src/heliotrope/_renamed.json';
+
+/** Every path that imports a module: its own, and old ones of the module or of its packages. */
+function pythonPaths(module: string, renames: PythonRenames): readonly string[] {
+  const formerly = Object.keys(renames.modules).filter((old) => renames.modules[old] === module);
+  return [module, ...formerly].flatMap((each) => {
+    const dot = each.lastIndexOf('.');
+    return dot < 0 ? [each] : pythonPaths(each.slice(0, dot), renames).map((parent) => parent + each.slice(dot));
+  });
+}
+
+/** Top-level names without a leading underscore, names in `__all__`, their old names, and command-line flags. */
 function pythonModules(root: string): readonly Group[] {
-  return files(root, 'python/src/**/*.py').map((file) => {
+  const renames: PythonRenames = existsSync(path.join(root, PYTHON_RENAMES))
+    ? JSON.parse(read(root, PYTHON_RENAMES))
+    : { modules: {}, names: {} };
+  return files(root, 'python/src/**/*.py').flatMap((file) => {
     const text = read(root, file).replace(/"""[\s\S]*?"""/g, '');
     const name = file.replace(/^python\/src\/|(?:\/__init__)?\.py$/g, '').replaceAll('/', '.');
-    return [
-      `python: ${name}`,
-      [
-        ...captures(text, /^(?:async def|def|class) ([A-Za-z]\w*)/gm),
-        ...captures(text, /^([A-Za-z]\w*)(?:: [^=\n]+)? = /gm),
-        ...captures(text, /^__all__ = \[([^\]]*)\]/gm).flatMap((list) => captures(list, /"(\w+)"/g)),
-        ...captures(text, /add_argument\(\s*"(--[\w-]+)"/g),
-        ...(PYTHON_ENTRY_POINTS.includes(name) ? captures(text, /^ {4}def ([A-Za-z]\w*)\(self/gm) : []),
-      ],
+    const names = [
+      ...captures(text, /^(?:async def|def|class) ([A-Za-z]\w*)/gm),
+      ...captures(text, /^([A-Za-z]\w*)(?:: [^=\n]+)? = /gm),
+      ...captures(text, /^__all__ = \[([^\]]*)\]/gm).flatMap((list) => captures(list, /"(\w+)"/g)),
+      ...captures(text, /add_argument\(\s*"(--[\w-]+)"/g),
+      ...(PYTHON_ENTRY_POINTS.includes(name) ? captures(text, /^ {4}def ([A-Za-z]\w*)\(self/gm) : []),
     ];
+    const oldNames = Object.entries(renames.names[name] ?? {}).flatMap(([old, now]) =>
+      names.includes(now) ? [old] : [],
+    );
+    return pythonPaths(name, renames).map((each): Group => [`python: ${each}`, [...names, ...oldNames]]);
   });
 }

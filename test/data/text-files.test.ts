@@ -21,7 +21,7 @@ function write(name: string, content: string | Uint8Array): string {
 const documentsOf = (passages: Passages) => [...passages.documents()].map(({ source: _, ...document }) => document);
 const joined = (passages: Passages): string => [...passages.documents()].map(({ text }) => text).join('');
 
-/** python/tests/ours/test_records.py runs the same cases. */
+/** python/tests/builtin/test_records.py runs the same cases. */
 interface Case {
   readonly title: string;
   readonly name: string;

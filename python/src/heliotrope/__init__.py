@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from heliotrope import _compat
 from heliotrope.errors import HelioError
 from heliotrope.version import VERSION as __version__  # noqa: N811
 
@@ -11,6 +12,8 @@ if TYPE_CHECKING:
     from heliotrope.torch.island import Island, join
 
 __all__ = ["HelioError", "Island", "__version__", "join"]
+
+_compat.install()
 
 
 def __getattr__(name: str) -> Any:

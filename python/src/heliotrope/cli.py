@@ -35,7 +35,7 @@ def main() -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="heliotrope-island",
-        description="PyTorch island (worker) for a Heliotrope run. For multiple ranks, start it with torchrun.",
+        description="PyTorch island (worker) for a Heliotrope run. Use torchrun for multiple ranks.",
     )
     parser.add_argument("--version", action="version", version=VERSION)
     join = parser.add_subparsers(required=True, metavar="COMMAND").add_parser(
@@ -101,7 +101,7 @@ def _join(arguments: argparse.Namespace) -> int:
     if arguments.parent:
         _stop_with_parent()
     try:
-        from heliotrope.ours.run import Request, run_island
+        from heliotrope.builtin.run import Request, run_island
     except ModuleNotFoundError as error:
         raise HelioError(
             "HELIO-2003",

@@ -29,7 +29,7 @@ _EXIT_STATUS: Final = {
 
 
 class HelioError(Exception):
-    """An error with a stable `code`, a description (`what`) and a fix (`remedy`)."""
+    """An error with a stable `code`, a description (`what`), a fix (`remedy`) and an `exit_status`."""
 
     def __init__(self, code: str, what: str, remedy: str) -> None:
         super().__init__(f"{what} {remedy}")

@@ -12,7 +12,7 @@ from typing import Literal
 
 import numpy as np
 
-from heliotrope.codecs import Buffer, Codec, Numbers, Update, codec_for, encode_numbers, malformed
+from heliotrope.codecs import Buffer, Codec, FloatArray, Update, codec_for, encode_numbers, malformed
 from heliotrope.errors import HelioError
 from heliotrope.protocol.manifest import Fragment
 
@@ -31,14 +31,14 @@ class ExchangeState:
     """The codec state in an island's checkpoint, one array per fragment."""
 
     # Error feedback residuals, as of the last merge.
-    residuals: tuple[Numbers, ...]
-    memories: tuple[Numbers, ...]
+    residuals: tuple[FloatArray, ...]
+    memories: tuple[FloatArray, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class _CodecState:
-    residual: Numbers
-    memory: Numbers
+    residual: FloatArray
+    memory: FloatArray
 
 
 @dataclass(slots=True)
@@ -48,12 +48,12 @@ class _FragmentState:
     layout: Fragment
     codec: Codec
     # The global parameters against which the next delta is computed.
-    base: Numbers
+    base: FloatArray
     # Codec state after the last merged update, and (round, state) for the update in flight.
     settled: _CodecState
     pending: tuple[int, _CodecState] | None = None
     # Newer global parameters by version. Training may continue from any of them.
-    later: dict[int, Numbers] = field(default_factory=dict)
+    later: dict[int, FloatArray] = field(default_factory=dict)
 
     def settle(self, round: int) -> None:
         """Commit the pending codec state if its update was merged. `round` is the latest merged round."""
@@ -67,7 +67,7 @@ class FragmentExchange:
         fragments: Sequence[Fragment],
         up_codec: str,
         max_staleness: int,
-        parameters: Sequence[Numbers],
+        parameters: Sequence[FloatArray],
         error_feedback: bool = True,
     ) -> None:
         """`parameters` are the latest global parameters by fragment. The other settings come from the job."""
@@ -81,13 +81,13 @@ class FragmentExchange:
             for layout, own in zip(fragments, parameters, strict=True)
         ]
 
-    def _begin(self, layout: Fragment, codec: Codec, parameters: Numbers) -> _FragmentState:
+    def _begin(self, layout: Fragment, codec: Codec, parameters: FloatArray) -> _FragmentState:
         # A lossless codec has no residual.
         residual = np.zeros(0 if self._sends_whole else layout.elements, np.float32)
         side = _CodecState(residual, np.zeros(codec.memory_elements, np.float32))
         return _FragmentState(layout, codec, _sized(layout, parameters), side)
 
-    def contribute(self, fragment: int, own: Numbers, round: int) -> EncodedFragment:
+    def contribute(self, fragment: int, own: FloatArray, round: int) -> EncodedFragment:
         """Encode the island's parameters for a fragment. `own` can be reused as soon as this returns.
 
         A repeated or lost update is encoded again from the last committed residual. Raises HELIO-2002 if a
@@ -104,8 +104,13 @@ class FragmentExchange:
         return EncodedFragment("update", self._up_codec, sent.payload)
 
     def receive(
-        self, fragment: int, version: int, encoded: EncodedFragment, round: int, into: Numbers | None = None
-    ) -> Numbers:
+        self,
+        fragment: int,
+        version: int,
+        encoded: EncodedFragment,
+        round: int,
+        into: FloatArray | None = None,
+    ) -> FloatArray:
         """Decode the next version of a merged fragment into an array, and keep a reference to it.
 
         `round` is this island's latest merged round. Raises HELIO-4004 if the payload is malformed, or
@@ -130,19 +135,19 @@ class FragmentExchange:
         state.settle(round)
         return into
 
-    def needed(self, fragment: int) -> tuple[Numbers, ...]:
+    def needed(self, fragment: int) -> tuple[FloatArray, ...]:
         """The arrays of global parameters that are in use and must not be overwritten."""
         state = self._fragments[fragment]
         # Read `later` first: `rebase` may be moving one of its arrays to `base` in another thread.
         return (*state.later.values(), state.base)
 
-    def show(self, fragment: int, version: int, parameters: Numbers, round: int) -> None:
+    def show(self, fragment: int, version: int, parameters: FloatArray, round: int) -> None:
         """Store a full fragment as the latest version. It replaces all versions newer than the base."""
         state = self._fragments[fragment]
         state.later = {version: _sized(state.layout, parameters)}
         state.settle(round)
 
-    def reset(self, fragment: int, parameters: Numbers, round: int) -> None:
+    def reset(self, fragment: int, parameters: FloatArray, round: int) -> None:
         """Replace the base with a full fragment after a reconnect."""
         state = self._fragments[fragment]
         state.base = _sized(state.layout, parameters)
@@ -181,13 +186,13 @@ def _sizes(side: _CodecState) -> tuple[int, int]:
     return side.residual.size, side.memory.size
 
 
-def _sized(layout: Fragment, parameters: Numbers) -> Numbers:
+def _sized(layout: Fragment, parameters: FloatArray) -> FloatArray:
     if parameters.size != layout.elements:
         raise malformed(f"it has {parameters.size} numbers instead of {layout.elements}")
     return parameters
 
 
-def _require_finite(chunk: Numbers) -> None:
+def _require_finite(chunk: FloatArray) -> None:
     if not np.isfinite(chunk).all():
         raise HelioError(
             "HELIO-4008",

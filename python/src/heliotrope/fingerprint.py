@@ -109,7 +109,7 @@ def _shown(value: object) -> str:
 
 
 def settings_of_run_file(model: Mapping[str, Any]) -> dict[str, Any]:
-    """Settings of a built-in architecture that tensor shapes do not reveal, under their `transformers` names."""
+    """Settings of a built-in architecture that no tensor shape reveals, by their `transformers` names."""
     if "config" in model:
         return function_settings(model["config"])
     heads = model.get("heads", 4)
@@ -134,7 +134,7 @@ _FUNCTION_KEYS = (
 
 
 def function_settings(config: Mapping[str, Any]) -> dict[str, Any]:
-    """Extract the output-affecting keys of a config.json, for any `transformers` layout of the RoPE settings."""
+    """The output-affecting keys of a config.json, for any `transformers` layout of the RoPE settings."""
     rope = config.get("rope_parameters") or config.get("rope_scaling") or {}
     flat = {"rope_type": rope.get("type", "default"), **config, **rope}
     return {f"setting {key}": flat[key] for key in _FUNCTION_KEYS if flat.get(key) is not None}

@@ -31,7 +31,7 @@ class HeliotropeCallback(lightning.Callback):
         """Accepts the arguments of :func:`heliotrope.join`, except `optimizer`.
 
         :param model: selects the model inside the LightningModule, if the run's parameter names lack its
-        prefix
+            prefix
         """
         self._link = link
         self._model = model

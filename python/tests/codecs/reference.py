@@ -1,6 +1,6 @@
-"""Reference codecs in plain loops, written from docs/reference/protocol.md alone, to test the fast ones.
+"""Reference implementation of the dense codecs in plain loops, written from docs/protocol.md alone.
 
-All arithmetic is on single numbers of numpy, which rounds to them after each operation.
+All arithmetic uses numpy float32 scalars, which round after each operation.
 """
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from heliotrope.codecs import Numbers
+from heliotrope.codecs import FloatArray
 
 _SMALLEST_NORMAL = 2.0**-126
 
 
-def reference_bytes(name: str, numbers: Numbers) -> bytes:
+def reference_bytes(name: str, numbers: FloatArray) -> bytes:
     match name:
         case "f32":
             return numbers.tobytes()
@@ -41,11 +41,11 @@ def _upper_half(bits: int) -> int:
     return bits >> 16 if up & 0x7F80 == 0x7F80 else up
 
 
-def _blocks(numbers: Numbers) -> list[Numbers]:
+def _blocks(numbers: FloatArray) -> list[FloatArray]:
     return [numbers[start : start + 256] for start in range(0, numbers.size, 256)]
 
 
-def _scaled(numbers: Numbers, steps: int, bits: int, code: Callable[[float], int]) -> bytes:
+def _scaled(numbers: FloatArray, steps: int, bits: int, code: Callable[[float], int]) -> bytes:
     scales, codes = [], []
     for block in _blocks(numbers):
         scale = max(abs(x) for x in block) / np.float32(steps)
@@ -65,7 +65,7 @@ def _e3m0_code(quotient: float) -> int:
     return code + 8 if quotient < 0 else code
 
 
-def _by_means(numbers: Numbers, factor: float, bits: int, code: Callable[[float, float], int]) -> bytes:
+def _by_means(numbers: FloatArray, factor: float, bits: int, code: Callable[[float, float], int]) -> bytes:
     scales, codes = [], []
     for block in _blocks(numbers):
         sums = [0.0] * 4
@@ -85,6 +85,6 @@ def _int2_code(x: float, scale: float) -> int:
 
 
 def _packed(codes: Sequence[int], bits: int) -> bytes:
-    """Codes end to end, the first in the lowest bits of the first byte."""
+    """Pack codes, starting at the lowest bits of the first byte."""
     together = sum(code << bits * place for place, code in enumerate(codes))
     return together.to_bytes(-(-len(codes) * bits // 8), "little")

@@ -1,4 +1,4 @@
-"""What the tests of codecs share."""
+"""Helpers for the codec tests."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from heliotrope.codecs import Buffer, Codec, Numbers, Sent, Update
+from heliotrope.codecs import Buffer, Codec, EncodedUpdate, FloatArray, Update
 from heliotrope.protocol.manifest import Fragment, Tensor
 
 NUMBER_CODECS: Final = ("f32", "f16", "bf16", "int8", "int4", "e3m0", "int2", "sign")
@@ -26,14 +26,14 @@ def fragment_of(*shapes: tuple[int, ...]) -> Fragment:
     return Fragment(ends[-1], tensors)
 
 
-def sent(codec: Codec, numbers: Numbers) -> Sent:
-    """Sends numbers as they are: nothing was left over."""
+def sent(codec: Codec, numbers: FloatArray) -> EncodedUpdate:
+    """Encode values with a zero residual."""
     nothing = np.zeros_like(numbers)
     return codec.send(Update(nothing, numbers, nothing, np.zeros(codec.memory_elements, np.float32)))
 
 
-def read(codec: Codec, payload: Buffer) -> Numbers:
-    """All numbers of a payload. Its chunks are in order and leave nothing out."""
+def read(codec: Codec, payload: Buffer) -> FloatArray:
+    """Decode a whole payload, checking that its chunks are contiguous and in order."""
     numbers = np.empty(codec.elements, np.float32)
     end = 0
     for start, chunk in codec.read(payload):

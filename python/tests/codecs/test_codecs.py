@@ -1,4 +1,4 @@
-"""What holds for every codec."""
+"""Properties of every codec."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from heliotrope import HelioError
-from heliotrope.codecs import Numbers, Update, codec_for
+from heliotrope.codecs import FloatArray, Update, codec_for
 from heliotrope.codecs.codec import CHUNK
 from tests.codecs.sending import COMPOUND_CODECS, NUMBER_CODECS, fragment_of, read, sent
 
@@ -21,13 +21,13 @@ FRAGMENTS = {
 }
 
 
-def numbers_of(size: int, seed: int) -> Numbers:
+def numbers_of(size: int, seed: int) -> FloatArray:
     return np.random.default_rng(seed).standard_normal(size).astype(np.float32) / 8
 
 
 @pytest.mark.parametrize("name", CODECS)
 @pytest.mark.parametrize("fragment", FRAGMENTS.values(), ids=FRAGMENTS)
-def test_leaves_over_exactly_what_its_reader_does_not_have(name: str, fragment: object) -> None:
+def test_residual_equals_the_compression_error(name: str, fragment: object) -> None:
     codec = codec_for(name, fragment)  # type: ignore[arg-type]
     own, base, residual = (numbers_of(codec.elements, seed) for seed in range(3))
     update = Update(own, base, residual, np.zeros(codec.memory_elements, np.float32))
@@ -38,7 +38,7 @@ def test_leaves_over_exactly_what_its_reader_does_not_have(name: str, fragment: 
 
 
 @pytest.mark.parametrize("name", CODECS)
-def test_loses_nothing_over_many_rounds(name: str) -> None:
+def test_error_feedback_loses_nothing_over_many_rounds(name: str) -> None:
     codec = codec_for(name, fragment_of((24, 32), (5,)))
     base = np.zeros(codec.elements, np.float32)
     residual, memory = base, np.zeros(codec.memory_elements, np.float32)
@@ -49,12 +49,12 @@ def test_loses_nothing_over_many_rounds(name: str) -> None:
         residual, memory = result.residual, result.memory
         wanted -= own
         arrived += read(codec, result.payload)
-    # Only what singles round off is missing.
+    # Only float32 rounding error remains.
     np.testing.assert_allclose(arrived + residual, wanted, atol=2e-5)
 
 
 @pytest.mark.parametrize("name", CODECS)
-def test_needs_a_few_chunks_of_memory_beside_what_it_takes_and_gives(name: str) -> None:
+def test_uses_only_a_few_chunks_of_scratch_memory(name: str) -> None:
     codec = codec_for(name, fragment_of((2_000, 1_000), (1_000_000,)))
     numbers = numbers_of(codec.elements, 1)
     update = Update(numbers, numbers, numbers, np.zeros(codec.memory_elements, np.float32))
@@ -69,14 +69,14 @@ def test_needs_a_few_chunks_of_memory_beside_what_it_takes_and_gives(name: str) 
     finally:
         tracemalloc.stop()
     chunk = 4 * CHUNK
-    # Codecs that put a payload together from parts have the parts as well; at most a second payload.
+    # Compound codecs also hold the parts of the payload, which add at most its size again.
     assert most_sending - given < 12 * chunk + (result.payload.nbytes if name in COMPOUND_CODECS else 0)
     assert most_reading - given < 12 * chunk
 
 
 @pytest.mark.parametrize("name", CODECS)
 @pytest.mark.parametrize("bad", [np.nan, np.inf, -np.inf])
-def test_sends_nothing_that_is_not_finite(name: str, bad: float) -> None:
+def test_rejects_non_finite_values(name: str, bad: float) -> None:
     codec = codec_for(name, fragment_of((40, 50), (3,)))
     for place in (0, 270, codec.elements - 1):
         numbers = numbers_of(codec.elements, 1)
@@ -87,11 +87,11 @@ def test_sends_nothing_that_is_not_finite(name: str, bad: float) -> None:
 
 
 @pytest.mark.parametrize("name", CODECS)
-def test_refuses_what_is_no_payload(name: str) -> None:
+def test_rejects_malformed_payloads(name: str) -> None:
     codec = codec_for(name, fragment_of((40, 50), (3,)))
     payload = bytes(sent(codec, numbers_of(codec.elements, 1)).payload)
     for other in (payload[:-1], payload + b"\x01", b""):
-        with pytest.raises(HelioError, match="cannot be read") as refused:
+        with pytest.raises(HelioError, match="cannot be decoded") as refused:
             read(codec, other)
         assert refused.value.code == "HELIO-4004"
     random = np.random.default_rng(3)
@@ -101,7 +101,7 @@ def test_refuses_what_is_no_payload(name: str) -> None:
             noise = bytearray(payload)
             for place in random.integers(0, len(payload), 9):
                 noise[place] = random.integers(256)
-            # Either it is refused with a sentence, or all its numbers are there.
+            # Either decoding raises a HelioError, or it yields every value.
             try:
                 read(codec, noise)
             except HelioError as error:
@@ -132,6 +132,6 @@ def test_refuses_a_scale_that_is_not_finite(name: str) -> None:
         "low-rank-2+top-1/2+f32",
     ],
 )
-def test_knows_no_other_codec(name: str) -> None:
+def test_rejects_unknown_codec_names(name: str) -> None:
     with pytest.raises(HelioError, match="there is no codec"):
         codec_for(name, fragment_of((40, 50)))

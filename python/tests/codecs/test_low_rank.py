@@ -1,4 +1,4 @@
-"""Matrices as products of thin ones."""
+"""The low-rank (PowerSGD) codec."""
 
 from __future__ import annotations
 
@@ -8,41 +8,41 @@ import numpy as np
 import pytest
 
 from heliotrope import HelioError
-from heliotrope.codecs import Numbers, Update, codec_for
+from heliotrope.codecs import FloatArray, Update, codec_for
 from tests.codecs.sending import VECTORS, fragment_of, read, sent
 
 RANDOM = np.random.default_rng(5)
 
 
-def product(rows: int, columns: int, rank: int) -> Numbers:
+def product(rows: int, columns: int, rank: int) -> FloatArray:
     """A matrix of this rank, with singular values that fall like 1 / k²."""
     left, right = RANDOM.standard_normal((rows, rank)), RANDOM.standard_normal((rank, columns))
     return (left / np.arange(1, rank + 1) ** 2 @ right).astype(np.float32).reshape(-1)
 
 
-def distance(a: Numbers, b: Numbers) -> float:
+def distance(a: FloatArray, b: FloatArray) -> float:
     return float(np.linalg.norm(a - b) / np.linalg.norm(a))
 
 
-def test_reads_the_factors_of_the_vectors_to_the_bit() -> None:
+def test_decodes_the_test_vectors_bit_for_bit() -> None:
     factored = VECTORS["factored"]
     codec = codec_for(factored["codec"], fragment_of(*map(tuple, factored["shapes"])))
     numbers = read(codec, bytes.fromhex(factored["payload"]))
     assert hashlib.sha256(numbers.data).hexdigest() == factored["sha256"]
 
 
-def test_finds_the_factors_of_the_vectors() -> None:
+def test_encodes_the_factors_of_the_test_vectors() -> None:
     matrix = VECTORS["matrix"]
     numbers = np.array(matrix["values"], np.float32)
     for name, expected in matrix["bytes"].items():
         codec = codec_for(name, fragment_of((matrix["rows"], numbers.size // matrix["rows"])))
-        # How they are found is a sender's own affair: their last bits may differ.
+        # The protocol does not specify the factorization, so the last bits may differ.
         np.testing.assert_allclose(
             read(codec, sent(codec, numbers).payload), read(codec, bytes.fromhex(expected)), rtol=1e-5
         )
 
 
-def test_is_exact_for_matrices_of_its_rank_and_whole_for_what_would_not_get_smaller() -> None:
+def test_is_exact_at_its_rank_and_sends_small_tensors_dense() -> None:
     numbers = np.concatenate([product(40, 50, 3), np.array([1, 2, 3], np.float32)])
     codec = codec_for("low-rank-4+f32", fragment_of((40, 50), (3,)))
     assert distance(numbers, read(codec, sent(codec, numbers).payload)) < 1e-5
@@ -51,20 +51,20 @@ def test_is_exact_for_matrices_of_its_rank_and_whole_for_what_would_not_get_smal
 
 
 @pytest.mark.parametrize("shape", [(70_000, 5), (5, 70_000)])
-def test_takes_matrices_that_are_longer_than_a_chunk(shape: tuple[int, int]) -> None:
+def test_handles_matrices_larger_than_a_chunk(shape: tuple[int, int]) -> None:
     codec = codec_for("low-rank-1+f32", fragment_of(shape))
     numbers = product(*shape, 1)
     assert distance(numbers, read(codec, sent(codec, numbers).payload)) < 1e-5
 
 
-def test_takes_no_more_columns_than_the_spectrum_asks_for() -> None:
+def test_adapts_the_rank_to_the_spectrum() -> None:
     codec = codec_for("low-rank-8+f32", fragment_of((40, 50)))
     ranks = [sent(codec, product(40, 50, rank)).payload[0] for rank in (1, 3, 8)]
     assert ranks[0] == 1 < ranks[1] <= ranks[2] <= 8
     assert bytes(sent(codec, np.zeros(2_000, np.float32)).payload) == bytes(2)
 
 
-def test_gets_nearer_from_one_payload_to_the_next() -> None:
+def test_warm_start_improves_each_payload() -> None:
     codec = codec_for("low-rank-2+f32", fragment_of((40, 50)))
     numbers = product(40, 50, 2) + RANDOM.standard_normal(2_000).astype(np.float32) / 5
     nothing, memory = np.zeros_like(numbers), np.zeros(codec.memory_elements, np.float32)
@@ -79,6 +79,6 @@ def test_gets_nearer_from_one_payload_to_the_next() -> None:
 def test_refuses_a_rank_that_is_too_large() -> None:
     codec = codec_for("low-rank-2+f32", fragment_of((40, 50)))
     payload = bytes([3, 0]) + bytes(3 * 90 * 4)
-    with pytest.raises(HelioError, match="rank 3 where 2 is the most") as refused:
+    with pytest.raises(HelioError, match="rank 3, but the maximum is 2") as refused:
         read(codec, payload)
     assert refused.value.code == "HELIO-4004"

@@ -1,11 +1,11 @@
-"""Codecs that treat all numbers alike, against their specification to the bit."""
+"""The dense codecs, compared bit for bit with their specification."""
 
 from __future__ import annotations
 
 import numpy as np
 import pytest
 
-from heliotrope.codecs import Numbers, codec_for, encode_numbers
+from heliotrope.codecs import FloatArray, codec_for, encode_numbers
 from heliotrope.codecs.codec import CHUNK
 from tests.codecs.reference import reference_bytes
 from tests.codecs.sending import NUMBER_CODECS, VECTORS, fragment_of, read, sent
@@ -13,12 +13,12 @@ from tests.codecs.sending import NUMBER_CODECS, VECTORS, fragment_of, read, sent
 RANDOM = np.random.default_rng(7)
 
 
-def singles(values: object) -> Numbers:
+def singles(values: object) -> FloatArray:
     return np.array(values, np.float32)
 
 
-def of_all_magnitudes(size: int, largest: float) -> Numbers:
-    """Signed, down to the smallest numbers that there are; in blocks of their own, and all together."""
+def of_all_magnitudes(size: int, largest: float) -> FloatArray:
+    """Signed values down to the smallest subnormals, both in separate blocks and mixed."""
     powers = np.where(
         np.arange(size) < size // 2, np.linspace(-45, largest, size), RANDOM.uniform(-45, largest, size)
     )
@@ -27,11 +27,12 @@ def of_all_magnitudes(size: int, largest: float) -> Numbers:
 
 @pytest.mark.parametrize("name", NUMBER_CODECS)
 @pytest.mark.parametrize("size", [1, 2, 255, 256, 257, 4_095, 4_096, 4_097])
-def test_gives_the_bytes_that_plain_loops_from_the_specification_give(name: str, size: int) -> None:
+def test_matches_the_reference_implementation(name: str, size: int) -> None:
     cases = {
         "normal": singles(RANDOM.standard_normal(size) * 0.01),
         "all magnitudes": of_all_magnitudes(size, 4.8 if name == "f16" else 38.5),
-        # Halves and quarters of steps, once 127, 7 or 1 are the largest: ties everywhere.
+        # With a block maximum of 127, 7 or 1, these are half and quarter steps, so rounding ties are
+        # frequent.
         "ties of int8": singles(RANDOM.integers(-508, 509, size) / 4),
         "ties of int4": singles(RANDOM.integers(-28, 29, size) / 4),
         "ties of e3m0": singles(RANDOM.integers(-256, 257, size) / 256),
@@ -46,7 +47,7 @@ def test_gives_the_bytes_that_plain_loops_from_the_specification_give(name: str,
 
 
 @pytest.mark.parametrize("name", NUMBER_CODECS)
-def test_gives_the_same_bytes_and_numbers_in_one_chunk_and_in_many(name: str) -> None:
+def test_result_does_not_depend_on_chunking(name: str) -> None:
     numbers = singles(RANDOM.standard_normal(2 * CHUNK + 300))
     codec = codec_for(name, fragment_of((numbers.size,)))
     payload = sent(codec, numbers).payload
@@ -66,20 +67,20 @@ def test_gives_the_same_bytes_and_numbers_in_one_chunk_and_in_many(name: str) ->
 
 
 @pytest.mark.parametrize("vector", VECTORS["vectors"], ids=lambda vector: str(len(vector["values"])))
-def test_gives_the_bytes_of_the_vectors(vector: dict[str, dict[str, str]]) -> None:
+def test_matches_the_test_vectors(vector: dict[str, dict[str, str]]) -> None:
     numbers = singles(vector["values"])
     for name, expected in vector["bytes"].items():
         codec = codec_for(name, fragment_of((numbers.size,)))
         assert sent(codec, numbers).payload.hex() == expected, name
 
 
-def test_bf16_keeps_the_largest_singles_finite() -> None:
+def test_bf16_keeps_the_largest_float32_values_finite() -> None:
     largest = singles([3.4e38, -3.4e38])
     payload = encode_numbers("bf16", largest)
     assert payload.tobytes() == reference_bytes("bf16", largest)
     assert np.isfinite(read(codec_for("bf16", fragment_of((2,))), payload.data)).all()
 
 
-def test_int4_reads_the_code_that_is_never_sent_as_the_lowest() -> None:
+def test_int4_decodes_the_unused_code_as_the_lowest_level() -> None:
     payload = singles([2]).tobytes() + b"\x10"
     assert read(codec_for("int4", fragment_of((2,))), payload).tolist() == [-14, -14]

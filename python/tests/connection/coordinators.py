@@ -1,4 +1,4 @@
-"""Small coordinators and ways to them, which do wrong what a test wants."""
+"""Mock coordinators and proxies that misbehave as a test specifies."""
 
 import asyncio
 import json
@@ -17,7 +17,15 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from websockets.asyncio.server import ServerConnection, serve
 from websockets.exceptions import ConnectionClosed
 
-from heliotrope.connection import Connected, CoordinatorConnection, Incoming, Lost, Received, Route, Told
+from heliotrope.connection import (
+    Connected,
+    CoordinatorConnection,
+    InboundMessage,
+    Incoming,
+    Lost,
+    Received,
+    Route,
+)
 from heliotrope.protocol.frames import Content, encode_frames
 from heliotrope.protocol.hashes import content_hash
 
@@ -45,7 +53,7 @@ class Peer:
         await self.socket.send(json.dumps({"kind": kind, **fields}))
 
     async def hear(self) -> Any:
-        """The next message; signs of life are answered, and passed over."""
+        """The next message. Heartbeats are answered and skipped."""
         while True:
             data = await self.socket.recv()
             if isinstance(data, bytes):
@@ -65,7 +73,7 @@ class Peer:
         await self.say("challenge", protocol=7, oldest=7, nonce="x" * 32, run="r")
 
     async def admit(self, lease_s: float = 5) -> Any:
-        """Until the island says what it has."""
+        """Run the handshake up to the island's `resume`."""
         await self.challenge()
         await self.hear()
         await self.say("admitted", protocol=7, capabilities=[], run="r", leaseS=lease_s)
@@ -87,7 +95,7 @@ class Peer:
         )
 
     async def stay(self) -> None:
-        """Until the island ends the connection."""
+        """Wait until the island closes the connection."""
         with suppress(ConnectionClosed):
             while True:
                 await self.hear()
@@ -121,7 +129,7 @@ def at(port: int, scheme: str = "ws") -> Route:
 async def listening(
     accepted: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]],
 ) -> AsyncIterator[int]:
-    """A port at which bytes are answered as the test says. Gives its number."""
+    """A TCP server with the test's handler. Yields its port."""
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(ConnectionError, asyncio.IncompleteReadError):
@@ -152,7 +160,7 @@ def answers(response: str) -> Callable[[asyncio.StreamReader, asyncio.StreamWrit
 async def pass_on(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, most_bytes: float = float("inf")
 ) -> int:
-    """Until either end is closed, or so many bytes have passed."""
+    """Forward bytes until either end closes or the byte limit is reached."""
     passed = 0
     with suppress(ConnectionError):
         while passed < most_bytes and (data := await reader.read(65_536)):
@@ -164,7 +172,7 @@ async def pass_on(
 
 
 class Island:
-    """What a session would do: it says hello and what it has, and remembers what it hears."""
+    """A minimal session: sends `hello` and `resume`, and records what it receives."""
 
     def __init__(self, *routes: Route, patience_s: float = 20) -> None:
         self.sentences: list[str] = []
@@ -176,7 +184,7 @@ class Island:
         return [kind_of(item) for item in self.heard]
 
     async def until(self, kind: str, times: int = 1) -> Incoming:
-        """The item of that kind, after so many of them were heard. Raises what ends the connection."""
+        """Wait for the `times`-th item of this kind. Raises the connection's fatal error, if any."""
         while self.kinds.count(kind) < times:
             item = await self.connection.next(10)
             assert item != "timeout", f"nothing came after {self.kinds}"
@@ -204,18 +212,18 @@ def kind_of(item: Incoming) -> str:
             return "connected"
         case Lost():
             return "lost"
-        case Told():
+        case InboundMessage():
             return item.message["kind"]
         case Received():
             return item.content["kind"]
 
 
-# The coordinators above do not look at it.
+# The mock coordinators do not validate it.
 HELLO: Any = {"kind": "hello"}
 
 
 def certificate(folder: Path, name: str) -> tuple[ssl.SSLContext, str]:
-    """What a coordinator that signed for itself has, and its fingerprint."""
+    """A TLS context with a self-signed certificate, and its fingerprint."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
     now = datetime.now(UTC)

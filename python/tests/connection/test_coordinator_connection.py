@@ -1,4 +1,4 @@
-"""What a session can rely on."""
+"""The guarantees that the connection gives to the session."""
 
 import asyncio
 import json
@@ -7,12 +7,12 @@ from itertools import pairwise
 
 from websockets.exceptions import ConnectionClosed
 
-from heliotrope.connection import Connected, CoordinatorConnection, Lost, Told
+from heliotrope.connection import Connected, CoordinatorConnection, InboundMessage, Lost
 from tests.connection.coordinators import HELLO, Island, Peer, coordinator, joins, within_time
 
 
 @within_time
-async def test_the_last_words_arrive_before_it_is_closed() -> None:
+async def test_close_flushes_queued_messages() -> None:
     heard: list[object] = []
 
     async def listens(peer: Peer) -> None:
@@ -28,8 +28,8 @@ async def test_the_last_words_arrive_before_it_is_closed() -> None:
 
 
 @within_time
-async def test_an_answer_goes_where_the_question_came_from() -> None:
-    """Busy with a long step, a session reads nothing while one connection ends and the next begins."""
+async def test_a_reply_uses_the_socket_of_its_request() -> None:
+    """During a long step, the session reads nothing while one connection closes and the next opens."""
     heard: dict[int, list[object]] = {}
     asked: list[asyncio.Event] = [asyncio.Event(), asyncio.Event()]
 
@@ -50,13 +50,13 @@ async def test_an_answer_goes_where_the_question_came_from() -> None:
             await event.wait()
         await asyncio.sleep(0.2)
         while (item := await connection.next(0.2)) != "timeout":
-            if isinstance(item, Told) and item.message["kind"] == "challenge":
+            if isinstance(item, InboundMessage) and item.message["kind"] == "challenge":
                 connection.send({"kind": "leaving", "reason": item.message["nonce"]})
         assert heard == {0: [], 1: [{"kind": "leaving", "reason": "1" * 32}]}
 
 
 @within_time
-async def test_a_wait_ends_when_it_is_woken() -> None:
+async def test_wake_ends_a_wait() -> None:
     async with coordinator(Peer.stay) as route, Island(route) as attic:
         await attic.until("connected")
         asyncio.get_running_loop().call_later(0.1, attic.connection.wake)
@@ -66,7 +66,7 @@ async def test_a_wait_ends_when_it_is_woken() -> None:
 
 
 @within_time
-async def test_it_sleeps_and_is_awakened() -> None:
+async def test_sleep_disconnects_and_awaken_reconnects() -> None:
     connections = 0
 
     async def counts(peer: Peer) -> None:
@@ -82,12 +82,12 @@ async def test_it_sleeps_and_is_awakened() -> None:
         assert connections == 1
         attic.connection.awaken()
         await attic.until("welcome", 2)
-        # Nobody was lost: there is nothing to tell.
-        assert attic.sentences == ["connected again"]
+        # The disconnect was deliberate, so no error is logged.
+        assert attic.sentences == ["reconnected"]
 
 
 @within_time
-async def test_it_can_be_closed_while_it_sleeps_and_before_it_is_open() -> None:
+async def test_can_be_closed_while_asleep_or_connecting() -> None:
     async with coordinator(joins) as route:
         connection = CoordinatorConnection([route], patience_s=20, log=lambda _: None)
         connection.close()
@@ -97,8 +97,8 @@ async def test_it_can_be_closed_while_it_sleeps_and_before_it_is_open() -> None:
 
 
 @within_time
-async def test_a_session_that_does_not_read_is_not_flooded() -> None:
-    """And a coordinator that is not read from is not silent."""
+async def test_applies_backpressure_when_the_session_does_not_read() -> None:
+    """The heartbeat timeout is also suspended while the island is not reading."""
     sent = 0
 
     async def floods(peer: Peer) -> None:
@@ -113,7 +113,7 @@ async def test_a_session_that_does_not_read_is_not_flooded() -> None:
 
     async with coordinator(floods) as route, Island(route) as attic:
         await attic.until("admitted")
-        # It takes what the sockets of the system hold, and 256 in the inbox.
+        # The island accepts what fits in the socket buffers, plus 256 items in the inbox.
         before = -1
         while sent > before:
             before = sent
@@ -125,7 +125,7 @@ async def test_a_session_that_does_not_read_is_not_flooded() -> None:
 
 
 @within_time
-async def test_signs_of_life_keep_to_the_lease() -> None:
+async def test_heartbeats_keep_the_lease() -> None:
     at_s: list[float] = []
 
     async def listens(peer: Peer) -> None:
@@ -140,13 +140,13 @@ async def test_signs_of_life_keep_to_the_lease() -> None:
 
     async with coordinator(listens) as route, Island(route) as attic:
         await attic.until("admitted")
-        # Longer than the lease: both are there.
+        # Longer than the lease, so this passes only if both sides send heartbeats.
         assert await attic.connection.next(2.5) == "timeout"
     assert max(later - earlier for earlier, later in pairwise(at_s)) < 1
 
 
 @within_time
-async def test_it_says_nothing_before_a_session_has_heard_of_the_connection() -> None:
+async def test_sends_nothing_until_the_session_has_seen_the_connection() -> None:
     heard: list[object] = []
 
     async def listens(peer: Peer) -> None:

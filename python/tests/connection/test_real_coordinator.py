@@ -1,4 +1,4 @@
-"""The connection at `heliotrope serve` of this repository, encrypted with a certificate of its own."""
+"""The connection against a real `heliotrope serve`, over TLS with a self-signed certificate."""
 
 import asyncio
 import json
@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from heliotrope.connection import CoordinatorConnection, Incoming, Received, Told, routes_of
+from heliotrope.connection import CoordinatorConnection, InboundMessage, Incoming, Received, routes_of
 from heliotrope.protocol.frames import Contribution
 from heliotrope.protocol.hashes import content_hash
 from heliotrope.protocol.identity import hello_text, new_identity, update_text
 from heliotrope.protocol.invitation import read_link
-from heliotrope.protocol.manifest import fault_of, fragments_in
+from heliotrope.protocol.manifest import fragments_in, manifest_error
 from heliotrope.protocol.messages import Hello, Welcome
 from heliotrope.protocol.receipts import is_genuine
 from heliotrope.protocol.versions import CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION
@@ -39,7 +39,7 @@ RUN = {
 
 @asynccontextmanager
 async def serving(folder: Path) -> AsyncIterator[str]:
-    """A host of one run. Gives the link that it prints."""
+    """Start a host for one run and yield its invitation link."""
     (folder / "tiny.yaml").write_text(json.dumps(RUN))
     process = await asyncio.create_subprocess_exec(
         NODE,
@@ -58,7 +58,7 @@ async def serving(folder: Path) -> AsyncIterator[str]:
             line = await process.stderr.readline()
             assert line, f"it ended before it printed a link: {said}"
             said += line.decode()
-        # It would wait for whoever does not read what it says.
+        # Drain stderr, or the host would block on a full pipe.
         reading = asyncio.create_task(process.stderr.read())
         yield link[1]
         process.terminate()
@@ -71,18 +71,18 @@ async def serving(folder: Path) -> AsyncIterator[str]:
 
 @pytest.mark.skipif(not NODE.exists(), reason="this package stands alone: there is no host beside it")
 @within_time
-async def test_an_island_joins_is_merged_and_signed_for(tmp_path: Path) -> None:
+async def test_an_island_joins_is_merged_and_gets_a_receipt(tmp_path: Path) -> None:
     identity = new_identity()
     async with serving(tmp_path) as text:
         link = read_link(text)
         async with CoordinatorConnection(routes_of(link), patience_s=10, log=print) as connection:
 
             async def until(kind: str) -> Any:
-                """The next message or transfer of a kind, whatever comes before it."""
+                """Skip ahead to the next message or transfer of this kind."""
                 while True:
                     item: Incoming | str | None = await connection.next(20)
                     match item:
-                        case Told(message) if message["kind"] == kind:
+                        case InboundMessage(message) if message["kind"] == kind:
                             return message
                         case Received(content) if content["kind"] == kind:
                             return item
@@ -109,7 +109,7 @@ async def test_an_island_joins_is_merged_and_signed_for(tmp_path: Path) -> None:
             run = (await until("admitted"))["run"]
             connection.send({"kind": "resume", "run": None, "holds": [], "beginnings": connection.beginnings})
             welcome: Welcome = await until("welcome")
-            assert fault_of(welcome["manifest"], 2) is None
+            assert manifest_error(welcome["manifest"], 2) is None
             fragments = fragments_in(welcome["manifest"])
             preparation = await until("preparation")
             assert json.loads(preparation.payload.tobytes())["kind"] == "text"

@@ -1,4 +1,4 @@
-"""The connection at a coordinator that plays recorded sessions (`src/protocol/vectors/session*.jsonl`)."""
+"""The connection against a coordinator that replays `src/protocol/vectors/session*.jsonl`."""
 
 import asyncio
 import json
@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from heliotrope.connection import Connected, CoordinatorConnection, Lost, Received, Told
+from heliotrope.connection import Connected, CoordinatorConnection, InboundMessage, Lost, Received
 from heliotrope.protocol.frames import FrameAssembler, Transfer
 from heliotrope.protocol.messages import read_coordinator_message
 from tests.connection.coordinators import Peer, coordinator, within_time
@@ -14,7 +14,7 @@ from tests.protocol.vectors import Line, session
 
 
 def connections_of(name: str) -> list[list[Line]]:
-    """The lines of each connection. Signs of life are the connection's own affair."""
+    """The recorded lines of each connection, without heartbeats."""
     connections: list[list[Line]] = [[]]
     for line in session(name):
         if line is None:
@@ -25,7 +25,7 @@ def connections_of(name: str) -> list[list[Line]]:
 
 
 def contribution_of(connections: list[list[Line]]) -> Transfer | None:
-    """What the recorded island handed in, on however many connections."""
+    """The update that the recorded island uploaded, possibly over several connections."""
     assembler = FrameAssembler(lambda _: 2**30)
     for lines in connections:
         for line in lines:
@@ -42,7 +42,7 @@ def contribution_of(connections: list[list[Line]]) -> Transfer | None:
 
 @pytest.mark.parametrize("name", ["session", "session-resumed", "session-away", "session-refused"])
 @within_time
-async def test_a_recorded_session_goes_alike(name: str) -> None:
+async def test_replays_a_recorded_session(name: str) -> None:
     connections = connections_of(name)
     contribution = contribution_of(connections)
     left = list(connections)
@@ -54,7 +54,7 @@ async def test_a_recorded_session_goes_alike(name: str) -> None:
             else:
                 heard = await peer.hear()
                 assert heard == (line.data if isinstance(line.data, bytes) else json.loads(line.data))
-        # The recorded one broke off here.
+        # The recorded connection broke here.
         await peer.socket.close(1012)
 
     async with (
@@ -76,7 +76,7 @@ async def test_a_recorded_session_goes_alike(name: str) -> None:
                         assert (item.content, item.payload) == (whole.content, whole.payload)
                 elif line.side == "coordinator":
                     message: Any = read_coordinator_message(str(line.data))
-                    assert await connection.next(5) == Told(message)
+                    assert await connection.next(5) == InboundMessage(message)
                     if message["kind"] == "welcome" and message["beginnings"]:
                         has_bytes = message["beginnings"][0]["bytes"]
                 elif isinstance(line.data, str):

@@ -1,4 +1,4 @@
-"""Ways to a coordinator that fail, over real sockets: only its own word ends an island."""
+"""Failing routes, over real sockets. Only a refusal from the coordinator itself is final."""
 
 import asyncio
 import ssl
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from heliotrope.connection import Route, Told, routes_of
+from heliotrope.connection import InboundMessage, Route, routes_of
 from heliotrope.errors import HelioError
 from heliotrope.protocol.invitation import read_link
 from tests.connection.coordinators import (
@@ -34,7 +34,7 @@ def _no_proxy_of_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name.upper(), raising=False)
 
 
-def test_a_link_names_a_route_by_each_address() -> None:
+def test_a_link_gives_one_route_per_address() -> None:
     link = read_link(
         f"https://10.0.0.7:7420/join/demo#at=%5Bfd00%3A%3A7%5D%3A1&fingerprint={'ab' * 32}&invitation=none"
     )
@@ -45,29 +45,29 @@ def test_a_link_names_a_route_by_each_address() -> None:
     assert [str(route) for route in routes_of(link)] == ["10.0.0.7:7420", "[fd00::7]:1"]
 
 
-class TestAnIslandComesByAnotherRoute:
+class TestFailover:
     @within_time
-    async def test_when_nobody_listens_at_the_first_and_the_second_is_no_address(self) -> None:
+    async def test_after_a_closed_port_and_an_invalid_address(self) -> None:
         async with listening(answers_nothing) as dead:
             pass
         async with coordinator(joins) as route, Island(at(dead), Route("ws://:x/"), route) as attic:
             await attic.until("welcome")
-            assert attic.sentences[0] == f"127.0.0.1:{dead}: Connection refused; trying on."
-            assert "it is no address" in attic.sentences[1]
-            assert attic.sentences[2:] == [f"connected by {route}"]
+            assert attic.sentences[0] == f"127.0.0.1:{dead}: Connection refused; retrying."
+            assert "the address is invalid" in attic.sentences[1]
+            assert attic.sentences[2:] == [f"connected via {route}"]
 
     @within_time
-    async def test_when_the_first_takes_the_connection_and_never_speaks(self) -> None:
+    async def test_when_the_first_route_accepts_and_never_responds(self) -> None:
         async with (
             listening(answers_nothing) as silent,
             coordinator(joins) as route,
             Island(at(silent), route) as attic,
         ):
             await attic.until("welcome")
-            assert attic.sentences[0].endswith("no answer within 5 s; trying on.")
+            assert attic.sentences[0].endswith("no answer within 5 s; retrying.")
 
     @within_time
-    async def test_and_by_the_first_again_when_the_coordinator_calls_it_back_to_its_relay(self) -> None:
+    async def test_returns_to_the_relay_when_it_is_back(self) -> None:
         is_back = False
 
         async def relays(peer: Peer) -> None:
@@ -88,13 +88,13 @@ class TestAnIslandComesByAnotherRoute:
             await attic.until("welcome", 2)
             assert attic.connection.route == relay
             assert attic.sentences[1:] == [
-                f"connected by {direct}",
-                "its relay is back; going by it again",
-                "connected again",
+                f"connected via {direct}",
+                "the relay is back; reconnecting through it",
+                "reconnected",
             ]
 
     @within_time
-    async def test_when_the_coordinator_falls_silent_before_it_counts_the_island_as_gone(self) -> None:
+    async def test_happens_before_the_lease_expires(self) -> None:
         async def falls_silent(peer: Peer) -> None:
             await peer.admit(lease_s=4)
             await peer.welcome()
@@ -113,9 +113,7 @@ class TestAnIslandComesByAnotherRoute:
             assert attic.sentences[0].startswith("connection lost (silent for ")
 
     @within_time
-    async def test_when_the_first_has_another_certificate_to_which_it_says_nothing(
-        self, tmp_path: Path
-    ) -> None:
+    async def test_after_a_certificate_mismatch_without_sending_data(self, tmp_path: Path) -> None:
         (theirs, _), (ours, fingerprint) = certificate(tmp_path, "theirs"), certificate(tmp_path, "ours")
         heard: list[object] = []
 
@@ -132,9 +130,9 @@ class TestAnIslandComesByAnotherRoute:
         assert heard == []
 
 
-class TestAnIslandComesAgain:
+class TestReconnect:
     @within_time
-    async def test_after_as_long_as_the_coordinator_says(self) -> None:
+    async def test_honors_retry_after(self) -> None:
         at_s: list[float] = []
 
         async def is_full(peer: Peer) -> None:
@@ -147,15 +145,15 @@ class TestAnIslandComesAgain:
                 "refused", code="HELIO-4003", what="The run is full.", remedy="Wait.", retryAfterS=1
             )
 
-        # It is there, so that patience has no say.
+        # The coordinator responds, so the reconnect timeout does not apply.
         async with coordinator(is_full) as route, Island(route, patience_s=0) as attic:
             await attic.until("welcome")
             assert at_s[1] - at_s[0] >= 1
             assert "refused" not in attic.kinds
-            assert attic.sentences == ["The run is full. Asking again in 1 s"]
+            assert attic.sentences == ["The run is full. Retrying in 1 s"]
 
     @within_time
-    async def test_but_not_after_its_last_word(self) -> None:
+    async def test_not_after_a_final_message(self) -> None:
         connections = 0
 
         async def bans(peer: Peer) -> None:
@@ -167,13 +165,13 @@ class TestAnIslandComesAgain:
 
         async with coordinator(bans) as route, Island(route) as attic:
             told = await attic.until("refused")
-            assert isinstance(told, Told)
+            assert isinstance(told, InboundMessage)
             await attic.until("lost")
             assert await attic.connection.next(0.5) == "timeout"
         assert connections == 1
 
     @within_time
-    async def test_after_whatever_is_no_word_of_the_coordinator(self) -> None:
+    async def test_after_errors_that_are_not_from_the_coordinator(self) -> None:
         left = [
             "HTTP/1.1 502 Bad Gateway\nContent-Length: 0\n\n",
             "HTTP/1.1 404 Not Found\nContent-Length: 0\n\n",
@@ -198,7 +196,7 @@ class TestAnIslandComesAgain:
 
 
 @within_time
-async def test_a_redirection_is_not_followed() -> None:
+async def test_a_redirect_is_not_followed() -> None:
     connections: list[str] = []
 
     async def elsewhere(peer: Peer) -> None:
@@ -212,9 +210,9 @@ async def test_a_redirection_is_not_followed() -> None:
     assert connections == []
 
 
-class TestAnIslandEnds:
+class TestFatalErrors:
     @within_time
-    async def test_when_its_patience_is_over_and_says_what_it_tried(self) -> None:
+    async def test_the_reconnect_timeout_lists_the_routes_tried(self) -> None:
         gone = answers("HTTP/1.1 503 No\nContent-Length: 0\n\n")
         async with (
             listening(answers_nothing) as silent,
@@ -231,7 +229,7 @@ class TestAnIslandEnds:
         ("is_secure", "change", "why", "remedy"),
         [
             (True, lambda own: replace(own, fingerprint="ab" * 32), "is not the one that", "was replaced"),
-            (True, lambda own: own, "the link names no fingerprint", "Copy the invitation link whole"),
+            (True, lambda own: own, "the link has no fingerprint", "Copy the whole invitation link"),
             (
                 True,
                 lambda own: replace(own, url=own.url.replace("wss", "ws")),
@@ -241,14 +239,14 @@ class TestAnIslandEnds:
             (
                 False,
                 lambda own: replace(own, url=own.url.replace("ws", "wss")),
-                "closed before it was encrypted",
+                "closed before the TLS handshake",
                 "may begin with http:",
             ),
         ],
         ids=["another certificate", "one nobody vouches for", "it encrypts", "it does not encrypt"],
     )
     @within_time
-    async def test_with_what_is_to_be_done(
+    async def test_tls_errors_have_a_remedy(
         self, tmp_path: Path, is_secure: bool, change: Callable[[Route], Route], why: str, remedy: str
     ) -> None:
         tls: ssl.SSLContext | None = certificate(tmp_path, "own")[0] if is_secure else None
@@ -259,7 +257,7 @@ class TestAnIslandEnds:
         assert remedy in ended.value.remedy
 
     @within_time
-    async def test_so_when_what_answers_in_plain_words_that_it_does_not_understand(self) -> None:
+    async def test_a_plain_http_response_to_tls(self) -> None:
         async def answers_at_once(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.read(1)
             writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -267,11 +265,11 @@ class TestAnIslandEnds:
             await reader.read()
 
         async with listening(answers_at_once) as port, Island(at(port, "wss"), patience_s=0) as attic:
-            with pytest.raises(HelioError, match="what answers there does not encrypt"):
+            with pytest.raises(HelioError, match="the server does not use TLS"):
                 await attic.until("welcome")
 
     @within_time
-    async def test_when_what_answers_makes_no_sense_again_and_again(self) -> None:
+    async def test_repeated_protocol_errors(self) -> None:
         connections = 0
 
         async def babbles(peer: Peer) -> None:
@@ -286,7 +284,7 @@ class TestAnIslandEnds:
         assert connections == 5
 
 
-class TestAProxyOfTheEnvironment:
+class TestProxy:
     @pytest.mark.parametrize("is_secure", [False, True], ids=["plain", "encrypted"])
     @within_time
     async def test_is_used(self, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, is_secure: bool) -> None:
@@ -308,18 +306,18 @@ class TestAProxyOfTheEnvironment:
             assert asked == [f"CONNECT {route} HTTP/1.1"]
 
     @within_time
-    async def test_that_refuses_is_named(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test_a_refusal_is_reported(self, monkeypatch: pytest.MonkeyPatch) -> None:
         refuses = answers("HTTP/1.1 407 Proxy Authentication Required\nContent-Length: 0\n\n")
         async with listening(refuses) as port, coordinator(joins) as route:
             monkeypatch.setenv("HTTP_PROXY", f"http://127.0.0.1:{port}")
             async with Island(route, patience_s=0) as attic:
-                with pytest.raises(HelioError, match="the proxy of this machine answers HTTP 407") as ended:
+                with pytest.raises(HelioError, match="the proxy returned HTTP 407") as ended:
                     await attic.until("welcome")
             assert "NO_PROXY" in ended.value.remedy
 
 
 @within_time
-async def test_no_origin_is_sent_and_no_compression_asked_for() -> None:
+async def test_sends_no_origin_and_requests_no_compression() -> None:
     headers: dict[str, str] = {}
 
     async def looks(peer: Peer) -> None:

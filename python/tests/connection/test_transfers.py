@@ -1,4 +1,4 @@
-"""Payloads, over connections that break, lie and stall."""
+"""Transfers over connections that break, stall or deliver corrupt data."""
 
 import asyncio
 import json
@@ -45,9 +45,9 @@ def merged(version: int) -> Content:
     }
 
 
-class TestWhatAnIslandIsSent:
+class TestDownloads:
     @within_time
-    async def test_goes_on_where_it_broke_off_in_the_middle_of_a_frame(self) -> None:
+    async def test_resumes_after_a_break_in_the_middle_of_a_frame(self) -> None:
         begun: list[int] = []
 
         async def sends(peer: Peer) -> None:
@@ -74,7 +74,7 @@ class TestWhatAnIslandIsSent:
         assert begun == [0, PIECE_BYTES]
 
     @within_time
-    async def test_is_put_into_a_file_where_it_is_a_base_and_need_not_come_twice(self) -> None:
+    async def test_base_weights_go_to_a_file_and_are_downloaded_once(self) -> None:
         begun: list[int] = []
 
         async def sends(peer: Peer) -> None:
@@ -98,8 +98,8 @@ class TestWhatAnIslandIsSent:
         assert not files[0].exists()
 
     @within_time
-    async def test_is_not_heeded_after_one_that_was_damaged(self) -> None:
-        """An update of the next version, say, is for whoever has this one."""
+    async def test_nothing_is_delivered_after_a_corrupt_transfer(self) -> None:
+        """A later delta depends on the corrupt version, so it must not be delivered."""
         connections = 0
 
         async def sends(peer: Peer) -> None:
@@ -124,7 +124,7 @@ class TestWhatAnIslandIsSent:
         [(GLOBAL, 2**21), ({**GLOBAL, "fragment": 1}, 8), ({"kind": "preparation"}, 2**28 + 1)],
     )
     @within_time
-    async def test_is_no_larger_than_the_run(self, content: Content, total_bytes: int) -> None:
+    async def test_size_is_limited_by_the_manifest(self, content: Content, total_bytes: int) -> None:
         async def announces(peer: Peer) -> None:
             await peer.admit()
             await peer.welcome(elements=2)
@@ -141,22 +141,20 @@ class TestWhatAnIslandIsSent:
             assert f"it announces {total_bytes} bytes" in attic.sentences[0]
 
 
-class TestWhatAnIslandSends:
+class TestUploads:
     @pytest.mark.parametrize(
         ("claimed_bytes", "offsets"),
         [
             (0, [0, PIECE_BYTES, 2 * PIECE_BYTES]),
             (PIECE_BYTES, [PIECE_BYTES, 2 * PIECE_BYTES]),
             (len(LONG), [len(LONG)]),
-            # No coordinator has so much of it.
+            # An impossible resume offset.
             (7, [0, PIECE_BYTES, 2 * PIECE_BYTES]),
             (2**40, [0, PIECE_BYTES, 2 * PIECE_BYTES]),
         ],
     )
     @within_time
-    async def test_goes_on_from_what_the_coordinator_has(
-        self, claimed_bytes: int, offsets: list[int]
-    ) -> None:
+    async def test_resumes_from_the_coordinators_offset(self, claimed_bytes: int, offsets: list[int]) -> None:
         came: asyncio.Queue[int] = asyncio.Queue()
 
         async def takes(peer: Peer) -> None:
@@ -173,8 +171,8 @@ class TestWhatAnIslandSends:
             assert came.empty()
 
     @within_time
-    async def test_lets_signs_of_life_pass_and_ends_with_the_connection(self) -> None:
-        """A reader who is slow still hears that the island is there; one who is gone does not hold it up."""
+    async def test_interleaves_heartbeats_and_ends_with_the_connection(self) -> None:
+        """A slow reader still receives heartbeats, and a dead one does not block the island."""
         alive = asyncio.Event()
 
         async def reads_slowly(peer: Peer) -> None:

@@ -1,4 +1,4 @@
-"""What an island hands in leaves once, however often it is asked for."""
+"""An update is uploaded once, however often the coordinator requests it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from heliotrope.island.outbox import Outbox
 from heliotrope.island.state import Contribute
 
 
-def test_a_contribution_on_its_way_is_known_until_it_has_left() -> None:
+def test_an_upload_is_in_flight_until_it_finishes() -> None:
     async def leave() -> None:
         outbox = Outbox()
         asked = Contribute(fragment=1, version=0, round=3, steps=10, tokens=100, was_read=False)
@@ -22,7 +22,7 @@ def test_a_contribution_on_its_way_is_known_until_it_has_left() -> None:
         there.set()
         await sending
         assert not outbox.is_leaving(asked)
-        # On another connection it is sent anew, whatever becomes of the old one.
+        # After a reconnect the update is sent again, even if the old upload hangs.
         stuck = asyncio.ensure_future(outbox.leave(asked, asyncio.sleep(60)))
         await asyncio.sleep(0)
         outbox.welcomed([])

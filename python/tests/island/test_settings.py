@@ -1,9 +1,9 @@
 import pytest
 
 from heliotrope.errors import HelioError
-from heliotrope.island.machine import outer_of
+from heliotrope.island.state_machine import outer_of
 
 
-def test_refuses_a_run_whose_islands_average_their_momentum() -> None:
-    with pytest.raises(HelioError, match="shareMomentumEvery, which PyTorch islands cannot do"):
+def test_rejects_runs_that_share_optimizer_momentum() -> None:
+    with pytest.raises(HelioError, match="shareMomentumEvery, which PyTorch islands do not support"):
         outer_of({"outer": {"shareMomentumEvery": 3}})

@@ -1,4 +1,4 @@
-"""What `docs/reference/protocol.md` says, as its vectors have it."""
+"""Checks the implementation against the test vectors of `docs/protocol.md`."""
 
 import base64
 import gzip
@@ -10,7 +10,7 @@ import pytest
 
 from heliotrope.errors import HelioError
 from heliotrope.protocol.delivery import PieceArray, open_piece, read_index
-from heliotrope.protocol.frames import Beginning, FrameAssembler, Transfer, encode_frames
+from heliotrope.protocol.frames import FrameAssembler, PartialTransfer, Transfer, encode_frames
 from heliotrope.protocol.hashes import PIECE_BYTES, content_hash
 from heliotrope.protocol.identity import (
     hello_text,
@@ -20,7 +20,7 @@ from heliotrope.protocol.identity import (
     update_text,
 )
 from heliotrope.protocol.invitation import read_link, run_invited_to
-from heliotrope.protocol.manifest import fault_of, fragments_in
+from heliotrope.protocol.manifest import fragments_in, manifest_error
 from heliotrope.protocol.messages import read_coordinator_message, read_island_message
 from heliotrope.protocol.receipts import is_genuine, receipt_text
 from tests.protocol.vectors import session, vectors
@@ -34,7 +34,7 @@ def pattern(length: int) -> bytes:
     )
 
 
-def assembler(before: tuple[Beginning, ...] = ()) -> FrameAssembler:
+def assembler(before: tuple[PartialTransfer, ...] = ()) -> FrameAssembler:
     return FrameAssembler(lambda _: 2**43, before=before)
 
 
@@ -46,14 +46,14 @@ def test_hashes() -> None:
 class TestSignatures:
     said = vectors("signatures")
 
-    def test_are_of_the_key_that_the_vectors_name(self) -> None:
+    def test_match_the_key_of_the_vectors(self) -> None:
         identity = identity_from_pem(pem_of(self.said["secretKey"]))
         assert identity.public_key == self.said["key"]
         for each in ("hello", "update", "receipt"):
             assert identity.sign(self.said[each]["text"]) == self.said[each]["signature"]
             assert is_signed_by(self.said["key"], self.said[each]["text"], self.said[each]["signature"])
 
-    def test_texts_are_put_together_alike(self) -> None:
+    def test_signed_texts_match(self) -> None:
         _, nonce, run, island = self.said["hello"]["text"].split("\n")
         assert hello_text(nonce, run, island) == self.said["hello"]["text"]
         update = self.said["update"]
@@ -62,12 +62,12 @@ class TestSignatures:
         assert receipt_text(receipt["receipt"]) == receipt["text"]
         assert is_genuine(receipt["receipt"], receipt["signature"], self.said["key"])
 
-    def test_numbers_are_written_as_ecmascript_writes_them(self) -> None:
+    def test_numbers_are_formatted_as_in_ecmascript(self) -> None:
         for number in self.said["numbers"]["written"]:
             assert signed_list([number["number"]]) == f"[{number['text']}]"
         assert signed_list([1.0, 0, "ä\n", 1e21, 123456.5]) == '[1,0,"ä\\n",1e+21,123456.5]'
 
-    def test_an_invitation_says_its_run(self) -> None:
+    def test_an_invitation_names_its_run(self) -> None:
         invitation = self.said["invitation"]
         assert run_invited_to(invitation["text"]) == invitation["invitation"]["run"]
 
@@ -76,7 +76,7 @@ class TestLinks:
     said = vectors("links")
 
     @pytest.mark.parametrize("vector", said["whole"], ids=lambda vector: vector["text"][:40])
-    def test_that_are_whole(self, vector: Any) -> None:
+    def test_valid(self, vector: Any) -> None:
         link = read_link(vector["text"])
         assert {
             "addresses": list(link.addresses),
@@ -87,8 +87,8 @@ class TestLinks:
         } == vector["link"]
 
     @pytest.mark.parametrize("text", said["refused"], ids=lambda text: text[-40:])
-    def test_that_are_refused(self, text: str) -> None:
-        with pytest.raises(HelioError, match=r"no invitation to a run|is not whole") as refused:
+    def test_invalid(self, text: str) -> None:
+        with pytest.raises(HelioError, match=r"is not an invitation link|is incomplete") as refused:
             read_link(text)
         assert refused.value.code == "HELIO-1006"
 
@@ -108,7 +108,7 @@ def test_messages(side: str, read: Any) -> None:
 class TestFrames:
     said = vectors("frames")
 
-    def test_are_packed_and_read_alike(self) -> None:
+    def test_encode_and_decode_like_the_vectors(self) -> None:
         for vector in self.said["whole"]:
             payload = bytes.fromhex(vector["payload"])
             frames = list(encode_frames(vector["content"], payload, content_hash(payload)))
@@ -120,7 +120,7 @@ class TestFrames:
             assert transfer.payload.tobytes() == payload
 
     @pytest.mark.parametrize("name", ["heads", "from"])
-    def test_of_a_long_payload(self, name: str) -> None:
+    def test_long_payload(self, name: str) -> None:
         payload = pattern(self.said["heads"]["bytes"])
         begin = self.said[name].get("at", 0)
         frames = list(encode_frames({"kind": "base"}, payload, content_hash(payload), begin))
@@ -129,7 +129,7 @@ class TestFrames:
         assert frames == [head + piece for head, piece in zip(heads, pieces, strict=True)]
 
     @pytest.mark.parametrize("vector", said["refused"], ids=lambda vector: vector["what"])
-    def test_that_are_refused(self, vector: Any) -> None:
+    def test_invalid(self, vector: Any) -> None:
         with pytest.raises(HelioError, match="A frame is damaged: ") as refused:
             assembler().accept(bytes.fromhex(vector["frame"]))
         assert refused.value.code == "HELIO-4004"
@@ -143,7 +143,7 @@ class TestData:
         pieces = [open_piece(array, number, piece) for number, piece in enumerate(packed)]
         return [number for piece in pieces if piece is not None for number in piece.tolist()]
 
-    def test_of_a_text(self) -> None:
+    def test_text(self) -> None:
         index = read_index(dumped(self.said["text"]["index"]))
         assert index["kind"] == "text"
         assert index["documents"] is not None
@@ -155,7 +155,7 @@ class TestData:
         ]
         assert tokens == self.said["text"]["tokens"]
 
-    def test_of_examples(self) -> None:
+    def test_examples(self) -> None:
         index = read_index(dumped(self.said["examples"]["index"]))
         assert index["kind"] == "examples"
         numbers = self.numbers("examples", index["rows"])
@@ -164,7 +164,7 @@ class TestData:
         ]
         assert rows == self.said["examples"]["rows"]
 
-    def test_that_make_no_sense(self) -> None:
+    def test_invalid_indexes(self) -> None:
         good = self.said["text"]["index"]
         tokens = good["tokens"]
         for change in (
@@ -175,17 +175,17 @@ class TestData:
             with pytest.raises(HelioError, match="data index is invalid"):
                 read_index(dumped({**good, **change}))
 
-    def test_a_piece_becomes_no_larger_than_was_promised(self) -> None:
+    def test_decompression_stops_at_the_declared_size(self) -> None:
         array = self.said["text"]["index"]["tokens"]
         assert open_piece(array, 0, gzip.compress(bytes(2**27), 1)) is None
         assert open_piece(array, 0, b"no gzip") is None
 
 
 class TestSessions:
-    """Each is read as both sides read it."""
+    """Every recorded session must parse in both directions."""
 
     @pytest.mark.parametrize("name", SESSIONS)
-    def test_are_understood_and_signed(self, name: str) -> None:
+    def test_parse_and_have_valid_signatures(self, name: str) -> None:
         key, host_key, run, challenge = "", "", "", ("", "")
         for kind, said in read(name):
             if isinstance(said, Transfer):
@@ -200,18 +200,18 @@ class TestSessions:
                 assert is_signed_by(key, hello_text(*challenge, said["island"]), said["signature"])
             elif kind == "welcome":
                 host_key, run = said["hostKey"], said["run"]
-                assert fault_of(said["manifest"], 1) is None
+                assert manifest_error(said["manifest"], 1) is None
                 assert fragments_in(said["manifest"])[0].elements > 0
             elif kind == "receipt":
                 assert is_genuine(said["receipt"], said["signature"], host_key)
 
-    def test_a_broken_transfer_is_put_together_from_two_connections(self) -> None:
+    def test_a_transfer_resumes_on_a_second_connection(self) -> None:
         kinds = [kind for kind, _ in read("session-resumed")]
         assert kinds.count("contribution") == kinds.count("global") == kinds.count("merged") == 1
 
 
 def read(name: str) -> list[tuple[str, Any]]:
-    """Messages and whole transfers, by their kind."""
+    """Messages and complete transfers, with their kinds."""
     assemblers = {"island": assembler(), "coordinator": assembler()}
     items: list[tuple[str, Any]] = []
     for line in session(name):
@@ -223,7 +223,7 @@ def read(name: str) -> list[tuple[str, Any]]:
                 items.append((transfer.content["kind"], transfer))
         else:
             message = (read_island_message if line.side == "island" else read_coordinator_message)(line.data)
-            # An energy book's message is passed over.
+            # Energy messages are ignored.
             if message is not None:
                 items.append((message["kind"], message))
     return items

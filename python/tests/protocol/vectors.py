@@ -1,4 +1,4 @@
-"""The files of `src/protocol/vectors`, against which every implementation is tested."""
+"""Loads `src/protocol/vectors`, the test vectors for every implementation."""
 
 import base64
 import json
@@ -15,14 +15,14 @@ def vectors(name: str) -> Any:
 
 @dataclass(frozen=True)
 class Line:
-    """Something that one side sent: a text or a frame."""
+    """A text message or frame that one side sent."""
 
     side: Literal["island", "coordinator"]
     data: str | bytes
 
 
 def session(name: str) -> list[Line | None]:
-    """None where the connection ended, and the next began."""
+    """The recorded lines. None marks a reconnect."""
     return [_line(json.loads(line)) for line in (_FOLDER / f"{name}.jsonl").read_text().splitlines()]
 
 

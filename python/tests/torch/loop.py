@@ -1,4 +1,4 @@
-"""A user's own training loop, as he would write it: one process, or several under torchrun with FSDP2.
+"""A typical user training loop: one process, or several under torchrun with FSDP2.
 
 Usage: loop.py [--state FILE [--stop-at STEP]] [--out FILE] [--stuck-at STEP --step-timeout SECONDS]
 """
@@ -15,7 +15,7 @@ import torch.distributed as dist
 import torch.nn.functional as F  # noqa: N812
 
 import heliotrope
-from heliotrope.ours.models.families import build_model
+from heliotrope.builtin.models.families import build_model
 
 VOCABULARY, CONTEXT, ROWS = 512, 64, 4
 JOB = {
@@ -26,7 +26,7 @@ JOB = {
 
 
 def batch(step: int, rank: int) -> torch.Tensor:
-    """Text that can be learnt: each token is followed by one of two."""
+    """Learnable synthetic text: each token has two possible successors."""
     draw = torch.Generator().manual_seed(1_000 * step + rank)
     rows = [torch.randint(0, VOCABULARY, (ROWS, 1), generator=draw)]
     for _ in range(CONTEXT):

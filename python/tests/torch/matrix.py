@@ -35,7 +35,7 @@ class Subject:
     inputs: torch.Tensor
     # Loads a run's folder as a user of the model's library would.
     load: Callable[[Path], nn.Module]
-    # What the host can name as model.weights.
+    # A path for the run file's model.weights.
     weights: Path
 
 
@@ -110,7 +110,7 @@ def experts(folder: Path) -> Subject:
 
 
 def vit(folder: Path) -> Subject:
-    """`transformers` renames its tensors; it gets a head with other classes than its weights have."""
+    """`transformers` renames its tensors on loading. Its head has different classes than the checkpoint's."""
     import transformers
 
     kind = transformers.ViTForImageClassification
@@ -136,7 +136,7 @@ def lora(folder: Path) -> Subject:
 
 
 def lora_with_batch_norm(folder: Path) -> Subject:
-    """The frozen base's statistics change in training, and the head is trained whole."""
+    """The frozen base's statistics change in training, and the head is fully trained."""
     import transformers
 
     config = transformers.ResNetConfig(embedding_size=4, hidden_sizes=[4], depths=[1], layer_type="basic")
@@ -236,7 +236,7 @@ def lightning_loop(
         def configure_optimizers(self) -> torch.optim.Optimizer:
             return optimizer_of(self)
 
-    # The callback finds a model of a library by itself.
+    # The callback detects a library's model automatically.
     if isinstance(model, Net):
         options["model"] = lambda module: module.net
     lightning.Trainer(
@@ -267,7 +267,7 @@ def fsdp(model: nn.Module) -> nn.Module:
 
 @contextmanager
 def run_of(folder: Path, weights: Path | None, islands: int = 1) -> Iterator[Host]:
-    """With the default codecs, which have four bits, and outer momentum."""
+    """Host a run with the default 4-bit codecs and outer momentum."""
     model = {"architecture": "external"} | ({} if weights is None else {"weights": str(weights)})
     outer = {"innerSteps": 2, "fragments": 2}
     run = {**MODEL_RUN, "model": model, "outer": outer, "stop": {"steps": STEPS}, "islands": islands}

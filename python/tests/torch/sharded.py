@@ -1,4 +1,4 @@
-"""Run by torchrun on two ranks: fragments of a model that FSDP2 has cut unevenly, with a tied head."""
+"""Run by torchrun on two ranks: fragments of a model with a tied head, sharded unevenly by FSDP2."""
 
 import numpy as np
 import torch
@@ -29,7 +29,7 @@ class Tied(nn.Module):
 
 
 def fragments_of(model: nn.Module) -> list[Fragment]:
-    """Two, and not in the order of the model's own parameters."""
+    """Two fragments, in a different order than the model's parameters."""
     named = [(plain_name(name), tuple(p.shape)) for name, p in model.named_parameters()]
     cut = [named[::-2], [each for each in named if each not in named[::-2]]]
     made = []
@@ -64,7 +64,7 @@ def main() -> None:
             expected = torch.cat([own[tensor.name].detach().reshape(-1) for tensor in fragment.tensors])
             np.testing.assert_array_equal(into, expected.numpy())
 
-    # Something is measured: the root's parameters stay whole after it, and are not the ones that are written.
+    # A forward pass without a backward pass leaves the root's parameters gathered, so writes need a reshard.
     with torch.no_grad():
         before = model(ids)
     for number, fragment in enumerate(fragments):
@@ -78,7 +78,7 @@ def main() -> None:
         after = model(ids)
     torch.testing.assert_close(after, whole(ids).detach(), rtol=1e-5, atol=1e-5)
     assert not torch.allclose(before, after)
-    # Still one tensor for both: each would learn half otherwise.
+    # The head and the embedding must still be tied.
     assert model.head.weight is model.embed.weight
     dist.destroy_process_group()
 

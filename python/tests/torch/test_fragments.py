@@ -1,4 +1,4 @@
-"""Fragments of a model that several ranks have in parts."""
+"""Fragments of a model that is sharded across ranks."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ SHARDED = Path(__file__).with_name("sharded.py")
 SOURCE = Path(__file__).parents[2] / "src"
 
 
-def test_are_read_and_written_in_uneven_shards() -> None:
-    """With FSDP2, a parameter that one rank has nothing of, and a head that is the embedding."""
+def test_reads_and_writes_uneven_shards() -> None:
+    """With FSDP2, a parameter whose shard is empty on one rank, and a tied head."""
     ended = subprocess.run(
         [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2", SHARDED],
         env={**os.environ, "OMP_NUM_THREADS": "1", "PYTHONPATH": str(SOURCE)},

@@ -1,4 +1,4 @@
-"""A user's loop as an island, at a real coordinator."""
+"""A user's training loop against a real coordinator."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ import torch
 from safetensors.torch import load_file
 
 from tests.hosts import HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
-from tests.slow_road import slow_road
+from tests.slow_link import slow_link
 
 LOOP = Path(__file__).with_name("loop.py")
 TORCHRUN = (sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2")
@@ -35,7 +35,7 @@ def nothing_left() -> Iterator[None]:
     while _started:
         process = _started.pop()
         if process.poll() is None:
-            # torchrun ends its ranks, too.
+            # torchrun also terminates its ranks.
             process.terminate()
         if not process.stdout.closed:
             print(process.communicate(timeout=40)[0])
@@ -52,7 +52,7 @@ def start(host: Host, *command: str | Path, name: str = "studio") -> subprocess.
             "HELIOTROPE_COMMAND": " ".join(HELIOTROPE),
             "OMP_NUM_THREADS": "1",
             "PYTHONPATH": str(ROOT / "python/src"),
-            # Ranks that were started again must not read the addresses of those before.
+            # Restarted ranks must not read the addresses of the previous ones.
             "TORCH_DISABLE_SHARE_RDZV_TCP_STORE": "1",
         },
         stdout=subprocess.PIPE,
@@ -75,7 +75,7 @@ def ended(process: subprocess.Popen[str], within_s: float = 100) -> str:
 
 
 def require_models_equal(trained: Path, host: Host) -> None:
-    """What its user is left with is what the run has."""
+    """The user's final model must equal the run's."""
     own, run = torch.load(trained, weights_only=True), load_file(host.model)
     assert own.keys() == run.keys()
     for name, tensor in run.items():
@@ -83,14 +83,14 @@ def require_models_equal(trained: Path, host: Host) -> None:
 
 
 @needs_host
-def test_goes_on_from_its_users_checkpoint_until_the_run_is_over(tmp_path: Path) -> None:
+def test_resumes_from_the_users_checkpoint_and_finishes_the_run(tmp_path: Path) -> None:
     state, out = tmp_path / "state.pt", tmp_path / "out.pt"
     with hosting(tmp_path) as host:
         first = ended(start(host, sys.executable, LOOP, "--state", state, "--stop-at", "25"))
         kept = re.search(r"saved at 25 with (\S+)", first)
         assert kept is not None, first
         second = ended(start(host, sys.executable, LOOP, "--state", state, "--out", out))
-        # The run has not moved on without it: every bit of its work is there.
+        # The run did not advance meanwhile, so the local parameters are restored exactly.
         assert f"begins at 25 with {kept[1]}" in second, second
         assert "finished after step 60" in second, second
         host.until("finished: validation loss")
@@ -98,12 +98,12 @@ def test_goes_on_from_its_users_checkpoint_until_the_run_is_over(tmp_path: Path)
 
 
 @needs_host
-def test_ranks_with_sharded_parameters_are_one_island_that_outlives_every_kill(tmp_path: Path) -> None:
+def test_a_sharded_island_survives_the_kill_of_each_process(tmp_path: Path) -> None:
     out = tmp_path / "out.pt"
     outer = {**TEXT_RUN["outer"], "upCodec": "f32"}
     run = {**TEXT_RUN, "outer": outer, "stop": {"steps": 150}}
-    with hosting(tmp_path, run) as host, slow_road(host.port, 400_000) as road:
-        host.link = host.link.replace(f":{host.port}", f":{road.port}")
+    with hosting(tmp_path, run) as host, slow_link(host.port, 400_000) as proxy:
+        host.link = host.link.replace(f":{host.port}", f":{proxy.port}")
         island = start(host, *TORCHRUN, "--max-restarts", "3", LOOP, "--out", out)
         for killed in (
             lambda: processes(LOOP.name, island.pid)[-1],
@@ -111,7 +111,7 @@ def test_ranks_with_sharded_parameters_are_one_island_that_outlives_every_kill(t
             lambda: processes("heliotrope.island", processes(LOOP.name, island.pid)[0])[0],
         ):
             gone = host.count("is gone")
-            road.until_transfer()
+            proxy.until_transfer()
             os.kill(killed(), signal.SIGKILL)
             host.until("is gone", before=gone)
         said = ended(island, 150)
@@ -121,13 +121,13 @@ def test_ranks_with_sharded_parameters_are_one_island_that_outlives_every_kill(t
 
 
 @needs_host
-def test_nothing_is_left_of_one_that_is_killed_while_its_host_is_away(tmp_path: Path) -> None:
+def test_no_process_remains_after_a_kill_while_the_host_is_down(tmp_path: Path) -> None:
     with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 100_000}}) as host:
         island = start(host, sys.executable, LOOP)
         host.until("· validation loss")
         exchange = processes("heliotrope.island", island.pid)[0]
         host.process.kill()
-        # It has taken the steps that it may take without the host, and waits.
+        # By now the island has used up its steps and waits for the host.
         time.sleep(8)
         island.kill()
         end_s = time.monotonic() + 20
@@ -137,30 +137,30 @@ def test_nothing_is_left_of_one_that_is_killed_while_its_host_is_away(tmp_path: 
 
 
 @needs_host
-def test_gives_its_model_to_a_run_that_has_none(tmp_path: Path) -> None:
+def test_uploads_its_model_to_a_run_that_has_none(tmp_path: Path) -> None:
     out = tmp_path / "out.pt"
     with hosting(tmp_path, MODEL_RUN) as host:
         ours = ended(start(host, sys.executable, "-m", "heliotrope", "join", name="ours"), 40)
-        assert "error HELIO-4006: This run trains a model that only its islands know" in ours
+        assert "error HELIO-4006: This run trains a user-defined model" in ours
         said = ended(start(host, *TORCHRUN, LOOP, "--out", out))
-        assert "the run has the model of this island, and begins" in said
+        assert "the run has started with this island's model" in said
         assert said.count("finished after step 40") == 2, said
         host.until("finished: validation loss")
         require_models_equal(out, host)
 
 
 @needs_host
-def test_leaves_when_its_loop_takes_no_step_any_more(tmp_path: Path) -> None:
+def test_leaves_when_the_training_loop_stalls(tmp_path: Path) -> None:
     with hosting(tmp_path) as host:
         island = start(host, sys.executable, LOOP, "--stuck-at", "15", "--step-timeout", "3")
-        host.until("a process of it stands still")
+        host.until("one of its processes hung")
         said = ended(island)
         assert "error HELIO-5001: The training loop has taken no step" in said
         assert island.returncode == 1
 
 
 @needs_host
-def test_leaves_in_good_order_when_it_is_interrupted(tmp_path: Path) -> None:
+def test_leaves_gracefully_when_interrupted(tmp_path: Path) -> None:
     with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 5_000}}) as host:
         island = start(host, sys.executable, LOOP)
         host.until("· validation loss")
@@ -186,7 +186,7 @@ print("goes on")
 
 
 @needs_host
-def test_an_end_that_its_loop_never_heard_of_is_told_when_it_leaves(tmp_path: Path) -> None:
+def test_an_unreported_error_is_raised_on_exit(tmp_path: Path) -> None:
     with hosting(tmp_path, MODEL_RUN) as host:
         island = start(host, sys.executable, "-c", RESTS)
         said = ended(island)
@@ -195,7 +195,7 @@ def test_an_end_that_its_loop_never_heard_of_is_told_when_it_leaves(tmp_path: Pa
 
 
 @needs_host
-def test_obeys_its_owner_and_counts_its_energy(tmp_path: Path) -> None:
+def test_follows_the_energy_policy_and_reports_energy_use(tmp_path: Path) -> None:
     site = tmp_path / "site.yaml"
     site.write_text(
         "location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: Europe/Berlin }\n"
@@ -213,13 +213,13 @@ def test_obeys_its_owner_and_counts_its_energy(tmp_path: Path) -> None:
         assert "the run is over for this island: finished" in said
         host.until("finished: validation loss")
     energy = json.loads((host.model.parent / "summary.json").read_text())["energy"]
-    # 200 W, as its home's books have it, and no guess of the host's.
+    # 200 W comes from the site's energy log, not from the host's estimate.
     assert energy["withBooks"] == 1
     assert energy["totalWh"] > 0.2
 
 
 def processes(name: str, parent: int) -> list[int]:
-    """Children of a process that have this in their command, oldest first."""
+    """Child processes whose command contains `name`, oldest first."""
     found = subprocess.run(
         ["pgrep", "-P", str(parent), "-f", name], capture_output=True, text=True, check=True
     )

@@ -1,4 +1,4 @@
-"""An island stops with the reason when its model is, or becomes, another than the run's. No run is hosted."""
+"""An island stops with a clear error if its model differs from the run's, or changes. Needs no host."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def state_of(model: nn.Module, trainable_later: Any = (), **options: Any) -> Mod
 def joined(
     state: ModelState, run: ModelState | None = None, base: Path | None = None, **model: Any
 ) -> tuple[UserLoop, np.ndarray]:
-    """In a run whose first island has the state `run`. :returns: also an array for its one fragment"""
+    """Join a mock run whose first island has the state `run`. Also returns an array for its one fragment."""
     run = run or state
     end, tensors = 0, []
     for name in (*run.trained, *run.statistics):
@@ -59,7 +59,7 @@ def test_a_parameter_that_is_unfrozen_has_to_be_named_when_joining() -> None:
     model = net()
     (loop, into), (foreseen, larger) = joined(state_of(model)), joined(state_of(model, ["stem"]))
     assert loop.read(0, into)
-    # One unit in the last place, and unknown to autograd.
+    # A change of one ulp that autograd does not see.
     model.stem.bias.data[0] = model.stem.bias.data[0].nextafter(torch.tensor(9.0))
     with pytest.raises(HelioError, match=r'stem\.bias changed .* trainable_later=\["stem\.bias"'):
         loop.read(0, into)
@@ -75,7 +75,7 @@ def test_a_buffer_that_the_model_replaces_is_refused_or_merged() -> None:
         loop.read(0, into)
     merging.read(0, larger)
     assert (larger == 7).sum() == 6
-    # What was trained meanwhile is carried over for parameters alone.
+    # Carry-over applies only to parameters.
     merging.take(0, np.full_like(larger, 2), 0.0, np.full_like(larger, 100))
     assert model.gain.tolist() == model.norm.running_var.tolist() == [2] * 6
 
@@ -128,7 +128,7 @@ def test_adapters_have_the_scaling_and_the_base_of_the_run_file(tmp_path: Path) 
         joined(state, base=file, architecture="base", lora={"rank": 2, "alpha": 4})
 
 
-def test_lightning_shows_the_loss_of_a_batch_when_it_accumulates_gradients() -> None:
+def test_lightning_reports_the_batch_loss_with_gradient_accumulation() -> None:
     lightning = pytest.importorskip("lightning", reason="Lightning is not installed")
     from heliotrope.lightning import HeliotropeCallback
 

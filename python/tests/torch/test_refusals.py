@@ -1,4 +1,4 @@
-"""What cannot be an island is said in a sentence, before anything is sent."""
+"""Unsupported models and optimizers get a clear error before anything is sent."""
 
 from __future__ import annotations
 
@@ -43,26 +43,26 @@ def test_without_an_invitation_nothing_happens(monkeypatch: pytest.MonkeyPatch) 
         assert island.state_dict() == {}
 
 
-def test_parameters_that_lose_small_steps() -> None:
+def test_half_precision_parameters() -> None:
     trained = model().bfloat16()
     error = refused(trained, torch.optim.SGD(trained.parameters()))
-    assert str(error).startswith("0.weight is kept in bfloat16")
+    assert str(error).startswith("0.weight is stored in bfloat16")
     assert "torch.autocast" in error.remedy
 
 
 def test_an_optimizer_of_another_model() -> None:
-    assert "No optimizer that was given trains 0.weight, 0.bias, 1.weight and 1 more" in str(
+    assert "None of the given optimizers trains 0.weight, 0.bias, 1.weight and 1 more" in str(
         refused(model(), torch.optim.SGD(model().parameters()))
     )
 
 
-def test_a_model_of_which_nothing_is_trained() -> None:
+def test_a_model_without_trainable_parameters() -> None:
     trained = model()
     optimizer = torch.optim.SGD(trained.parameters())
     assert "no parameter that is trained" in str(refused(trained.requires_grad_(False), optimizer))
 
 
-def test_an_invitation_that_is_none() -> None:
+def test_an_invalid_invitation() -> None:
     trained = model()
     with (
         pytest.raises(HelioError, match="invitation"),
@@ -88,7 +88,7 @@ def test_an_invitation_that_is_none() -> None:
         ),
     ],
 )
-def test_another_model_than_the_run_has(tensors: dict[str, tuple[int, ...]], said: str) -> None:
+def test_a_model_that_differs_from_the_runs(tensors: dict[str, tuple[int, ...]], said: str) -> None:
     trained = model()
     named = trained_parameters(trained, [torch.optim.SGD(trained.parameters())])
     fragment = Fragment(0, tuple(Tensor(name, shape, "other", 0, 0) for name, shape in tensors.items()))
@@ -96,7 +96,7 @@ def test_another_model_than_the_run_has(tensors: dict[str, tuple[int, ...]], sai
         require_manifest(named, [fragment])
 
 
-def test_names_are_those_of_the_model_itself() -> None:
+def test_names_exclude_wrapper_prefixes() -> None:
     compiled = torch.compile(model(), backend="eager")
     assert list(trained_parameters(compiled, [torch.optim.SGD(compiled.parameters())])) == [
         "0.weight",
@@ -106,7 +106,7 @@ def test_names_are_those_of_the_model_itself() -> None:
     ]
 
 
-def test_a_script_ends_with_the_sentence_and_a_status(tmp_path: Path) -> None:
+def test_a_script_exits_with_a_one_line_error(tmp_path: Path) -> None:
     script = tmp_path / "train.py"
     script.write_text(
         "import heliotrope, torch\n"
@@ -117,5 +117,5 @@ def test_a_script_ends_with_the_sentence_and_a_status(tmp_path: Path) -> None:
         [sys.executable, script], capture_output=True, text=True, env={"PYTHONPATH": str(ROOT / "python/src")}
     )
     assert ended.returncode == 1
-    assert ended.stderr.startswith("error HELIO-2003: weight is kept in float16")
+    assert ended.stderr.startswith("error HELIO-2003: weight is stored in float16")
     assert ended.stderr.count("\n") == 1

@@ -1,4 +1,4 @@
-"""A run saves the model that its islands trained, or an island is refused with the reason."""
+"""A run saves the model that its islands trained, or refuses the island with a clear error."""
 
 from __future__ import annotations
 
@@ -147,7 +147,7 @@ def test_layers_that_lightning_unfreezes_reach_the_result(tmp_path: Path) -> Non
     assert not torch.equal(subject.model.stem.weight, load_file(subject.weights)["stem.weight"])
 
 
-def test_a_trainer_that_begins_again_with_a_smaller_batch_stays_one_island(tmp_path: Path) -> None:
+def test_a_trainer_that_restarts_with_a_smaller_batch_stays_one_island(tmp_path: Path) -> None:
     model = matrix.llama(tmp_path).model
 
     def run_out_of_memory(module: Any, arguments: Any, inputs: Any) -> None:

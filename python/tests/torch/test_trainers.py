@@ -1,4 +1,4 @@
-"""Loops that others have written, as islands of a real run."""
+"""Hugging Face Trainer, Lightning and accelerate as islands of a real run."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ import heliotrope
 from tests.hosts import MODEL_RUN, Host, hosting, needs_host
 
 RUN = {**MODEL_RUN, "outer": {"innerSteps": 5, "fragments": 2}, "stop": {"steps": 20}}
-# More than the run has: it says when to stop.
-MOST_STEPS = 400
+# More steps than the run has, so that the run ends the loop.
+MAX_STEPS = 400
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def test_trainer_of_hugging_face(tmp_path: Path, host: Host) -> None:
 
     first = trainer(8)
     first.train()
-    second = trainer(MOST_STEPS)
+    second = trainer(MAX_STEPS)
     second.train(resume_from_checkpoint=True)
     assert second.state.global_step == 20
     require_models_equal(second.model, host)
@@ -121,7 +121,7 @@ def test_trainer_of_lightning(tmp_path: Path, host: Host) -> None:
     trainer = train(module, 8)
     trainer.save_checkpoint(tmp_path / "kept.ckpt")
     module = Module()
-    assert train(module, MOST_STEPS, str(tmp_path / "kept.ckpt")).global_step == 20
+    assert train(module, MAX_STEPS, str(tmp_path / "kept.ckpt")).global_step == 20
     require_models_equal(module.net, host)
 
 

@@ -1,4 +1,4 @@
-"""What a user's loop is asked for between two steps, without a run."""
+"""The `Trainer` calls of a user's loop, without a run."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from heliotrope.torch.user_loop import Measure, UserLoop
 
 
 class Scaled(nn.Module):
-    """With a parameter that is a single number, and a part that is not trained any more."""
+    """A model with a scalar parameter and a frozen submodule."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -50,7 +50,7 @@ def prepared(model: nn.Module, measure: Measure | None = None, **outer: Any) -> 
     return loop, optimizer
 
 
-def test_a_single_number_is_read_and_taken() -> None:
+def test_a_scalar_parameter_is_read_and_applied() -> None:
     model = Scaled()
     loop, _ = prepared(model)
     into = np.zeros(5, np.float32)
@@ -73,11 +73,11 @@ def test_an_evaluation_leaves_each_module_in_its_mode() -> None:
 
 def test_a_loss_below_zero_is_refused() -> None:
     loop, _ = prepared(Scaled(), lambda part, of: (-12.5, 32))
-    with pytest.raises(HelioError, match=r"gave a loss of -12\.5 over 32"):
+    with pytest.raises(HelioError, match=r"returned a loss of -12\.5 over 32"):
         loop.evaluate((np.zeros(5, np.float32),), 0, 1)
 
 
-def test_steps_are_pulled_towards_the_run_where_it_asks_for_that() -> None:
+def test_fedprox_pulls_steps_toward_the_global_parameters() -> None:
     model = nn.Linear(1, 1, bias=False)
     loop, optimizer = prepared(model, proximal=0.25)
     loop.take(0, np.array([2.0], np.float32), 0.0, None)
@@ -89,7 +89,7 @@ def test_steps_are_pulled_towards_the_run_where_it_asks_for_that() -> None:
     assert model.weight.item() == 5.0
 
 
-def test_counting_lets_a_model_be_compiled_once() -> None:
+def test_token_counting_does_not_cause_recompilation() -> None:
     graphs = 0
 
     def backend(graph: Any, inputs: Any) -> Any:
@@ -106,7 +106,7 @@ def test_counting_lets_a_model_be_compiled_once() -> None:
 
 
 @pytest.mark.parametrize("tokens", [-5, float("nan"), 0.5])
-def test_what_is_no_number_of_tokens_is_refused(tokens: float) -> None:
+def test_an_invalid_token_count_is_refused(tokens: float) -> None:
     counter = TokenCounter(nn.Linear(1, 1), lambda: tokens)  # type: ignore[arg-type, return-value]
-    with pytest.raises(HelioError, match="was said to have"):
+    with pytest.raises(HelioError, match="A step reported"):
         counter.stepped()

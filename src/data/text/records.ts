@@ -8,7 +8,7 @@ import { type Field, foldField, isObject, type JsonObject, RecordFields } from '
 
 /**
  * Turns one record (a JSON object or a Parquet row) into a document. No I/O. The layouts are those of TRL, OpenAI,
- * Alpaca, ShareGPT and LLaMA-Factory. python/src/heliotrope/ours/data/records.py does the same for text and prompts.
+ * Alpaca, ShareGPT and LLaMA-Factory. python/src/heliotrope/builtin/data/records.py does the same for text and prompts.
  */
 
 /** A document, or a piece of a long one. */

@@ -105,7 +105,7 @@ describe.skipIf(python === undefined)('torchrun', () => {
       await host.said(/attic-[0-9a-f]{4} is ready/);
       island.kill('SIGTERM');
       await ended;
-      expect(said).toContain('stopped; the same command joins again');
+      expect(said).toContain('stopped; run the same command to rejoin');
     } finally {
       island.kill('SIGKILL');
       host.child.kill('SIGTERM');

@@ -5,14 +5,23 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from heliotrope.codecs.codec import Buffer, Codec, Numbers, Sent, Update, malformed
+from heliotrope.codecs.codec import Buffer, Codec, EncodedUpdate, FloatArray, Update, malformed
 from heliotrope.codecs.low_rank import LowRankCodec
 from heliotrope.codecs.numbers import NumberCodec, encode_numbers
-from heliotrope.codecs.top import TopCodec
+from heliotrope.codecs.top_k import TopCodec
 from heliotrope.codecs.with_statistics import WithStatistics
 from heliotrope.protocol.manifest import Fragment
 
-__all__ = ["Buffer", "Codec", "Numbers", "Sent", "Update", "codec_for", "encode_numbers", "malformed"]
+__all__ = [
+    "Buffer",
+    "Codec",
+    "EncodedUpdate",
+    "FloatArray",
+    "Update",
+    "codec_for",
+    "encode_numbers",
+    "malformed",
+]
 
 _NAME: Final = re.compile(
     r"(?:top-1/([1-9]\d{0,3})\+|low-rank-([1-9]\d{0,2})\+)?(f32|f16|bf16|int8|int4|e3m0|int2|sign)", re.ASCII

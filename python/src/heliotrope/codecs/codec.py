@@ -16,7 +16,7 @@ import numpy.typing as npt
 
 from heliotrope.errors import HelioError
 
-Numbers: TypeAlias = npt.NDArray[np.float32]
+FloatArray: TypeAlias = npt.NDArray[np.float32]
 Bytes: TypeAlias = npt.NDArray[np.uint8]
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
@@ -30,15 +30,15 @@ CHUNK: Final = 65_536
 class Update:
     """Encoder input: the island's parameters, the global parameters they started from, and codec state."""
 
-    own: Numbers
-    base: Numbers
+    own: FloatArray
+    base: FloatArray
     # Error feedback (Seide et al. 2014; Karimireddy et al., arXiv 1901.09847): the compression error of
     # earlier updates, which is added to this one.
-    residual: Numbers
+    residual: FloatArray
     # Codec state from the previous payload: `Codec.memory_elements` values, initially zero.
-    memory: Numbers
+    memory: FloatArray
 
-    def write(self, start: int, into: Numbers) -> None:
+    def write(self, start: int, into: FloatArray) -> None:
         """into ← base − own + residual, beginning at index `start`."""
         end = start + into.size
         # This order of operations matches the rounding and the signed zeros of the TypeScript codecs.
@@ -47,11 +47,11 @@ class Update:
 
 
 @dataclass(frozen=True, slots=True)
-class Sent:
+class EncodedUpdate:
     payload: memoryview
     # Compression error and codec state, both inputs of the next update.
-    residual: Numbers
-    memory: Numbers
+    residual: FloatArray
+    memory: FloatArray
 
 
 @dataclass(frozen=True)
@@ -70,7 +70,7 @@ class Codec(ABC):
         """Size of the state that the sender keeps between payloads, excluding the residual."""
         return 0
 
-    def send(self, update: Update) -> Sent:
+    def send(self, update: Update) -> EncodedUpdate:
         """Encode base − own + residual. Keeps no reference to the arrays of `update`.
 
         Raises HELIO-2002 if a value is NaN or infinite.
@@ -80,20 +80,20 @@ class Codec(ABC):
         # Non-finite values raise a HelioError, so numpy's warnings are redundant.
         with np.errstate(all="ignore"):
             payload = self.encode(update, left, memory)
-        return Sent(payload.data, left, memory)
+        return EncodedUpdate(payload.data, left, memory)
 
     @abstractmethod
-    def encode(self, update: Update, left: Numbers, memory: Numbers) -> Bytes:
+    def encode(self, update: Update, left: FloatArray, memory: FloatArray) -> Bytes:
         """Return the payload. Writes the compression error to `left` and the codec state to `memory`."""
 
     @abstractmethod
-    def read(self, payload: Buffer) -> Iterator[tuple[int, Numbers]]:
+    def read(self, payload: Buffer) -> Iterator[tuple[int, FloatArray]]:
         """Decode a payload in order, yielding (start index, chunk).
 
         Each chunk is valid only until the next is requested. Raises HELIO-4004 if the payload is malformed.
         """
 
-    def subtract(self, payload: Bytes, left: Numbers) -> None:
+    def subtract(self, payload: Bytes, left: FloatArray) -> None:
         """left ← left − the decoded payload."""
         for start, chunk in self.read(payload.data):
             left[start : start + chunk.size] -= chunk

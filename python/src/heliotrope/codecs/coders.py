@@ -16,7 +16,7 @@ from typing import Final
 
 import numpy as np
 
-from heliotrope.codecs.codec import BLOCK, Bytes, Numbers, not_finite
+from heliotrope.codecs.codec import BLOCK, Bytes, FloatArray, not_finite
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,8 +25,8 @@ class Coder:
     bits: int
     # Whether each block has a scale.
     scaled: bool
-    encode: Callable[[Numbers, int, Numbers, Bytes, Numbers], None]
-    decode: Callable[[Bytes, Numbers, Numbers], None]
+    encode: Callable[[FloatArray, int, FloatArray, Bytes, FloatArray], None]
+    decode: Callable[[Bytes, FloatArray, FloatArray], None]
 
 
 # Smallest normal float32. Smaller scales are flushed to zero.
@@ -36,7 +36,7 @@ _LARGEST_BF16: Final = float(np.uint32(0x7F7F0000).view(np.float32))
 _BEYOND_F16: Final = 65_520.0
 
 
-def _require_below(limit: float, numbers: Numbers, spare: Numbers) -> float:
+def _require_below(limit: float, numbers: FloatArray, spare: FloatArray) -> float:
     """Return the largest magnitude. Raises if it is not below `limit`, which also catches NaN."""
     largest = float(np.abs(numbers, out=spare).max())
     if not largest < limit:
@@ -44,17 +44,21 @@ def _require_below(limit: float, numbers: Numbers, spare: Numbers) -> float:
     return largest
 
 
-def _encode_f32(numbers: Numbers, _count: int, _scales: Numbers, codes: Bytes, spare: Numbers) -> None:
+def _encode_f32(
+    numbers: FloatArray, _count: int, _scales: FloatArray, codes: Bytes, spare: FloatArray
+) -> None:
     _require_below(np.inf, numbers, spare[0])
     codes.view(np.float32)[...] = numbers.reshape(-1)
     spare[0] = numbers
 
 
-def _decode_f32(codes: Bytes, _scales: Numbers, numbers: Numbers) -> None:
+def _decode_f32(codes: Bytes, _scales: FloatArray, numbers: FloatArray) -> None:
     numbers.reshape(-1)[...] = codes.view(np.float32)
 
 
-def _encode_f16(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
+def _encode_f16(
+    numbers: FloatArray, _count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
+) -> None:
     """Convert with integer arithmetic: numpy's cast is 20 times slower on small values such as updates."""
     _require_below(_BEYOND_F16, numbers, spare[0])
     magnitudes, bits, offsets = spare[0], spare[0].view(np.uint32), spare[1].view(np.uint32)
@@ -80,11 +84,13 @@ def _encode_f16(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, sp
 _HALVES: Final = np.arange(65_536, dtype=np.uint16).view(np.float16).astype(np.float32)
 
 
-def _decode_f16(codes: Bytes, _scales: Numbers, numbers: Numbers) -> None:
+def _decode_f16(codes: Bytes, _scales: FloatArray, numbers: FloatArray) -> None:
     np.take(_HALVES, codes.view(np.uint16), out=numbers.reshape(-1), mode="clip")
 
 
-def _encode_bf16(numbers: Numbers, _count: int, _scales: Numbers, codes: Bytes, spare: Numbers) -> None:
+def _encode_bf16(
+    numbers: FloatArray, _count: int, _scales: FloatArray, codes: Bytes, spare: FloatArray
+) -> None:
     if _require_below(np.inf, numbers, spare[0]) > _LARGEST_BF16:
         numbers = np.clip(numbers, -_LARGEST_BF16, _LARGEST_BF16)
     bits, rounded = numbers.view(np.uint32), spare[0].view(np.uint32)
@@ -98,13 +104,13 @@ def _encode_bf16(numbers: Numbers, _count: int, _scales: Numbers, codes: Bytes, 
     rounded <<= 16
 
 
-def _decode_bf16(codes: Bytes, _scales: Numbers, numbers: Numbers) -> None:
+def _decode_bf16(codes: Bytes, _scales: FloatArray, numbers: FloatArray) -> None:
     bits = numbers.reshape(-1).view(np.uint32)
     bits[...] = codes.view(np.uint16)
     bits <<= 16
 
 
-def _divide(numbers: Numbers, steps: int, scales: Numbers, quotients: Numbers) -> Numbers:
+def _divide(numbers: FloatArray, steps: int, scales: FloatArray, quotients: FloatArray) -> FloatArray:
     """scales ← max / steps per block; quotients ← numbers · (1 / scale). Returns the scales as a column."""
     # Non-negative floats sort like their bit patterns (infinity and NaN last), and integers compare faster.
     magnitudes = np.abs(numbers, out=quotients).view(np.int32)
@@ -117,13 +123,15 @@ def _divide(numbers: Numbers, steps: int, scales: Numbers, quotients: Numbers) -
     return scale
 
 
-def _store_scales(scale: Numbers, scales: Numbers) -> Numbers:
+def _store_scales(scale: FloatArray, scales: FloatArray) -> FloatArray:
     scale[scale < _SMALLEST_NORMAL] = 0
     scales[...] = scale
     return scale[:, None]
 
 
-def _encode_int8(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
+def _encode_int8(
+    numbers: FloatArray, _count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
+) -> None:
     quotients = spare[0]
     scale = _divide(numbers, 127, scales, quotients)
     np.rint(quotients, out=quotients)
@@ -131,12 +139,14 @@ def _encode_int8(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, s
     quotients *= scale
 
 
-def _decode_int8(codes: Bytes, scales: Numbers, numbers: Numbers) -> None:
+def _decode_int8(codes: Bytes, scales: FloatArray, numbers: FloatArray) -> None:
     numbers.reshape(-1)[...] = codes.view(np.int8)
     numbers *= scales[:, None]
 
 
-def _encode_int4(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
+def _encode_int4(
+    numbers: FloatArray, _count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
+) -> None:
     quotients = spare[0]
     scale = _divide(numbers, 7, scales, quotients)
     np.rint(quotients, out=quotients)
@@ -146,7 +156,9 @@ def _encode_int4(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, s
     quotients *= scale
 
 
-def _encode_e3m0(numbers: Numbers, _count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
+def _encode_e3m0(
+    numbers: FloatArray, _count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
+) -> None:
     _divide(numbers, 1, scales, spare[0])
     # Only the sign, exponent and top mantissa bit matter. All are in the upper 16 bits.
     bits = spare[0].view(np.uint32)
@@ -178,7 +190,9 @@ def _pack_nibbles(codes: Bytes, packed: Bytes) -> None:
     packed[...] = pairs
 
 
-def _mean_scales(numbers: Numbers, count: int, factor: float, scales: Numbers, spare: Numbers) -> Numbers:
+def _mean_scales(
+    numbers: FloatArray, count: int, factor: float, scales: FloatArray, spare: FloatArray
+) -> FloatArray:
     """scales ← factor · mean magnitude per block. Returns the scales as a column."""
     magnitudes = np.abs(numbers, out=spare[0])
     # The protocol fixes the summation order: four interleaved sums, each from first to last. Transposing
@@ -192,7 +206,9 @@ def _mean_scales(numbers: Numbers, count: int, factor: float, scales: Numbers, s
     return _store_scales((total / count).astype(np.float32) * np.float32(factor), scales)
 
 
-def _encode_int2(numbers: Numbers, count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
+def _encode_int2(
+    numbers: FloatArray, count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
+) -> None:
     twice = 2 * _mean_scales(numbers, count, 0.625, scales, spare)
     chosen = (numbers >= 0).view(np.uint8)
     chosen += (numbers >= -twice).view(np.uint8)
@@ -206,7 +222,9 @@ def _encode_int2(numbers: Numbers, count: int, scales: Numbers, codes: Bytes, sp
     _decode_int2(codes, scales, spare[0])
 
 
-def _encode_sign(numbers: Numbers, count: int, scales: Numbers, codes: Bytes, spare: Numbers) -> None:
+def _encode_sign(
+    numbers: FloatArray, count: int, scales: FloatArray, codes: Bytes, spare: FloatArray
+) -> None:
     scale = _mean_scales(numbers, count, 1, scales, spare)
     negative = numbers < 0
     negative[scale[:, 0] == 0] = False
@@ -214,13 +232,13 @@ def _encode_sign(numbers: Numbers, count: int, scales: Numbers, codes: Bytes, sp
     _decode_sign(codes, scales, spare[0])
 
 
-def _levels(*levels: float) -> Callable[[Bytes, Numbers, Numbers], None]:
+def _levels(*levels: float) -> Callable[[Bytes, FloatArray, FloatArray], None]:
     """Build a decoder that maps codes to `levels` times the scale, with one table lookup per byte."""
     bits = len(levels).bit_length() - 1
     places = np.arange(0, 8, bits)
     table = np.array(levels, np.float32)[(np.arange(256)[:, None] >> places) & (len(levels) - 1)]
 
-    def decode(codes: Bytes, scales: Numbers, numbers: Numbers) -> None:
+    def decode(codes: Bytes, scales: FloatArray, numbers: FloatArray) -> None:
         # No index is out of range. `clip` only lets numpy write to `out` without a copy.
         np.take(table, codes, axis=0, out=numbers.reshape(-1, len(places)), mode="clip")
         numbers *= scales[:, None]

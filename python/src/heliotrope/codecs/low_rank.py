@@ -16,7 +16,7 @@ from typing import Final, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from heliotrope.codecs.codec import CHUNK, Buffer, Bytes, Codec, Numbers, Update, malformed, not_finite
+from heliotrope.codecs.codec import CHUNK, Buffer, Bytes, Codec, FloatArray, Update, malformed, not_finite
 from heliotrope.codecs.numbers import NumberReader, NumberWriter
 from heliotrope.protocol.manifest import Tensor
 
@@ -69,13 +69,13 @@ class LowRankCodec(Codec):
     def memory_elements(self) -> int:
         return sum(part.rank * part.columns for part in self._parts)
 
-    def encode(self, update: Update, left: Numbers, memory: Numbers) -> Bytes:
+    def encode(self, update: Update, left: FloatArray, memory: FloatArray) -> Bytes:
         for start in range(0, self.elements, CHUNK):
             chunk = left[start : start + CHUNK]
             update.write(start, chunk)
             if not np.isfinite(chunk).all():
                 raise not_finite()
-        pieces: list[Numbers] = []
+        pieces: list[FloatArray] = []
         ranks: list[int] = []
         remembered = 0
         for part in self._parts:
@@ -96,7 +96,7 @@ class LowRankCodec(Codec):
         self.subtract(payload, left)
         return payload
 
-    def read(self, payload: Buffer) -> Iterator[tuple[int, Numbers]]:
+    def read(self, payload: Buffer) -> Iterator[tuple[int, FloatArray]]:
         data = np.frombuffer(payload, np.uint8)
         front = 2 * sum(part.rank > 0 for part in self._parts)
         if data.size < front:
@@ -131,7 +131,7 @@ def _part_of(tensor: Tensor, max_size: int) -> _Part:
     return _Part(tensor.offset, rows, columns, rank if smaller else 0)
 
 
-def _factorize(matrix: Numbers, part: _Part, start: Numbers) -> list[Numbers]:
+def _factorize(matrix: FloatArray, part: _Part, start: FloatArray) -> list[FloatArray]:
     """Return alternating left and right factors, strongest first: matrix ≈ Σ left · rightᵀ.
 
     The two factors of a pair have equal RMS, so they quantize well with a shared block scale. `start` holds
@@ -150,7 +150,7 @@ def _factorize(matrix: Numbers, part: _Part, start: Numbers) -> list[Numbers]:
         right[:, columns] += left[:, rows] @ matrix[rows, columns].astype(np.float64)
     start[...] = right
     energies = np.square(right).sum(axis=1)
-    factors: list[Numbers] = []
+    factors: list[FloatArray] = []
     found = 0.0
     for row in np.argsort(-energies, kind="stable"):
         if energies[row] == 0 or found >= _ENERGY * energies.sum():
@@ -182,7 +182,7 @@ def _orthonormalize(rows: _Doubles) -> None:
         row *= 1 / math.sqrt(after) if after > 1e-20 * before else 0
 
 
-def _product(factors: Numbers, part: _Part) -> Iterator[tuple[int, Numbers]]:
+def _product(factors: FloatArray, part: _Part) -> Iterator[tuple[int, FloatArray]]:
     """Σ left · rightᵀ in float32, accumulated pair by pair."""
     lefts, rights = factors[:, : part.rows, None], factors[:, None, part.rows :]
     memory = np.empty((2, min(_SUM, part.rows * part.columns)), np.float32)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from heliotrope.codecs.codec import BLOCK, CHUNK, Buffer, Bytes, Codec, Numbers, Update, malformed
+from heliotrope.codecs.codec import BLOCK, CHUNK, Buffer, Bytes, Codec, FloatArray, Update, malformed
 from heliotrope.codecs.coders import CODERS
 
 
@@ -15,7 +15,7 @@ from heliotrope.codecs.coders import CODERS
 class NumberCodec(Codec):
     numbers: str
 
-    def encode(self, update: Update, left: Numbers, memory: Numbers) -> Bytes:
+    def encode(self, update: Update, left: FloatArray, memory: FloatArray) -> Bytes:
         writer = NumberWriter(self.numbers, self.elements)
         for start in range(0, self.elements, CHUNK):
             chunk = left[start : start + CHUNK]
@@ -23,7 +23,7 @@ class NumberCodec(Codec):
             writer.write(start, chunk)
         return writer.payload
 
-    def read(self, payload: Buffer) -> Iterator[tuple[int, Numbers]]:
+    def read(self, payload: Buffer) -> Iterator[tuple[int, FloatArray]]:
         reader = NumberReader(self.numbers, self.elements, np.frombuffer(payload, np.uint8))
         for start in range(0, self.elements, CHUNK):
             yield start, reader.read(start, min(CHUNK, self.elements - start))
@@ -44,7 +44,7 @@ class NumberWriter:
         self.payload: Bytes = np.empty(encoded_bytes(name, elements), np.uint8)
         self._coder = CODERS[name]
         front = _scale_bytes(name, elements)
-        self._scales: Numbers = self.payload[:front].view(np.float32)
+        self._scales: FloatArray = self.payload[:front].view(np.float32)
         self._codes = self.payload[front:]
         self._elements = elements
         blocks = -(-min(elements, CHUNK) // BLOCK)
@@ -52,7 +52,7 @@ class NumberWriter:
         self._gathered = np.empty(min(elements, CHUNK), np.float32)
         self._held = self._written = 0
 
-    def write(self, start: int, chunk: Numbers) -> None:
+    def write(self, start: int, chunk: FloatArray) -> None:
         """Encode a block-aligned chunk and overwrite it with its quantization error."""
         whole = chunk.size - chunk.size % BLOCK
         first = start // BLOCK
@@ -64,7 +64,7 @@ class NumberWriter:
         if whole < chunk.size:
             self._write_last(chunk[whole:], self._scales[-1:], codes[whole * self._coder.bits // 8 :])
 
-    def append(self, numbers: Numbers) -> None:
+    def append(self, numbers: FloatArray) -> None:
         """Encode values after those already appended."""
         while numbers.size > 0:
             taken = numbers[: self._gathered.size - self._held]
@@ -76,7 +76,7 @@ class NumberWriter:
                 self._written += self._held
                 self._held = 0
 
-    def _write_last(self, rest: Numbers, scales: Numbers, codes: Bytes) -> None:
+    def _write_last(self, rest: FloatArray, scales: FloatArray, codes: Bytes) -> None:
         """Encode the final, partial block."""
         bits = self._coder.bits
         block = np.zeros((1, BLOCK), np.float32)
@@ -89,13 +89,13 @@ class NumberWriter:
             codes[-1] &= (1 << rest.size * bits % 8) - 1
         rest[...] = block[0, : rest.size]
 
-    def _encode(self, numbers: Numbers, count: int, scales: Numbers, codes: Bytes) -> None:
+    def _encode(self, numbers: FloatArray, count: int, scales: FloatArray, codes: Bytes) -> None:
         spare = self._spare[:, : len(numbers)]
         self._coder.encode(numbers, count, scales, codes, spare)
         numbers -= spare[0]
 
 
-def encode_numbers(name: str, numbers: Numbers) -> Bytes:
+def encode_numbers(name: str, numbers: FloatArray) -> Bytes:
     """Encode values without error feedback. Raises HELIO-2002 if one is NaN or infinite."""
     writer = NumberWriter(name, numbers.size)
     writer.append(numbers)
@@ -113,14 +113,14 @@ class NumberReader:
             )
         self._coder = CODERS[name]
         front = _scale_bytes(name, elements)
-        self._scales: Numbers = payload[:front].view(np.float32)
+        self._scales: FloatArray = payload[:front].view(np.float32)
         if not np.isfinite(self._scales).all():
             raise malformed("a scale is not finite")
         self._codes = payload[front:]
         # One extra block, because a chunk may start and end in the middle of a block.
         self._numbers = np.empty((-(-min(elements, CHUNK) // BLOCK) + 1, BLOCK), np.float32)
 
-    def read(self, start: int, count: int) -> Numbers:
+    def read(self, start: int, count: int) -> FloatArray:
         """Decode up to one chunk of values from any index. The result is valid until the next call."""
         first, end = start // BLOCK, -(-(start + count) // BLOCK)
         numbers = self._numbers[: end - first]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from heliotrope.codecs.codec import Buffer, Bytes, Codec, Numbers, Update, malformed, not_finite
+from heliotrope.codecs.codec import Buffer, Bytes, Codec, FloatArray, Update, malformed, not_finite
 
 
 @dataclass(frozen=True)
@@ -24,7 +24,7 @@ class WithStatistics(Codec):
     def memory_elements(self) -> int:
         return self.inner.memory_elements
 
-    def encode(self, update: Update, left: Numbers, memory: Numbers) -> Bytes:
+    def encode(self, update: Update, left: FloatArray, memory: FloatArray) -> Bytes:
         end = self.statistics_offset
         statistics = update.own[end:]
         if not np.isfinite(statistics).all():
@@ -33,7 +33,7 @@ class WithStatistics(Codec):
         left[end:] = 0
         return np.concatenate([self.inner.encode(parameters, left[:end], memory), statistics.view(np.uint8)])
 
-    def read(self, payload: Buffer) -> Iterator[tuple[int, Numbers]]:
+    def read(self, payload: Buffer) -> Iterator[tuple[int, FloatArray]]:
         view = memoryview(payload).cast("B")
         size = 4 * (self.elements - self.statistics_offset)
         if len(view) < size:

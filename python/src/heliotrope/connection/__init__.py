@@ -1,7 +1,16 @@
 """An island's connection to its coordinator. Start with `coordinator_connection.py`."""
 
 from heliotrope.connection.coordinator_connection import CoordinatorConnection
-from heliotrope.connection.incoming import Connected, Incoming, Lost, Received, Told
+from heliotrope.connection.incoming import Connected, InboundMessage, Incoming, Lost, Received
 from heliotrope.connection.route_search import Route, routes_of
 
-__all__ = ["Connected", "CoordinatorConnection", "Incoming", "Lost", "Received", "Route", "Told", "routes_of"]
+__all__ = [
+    "Connected",
+    "CoordinatorConnection",
+    "InboundMessage",
+    "Incoming",
+    "Lost",
+    "Received",
+    "Route",
+    "routes_of",
+]

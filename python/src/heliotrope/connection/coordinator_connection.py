@@ -12,25 +12,25 @@ from urllib.parse import urlsplit
 
 from heliotrope.connection.base_files import BaseFiles
 from heliotrope.connection.coordinator_socket import CoordinatorSocket
-from heliotrope.connection.incoming import Connected, Incoming, Lost, Received, Told
+from heliotrope.connection.incoming import Connected, InboundMessage, Incoming, Lost, Received
 from heliotrope.connection.listening_clock import ListeningClock
-from heliotrope.connection.route_search import Ended, Route, RouteSearch
+from heliotrope.connection.route_search import ConnectionResult, Route, RouteSearch
 from heliotrope.errors import HelioError
-from heliotrope.protocol.frames import Beginning, Content, Memory, Sink, encode_frames
+from heliotrope.protocol.frames import Content, MemorySink, PartialTransfer, Sink, encode_frames
 from heliotrope.protocol.hashes import PIECE_BYTES, Bytes
-from heliotrope.protocol.messages import BeginningSaid, IslandMessage, is_final
+from heliotrope.protocol.messages import IslandMessage, PartialTransferInfo, is_final
 
 # Backpressure: stop reading from the socket at this many unread items or payload bytes.
-_MOST_UNREAD: Final = 256
-_MOST_UNREAD_BYTES: Final = 2**30
+_MAX_UNREAD: Final = 256
+_MAX_UNREAD_BYTES: Final = 2**30
 # Fraction of the lease after which a silent route is dropped. With several routes, this leaves time to fail
 # over before the lease expires.
 _LEASE_FRACTION_ONE_ROUTE: Final = 1.0
 _LEASE_FRACTION_MANY_ROUTES: Final = 2 / 3
 # After this many consecutive malformed responses per route, assume a different program or version.
-_MOST_FAULTS: Final = 5
+_MAX_FAULTS: Final = 5
 _TICK_S: Final = 0.5
-_MOST_TICK_S: Final = 2.0
+_MAX_TICK_S: Final = 2.0
 
 
 class CoordinatorConnection:
@@ -48,7 +48,7 @@ class CoordinatorConnection:
         self._routes = tuple(routes)
         self._reconnect_timeout_s = patience_s
         self._log = log
-        self._clock = ListeningClock(_MOST_TICK_S, time.monotonic())
+        self._clock = ListeningClock(_MAX_TICK_S, time.monotonic())
         self._search = self._new_search()
         self._inbox: deque[tuple[Incoming, CoordinatorSocket]] = deque()
         self._unread_bytes = 0
@@ -61,7 +61,7 @@ class CoordinatorConnection:
         # the latter.
         self._socket: CoordinatorSocket | None = None
         self._known: CoordinatorSocket | None = None
-        self._partial_transfers: tuple[Beginning, ...] = ()
+        self._partial_transfers: tuple[PartialTransfer, ...] = ()
         self._bases = BaseFiles()
         self._fault: Exception | None = None
         self._faults = 0
@@ -124,7 +124,7 @@ class CoordinatorConnection:
         return f"{'https' if url.scheme == 'wss' else 'http'}://{url.netloc}"
 
     @property
-    def beginnings(self) -> list[BeginningSaid]:
+    def beginnings(self) -> list[PartialTransferInfo]:
         """Partially received transfers, in the format of the `resume` message."""
         return [{"hash": each.hash, "bytes": each.received_bytes} for each in self._partial_transfers]
 
@@ -221,7 +221,7 @@ class CoordinatorConnection:
     def _put(self, item: Incoming) -> None:
         socket = self._socket
         assert socket is not None
-        if isinstance(item, Told):
+        if isinstance(item, InboundMessage):
             if item.message["kind"] == "refused":
                 self._got_final_message = is_final(item.message)
             elif item.message["kind"] == "stop":
@@ -237,7 +237,7 @@ class CoordinatorConnection:
 
     @property
     def _is_full(self) -> bool:
-        return len(self._inbox) >= _MOST_UNREAD or self._unread_bytes > _MOST_UNREAD_BYTES
+        return len(self._inbox) >= _MAX_UNREAD or self._unread_bytes > _MAX_UNREAD_BYTES
 
     @property
     def _is_over(self) -> bool:
@@ -251,11 +251,11 @@ class CoordinatorConnection:
             self._log("reconnected")
         self._was_admitted = True
 
-    def _count_faults(self, fault: HelioError | None, ended: Ended) -> None:
+    def _count_faults(self, fault: HelioError | None, ended: ConnectionResult) -> None:
         """Count protocol errors. A few are retried, because the network may have corrupted the message."""
         if fault is not None:
             self._faults += 1
-            if self._faults >= _MOST_FAULTS * len(self._routes):
+            if self._faults >= _MAX_FAULTS * len(self._routes):
                 raise fault
         elif ended.joined_s is not None:
             self._faults = 0
@@ -268,7 +268,7 @@ class CoordinatorConnection:
             return "retrying."
         return f"retrying for {minutes} min. If the run has ended, this address no longer responds."
 
-    def _log_error(self, route: Route, ended: Ended, wait_s: float) -> None:
+    def _log_error(self, route: Route, ended: ConnectionResult, wait_s: float) -> None:
         """Log each route's error once, until it changes."""
         if ended.is_to_first:
             self._log("the relay is back; reconnecting through it")
@@ -283,7 +283,7 @@ class CoordinatorConnection:
                 self._log(f"{route}: {ended.why.removesuffix('.')}; {self._retry_notice}{remedy}")
 
     def _sink(self, content: Content, total_bytes: int) -> Sink:
-        return self._bases.make() if content["kind"] == "base" else Memory(total_bytes)
+        return self._bases.make() if content["kind"] == "base" else MemorySink(total_bytes)
 
     def _new_search(self) -> RouteSearch:
         return RouteSearch(self._routes, self._reconnect_timeout_s, self._now_s(), random.random)

@@ -9,13 +9,18 @@ from typing import Final
 
 from websockets.exceptions import ConnectionClosed
 
-from heliotrope.connection.incoming import Connected, Incoming, Received, Told
-from heliotrope.connection.payload_bounds import most_bytes_of
-from heliotrope.connection.route_errors import why_of
-from heliotrope.connection.route_search import Ended, Route
-from heliotrope.connection.web_socket import GOODBYE_S, Answered, Wire, open_web_socket
+from heliotrope.connection.incoming import Connected, InboundMessage, Incoming, Received
+from heliotrope.connection.payload_bounds import max_payload_bytes
+from heliotrope.connection.route_errors import explain_connect_error
+from heliotrope.connection.route_search import ConnectionResult, Route
+from heliotrope.connection.web_socket import (
+    CLOSE_TIMEOUT_S,
+    CountingWebSocket,
+    UpgradeRefused,
+    open_web_socket,
+)
 from heliotrope.errors import HelioError
-from heliotrope.protocol.frames import Beginning, Content, FrameAssembler, Sink
+from heliotrope.protocol.frames import Content, FrameAssembler, PartialTransfer, Sink
 from heliotrope.protocol.manifest import Fragment, fragments_in
 from heliotrope.protocol.messages import (
     MODEL_AWAITED,
@@ -30,8 +35,8 @@ from heliotrope.protocol.schema import displayable
 _HEARTBEAT_CHECK_S: Final = 1.0
 # Timeout from the challenge to admission. Many other islands may be queued.
 _ADMISSION_S: Final = 30.0
-_LEAST_LEASE_S: Final = 1.0
-_MOST_LEASE_S: Final = 3_600.0
+_MIN_LEASE_S: Final = 1.0
+_MAX_LEASE_S: Final = 3_600.0
 _CLOSE_NORMAL: Final = 1000
 _CLOSE_POLICY: Final = 1008
 # Close code: the relay that this island used before is available again.
@@ -47,7 +52,7 @@ class CoordinatorSocket:
         *,
         connect_s: float,
         share_of_lease: float,
-        before: Sequence[Beginning],
+        before: Sequence[PartialTransfer],
         sink: Callable[[Content, int], Sink],
         now_s: Callable[[], float],
         put: Callable[[Incoming], None],
@@ -69,7 +74,9 @@ class CoordinatorSocket:
         self._now_s = now_s
         self._put = put
         self._has_room = has_room
-        self._frames = FrameAssembler(lambda content: most_bytes_of(content, self._fragments), sink, before)
+        self._frames = FrameAssembler(
+            lambda content: max_payload_bytes(content, self._fragments), sink, before
+        )
         self._fragments: Sequence[Fragment] = ()
         # Send queue: text messages and transfers in order, then the close code.
         self._outgoing: asyncio.Queue[str | tuple[Iterator[bytes], asyncio.Event] | int] = asyncio.Queue()
@@ -91,9 +98,9 @@ class CoordinatorSocket:
         self._retry_after_s: float | None = None
         self._route_after_s: float | None = None
 
-    async def run(self) -> Ended:
+    async def run(self) -> ConnectionResult:
         """Open the socket and receive until it closes."""
-        wire: Wire | None = None
+        wire: CountingWebSocket | None = None
         try:
             async with self._deadline:
                 wire = await open_web_socket(self.route)
@@ -104,8 +111,8 @@ class CoordinatorSocket:
             if self._deadline.expired():
                 self._close_reason = self._close_reason or f"no answer within {round(self._connect_s)} s"
             elif wire is None:
-                self._close_reason, self._remedy = why_of(error, self.route)
-                self._route_after_s = error.after_s if isinstance(error, Answered) else None
+                self._close_reason, self._remedy = explain_connect_error(error, self.route)
+                self._route_after_s = error.after_s if isinstance(error, UpgradeRefused) else None
             else:
                 raise
         finally:
@@ -114,7 +121,7 @@ class CoordinatorSocket:
                 wire.transport.abort()
             while not self._outgoing.empty():
                 self._release(self._outgoing.get_nowait())
-        return Ended(
+        return ConnectionResult(
             why=self._close_reason,
             remedy=self._remedy,
             heard_s=self._heard_s if self._has_spoken else None,
@@ -150,21 +157,21 @@ class CoordinatorSocket:
         elif self._close_reason is None:
             self._close_reason = "closed by this side"
             self._outgoing.put_nowait(_CLOSE_NORMAL)
-            self._deadline.reschedule(asyncio.get_running_loop().time() + GOODBYE_S)
+            self._deadline.reschedule(asyncio.get_running_loop().time() + CLOSE_TIMEOUT_S)
 
     @property
-    def beginnings(self) -> tuple[Beginning, ...]:
+    def beginnings(self) -> tuple[PartialTransfer, ...]:
         """Partially received transfers, which the next connection can resume."""
         return self._frames.beginnings
 
-    async def _run_tasks(self, wire: Wire) -> None:
+    async def _run_tasks(self, wire: CountingWebSocket) -> None:
         async with asyncio.TaskGroup() as tasks:
             writing = tasks.create_task(self._write(wire))
             await self._read(wire, tasks)
             for task in (writing, *self._watching):
                 task.cancel()
 
-    async def _read(self, wire: Wire, tasks: asyncio.TaskGroup) -> None:
+    async def _read(self, wire: CountingWebSocket, tasks: asyncio.TaskGroup) -> None:
         try:
             while True:
                 data = await wire.recv()
@@ -185,7 +192,7 @@ class CoordinatorSocket:
             self._close_reason = self._close_reason or str(fault)
             await wire.close(_CLOSE_POLICY)
 
-    def _on_message(self, text: str, wire: Wire, tasks: asyncio.TaskGroup) -> Incoming | None:
+    def _on_message(self, text: str, wire: CountingWebSocket, tasks: asyncio.TaskGroup) -> Incoming | None:
         message = read_coordinator_message(text)
         if message is None:
             return None
@@ -199,11 +206,11 @@ class CoordinatorSocket:
                 self._watch(wire, tasks)
             case "admitted":
                 self._joined_s = self._now_s()
-                self._lease_s = min(_MOST_LEASE_S, max(_LEAST_LEASE_S, message["leaseS"]))
+                self._lease_s = min(_MAX_LEASE_S, max(_MIN_LEASE_S, message["leaseS"]))
                 self._watch(wire, tasks)
             case "welcome":
                 self._fragments = fragments_in(message["manifest"])
-        return Told(message) if self._is_for_session(message) else None
+        return InboundMessage(message) if self._is_for_session(message) else None
 
     def _is_for_session(self, message: CoordinatorMessage) -> bool:
         """Whether to pass a message to the session.
@@ -225,7 +232,7 @@ class CoordinatorSocket:
         self._since_s = None
         return Received(transfer.content, transfer.payload, since_s)
 
-    async def _write(self, wire: Wire) -> None:
+    async def _write(self, wire: CountingWebSocket) -> None:
         with suppress(ConnectionClosed):
             while True:
                 item = await self._outgoing.get()
@@ -245,7 +252,7 @@ class CoordinatorSocket:
         if isinstance(item, tuple):
             item[1].set()
 
-    def _watch(self, wire: Wire, tasks: asyncio.TaskGroup) -> None:
+    def _watch(self, wire: CountingWebSocket, tasks: asyncio.TaskGroup) -> None:
         """Start, or restart, sending and checking heartbeats at the rate that the lease requires."""
         for task in self._watching:
             task.cancel()
@@ -255,7 +262,7 @@ class CoordinatorSocket:
             tasks.create_task(self._check_heartbeats(wire, check_s)),
         ]
 
-    async def _send_heartbeats(self, wire: Wire, every_s: float) -> None:
+    async def _send_heartbeats(self, wire: CountingWebSocket, every_s: float) -> None:
         """Send heartbeats. They bypass the send queue and are interleaved with the frames of a transfer."""
         with suppress(ConnectionClosed):
             while True:
@@ -263,7 +270,7 @@ class CoordinatorSocket:
                 if self._is_greeted:
                     await wire.send('{"kind":"alive"}')
 
-    async def _check_heartbeats(self, wire: Wire, every_s: float) -> None:
+    async def _check_heartbeats(self, wire: CountingWebSocket, every_s: float) -> None:
         heard_bytes = wire.read_bytes
         while True:
             await asyncio.sleep(every_s)

@@ -18,7 +18,7 @@ class Lost:
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class InboundMessage:
     message: CoordinatorMessage
 
 
@@ -33,4 +33,4 @@ class Received:
     """Arrival time of the first byte (`time.monotonic`)."""
 
 
-Incoming = Connected | Lost | Told | Received
+Incoming = Connected | Lost | InboundMessage | Received

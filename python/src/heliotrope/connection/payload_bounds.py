@@ -6,9 +6,9 @@ from typing import Final
 from heliotrope.protocol.frames import Content
 from heliotrope.protocol.manifest import Fragment
 
-MOST_PREPARATION_BYTES: Final = 2**28
+MAX_PREPARATION_BYTES: Final = 2**28
 """Limit for a tokenizer or a table layout."""
-MOST_BASE_BYTES: Final = 2**34
+MAX_BASE_BYTES: Final = 2**34
 """Limit for frozen base weights, which are streamed to disk: four billion float32 parameters."""
 
 # Upper bounds over all codecs: bytes per value, and fixed overhead.
@@ -16,13 +16,13 @@ _BYTES_PER_ELEMENT: Final = 8
 _OVERHEAD_BYTES: Final = 2**20
 
 
-def most_bytes_of(content: Content, fragments: Sequence[Fragment]) -> int:
+def max_payload_bytes(content: Content, fragments: Sequence[Fragment]) -> int:
     """Maximum payload size. `fragments` is empty before `welcome`, so no fragment is accepted until then."""
     match content["kind"]:
         case "preparation":
-            return MOST_PREPARATION_BYTES
+            return MAX_PREPARATION_BYTES
         case "base":
-            return MOST_BASE_BYTES
+            return MAX_BASE_BYTES
         case "contribution":
             return 0
         case "global" | "merged":

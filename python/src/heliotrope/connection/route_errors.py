@@ -7,21 +7,21 @@ from typing import Final
 from websockets.exceptions import ConnectionClosed, InvalidMessage, InvalidProxyStatus, InvalidURI
 
 from heliotrope.connection.route_search import Route
-from heliotrope.connection.web_socket import OtherCertificate
+from heliotrope.connection.web_socket import CertificateMismatch
 from heliotrope.protocol.schema import displayable
 
 # OpenSSL X509_V_ERR_* codes for a self-signed certificate or an unknown issuer.
 _UNKNOWN_AUTHORITY: Final = (18, 19, 20, 21)
 _EXPIRED: Final = 10
 _OTHER_NAME: Final = (62, 64)
-_MOST_CHARACTERS: Final = 300
+_MAX_CHARACTERS: Final = 300
 
 
-def why_of(error: Exception, route: Route) -> tuple[str, str | None]:
+def explain_connect_error(error: Exception, route: Route) -> tuple[str, str | None]:
     """Return the reason why a WebSocket could not be opened, and a remedy if one is known."""
     is_secure = route.url.startswith("wss:")
     match error:
-        case OtherCertificate():
+        case CertificateMismatch():
             return (
                 "its certificate is not the one that the invitation names: the connection may be intercepted",
                 "Ask the host whether its certificate was replaced. If so, get a new invitation link. If "
@@ -62,4 +62,4 @@ def why_of(error: Exception, route: Route) -> tuple[str, str | None]:
         case OSError(errno=int(code)) if code > 0 and not isinstance(error, ssl.SSLError):
             return os.strerror(code), None
         case _:
-            return displayable(str(error) or type(error).__name__)[:_MOST_CHARACTERS], None
+            return displayable(str(error) or type(error).__name__)[:_MAX_CHARACTERS], None

@@ -37,7 +37,7 @@ def routes_of(link: InvitationLink) -> tuple[Route, ...]:
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class ConnectionResult:
     """How a connection ended, or why it could not be opened."""
 
     why: str
@@ -64,14 +64,14 @@ _MIN_DELAY_CAP_S: Final = 5.0
 _MAX_DELAY_S: Final = 30.0
 # A shorter connection counts as a failure, so a coordinator that drops each one does not cause a busy loop.
 _STEADY_S: Final = 3.0
-_MOST_RETRY_AFTER_S: Final = 3_600.0
-_MOST_ROUTE_AFTER_S: Final = 60.0
+_MAX_RETRY_AFTER_S: Final = 3_600.0
+_MAX_ROUTE_AFTER_S: Final = 60.0
 # Connect timeouts. They grow with each pass, because the coordinator may be slow rather than down.
-_LEAST_CONNECT_S: Final = 3.0
+_MIN_CONNECT_S: Final = 3.0
 _CONNECT_ALONE_S: Final = 10.0
 _CONNECT_OF_SEVERAL_S: Final = 5.0
-_MOST_CONNECT_S: Final = 20.0
-_MOST_NAMED: Final = 8
+_MAX_CONNECT_S: Final = 20.0
+_MAX_NAMED: Final = 8
 
 
 class RouteSearch:
@@ -82,7 +82,7 @@ class RouteSearch:
         self._routes = routes
         self._reconnect_timeout_s = patience_s
         self._random = random
-        self._tried: dict[Route, Ended] = {}
+        self._tried: dict[Route, ConnectionResult] = {}
         self._index = 0
         # Consecutive failed attempts, over all routes.
         self._failures = 0
@@ -107,11 +107,11 @@ class RouteSearch:
     def connect_s(self, now_s: float) -> float:
         """Connect timeout for the current route, capped by the remaining reconnect timeout (at least 3 s)."""
         rounds = self._failures // len(self._routes)
-        left_s = max(_LEAST_CONNECT_S, self._reconnect_timeout_s - (now_s - self._heard_s))
+        left_s = max(_MIN_CONNECT_S, self._reconnect_timeout_s - (now_s - self._heard_s))
         first_s = _CONNECT_OF_SEVERAL_S if self.has_others else _CONNECT_ALONE_S
-        return min(_MOST_CONNECT_S, (1 + rounds) * first_s, left_s)
+        return min(_MAX_CONNECT_S, (1 + rounds) * first_s, left_s)
 
-    def after(self, ended: Ended, now_s: float) -> float | None:
+    def after(self, ended: ConnectionResult, now_s: float) -> float | None:
         """Return the delay before the next attempt, or None if the reconnect timeout has expired."""
         self._tried[self.route] = ended
         if ended.heard_s is not None:
@@ -119,7 +119,7 @@ class RouteSearch:
         if ended.retry_after_s is not None:
             # The coordinator itself responded, so this route works.
             self._heard_s = now_s
-            return max(self._jittered_s(ended.retry_after_s, _MOST_RETRY_AFTER_S), self._back_off_s(now_s))
+            return max(self._jittered_s(ended.retry_after_s, _MAX_RETRY_AFTER_S), self._back_off_s(now_s))
         if ended.is_to_first:
             self._index = 0
         if ended.joined_s is not None and now_s - ended.joined_s >= _STEADY_S:
@@ -137,7 +137,7 @@ class RouteSearch:
             return None
         if self._failures % len(self._routes) > 0:
             return 0
-        asked_s = self._jittered_s(self._round_after_s, _MOST_ROUTE_AFTER_S)
+        asked_s = self._jittered_s(self._round_after_s, _MAX_ROUTE_AFTER_S)
         self._round_after_s = math.inf
         return max(self._back_off_s(now_s), asked_s)
 
@@ -145,11 +145,11 @@ class RouteSearch:
     def unreachable(self) -> HelioError:
         """The error that lists each route and its failure."""
         tried = [f"{route} ({ended.why})" for route, ended in self._tried.items()]
-        more = f", and {len(tried) - _MOST_NAMED} more addresses" if len(tried) > _MOST_NAMED else ""
+        more = f", and {len(tried) - _MAX_NAMED} more addresses" if len(tried) > _MAX_NAMED else ""
         remedies = dict.fromkeys(ended.remedy for ended in self._tried.values() if ended.remedy is not None)
         return HelioError(
             "HELIO-4002",
-            f"No coordinator answers at {'; '.join(tried[:_MOST_NAMED])}{more}.",
+            f"No coordinator answers at {'; '.join(tried[:_MAX_NAMED])}{more}.",
             " ".join(remedies)
             or "Check that `heliotrope serve` runs there and that the address is right, "
             "or ask the host for a new invitation.",

@@ -8,16 +8,16 @@ from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import InvalidStatus
 
 from heliotrope.connection.route_search import Route
-from heliotrope.protocol.messages import MOST_WELCOME_BYTES
+from heliotrope.protocol.messages import MAX_WELCOME_BYTES
 
-GOODBYE_S: Final = 1.0
+CLOSE_TIMEOUT_S: Final = 1.0
 """Timeout for the WebSocket closing handshake."""
 
 # Messages buffered before the socket pauses. Each can be as large as a `welcome`.
-_MOST_WAITING: Final = 4
+_MAX_WAITING: Final = 4
 
 
-class Answered(Exception):  # noqa: N818 - named after the response
+class UpgradeRefused(Exception):  # noqa: N818 - named after the response
     """The server sent an HTTP response instead of upgrading to WebSocket."""
 
     def __init__(self, status: int, after_s: float | None) -> None:
@@ -26,11 +26,11 @@ class Answered(Exception):  # noqa: N818 - named after the response
         """The Retry-After header, in seconds."""
 
 
-class OtherCertificate(ssl.SSLError):
+class CertificateMismatch(ssl.SSLError):
     """The certificate is not the one that the invitation names."""
 
 
-class Wire(ClientConnection):
+class CountingWebSocket(ClientConnection):
     """A WebSocket that counts received bytes and does not follow redirects."""
 
     read_bytes = 0
@@ -45,25 +45,27 @@ class Wire(ClientConnection):
         except InvalidStatus as error:
             # `websockets` would follow a redirect if InvalidStatus were raised unchanged.
             after = error.response.headers.get("Retry-After", "")
-            raise Answered(error.response.status_code, float(after) if after.isdecimal() else None) from None
+            raise UpgradeRefused(
+                error.response.status_code, float(after) if after.isdecimal() else None
+            ) from None
 
 
-async def open_web_socket(route: Route) -> Wire:
-    """Open a WebSocket. The caller sets the timeout; `why_of` explains the errors."""
+async def open_web_socket(route: Route) -> CountingWebSocket:
+    """Open a WebSocket. The caller sets the timeout; `explain_connect_error` explains the errors."""
     secured: dict[str, Any] = {} if route.fingerprint is None else {"ssl": _pinned(route.fingerprint)}
     connection = await connect(
         route.url,
-        create_connection=Wire,
+        create_connection=CountingWebSocket,
         compression=None,
         ping_interval=None,
         open_timeout=None,
-        close_timeout=GOODBYE_S,
-        max_size=MOST_WELCOME_BYTES,
-        max_queue=_MOST_WAITING,
+        close_timeout=CLOSE_TIMEOUT_S,
+        max_size=MAX_WELCOME_BYTES,
+        max_queue=_MAX_WAITING,
         user_agent_header="heliotrope",
         **secured,
     )
-    assert isinstance(connection, Wire)
+    assert isinstance(connection, CountingWebSocket)
     return connection
 
 
@@ -75,7 +77,7 @@ def _pinned(fingerprint: str) -> ssl.SSLContext:
             super().do_handshake()
             certificate = self.getpeercert(binary_form=True)
             if certificate is None or hashlib.sha256(certificate).hexdigest() != fingerprint:
-                raise OtherCertificate
+                raise CertificateMismatch
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False

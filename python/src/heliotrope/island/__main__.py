@@ -14,18 +14,18 @@ from multiprocessing.connection import Connection as Pipe
 from heliotrope.connection import CoordinatorConnection, routes_of
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Options
+from heliotrope.island.governor import EnergyGovernor
 from heliotrope.island.leave_reason import leave_reason
 from heliotrope.island.naming import key_file
-from heliotrope.island.owner import Owner
-from heliotrope.island.rule_keeper import RuleKeeper
+from heliotrope.island.policy_process import PolicyProcess
 from heliotrope.island.session import Session
-from heliotrope.island.shared import Board
+from heliotrope.island.shared_memory import SharedCounters
 from heliotrope.island.trainer_port import TrainerLeftError, TrainerPort
-from heliotrope.protocol.identity import kept_identity
+from heliotrope.protocol.identity import load_or_create_identity
 from heliotrope.protocol.invitation import read_link
 
 
-async def run(pipe: Pipe, board: Board) -> None:
+async def run(pipe: Pipe, board: SharedCounters) -> None:
     options: Options = pipe.recv()
     trainer = TrainerPort(pipe, os.getppid())
 
@@ -39,7 +39,7 @@ async def run(pipe: Pipe, board: Board) -> None:
 
     try:
         link = read_link(options.link)
-        identity = kept_identity(key_file(options.state))
+        identity = load_or_create_identity(key_file(options.state))
         connection = CoordinatorConnection(routes_of(link), patience_s=options.patience_s, log=say)
     except HelioError as error:
         return over("failed", error)
@@ -47,8 +47,8 @@ async def run(pipe: Pipe, board: Board) -> None:
     session = None
     try:
         if options.site is not None:
-            owner = await Owner.of(options.site, connection.wake, say)
-        rules = RuleKeeper(owner)
+            owner = await PolicyProcess.of(options.site, connection.wake, say)
+        rules = EnergyGovernor(owner)
         session = Session(options, identity, link, connection, trainer, board, rules, say)
         say(f"joining {link.addresses[0]}")
         ending = await session.run()
@@ -84,7 +84,7 @@ def main() -> None:
     # The training process handles stop signals and shuts this process down cleanly. Slurm signals both.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    pipe, board = Pipe(int(sys.argv[1])), Board(int(sys.argv[2]))
+    pipe, board = Pipe(int(sys.argv[1])), SharedCounters(int(sys.argv[2]))
     asyncio.run(run(pipe, board))
 
 

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.clocks import Clock
-from heliotrope.island.shared import Floats
+from heliotrope.island.shared_memory import Floats
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +119,7 @@ class Trainer(Protocol):
         """Load the named or latest local checkpoint and fill in the codec state.
 
         :returns: the clocks, if the global fragments are unchanged since the checkpoint. Otherwise, or
-        without a checkpoint, None: the trainer then receives the global parameters.
+            without a checkpoint, None: the trainer then receives the global parameters.
         """
 
 
@@ -142,7 +142,7 @@ class Shared:
 
 
 @dataclass(frozen=True, slots=True)
-class Show:
+class ShareArray:
     """Announces a new shared-memory array. Its file descriptor follows."""
 
     number: int
@@ -159,7 +159,7 @@ class Go:
 
 
 @dataclass(frozen=True, slots=True)
-class Over:
+class Finished:
     """The island has left the run: `finished`, `interrupted`, `failed`, or an error."""
 
     reason: str
@@ -167,13 +167,13 @@ class Over:
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class CallResult:
     value: Any = None
     error: HelioError | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Asks:
+class Poll:
     """The training process is between two steps and ready for calls."""
 
     # Whether the user's loop wants the island's state for its own checkpoint.
@@ -190,5 +190,5 @@ class Leave:
     reason: str
 
 
-Order = Call | Show | Go | Over
-Answer = Done | Asks | Copied | Leave
+Command = Call | ShareArray | Go | Finished
+Reply = CallResult | Poll | Copied | Leave

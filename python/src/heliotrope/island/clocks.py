@@ -89,7 +89,7 @@ def stepped(clock: Clock, steps: int, tokens: int) -> Clock:
     return replace(clock, steps=clock.steps + steps, tokens=clock.tokens + tokens)
 
 
-def handed_in(clock: Clock) -> Clock:
+def mark_uploaded(clock: Clock) -> Clock:
     return replace(clock, handed_in=Work(clock.steps, clock.tokens))
 
 
@@ -108,7 +108,7 @@ def unmerged(clock: Clock, merged: int) -> Unmerged | None:
     return Unmerged("handing-in", clock.steps - before.steps, clock.tokens - before.tokens, 0)
 
 
-def steps_to_writing(clock: Clock, outer: Outer, steps_until_due: int) -> int:
+def steps_until_apply(clock: Clock, outer: Outer, steps_until_due: int) -> int:
     """With exact overlap: steps left until the merged fragment is applied. Zero or less means now."""
     if clock.handed_in is None:
         return 0
@@ -119,7 +119,7 @@ def is_due(clock: Clock) -> bool:
     return not clock.reported and 0 < clock.steps_until_due <= clock.steps
 
 
-def holds_until_s(
+def wait_until_s(
     clocks: Sequence[Clock], outer: Outer, now_s: float, *, is_joined: bool = True
 ) -> float | None:
     """Time until which the island must wait for a merge; None if it can keep training.
@@ -137,7 +137,7 @@ def holds_until_s(
     return latest_s if latest_s > now_s else None
 
 
-def holding(clocks: Sequence[Clock], outer: Outer, now_s: float) -> tuple[Clock, ...]:
+def mark_waiting(clocks: Sequence[Clock], outer: Outer, now_s: float) -> tuple[Clock, ...]:
     """Record the start of the wait for each fragment whose overlap is used up."""
     return tuple(
         replace(clock, held_since_s=now_s)
@@ -147,7 +147,7 @@ def holding(clocks: Sequence[Clock], outer: Outer, now_s: float) -> tuple[Clock,
     )
 
 
-def steps_to_hold(clock: Clock, outer: Outer) -> int | None:
+def steps_until_wait(clock: Clock, outer: Outer) -> int | None:
     """Steps left until the island may have to wait for this fragment; None if it will not wait (again)."""
     if clock.steps_until_due == 0 or clock.held_since_s is not None:
         return None

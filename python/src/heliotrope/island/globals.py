@@ -8,7 +8,7 @@ from itertools import chain
 import numpy as np
 import numpy.typing as npt
 
-from heliotrope.island.shared import Floats
+from heliotrope.island.shared_memory import Floats
 
 
 class GlobalArrays:

@@ -15,7 +15,7 @@ def hello_of(options: Options, identity: Identity, invitation: str | None, nonce
     """Build the `hello` message.
 
     :raises HelioError: HELIO-4003 if the invitation is for a different run. The host must not obtain a
-    signature that is valid elsewhere.
+        signature that is valid elsewhere.
     """
     invited = None if invitation is None else run_invited_to(invitation)
     if invited is not None and invited != run:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO
 
 from heliotrope.errors import HelioError, explain_os_error
-from heliotrope.protocol.identity import kept_identity
+from heliotrope.protocol.identity import load_or_create_identity
 
 _NAME = re.compile("[a-z0-9][a-z0-9-]{0,62}")
 
@@ -43,7 +43,7 @@ class IslandName:
     def _first_free(self, state: Path) -> str:
         """Several islands can share a machine. Each locks a file with its name until its process exits."""
         host = re.sub("[^a-z0-9]+", "-", socket.gethostname().lower()).strip("-")[:40]
-        key = kept_identity(key_file(state)).public_key
+        key = load_or_create_identity(key_file(state)).public_key
         own = f"{host or 'island'}-{sha256(key.encode()).hexdigest()[:4]}"
         for number in count(1):
             name = own if number == 1 else f"{own}-{number}"

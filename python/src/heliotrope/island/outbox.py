@@ -59,7 +59,7 @@ class Outbox:
         self._outgoing[outgoing.content["fragment"]] = outgoing
 
     def under_way(self, asked: Contribute) -> tuple[Outgoing, int] | None:
-        """Return the interrupted upload for this request, and the number of bytes that the coordinator has."""
+        """The interrupted upload for this request, and the number of bytes that the coordinator has."""
         outgoing = self._outgoing.get(asked.fragment)
         if outgoing is None or outgoing.content["round"] != asked.round:
             return None

@@ -15,22 +15,22 @@ from typing import Any
 
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import (
-    Answer,
-    Asks,
     Call,
+    CallResult,
+    Command,
     Copied,
-    Done,
+    Finished,
     Go,
     Leave,
     Options,
-    Order,
-    Over,
+    Poll,
+    Reply,
+    ShareArray,
     Shared,
-    Show,
     Trainer,
     Work,
 )
-from heliotrope.island.shared import Board, Floats, new_file, receive_floats
+from heliotrope.island.shared_memory import Floats, SharedCounters, new_file, receive_floats
 
 # Timeout for a graceful exit, in which uploads in flight finish or are abandoned.
 _EXIT_TIMEOUT_S = 5.0
@@ -55,7 +55,7 @@ class ExchangeProcess:
         self.place = 0
         # How the run ended for this island; None while it is running.
         self.ending: str | None = None
-        board = new_file(Board.SIZE_BYTES)
+        board = new_file(SharedCounters.SIZE_BYTES)
         self._pipe, theirs = Pipe()
         # Use a fresh process: fork is unsafe after CUDA is initialized, and multiprocessing's spawn would run
         # the user's script again. PYTHONPATH gives it the same module search path as this process.
@@ -68,7 +68,7 @@ class ExchangeProcess:
             env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
         )
         theirs.close()
-        self.board = Board(board)
+        self.board = SharedCounters(board)
         self._pipe.send(options)
         self._send_lock = threading.Lock()
 
@@ -107,7 +107,7 @@ class ExchangeProcess:
             self._compute_s = 0.0
             board.cpu_s = time.process_time()
             self._is_asking = True
-            self._send(Asks(saves))
+            self._send(Poll(saves))
         until_s = time.monotonic() + timeout_s
         while self._is_asking and self.ending is None:
             wait_s = max(0.0, min(_POLL_TIMEOUT_S, until_s - time.monotonic()))
@@ -117,7 +117,7 @@ class ExchangeProcess:
                 self._waiting()
                 continue
             try:
-                command: Order = self._pipe.recv()
+                command: Command = self._pipe.recv()
             except (EOFError, ConnectionError):
                 self._on_pipe_closed()
             else:
@@ -150,7 +150,7 @@ class ExchangeProcess:
         with contextlib.suppress(EOFError, OSError):
             while self._pipe.poll():
                 command = self._pipe.recv()
-                if isinstance(command, Over):
+                if isinstance(command, Finished):
                     self._do(command)
                     return True
         return False
@@ -166,38 +166,40 @@ class ExchangeProcess:
             "See its output above. Join again to continue from the run's current model.",
         )
 
-    def _send(self, answer: Answer) -> None:
+    def _send(self, answer: Reply) -> None:
         try:
             with self._send_lock:
                 self._pipe.send(answer)
         except OSError:
             self._on_pipe_closed()
 
-    def _do(self, command: Order) -> None:
+    def _do(self, command: Command) -> None:
         match command:
             case Go(steps, place):
                 self._steps_left, self.place = steps, place
                 self._is_asking = False
-            case Over(reason, error):
+            case Finished(reason, error):
                 self.ending = reason
                 self._is_asking = False
                 if error is not None:
                     raise error
-            case Show(number, elements):
+            case ShareArray(number, elements):
                 self._arrays[number] = receive_floats(self._pipe, elements)
             case Call(method, arguments):
                 self._send(self._called(method, arguments))
 
-    def _called(self, method: str, arguments: tuple[Any, ...]) -> Done:
+    def _called(self, method: str, arguments: tuple[Any, ...]) -> CallResult:
         try:
-            return Done(getattr(self._trainer, method)(*(self._resolve_arrays(each) for each in arguments)))
+            return CallResult(
+                getattr(self._trainer, method)(*(self._resolve_arrays(each) for each in arguments))
+            )
         except HelioError as error:
-            return Done(error=error)
+            return CallResult(error=error)
         except Exception as error:
             # The user's code may catch this exception, but the island must leave the run regardless.
             detail = f"{type(error).__name__}: {error}"
             self._send(
-                Done(
+                CallResult(
                     error=HelioError(
                         "HELIO-2003",
                         f"The trainer call `{method}` failed with {detail}.",

@@ -9,13 +9,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from heliotrope.island.shared import Board
+from heliotrope.island.shared_memory import SharedCounters
 
 # Interval between progress reports to the coordinator.
 _REPORT_S = 0.4
 # Interval between progress lines in the local log.
 _LOG_INTERVAL_S = 60.0
-_MOST_LOSS = 1e300
+_MAX_LOSS = 1e300
 # Default limit on tokens per step for a user-defined training loop.
 _MAX_EXTERNAL_TOKENS = 2**24
 
@@ -28,7 +28,7 @@ class Trained:
 
 
 class Progress:
-    def __init__(self, board: Board) -> None:
+    def __init__(self, board: SharedCounters) -> None:
         self._board = board
         self._seen = Trained(0, 0, 0.0)
         self._unit = "tokens"
@@ -44,7 +44,7 @@ class Progress:
 
     def begin(self, job: Mapping[str, Any]) -> None:
         self._unit = _unit_of(job)
-        self._max_per_step = most_per_step(job)
+        self._max_per_step = max_tokens_per_step(job)
 
     def trained(self) -> Trained | None:
         """Training done since the previous call; None if there was none."""
@@ -101,8 +101,8 @@ class Progress:
         return {
             "step": place + board.steps - self._seen.steps,
             "tokens": board.tokens,
-            "loss": max(-_MOST_LOSS, min(_MOST_LOSS, board.loss)),
-            "gradNorm": min(_MOST_LOSS, board.grad_norm),
+            "loss": max(-_MAX_LOSS, min(_MAX_LOSS, board.loss)),
+            "gradNorm": min(_MAX_LOSS, board.grad_norm),
             "skippedSteps": board.skipped_steps,
             "tokensPerS": self._tokens_per_s,
             "computeS": board.compute_s,
@@ -142,7 +142,7 @@ def _unit_of(job: Mapping[str, Any]) -> str:
     return "tokens" if "paths" in job["data"] else "examples"
 
 
-def most_per_step(job: Mapping[str, Any]) -> int:
+def max_tokens_per_step(job: Mapping[str, Any]) -> int:
     """Maximum tokens or examples per step that the coordinator accepts."""
     if _is_external(job):
         return int(job["model"].get("tokensPerStep", _MAX_EXTERNAL_TOKENS))

@@ -10,7 +10,7 @@ from heliotrope.island.state import Message
 from heliotrope.protocol.receipts import is_genuine
 
 # Size at which the file is rotated. One previous file is kept.
-_MOST_BYTES = 16 * 2**20
+_MAX_BYTES = 16 * 2**20
 
 
 class ReceiptFile:
@@ -32,7 +32,7 @@ class ReceiptFile:
         line = json.dumps({**receipt, "signature": signature, "host": host_key}, separators=(",", ":"))
         try:
             folder.mkdir(parents=True, exist_ok=True)
-            if file.exists() and file.stat().st_size > _MOST_BYTES:
+            if file.exists() and file.stat().st_size > _MAX_BYTES:
                 file.replace(file.with_suffix(".jsonl.1"))
             with file.open("a") as lines:
                 # A crash may have truncated the last line. Start a new one.

@@ -4,26 +4,33 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from heliotrope.island.clocks import handed_in, inner_steps_at, is_due, received, steps_to_writing, unmerged
+from heliotrope.island.clocks import (
+    inner_steps_at,
+    is_due,
+    mark_uploaded,
+    received,
+    steps_until_apply,
+    unmerged,
+)
 from heliotrope.island.state import (
-    EVERYTHING,
-    NOTHING,
+    KEEP_EVERYTHING,
+    KEEP_NOTHING,
+    ApplyGlobal,
     Contribute,
     Global,
     IslandState,
     Keep,
-    Read,
     Rebase,
     Send,
-    Take,
+    Snapshot,
 )
-from heliotrope.island.turn import Turn, no_such_fragment, with_item
+from heliotrope.island.transition import Transition, no_such_fragment, with_item
 
 # Largest `slackMs` that the protocol allows.
-_MOST_SLACK_MS = 1e9
+_MAX_SLACK_MS = 1e9
 
 
-def contribute(turn: Turn, fragment: int) -> None:
+def contribute(turn: Transition, fragment: int) -> None:
     outer = turn.outer
     if fragment >= len(turn.state.clocks):
         raise no_such_fragment(fragment)
@@ -40,10 +47,10 @@ def contribute(turn: Turn, fragment: int) -> None:
     if outer.one_step_delay:
         _next_round(turn, fragment)
     elif not outer.exact_overlap:
-        turn.set_clock(fragment, handed_in(clock))
+        turn.set_clock(fragment, mark_uploaded(clock))
 
 
-def begin(turn: Turn) -> None:
+def begin(turn: Transition) -> None:
     """Start training. With island sampling, first apply the rounds that others trained in the meantime."""
     if turn.state.outer is not None and turn.state.outer.sampled:
         for fragment in range(len(turn.state.clocks)):
@@ -53,43 +60,43 @@ def begin(turn: Turn) -> None:
     report_due(turn)
 
 
-def opened(turn: Turn, content: Global) -> None:
+def on_decoded(turn: Transition, content: Global) -> None:
     outer, fragment = turn.outer, content.fragment
     turn.update(opened=turn.state.opened + 1)
-    if not is_news(turn.state, fragment, content.version):
+    if not is_newer_version(turn.state, fragment, content.version):
         return
     turn.update(newest=with_item(turn.state.newest, fragment, content))
     if outer.one_step_delay:
         turn.update(place=max(turn.state.place, content.run_step))
-        turn.effect(Take(fragment, EVERYTHING, turn.state.place))
+        turn.effect(ApplyGlobal(fragment, KEEP_EVERYTHING, turn.state.place))
         # Any earlier due report referred to the merge that has just arrived.
         turn.set_clock(fragment, replace(turn.state.clocks[fragment], reported=False))
     elif outer.exact_overlap:
         # Make the new version available for evaluation immediately, without changing the local parameters.
-        turn.effect(Take(fragment, EVERYTHING, turn.state.place))
-        write_all(turn)
+        turn.effect(ApplyGlobal(fragment, KEEP_EVERYTHING, turn.state.place))
+        apply_due_merges(turn)
     else:
         _write(turn, fragment)
     # The fragment may already be due again.
     report_due(turn)
 
 
-def write_all(turn: Turn) -> None:
+def apply_due_merges(turn: Transition) -> None:
     """With exact overlap: apply the merged fragments that are scheduled for this step."""
     if turn.state.outer is None or not turn.state.outer.exact_overlap:
         return
     for fragment, clock in enumerate(turn.state.clocks):
         until_due = turn.state.newest[fragment].steps_until_due
-        if _is_unwritten(turn.state, fragment) and steps_to_writing(clock, turn.outer, until_due) <= 0:
+        if _is_unwritten(turn.state, fragment) and steps_until_apply(clock, turn.outer, until_due) <= 0:
             _write(turn, fragment)
 
 
-def is_news(state: IslandState, fragment: int, version: int) -> bool:
+def is_newer_version(state: IslandState, fragment: int, version: int) -> bool:
     """Whether a decoded version is still the latest. A newer one may have arrived after a reconnect."""
     return version > state.newest[fragment].version
 
 
-def report_due(turn: Turn) -> None:
+def report_due(turn: Transition) -> None:
     if turn.state.rest is not None:
         return
     # Snapshot at the exact due step, even while disconnected.
@@ -103,34 +110,34 @@ def report_due(turn: Turn) -> None:
         if not is_due(clock):
             continue
         ahead = clock.steps_until_due + turn.outer.overlap_steps - clock.steps
-        slack_ms = max(0, min(_MOST_SLACK_MS, round(1000 * ahead * turn.state.step_s)))
+        slack_ms = max(0, min(_MAX_SLACK_MS, round(1000 * ahead * turn.state.step_s)))
         turn.effect(
             Send({"kind": "due", "fragment": fragment, "version": clock.version, "slackMs": slack_ms})
         )
         turn.set_clock(fragment, replace(turn.state.clocks[fragment], reported=True))
 
 
-def _read(turn: Turn, fragment: int) -> None:
+def _read(turn: Transition, fragment: int) -> None:
     """Snapshot a fragment, once per round."""
     clock = turn.state.clocks[fragment]
     if clock.handed_in is not None:
         return
-    turn.effect(Read(fragment))
-    turn.set_clock(fragment, handed_in(clock))
+    turn.effect(Snapshot(fragment))
+    turn.set_clock(fragment, mark_uploaded(clock))
 
 
-def _next_round(turn: Turn, fragment: int) -> None:
+def _next_round(turn: Transition, fragment: int) -> None:
     """With one-step delay: rebase on the latest merged version, which may be unchanged, and start a round."""
     newest, clock = turn.state.newest[fragment], turn.state.clocks[fragment]
     turn.effect(Rebase(fragment, newest.version))
     turn.update(place=max(turn.state.place, newest.run_step))
-    turn.effect(Take(fragment, NOTHING, turn.state.place))
+    turn.effect(ApplyGlobal(fragment, KEEP_NOTHING, turn.state.place))
     is_same = newest.version == clock.version
     steps = inner_steps_at(turn.outer, turn.state.place) if is_same else newest.steps_until_due
     turn.set_clock(fragment, received(newest.version, clock.round + 1, steps))
 
 
-def _write(turn: Turn, fragment: int) -> None:
+def _write(turn: Transition, fragment: int) -> None:
     """Replace or mix the local parameters with the latest global ones, and start the next round."""
     outer, newest, clock = turn.outer, turn.state.newest[fragment], turn.state.clocks[fragment]
     carried = unmerged(clock, newest.round) if outer.carry_over or outer.exact_overlap else None
@@ -145,7 +152,7 @@ def _write(turn: Turn, fragment: int) -> None:
         received(newest.version, max(clock.round, newest.round) + 1, newest.steps_until_due, carried),
     )
     turn.update(place=max(place if outer.exact_overlap else 0, _next_place(turn.state, newest.run_step)))
-    turn.effect(Take(fragment, keep, turn.state.place))
+    turn.effect(ApplyGlobal(fragment, keep, turn.state.place))
     turn.effect(Rebase(fragment, newest.version))
 
 

@@ -14,30 +14,38 @@ from typing import Any, TypeVar, cast
 import numpy as np
 
 from heliotrope.assignment import Assignment
-from heliotrope.connection import Connected, CoordinatorConnection, Incoming, Lost, Received, Route, Told
+from heliotrope.connection import (
+    Connected,
+    CoordinatorConnection,
+    InboundMessage,
+    Incoming,
+    Lost,
+    Received,
+    Route,
+)
 from heliotrope.errors import HelioError, explain_os_error
 from heliotrope.exchange import EncodedFragment, ExchangeState, FragmentExchange
-from heliotrope.island import state as decided
+from heliotrope.island import state as sm
 from heliotrope.island.background import Background
 from heliotrope.island.calls import HostWeights, Options
-from heliotrope.island.first_model import TAKEN, Answer, give_model, send_description
 from heliotrope.island.globals import GlobalArrays
-from heliotrope.island.handing_in import HandingIn
+from heliotrope.island.governor import EnergyGovernor
 from heliotrope.island.hello import hello_of
-from heliotrope.island.machine import activity, is_wanted, outer_of, quiet_steps, react
+from heliotrope.island.model_upload import MODEL_ACCEPTED, Answer, send_description, upload_model
 from heliotrope.island.outbox import Outgoing
 from heliotrope.island.progress import Progress
 from heliotrope.island.receipts import ReceiptFile
-from heliotrope.island.rounds import is_news
-from heliotrope.island.rule_keeper import RuleKeeper
-from heliotrope.island.shared import Board, Floats
+from heliotrope.island.rounds import is_newer_version
+from heliotrope.island.shared_memory import Floats, SharedCounters
 from heliotrope.island.state import Effect, Event, IslandState, Message
+from heliotrope.island.state_machine import activity, is_wanted, outer_of, steps_until_poll, transition
 from heliotrope.island.trainer_port import TrainerPort
+from heliotrope.island.uploader import Uploader
 from heliotrope.protocol.frames import Contribution
 from heliotrope.protocol.hashes import content_hash
 from heliotrope.protocol.identity import Identity
 from heliotrope.protocol.invitation import InvitationLink
-from heliotrope.protocol.manifest import Fragment, fault_of, fragments_in
+from heliotrope.protocol.manifest import Fragment, fragments_in, manifest_error
 from heliotrope.protocol.messages import MODEL_AWAITED, IslandMessage
 
 T = TypeVar("T")
@@ -59,8 +67,8 @@ class Session:
         link: InvitationLink,
         connection: CoordinatorConnection,
         trainer: TrainerPort,
-        board: Board,
-        rules: RuleKeeper,
+        board: SharedCounters,
+        rules: EnergyGovernor,
         say: Callable[[str], None],
     ) -> None:
         self._options = options
@@ -75,14 +83,14 @@ class Session:
         self._progress = Progress(board)
         self._receipts = ReceiptFile()
         self._background = Background(self._wake)
-        self._uploader = HandingIn(trainer, identity, self._background, self._upload)
+        self._uploader = Uploader(trainer, identity, self._background, self._upload)
         self._exchange: FragmentExchange | None = None
         self._layout: tuple[Fragment, ...] = ()
         self._globals: GlobalArrays | None = None
         # Payloads of merged fragments by (fragment, version), until the state machine asks to decode them.
         self._payloads: dict[tuple[int, int], bytes | memoryview] = {}
         # Decoded merged fragments that wait for the end of the current step.
-        self._decoded: list[tuple[decided.Global, Floats]] = []
+        self._decoded: list[tuple[sm.Global, Floats]] = []
         self._whole: dict[int, Floats] = {}
         self._shared_codec_state: tuple[Floats, ...] | None = None
         self._preparation = ""
@@ -140,14 +148,14 @@ class Session:
     # Training.
 
     async def _train(self) -> None:
-        steps = quiet_steps(self._state)
+        steps = steps_until_poll(self._state)
         self._board.asks = bool(self._decoded) or self._background.has_failed
         asks = await self._await_trainer(self._with_step_timeout(self._trainer.go(steps, self._state.place)))
         work = self._progress.trained()
         if work is not None:
             self._rules.trained(work.tokens, work.compute_s)
             tokens = self._progress.counted(work, self._say)
-            await self._dispatch(decided.Stepped(work.steps, tokens, work.compute_s / work.steps))
+            await self._dispatch(sm.Stepped(work.steps, tokens, work.compute_s / work.steps))
         self._report_if_due()
         if asks.saves:
             await self._save(None, self._state.clocks)
@@ -205,7 +213,7 @@ class Session:
             self._report()
             if rest is not None:
                 await self._rules.settle(rest, self._send_if_joined)
-            await self._dispatch(decided.Ruled(rest))
+            await self._dispatch(sm.PolicyChanged(rest))
         self._board.duty_share = self._rules.duty_share
         self._rules.keep_to(self._state, self._connection)
         forecast = self._rules.forecast(self._state, self._progress.tokens_per_s)
@@ -217,10 +225,10 @@ class Session:
     async def _handle(self, item: Incoming) -> None:
         match item:
             case Connected():
-                await self._dispatch(decided.Connected())
+                await self._dispatch(sm.Connected())
             case Lost():
-                await self._dispatch(decided.Lost())
-            case Told(message):
+                await self._dispatch(sm.Lost())
+            case InboundMessage(message):
                 if message["kind"] == "refused" and message["code"] == MODEL_AWAITED:
                     if not await self._offer_description():
                         await self._upload_model()
@@ -230,7 +238,7 @@ class Session:
                     return
                 if message["kind"] == "welcome":
                     await self._welcomed(message)
-                await self._dispatch(decided.Told(message))
+                await self._dispatch(sm.InboundMessage(message))
             case Received(content, payload):
                 await self._received(content, payload)
 
@@ -249,7 +257,7 @@ class Session:
             case "merged":
                 assert not isinstance(payload, Path)
                 self._payloads[content["fragment"], content["version"]] = payload
-        await self._dispatch(decided.Received(content))
+        await self._dispatch(sm.Received(content))
 
     async def _offer_description(self) -> bool:
         """Send the model description if this is the run's first island.
@@ -271,7 +279,7 @@ class Session:
         if answer.state == "open":
             answer = await self._describe(route, answer.weights)
         if answer.state == "taken":
-            self._say(TAKEN)
+            self._say(MODEL_ACCEPTED)
         elif answer.state != "settled":
             await asyncio.sleep(_IDLE_S)
         self._connection.awaken()
@@ -310,7 +318,7 @@ class Session:
                     "the host does not accept model descriptions: it will save only the trained parameters"
                 )
             await self._trainer.call("write_model", file)
-            self._say(await asyncio.to_thread(give_model, route, self._link.invitation, file))
+            self._say(await asyncio.to_thread(upload_model, route, self._link.invitation, file))
         except OSError as error:
             raise explain_os_error(error, f"write {file}") from None
         finally:
@@ -319,7 +327,7 @@ class Session:
 
     async def _welcomed(self, welcome: Message) -> None:
         manifest = welcome["manifest"]
-        fault = fault_of(manifest, outer_of(welcome["job"]).fragments)
+        fault = manifest_error(manifest, outer_of(welcome["job"]).fragments)
         if fault is not None:
             raise HelioError(
                 "HELIO-4004", f"The run's manifest is invalid: {fault}.", "Report it to the host of the run."
@@ -339,19 +347,19 @@ class Session:
         while self._decoded:
             content, parameters = self._decoded.pop(0)
             assert self._globals is not None
-            if is_news(self._state, content.fragment, content.version):
+            if is_newer_version(self._state, content.fragment, content.version):
                 self._globals.set_newest(content.fragment, parameters)
                 self._uploader.outbox.merged(content.fragment)
             else:
                 self._globals.drop(content.fragment, parameters)
-            await self._dispatch(decided.Opened(content))
+            await self._dispatch(sm.Decoded(content))
         self._background.check()
 
     # Effects.
 
     async def _dispatch(self, event: Event) -> None:
         before = self._state
-        self._state, effects = react(self._state, event)
+        self._state, effects = transition(self._state, event)
         if self._state.training and not before.training:
             self._say(f"training from step {self._state.place}")
         for effect in effects:
@@ -359,48 +367,48 @@ class Session:
 
     async def _perform(self, effect: Effect) -> None:
         match effect:
-            case decided.Hello(nonce, run):
+            case sm.Hello(nonce, run):
                 self._send(hello_of(self._options, self._identity, self._link.invitation, nonce, run))
-            case decided.Resume():
+            case sm.Resume():
                 await self._resume(effect)
-            case decided.KeepReceipt(message):
+            case sm.KeepReceipt(message):
                 self._keep_receipt(message)
-            case decided.Planned(plan):
+            case sm.Planned(plan):
                 self._rules.planned(plan)
-            case decided.Say(sentence):
+            case sm.Log(sentence):
                 self._say(sentence)
-            case decided.Send(message):
+            case sm.Send(message):
                 # Send the throughput first: the coordinator uses it to schedule the merge.
                 if message["kind"] == "due":
                     self._report()
-                    self._rules.line(self._send_if_joined)
+                    self._rules.news(self._send_if_joined)
                 self._send(message)
                 if message["kind"] == "ready":
                     self._rules.connected(self._send_if_joined)
-            case decided.Prepare(welcome):
+            case sm.Prepare(welcome):
                 await self._prepare(welcome)
-            case decided.Open(content):
+            case sm.Decode(content):
                 self._decode(content)
-            case decided.Take():
+            case sm.ApplyGlobal():
                 await self._take(effect)
-            case decided.Show(content):
+            case sm.StoreGlobal(content):
                 await self._take_whole(content, shown=True)
-            case decided.Reset(content):
+            case sm.Reset(content):
                 await self._take_whole(content, shown=False)
-            case decided.Rebase(fragment, version):
+            case sm.Rebase(fragment, version):
                 # Not awaited, so the trainer does not wait for another fragment's encoding. The codec thread
                 # runs in order, so later calls see the result.
                 self._background.in_codecs(self._fragment_exchange.rebase, fragment, version)
-            case decided.Read(fragment):
+            case sm.Snapshot(fragment):
                 await self._read(fragment)
-            case decided.Contribute():
+            case sm.Contribute():
                 await self._contribute(effect)
-            case decided.Evaluate(message):
+            case sm.Evaluate(message):
                 await self._evaluate(message)
-            case decided.Save(checkpoint, clocks):
+            case sm.Save(checkpoint, clocks):
                 await self._save(checkpoint, clocks)
                 self._send_if_joined({"kind": "saved", "checkpoint": checkpoint})
-            case decided.End(reason):
+            case sm.End(reason):
                 await self._rules.settle(None, self._send_if_joined)
                 self._ending = reason
 
@@ -409,7 +417,7 @@ class Session:
         assert self._exchange is not None
         return self._exchange
 
-    async def _resume(self, resume: decided.Resume) -> None:
+    async def _resume(self, resume: sm.Resume) -> None:
         holds = []
         for fragment, held in enumerate(resume.holds):
             assert self._globals is not None
@@ -468,7 +476,7 @@ class Session:
                 await self._trainer.call("take", fragment, arrays.newest[fragment], 0.0, None)
         place = await self._trainer.call("go_to", self._state.place)
         restored = None if clocks is None else (welcome["restore"] or "latest")
-        await self._dispatch(decided.Prepared(restored, clocks, place))
+        await self._dispatch(sm.Prepared(restored, clocks, place))
 
     async def _restore(self, checkpoint: str | None) -> tuple[Any, ...] | None:
         """Load the local checkpoint and codec state.
@@ -494,7 +502,7 @@ class Session:
             await self._background.in_codecs(np.copyto, shared, array)
         return self._shared_codec_state
 
-    def _decode(self, content: decided.Global) -> None:
+    def _decode(self, content: sm.Global) -> None:
         """Decode a merged fragment in the background. It is applied after the step in progress."""
         assert self._globals is not None
         fragment, version = content.fragment, content.version
@@ -510,7 +518,7 @@ class Session:
 
         self._background.start(opened())
 
-    async def _take(self, take: decided.Take) -> None:
+    async def _take(self, take: sm.ApplyGlobal) -> None:
         assert self._globals is not None
         fragment, keep = take.fragment, take.keep
         # The local parameters stay. The global version is only used for evaluation.
@@ -528,7 +536,7 @@ class Session:
         self._globals.set_received(fragment)
         self._progress.exchanged(time.monotonic() - started_s)
 
-    async def _take_whole(self, content: decided.Global, *, shown: bool) -> None:
+    async def _take_whole(self, content: sm.Global, *, shown: bool) -> None:
         assert self._globals is not None
         fragment = content.fragment
         parameters = self._globals.free(fragment)
@@ -545,7 +553,7 @@ class Session:
         await self._uploader.read(fragment)
         self._progress.exchanged(time.monotonic() - started_s)
 
-    async def _contribute(self, asked: decided.Contribute) -> None:
+    async def _contribute(self, asked: sm.Contribute) -> None:
         """Snapshot at this step boundary. Encoding and uploading continue in the background."""
         started_s = time.monotonic()
         await self._uploader.contribute(asked, self._state.place)
@@ -616,7 +624,7 @@ class Session:
 
 def _is_handshake(item: Incoming) -> bool:
     return isinstance(item, Connected | Lost) or (
-        isinstance(item, Told) and item.message["kind"] in _HANDSHAKE
+        isinstance(item, InboundMessage) and item.message["kind"] in _HANDSHAKE
     )
 
 

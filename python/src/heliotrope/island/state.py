@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from heliotrope.island.clocks import Clock, Outer
-from heliotrope.protocol.standing import Standing
+from heliotrope.protocol.status import Status
 
 # A control message or transfer header, already validated by `protocol/messages.py`.
 Message = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class FragmentCursor:
     """This island's position in a fragment's rounds, which the coordinator sends before the fragment."""
 
     fragment: int
@@ -40,7 +40,7 @@ class Global:
 
 
 @dataclass(frozen=True, slots=True)
-class Awaited:
+class PendingTransfers:
     """The transfers that are still outstanding while the island joins."""
 
     welcome: Message
@@ -54,7 +54,7 @@ class Awaited:
 
 
 @dataclass(frozen=True, slots=True)
-class Later:
+class QueuedMessage:
     """A message queued behind fragments that are still being decoded, to preserve the sending order."""
 
     after: int
@@ -68,23 +68,23 @@ class IslandState:
     # The run's id; None before the first `welcome`.
     run: str | None = None
     outer: Outer | None = None
-    awaited: Awaited | None = None
+    awaited: PendingTransfers | None = None
     # Whether the model, data and parameters are loaded.
     prepared: bool = False
     training: bool = False
     # Why the owner's energy policy has paused training; None if it has not.
-    rest: Standing | None = None
+    rest: Status | None = None
     clocks: tuple[Clock, ...] = ()
     # Latest decoded version of each fragment. With one-step delay, the clock may refer to the one before.
     newest: tuple[Global, ...] = ()
     # Latest received version of each fragment, including versions still being decoded.
     came: tuple[int, ...] = ()
     # Positions announced for upcoming versions of each fragment, newest first.
-    places: tuple[Place, ...] = ()
+    places: tuple[FragmentCursor, ...] = ()
     # Numbers of merged fragments received and decoded.
     arrived: int = 0
     opened: int = 0
-    later: tuple[Later, ...] = ()
+    later: tuple[QueuedMessage, ...] = ()
     # Step in the learning rate schedule and data: the run's merged steps plus local steps since then.
     place: int = 0
     # Seconds per inner step (moving average).
@@ -105,14 +105,14 @@ class Lost:
 
 
 @dataclass(frozen=True, slots=True)
-class Ruled:
+class PolicyChanged:
     """The owner's policy paused training (or allowed it: None). Repeated when the reason or time changes."""
 
-    rest: Standing | None
+    rest: Status | None
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class InboundMessage:
     message: Message
 
 
@@ -132,7 +132,7 @@ class Prepared:
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class Decoded:
     content: Global
 
 
@@ -145,7 +145,7 @@ class Stepped:
     step_s: float
 
 
-Event = Connected | Lost | Ruled | Told | Received | Prepared | Opened | Stepped
+Event = Connected | Lost | PolicyChanged | InboundMessage | Received | Prepared | Decoded | Stepped
 
 
 # Effects, which the session executes in order.
@@ -158,7 +158,7 @@ class Hello:
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class FragmentVersions:
     version: int
     newest: int
     round: int
@@ -167,7 +167,7 @@ class Held:
 @dataclass(frozen=True, slots=True)
 class Resume:
     run: str | None
-    holds: tuple[Held, ...]
+    holds: tuple[FragmentVersions, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +181,7 @@ class Planned:
 
 
 @dataclass(frozen=True, slots=True)
-class Say:
+class Log:
     sentence: str
 
 
@@ -198,8 +198,8 @@ class Prepare:
 
 
 @dataclass(frozen=True, slots=True)
-class Open:
-    """Decode a merged fragment in the background. Followed by an `Opened` event."""
+class Decode:
+    """Decode a merged fragment in the background. Followed by an `Decoded` event."""
 
     content: Global
 
@@ -216,12 +216,12 @@ class Keep:
     moved_from: Literal["handing-in", "receipt"] | None = None
 
 
-NOTHING = Keep(0.0)
-EVERYTHING = Keep(1.0)
+KEEP_NOTHING = Keep(0.0)
+KEEP_EVERYTHING = Keep(1.0)
 
 
 @dataclass(frozen=True, slots=True)
-class Take:
+class ApplyGlobal:
     """Apply the latest global parameters of a fragment, and continue from step `place`."""
 
     fragment: int
@@ -230,7 +230,7 @@ class Take:
 
 
 @dataclass(frozen=True, slots=True)
-class Show:
+class StoreGlobal:
     """Store a full fragment, sent for evaluation, as the latest version."""
 
     content: Global
@@ -252,7 +252,7 @@ class Rebase:
 
 
 @dataclass(frozen=True, slots=True)
-class Read:
+class Snapshot:
     """Snapshot a fragment's local parameters for a later upload."""
 
     fragment: int
@@ -260,7 +260,7 @@ class Read:
 
 @dataclass(frozen=True, slots=True)
 class Contribute:
-    """Encode and upload an update in the background, from a new snapshot or from the last `Read`."""
+    """Encode and upload an update in the background, from a new snapshot or from the last `Snapshot`."""
 
     fragment: int
     version: int
@@ -291,15 +291,15 @@ Effect = (
     | Resume
     | KeepReceipt
     | Planned
-    | Say
+    | Log
     | Send
     | Prepare
-    | Open
-    | Take
-    | Show
+    | Decode
+    | ApplyGlobal
+    | StoreGlobal
     | Reset
     | Rebase
-    | Read
+    | Snapshot
     | Contribute
     | Evaluate
     | Save
@@ -314,4 +314,4 @@ class Activity:
     hold_until_s: float | None
 
 
-FOR_GOOD = Activity(math.inf)
+WAIT_FOREVER = Activity(math.inf)

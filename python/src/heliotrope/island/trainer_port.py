@@ -10,8 +10,19 @@ from typing import Any
 import numpy as np
 
 from heliotrope.errors import HelioError
-from heliotrope.island.calls import Answer, Asks, Call, Copied, Done, Go, Leave, Over, Shared, Show
-from heliotrope.island.shared import Floats, send_floats
+from heliotrope.island.calls import (
+    Call,
+    CallResult,
+    Copied,
+    Finished,
+    Go,
+    Leave,
+    Poll,
+    Reply,
+    ShareArray,
+    Shared,
+)
+from heliotrope.island.shared_memory import Floats, send_floats
 
 
 class TrainerLeftError(Exception):
@@ -28,7 +39,7 @@ class TrainerPort:
     def __init__(self, connection: Connection, trainer_pid: int) -> None:
         self._connection = connection
         self._trainer_pid = trainer_pid
-        self._answers: deque[Answer] = deque()
+        self._answers: deque[Reply] = deque()
         self._waiting: asyncio.Future[None] | None = None
         self._left: TrainerLeftError | None = None
         self._arrays: dict[int, int] = {}
@@ -39,7 +50,7 @@ class TrainerPort:
     def array(self, elements: int) -> Floats:
         """Allocate an array shared with the training process, which must be polling or about to poll."""
         number = len(self._arrays)
-        self._send(Show(number, elements))
+        self._send(ShareArray(number, elements))
         array = send_floats(self._connection, self._trainer_pid, elements)
         self._arrays[id(array)] = number
         return array
@@ -48,7 +59,7 @@ class TrainerPort:
         """Call a `Trainer` method. Raises the HelioError that the trainer raised, if any."""
         self._send(Call(method, tuple(self._named(argument) for argument in arguments)))
         answer = await self._answer()
-        assert isinstance(answer, Done)
+        assert isinstance(answer, CallResult)
         if answer.error is not None:
             raise answer.error
         return answer.value
@@ -58,13 +69,13 @@ class TrainerPort:
         if self._left is not None:
             raise self._left
 
-    async def asked(self) -> Asks:
+    async def asked(self) -> Poll:
         """Wait until the training process polls."""
         answer = await self._answer()
-        assert isinstance(answer, Asks)
+        assert isinstance(answer, Poll)
         return answer
 
-    async def go(self, steps: int, place: int) -> Asks:
+    async def go(self, steps: int, place: int) -> Poll:
         """Resume training until the next poll."""
         self._send(Go(steps, place))
         return await self.asked()
@@ -77,7 +88,7 @@ class TrainerPort:
 
     def over(self, reason: str, error: HelioError | None = None) -> None:
         if self._left is None:
-            self._send(Over(reason, error))
+            self._send(Finished(reason, error))
 
     def close(self) -> None:
         asyncio.get_running_loop().remove_reader(self._connection.fileno())
@@ -90,7 +101,7 @@ class TrainerPort:
             return tuple(self._named(each) for each in argument)
         return argument
 
-    async def _answer(self) -> Answer:
+    async def _answer(self) -> Reply:
         while not self._answers:
             if self._left is not None:
                 raise self._left
@@ -100,7 +111,7 @@ class TrainerPort:
 
     def _read(self) -> None:
         try:
-            answer: Answer = self._connection.recv()
+            answer: Reply = self._connection.recv()
         except (EOFError, OSError):
             answer = Leave("its training process ended")
             asyncio.get_running_loop().remove_reader(self._connection.fileno())
@@ -113,7 +124,7 @@ class TrainerPort:
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_result(None)
 
-    def _send(self, order: Call | Show | Go | Over) -> None:
+    def _send(self, order: Call | ShareArray | Go | Finished) -> None:
         try:
             self._connection.send(order)
         except (BrokenPipeError, ConnectionResetError):

@@ -11,13 +11,13 @@ from numpy.typing import NDArray
 
 from heliotrope.errors import HelioError
 from heliotrope.protocol.hashes import HASH_PATTERN
-from heliotrope.protocol.schema import MOST_INTEGER, Limits, Malformed, checker
+from heliotrope.protocol.schema import MAX_INTEGER, Limits, Malformed, checker
 
 PIECE_BYTES: Final = 128 * 1024
 """Maximum uncompressed size of a piece."""
-MOST_PACKED_BYTES: Final = PIECE_BYTES + 1024
+MAX_PACKED_BYTES: Final = PIECE_BYTES + 1024
 """Allows for gzip's overhead on incompressible data."""
-MOST_INDEX_BYTES: Final = 72 * 2**20
+MAX_INDEX_BYTES: Final = 72 * 2**20
 
 _DTYPES: Final = {"u8": "<u1", "u16": "<u2", "u32": "<u4", "f32": "<f4", "f64": "<f8"}
 
@@ -54,7 +54,7 @@ class PieceArray(TypedDict):
     """An array that is split into pieces of `pieceLength` elements. The last piece may be shorter."""
 
     type: Literal["u8", "u16", "u32", "f32", "f64"]
-    length: Annotated[int, Limits(0, MOST_INTEGER)]
+    length: Annotated[int, Limits(0, MAX_INTEGER)]
     pieceLength: Annotated[int, Limits(1)]
     pieces: Annotated[list[_Name], Limits(most=2**20)]
 

@@ -25,12 +25,12 @@ from heliotrope.protocol.schema import Limits, Malformed, checker
 _PREFIX: Final = struct.Struct("<4sB3xI")
 _MAGIC: Final = b"HELI"
 _FRAME_VERSION: Final = 2
-_MOST_HEADER_BYTES: Final = 4_096
+_MAX_HEADER_BYTES: Final = 4_096
 
-MOST_FRAME_BYTES: Final = _PREFIX.size + _MOST_HEADER_BYTES + PIECE_BYTES
+MAX_FRAME_BYTES: Final = _PREFIX.size + _MAX_HEADER_BYTES + PIECE_BYTES
 """Largest frame that a peer may send."""
 
-MOST_BEGINNINGS: Final = 8
+MAX_PARTIAL_TRANSFERS: Final = 8
 """Maximum number of resumable partial transfers that a message can list."""
 
 _CODEC_PATTERN: Final = (
@@ -110,7 +110,7 @@ class Sink(Protocol):
     def put(self, piece: memoryview, offset: int) -> None: ...
 
 
-class Memory:
+class MemorySink:
     """A sink in memory."""
 
     def __init__(self, total_bytes: int) -> None:
@@ -121,7 +121,7 @@ class Memory:
 
 
 @dataclass(slots=True)
-class Beginning:
+class PartialTransfer:
     """The part of a payload that arrived before the connection broke (possibly all of it)."""
 
     hash: str
@@ -158,8 +158,8 @@ class FrameAssembler:
     def __init__(
         self,
         most_bytes: Callable[[Content], int],
-        sink: Callable[[Content, int], Sink] = lambda _, total_bytes: Memory(total_bytes),
-        before: Sequence[Beginning] = (),
+        sink: Callable[[Content, int], Sink] = lambda _, total_bytes: MemorySink(total_bytes),
+        before: Sequence[PartialTransfer] = (),
     ) -> None:
         """`most_bytes` returns a payload's size limit.
 
@@ -168,13 +168,13 @@ class FrameAssembler:
         self._max_bytes = most_bytes
         self._sink = sink
         self._before = tuple(before)
-        self._open: tuple[Content, Beginning] | None = None
+        self._open: tuple[Content, PartialTransfer] | None = None
 
     @property
-    def beginnings(self) -> tuple[Beginning, ...]:
+    def beginnings(self) -> tuple[PartialTransfer, ...]:
         """Partial transfers that the next connection can resume, newest last."""
         begun = () if self._open is None or self._open[1].received_bytes == 0 else (self._open[1],)
-        return (*self._before, *begun)[-MOST_BEGINNINGS:]
+        return (*self._before, *begun)[-MAX_PARTIAL_TRANSFERS:]
 
     def accept(self, frame: bytes) -> Transfer | None:
         """Add a frame. Returns the transfer if this frame completes it.
@@ -220,7 +220,7 @@ class FrameAssembler:
             self._before = (*self._before, begun)
         return Transfer(content, begun.sink.payload, begun.hash)
 
-    def _begin(self, header: _Header) -> Beginning:
+    def _begin(self, header: _Header) -> PartialTransfer:
         content, total_bytes, name = header["content"], header["totalBytes"], header["hash"]
         most_bytes = self._max_bytes(content)
         if total_bytes > most_bytes:
@@ -230,13 +230,13 @@ class FrameAssembler:
         if header["offset"] > 0 and known is not None:
             return known
         try:
-            return Beginning(name, total_bytes, self._sink(content, total_bytes))
+            return PartialTransfer(name, total_bytes, self._sink(content, total_bytes))
         except MemoryError:
             raise _damaged(f"there is no memory for its {total_bytes} bytes") from None
 
 
 def _read_frame(frame: bytes) -> tuple[_Header, memoryview]:
-    if not _PREFIX.size <= len(frame) <= MOST_FRAME_BYTES:
+    if not _PREFIX.size <= len(frame) <= MAX_FRAME_BYTES:
         raise _damaged(f"it has {len(frame)} bytes")
     magic, version, header_bytes = _PREFIX.unpack_from(frame)
     if magic != _MAGIC:
@@ -244,7 +244,7 @@ def _read_frame(frame: bytes) -> tuple[_Header, memoryview]:
     if version != _FRAME_VERSION:
         raise _damaged(f"it has version {version}, not {_FRAME_VERSION}")
     begin = _PREFIX.size + header_bytes
-    if header_bytes > _MOST_HEADER_BYTES or begin > len(frame):
+    if header_bytes > _MAX_HEADER_BYTES or begin > len(frame):
         raise _damaged(f"its header of {header_bytes} bytes does not fit")
     try:
         header = checker(_Header)(json.loads(frame[_PREFIX.size : begin].decode()))

@@ -60,7 +60,7 @@ def identity_from_pem(pem: str) -> Identity:
     return Identity(key)
 
 
-def kept_identity(file: Path) -> Identity:
+def load_or_create_identity(file: Path) -> Identity:
     """Load the key from `file`, or create it with owner-only permissions.
 
     Raises HELIO-3001 if the file is not an Ed25519 key, or HELIO-3002 to 3004 on a file system error.

@@ -9,7 +9,7 @@ from urllib.parse import parse_qs, urlsplit
 from heliotrope.errors import HelioError
 from heliotrope.protocol.identity import from_base64url
 
-MOST_INVITATION_CHARACTERS: Final = 1_024
+MAX_INVITATION_CHARACTERS: Final = 1_024
 
 _PATH: Final = re.compile("/join(?:/([A-Za-z0-9][A-Za-z0-9._-]{0,95}))?")
 _NONE: Final = "none"
@@ -17,7 +17,7 @@ _NONE: Final = "none"
 _WHOLE: Final = re.compile("[A-Za-z0-9_-]+[.][A-Za-z0-9_-]{86}")
 _FINGERPRINT: Final = re.compile("[0-9a-f]{64}")
 _ORIGIN: Final = re.compile("(https?)://([^/?#@\\s]+:[0-9]{1,5})")
-_MOST_FIELDS: Final = 100
+_MAX_FIELDS: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ def read_link(text: str) -> InvitationLink:
     try:
         url = urlsplit(text.strip())
         # The URL fragment is a query string. The invitation comes last, so that truncation is detectable.
-        secrets = parse_qs(url.fragment, keep_blank_values=True, max_num_fields=_MOST_FIELDS)
+        secrets = parse_qs(url.fragment, keep_blank_values=True, max_num_fields=_MAX_FIELDS)
         host, port = url.hostname, url.port
     except ValueError:
         raise _no_link(text) from None

@@ -9,10 +9,10 @@ from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from heliotrope.protocol.schema import Limits
 
-_MOST_ELEMENTS: Final = 2**40
-_MOST_FRAGMENTS: Final = 1_000
+_MAX_ELEMENTS: Final = 2**40
+_MAX_FRAGMENTS: Final = 1_000
 
-FragmentNumber = Annotated[int, Limits(0, _MOST_FRAGMENTS - 1)]
+FragmentNumber = Annotated[int, Limits(0, _MAX_FRAGMENTS - 1)]
 Role = Literal["embedding", "other"]
 # Kinds of running statistics. Both are merged by a weighted mean; a variance also stays positive.
 Statistic = Literal["mean", "variance"]
@@ -20,10 +20,10 @@ Statistic = Literal["mean", "variance"]
 
 class ManifestTensor(TypedDict):
     name: Annotated[str, Limits(1, 512)]
-    shape: Annotated[list[Annotated[int, Limits(1, _MOST_ELEMENTS)]], Limits(most=8)]
+    shape: Annotated[list[Annotated[int, Limits(1, _MAX_ELEMENTS)]], Limits(most=8)]
     role: Role
     fragment: FragmentNumber
-    offset: Annotated[int, Limits(0, _MOST_ELEMENTS)]
+    offset: Annotated[int, Limits(0, _MAX_ELEMENTS)]
     statistic: NotRequired[Statistic]
 
 
@@ -57,8 +57,8 @@ class Fragment:
     tensors: tuple[Tensor, ...]
 
 
-def fault_of(manifest: Manifest, fragments: int) -> str | None:
-    """Describe the first inconsistency in a manifest, such as a gap or duplicate name; None if it is valid."""
+def manifest_error(manifest: Manifest, fragments: int) -> str | None:
+    """The first inconsistency in a manifest, such as a gap or duplicate name; None if it is valid."""
     names: set[str] = set()
     ends = [0] * fragments
     with_statistics: set[int] = set()
@@ -78,13 +78,13 @@ def fault_of(manifest: Manifest, fragments: int) -> str | None:
         elif fragment in with_statistics:
             return f"{name} follows the statistics of fragment {fragment}"
         ends[fragment] = offset + math.prod(entry["shape"])
-        if ends[fragment] > _MOST_ELEMENTS:
-            return f"fragment {fragment} has more than {_MOST_ELEMENTS} numbers"
+        if ends[fragment] > _MAX_ELEMENTS:
+            return f"fragment {fragment} has more than {_MAX_ELEMENTS} numbers"
     return f"fragment {ends.index(0)} is empty" if 0 in ends else None
 
 
 def fragments_in(manifest: Manifest) -> tuple[Fragment, ...]:
-    """The manifest's fragments by index. Validate the manifest with `fault_of` first."""
+    """The manifest's fragments by index. Validate the manifest with `manifest_error` first."""
     tensors: list[list[Tensor]] = [
         [] for _ in range(1 + max(entry["fragment"] for entry in manifest["tensors"]))
     ]

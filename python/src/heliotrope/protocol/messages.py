@@ -10,16 +10,16 @@ from typing import Annotated, Any, Final, Literal, NotRequired, TypedDict, cast
 
 from heliotrope.errors import HelioError
 from heliotrope.protocol.delivery import DataOffer
-from heliotrope.protocol.frames import MOST_BEGINNINGS, Counter, Hash, Signature
-from heliotrope.protocol.invitation import MOST_INVITATION_CHARACTERS
+from heliotrope.protocol.frames import MAX_PARTIAL_TRANSFERS, Counter, Hash, Signature
+from heliotrope.protocol.invitation import MAX_INVITATION_CHARACTERS
 from heliotrope.protocol.manifest import FragmentNumber, Manifest
 from heliotrope.protocol.receipts import IslandName, Key, Receipt, Run
 from heliotrope.protocol.schema import Limits, Malformed, UnknownKind, checker
-from heliotrope.protocol.standing import Sentence, Standing
+from heliotrope.protocol.status import Sentence, Status
 
-MOST_ISLAND_CHARACTERS: Final = 256 * 1024
+MAX_ISLAND_CHARACTERS: Final = 256 * 1024
 """Size limit for an island's messages."""
-MOST_WELCOME_BYTES: Final = 16 * 1024 * 1024
+MAX_WELCOME_BYTES: Final = 16 * 1024 * 1024
 """Size limit for the coordinator's messages. `welcome` lists every tensor of the model."""
 
 Capabilities = Annotated[list[Annotated[str, Limits(most=64)]], Limits(most=64)]
@@ -33,14 +33,14 @@ def island_path(run: str | None) -> str:
     return "/v1/run" if run is None else f"/v1/runs/{run}/island"
 
 
-class BeginningSaid(TypedDict):
+class PartialTransferInfo(TypedDict):
     """The receiver has the first `bytes` of the payload with this hash, so a transfer can resume there."""
 
     hash: Hash
     bytes: _Positive
 
 
-Beginnings = Annotated[list[BeginningSaid], Limits(most=MOST_BEGINNINGS)]
+PartialTransfers = Annotated[list[PartialTransferInfo], Limits(most=MAX_PARTIAL_TRANSFERS)]
 
 
 # Coordinator → island.
@@ -57,7 +57,7 @@ class Challenge(TypedDict):
     model: NotRequired[Annotated[str, Limits(most=32)]]
 
 
-class StandingTold(Standing):
+class CoordinatorStatus(Status):
     """The island's status as the coordinator sees it."""
 
     kind: Literal["standing"]
@@ -99,7 +99,7 @@ class Welcome(TypedDict):
     shard: Shard
     fragments: Annotated[list[FragmentNumber], Limits(most=1_000)]
     restore: CheckpointName | None
-    beginnings: Beginnings
+    beginnings: PartialTransfers
 
 
 class Start(TypedDict):
@@ -127,7 +127,7 @@ class Missing(TypedDict):
     hash: Hash
 
 
-class ReceiptTold(TypedDict):
+class SignedReceipt(TypedDict):
     """A host-signed receipt for merged work."""
 
     kind: Literal["receipt"]
@@ -199,14 +199,14 @@ def is_final(refused: Refused) -> bool:
 
 CoordinatorMessage = (
     Challenge
-    | StandingTold
+    | CoordinatorStatus
     | Admitted
     | Alive
     | Welcome
     | Start
     | Place
     | Missing
-    | ReceiptTold
+    | SignedReceipt
     | Paused
     | Wait
     | Pull
@@ -227,7 +227,7 @@ class Engine(TypedDict):
     onProcessor: Annotated[list[Annotated[str, Limits(most=64)]], Limits(most=256)]
 
 
-class MapPlace(TypedDict):
+class GeoLocation(TypedDict):
     """The island's location for the run's map, at the precision that its owner allows."""
 
     latitudeDeg: Annotated[float, Limits(-90, 90)]
@@ -245,16 +245,16 @@ class Hello(TypedDict):
     island: IslandName
     key: Key
     signature: Signature
-    invitation: Annotated[str, Limits(most=MOST_INVITATION_CHARACTERS)] | None
+    invitation: Annotated[str, Limits(most=MAX_INVITATION_CHARACTERS)] | None
     software: Annotated[str, Limits(most=64)]
     threads: Annotated[int, Limits(1, 4096)]
     host: Literal["process", "tab", "cluster"]
     evaluates: bool
-    place: NotRequired[MapPlace]
+    place: NotRequired[GeoLocation]
     engine: Engine
 
 
-class Held(TypedDict):
+class FragmentVersions(TypedDict):
     """Per fragment: the base version, the latest version, the round, and the latest version's hash."""
 
     version: Counter
@@ -268,8 +268,8 @@ class Resume(TypedDict):
 
     kind: Literal["resume"]
     run: Run | None
-    holds: Annotated[list[Held], Limits(most=1_000)]
-    beginnings: Beginnings
+    holds: Annotated[list[FragmentVersions], Limits(most=1_000)]
+    beginnings: PartialTransfers
 
 
 class Ready(TypedDict):
@@ -325,7 +325,7 @@ class DueVersion(TypedDict):
     version: Counter
 
 
-class StandingSaid(Standing):
+class IslandStatus(Status):
     """The island's status. When it pauses, `due` lists the fragments with work to upload."""
 
     kind: Literal["standing"]
@@ -337,17 +337,17 @@ class Leaving(TypedDict):
     reason: Sentence
 
 
-IslandMessage = Hello | Resume | Ready | Progress | Due | Evaluated | Saved | StandingSaid | Alive | Leaving
+IslandMessage = Hello | Resume | Ready | Progress | Due | Evaluated | Saved | IslandStatus | Alive | Leaving
 
 
 def read_coordinator_message(text: str) -> CoordinatorMessage | None:
     """Parse a message; None for an unknown kind. Raises HELIO-4004 if it is malformed."""
-    return cast(CoordinatorMessage | None, _read(CoordinatorMessage, text, MOST_WELCOME_BYTES))
+    return cast(CoordinatorMessage | None, _read(CoordinatorMessage, text, MAX_WELCOME_BYTES))
 
 
 def read_island_message(text: str) -> IslandMessage | None:
     """Parse a message; None for an unknown kind. Raises HELIO-4004 if it is malformed."""
-    return cast(IslandMessage | None, _read(IslandMessage, text, MOST_ISLAND_CHARACTERS))
+    return cast(IslandMessage | None, _read(IslandMessage, text, MAX_ISLAND_CHARACTERS))
 
 
 def _read(union: Any, text: str, max_characters: int) -> object:

@@ -26,7 +26,7 @@ from typing import (
 Check = Callable[[object], object]
 """Returns the normalized value, or raises `Malformed`."""
 
-MOST_INTEGER = 2**53 - 1
+MAX_INTEGER = 2**53 - 1
 """The largest integer that JavaScript and Python represent identically."""
 
 _N = TypeVar("_N", int, float)
@@ -98,7 +98,7 @@ def _integer(value: object, limits: Limits) -> int:
     # Some JSON encoders write 5 as 5.0.
     if isinstance(value, float) and value.is_integer():
         value = int(value)
-    if not isinstance(value, int) or isinstance(value, bool) or abs(value) > MOST_INTEGER:
+    if not isinstance(value, int) or isinstance(value, bool) or abs(value) > MAX_INTEGER:
         raise Malformed("expected an integer")
     return _bounded(value, limits)
 

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import torch
 
-from heliotrope.island.shared import Floats
+from heliotrope.island.shared_memory import Floats
 
 
 class BackgroundCopies:

@@ -23,7 +23,7 @@ from torch import nn
 
 from heliotrope.errors import HelioError
 from heliotrope.torch.model_state import REPLACED_BY_PEFT, ModelState, is_dense, sha256_of
-from heliotrope.torch.parameters import PEFT_PREFIX, plain_name, whole_of, without_wrappers
+from heliotrope.torch.parameters import PEFT_PREFIX, full_tensor, plain_name, without_wrappers
 
 Tensors = Mapping[str, torch.Tensor]
 
@@ -44,7 +44,7 @@ class Saved:
 
     def values(self) -> torch.Tensor:
         """The full values. A collective: all ranks must call it."""
-        whole = whole_of(self.tensor)
+        whole = full_tensor(self.tensor)
         if self.view is None:
             return whole
         flat, (shape, strides, offset) = whole.contiguous(), self.view
@@ -173,8 +173,10 @@ def _transformers(model: Any, has_weights: bool, host_config: str | None) -> Sav
     config = copy.deepcopy(model.config)
     config.architectures = [type(model).__name__.removeprefix("FSDP")]
     config.dtype = "float32"
-    is_same = host_config is not None and _means_the_same(host_config, config)
-    files = {"config.json": host_config if is_same else config.to_json_string()}
+    if host_config is not None and _means_the_same(host_config, config):
+        files = {"config.json": host_config}
+    else:
+        files = {"config.json": config.to_json_string()}
     if model.can_generate() and model.generation_config is not None:
         files["generation_config.json"] = model.generation_config.to_json_string()
     return SavedModel(_as_checkpoint(model, state), files)

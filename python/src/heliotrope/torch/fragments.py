@@ -12,10 +12,10 @@ import numpy as np
 import torch
 
 from heliotrope.errors import HelioError
-from heliotrope.island.shared import Floats
+from heliotrope.island.shared_memory import Floats
 from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.copies import BackgroundCopies
-from heliotrope.torch.parameters import Part, local_of, part_of
+from heliotrope.torch.parameters import Shard, local_tensor, shard_of
 from heliotrope.torch.ranks import Ranks
 
 
@@ -34,9 +34,9 @@ class ModelFragments:
         self._statistics = {
             each.name for fragment in fragments for each in fragment.tensors if each.statistic
         }
-        mine = [[part_of(named[tensor.name]) for tensor in fragment.tensors] for fragment in fragments]
+        mine = [[shard_of(named[tensor.name]) for tensor in fragment.tensors] for fragment in fragments]
         # Indexed by rank, fragment and tensor.
-        self._parts: list[list[list[Part]]] = ranks.gathered(mine)
+        self._parts: list[list[list[Shard]]] = ranks.gathered(mine)
         self._is_whole = all(parts == self._parts[0] for parts in self._parts)
         if self._is_whole and any(
             part.shape != tensor.shape
@@ -95,7 +95,7 @@ class ModelFragments:
 
         Statistics are replaced: a difference added to a variance could make it negative."""
         for name, part in new.items():
-            local = local_of(self._named[name])
+            local = local_tensor(self._named[name])
             if name in self._statistics:
                 local.copy_(part)
             elif moved_from is not None:
@@ -106,7 +106,7 @@ class ModelFragments:
                 local.mul_(share).add_(part, alpha=1 - share)
 
     def _locals(self, fragment: int) -> list[torch.Tensor]:
-        return [local_of(self._named[tensor.name]) for tensor in self._fragments[fragment].tensors]
+        return [local_tensor(self._named[tensor.name]) for tensor in self._fragments[fragment].tensors]
 
     def _part_for_me(self, fragment: int, whole: Floats | None) -> torch.Tensor:
         """This rank's flattened shard of a fragment. Only rank 0 passes `whole`."""

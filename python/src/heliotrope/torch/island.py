@@ -66,18 +66,18 @@ def join(
     :param optimizer: a `torch.optim.Optimizer`, an accelerate wrapper, or a list in stepping order
     :param name: the island's name in the run; defaults to a stable name derived from the hostname
     :param tokens: returns the tokens (or examples) in the last step; by default they are counted from the
-    model's inputs
+        model's inputs
     :param evaluate: `evaluate(part, of) -> (loss_sum, tokens)` evaluates the model, which then holds the
-    global parameters, on the held-out batches whose index modulo `of` is `part`. None leaves this to other
-    islands.
+        global parameters, on the held-out batches whose index modulo `of` is `part`. None leaves this to
+        other islands.
     :param site: site file with the owner's energy policy
     :param state: folder for the island's key and receipts; defaults to HELIOTROPE_STATE, then the user's
-    state folder
+        state folder
     :param patience_s: how long to retry an unreachable coordinator
     :param step_timeout_s: timeout for one training step, on every rank
     :param local_statistics: keep batch norm running statistics local instead of averaging them across islands
     :param trainable_later: frozen parameters that will be unfrozen, and so are exchanged from the start. Each
-    entry is a parameter name, a module name, or a pattern with `*`.
+        entry is a parameter name, a module name, or a pattern with `*`.
     :param merged_buffers: other buffers that training changes, to average across islands
     :param local_buffers: buffers that may differ between islands; the saved model has their initial values
     :param quiet: print only errors
@@ -220,7 +220,7 @@ class Island:
     def loss(self, value: torch.Tensor | float, *, grad_norm: float = 0.0) -> None:
         """Report the latest loss for monitoring. A tensor is read later, so this does not wait for the GPU.
 
-        :raises HelioError: HELIO-1006 if the value is not a scalar
+        :raises HelioError: if the value is not a scalar (HELIO-1006)
         """
         if isinstance(value, torch.Tensor) and value.numel() != 1:
             raise HelioError(

@@ -15,7 +15,7 @@ from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights
 from heliotrope.island.clocks import Clock
-from heliotrope.island.shared import Floats
+from heliotrope.island.shared_memory import Floats
 from heliotrope.torch.copies import BackgroundCopies
 from heliotrope.torch.fragments import ModelFragments
 from heliotrope.torch.model_file import write_model

@@ -10,7 +10,7 @@ from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.fingerprint import Fingerprint, function_settings, require_settings, settings_of_run_file
 from heliotrope.torch.model_state import FLOATS, ModelState
-from heliotrope.torch.parameters import listed, require_manifest, statistics_not_merged, whole_of
+from heliotrope.torch.parameters import full_tensor, listed, require_manifest, statistics_not_merged
 
 # Earlier versions left it in the names of a DDP model inside torch.compile.
 _DDP_PREFIX = "module."
@@ -78,7 +78,7 @@ def _require_base(state: ModelState, file: Path) -> None:
 
     frozen = {name.replace(".base_layer.", "."): tensor for name, tensor in state.frozen().items()}
     # Only rank 0 is certain to have the file, but all ranks must take part in each gather.
-    wholes = ((name, whole_of(tensor)) for name, tensor in frozen.items() if tensor.dtype in FLOATS)
+    wholes = ((name, full_tensor(tensor)) for name, tensor in frozen.items() if tensor.dtype in FLOATS)
     if not file.exists():
         for _ in wholes:
             pass

@@ -14,7 +14,15 @@ from torch import nn
 from heliotrope.errors import HelioError
 from heliotrope.fingerprint import ADAPTER_SCALING, Fingerprint
 from heliotrope.protocol.manifest import Statistic
-from heliotrope.torch.parameters import listed, local_of, matching, plain_name, reshard, unwrapped, whole_of
+from heliotrope.torch.parameters import (
+    full_tensor,
+    listed,
+    local_tensor,
+    matching,
+    plain_name,
+    reshard,
+    unwrapped,
+)
 
 # Types that the host reads as float32.
 FLOATS = (torch.float32, torch.float16, torch.bfloat16, torch.float64)
@@ -98,9 +106,9 @@ class ModelState:
 
     @cached_property
     def fingerprint(self) -> Fingerprint:
-        hashes = {name: sha256_of(whole_of(tensor)) for name, tensor in self.frozen().items()}
+        hashes = {name: sha256_of(full_tensor(tensor)) for name, tensor in self.frozen().items()}
         sketches = {
-            name: _sketch(whole_of(tensor))
+            name: _sketch(full_tensor(tensor))
             for name, tensor in self.tensors().items()
             if not isinstance(tensor, nn.Parameter)
             and tensor.dtype in FLOATS
@@ -115,7 +123,7 @@ class ModelState:
         for name, module in self.model.named_modules():
             scaling = vars(module).get("scaling")
             if isinstance(scaling, dict) and hasattr(module, "active_adapters"):
-                active = [float(scaling[each]) for each in module.active_adapters if each in scaling]  # type: ignore[union-attr]
+                active = [float(scaling[each]) for each in module.active_adapters if each in scaling]
                 for number, value in enumerate(active):
                     which = f" (adapter {number + 1})" if number else ""
                     found[f"{ADAPTER_SCALING} of {_layer(name)}{which}"] = value
@@ -145,8 +153,8 @@ class ModelState:
         self._scaling = self.adapter_scaling()
         frozen = self.frozen()
         for (name, tensor), checksum in zip(frozen.items(), _checksums(frozen), strict=True):
-            is_whole = local_of(tensor).shape == tensor.shape and "fingerprint" in vars(self)
-            digest = self.fingerprint.hashes[name] if is_whole else sha256_of(local_of(tensor))
+            is_whole = local_tensor(tensor).shape == tensor.shape and "fingerprint" in vars(self)
+            digest = self.fingerprint.hashes[name] if is_whole else sha256_of(local_tensor(tensor))
             self._watched[name] = checksum, digest
 
     def require_unchanged(self) -> None:
@@ -157,7 +165,7 @@ class ModelState:
         for (name, tensor), checksum in zip(frozen.items(), _checksums(frozen), strict=True):
             before, digest = self._watched.get(name, (None, None))
             # A tensor that was only cast to a wider type is still the same.
-            if checksum != before and sha256_of(local_of(tensor)) == digest:
+            if checksum != before and sha256_of(local_tensor(tensor)) == digest:
                 self._watched[name] = checksum, digest
             elif checksum != before:
                 changed.append(name)
@@ -188,7 +196,7 @@ class ModelState:
 
 def is_dense(tensor: torch.Tensor) -> bool:
     """Whether its values are a plain array: not offloaded, sparse, or wrapped by a quantization library."""
-    local = local_of(tensor)
+    local = local_tensor(tensor)
     return not (local.is_meta or local.layout != torch.strided or hasattr(local, "__tensor_flatten__"))
 
 
@@ -207,7 +215,7 @@ def _checksums(tensors: Mapping[str, torch.Tensor]) -> list[int]:
     """Sums of the bit patterns as integers, which wrap around and so lose no small change to rounding."""
     sums = []
     for tensor in tensors.values():
-        flat = local_of(tensor).reshape(-1)
+        flat = local_tensor(tensor).reshape(-1)
         kind = {1: torch.uint8, 2: torch.int16, 4: torch.int32}.get(flat.element_size(), torch.int64)
         bits = flat.contiguous().view(kind) if flat.numel() > 0 else flat.new_zeros(1, dtype=kind)
         # Four bytes at a time where possible: a sum of one or two bytes would often collide.

@@ -22,7 +22,7 @@ PEFT_PREFIX = "base_model.model."
 _PEFT_ADAPTER = ".default."
 
 # Maximum number of names listed in a message.
-_MOST_NAMED = 3
+_MAX_NAMED = 3
 
 
 def without_wrappers(name: str) -> str:
@@ -140,8 +140,8 @@ def _is(shape: tuple[int, ...] | None) -> str:
 
 
 def listed(names: Sequence[str]) -> str:
-    more = len(names) - _MOST_NAMED
-    return ", ".join(names[:_MOST_NAMED]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - _MAX_NAMED
+    return ", ".join(names[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
 
 
 def reshard(model: nn.Module) -> None:
@@ -156,7 +156,7 @@ def reshard(model: nn.Module) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class Shard:
     """A rank's rectangular shard of a tensor."""
 
     offsets: tuple[int, ...]
@@ -167,27 +167,27 @@ class Part:
         return tuple(slice(at, at + size) for at, size in zip(self.offsets, self.shape, strict=True))
 
 
-def part_of(parameter: torch.Tensor) -> Part:
+def shard_of(parameter: torch.Tensor) -> Shard:
     """This rank's shard of a parameter; the whole tensor if it is not sharded."""
     sharded = _as_sharded(parameter)
     if sharded is None:
-        return Part((0,) * parameter.ndim, tuple(parameter.shape))
+        return Shard((0,) * parameter.ndim, tuple(parameter.shape))
     from torch.distributed.tensor._utils import compute_local_shape_and_global_offset
 
     shape, offsets = compute_local_shape_and_global_offset(
         sharded.shape, sharded.device_mesh, sharded.placements
     )
-    return Part(tuple(offsets), tuple(shape))
+    return Shard(tuple(offsets), tuple(shape))
 
 
-def local_of(parameter: torch.Tensor) -> torch.Tensor:
+def local_tensor(parameter: torch.Tensor) -> torch.Tensor:
     """A writable view of this rank's shard."""
     sharded = _as_sharded(parameter)
     detached = parameter.detach()
     return detached if sharded is None else cast(Any, detached).to_local()
 
 
-def whole_of(tensor: torch.Tensor) -> torch.Tensor:
+def full_tensor(tensor: torch.Tensor) -> torch.Tensor:
     """The full tensor. A collective if it is sharded."""
     detached = tensor.detach()
     return detached if _as_sharded(tensor) is None else cast(Any, detached).full_tensor()

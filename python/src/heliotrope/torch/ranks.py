@@ -22,7 +22,7 @@ class Ranks:
     """Uses a separate gloo group, so it cannot disturb the order of the user's collectives."""
 
     def __init__(self, timeout_s: float) -> None:
-        """Raises HELIO-2003 under torchrun without a process group, where each rank would join as an island."""
+        """Raises HELIO-2003 under torchrun without a process group, where each rank would be an island."""
         self._timeout_s = timeout_s
         self._group: dist.ProcessGroup | None = None
         world = int(os.environ.get("WORLD_SIZE", "1"))

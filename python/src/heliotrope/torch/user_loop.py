@@ -15,13 +15,13 @@ from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights
 from heliotrope.island.clocks import Clock
-from heliotrope.island.shared import Floats
+from heliotrope.island.shared_memory import Floats
 from heliotrope.torch.description import Saved, describe
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.model_checks import require_model_of_run
 from heliotrope.torch.model_file import write_described
 from heliotrope.torch.model_state import ModelState
-from heliotrope.torch.parameters import local_of
+from heliotrope.torch.parameters import local_tensor
 from heliotrope.torch.ranks import Ranks
 
 # Evaluates the held-out batches whose index modulo `of` is `part`. Returns the summed loss and the number of
@@ -131,7 +131,7 @@ class UserLoop(Loop):
         for name, anchor in self._anchors.items():
             parameter = self._exchanged[name]
             if id(parameter) in mine and parameter.grad is not None:
-                local_of(parameter.grad).add_(local_of(parameter) - anchor, alpha=self._pull)
+                local_tensor(parameter.grad).add_(local_tensor(parameter) - anchor, alpha=self._pull)
 
     def close(self) -> None:
         super().close()

@@ -1,0 +1,122 @@
+"""An island's training and validation data: its delivered shard, or its owner's text."""
+
+from __future__ import annotations
+
+import logging
+import ssl
+from collections.abc import Mapping
+from concurrent.futures import Future
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from heliotrope.assignment import Assignment
+from heliotrope.builtin.data.batches import (
+    Batch,
+    Batches,
+    InMemory,
+    document_spans,
+    pack_text,
+    seed_of,
+    window_spans,
+)
+from heliotrope.builtin.data.delivered import held_out_batches, training_batches
+from heliotrope.builtin.data.local_text import read_local_text
+from heliotrope.builtin.data.pieces import Pieces
+from heliotrope.builtin.data.port import DataPort
+from heliotrope.builtin.data.workers import Workers
+from heliotrope.errors import HelioError
+
+# Memory cache for delivered data: half a billion 16-bit tokens.
+_MEMORY_BYTES = 2**30
+
+
+class IslandData:
+    """Training and held-out batches.
+
+    :param preparation: the assignment's parsed `preparation`
+    :raises HelioError: HELIO-1007 if the run's data are private and this island has none
+    """
+
+    def __init__(
+        self,
+        assignment: Assignment,
+        preparation: Mapping[str, Any],
+        own_data: Path | None,
+        tls: ssl.SSLContext | None,
+        fingerprint: str | None,
+    ) -> None:
+        job, offer = assignment.job, assignment.data_offer
+        seed = seed_of(job["seed"], assignment.island)
+        if own_data is None and offer["kind"] == "private":
+            raise HelioError(
+                "HELIO-1007",
+                "The run's data stay with their owners, and this island has no local data.",
+                "Join with files of your own: heliotrope-island join LINK --data ./my-texts",
+            )
+        self._port = (
+            DataPort(assignment.base_url, offer, tls, fingerprint) if offer["kind"] == "delivered" else None
+        )
+        self._pieces = Pieces(self._port, _MEMORY_BYTES) if self._port else None
+        self._held_out: Batches | None = None
+        self.held_out_count = 0
+        if own_data is not None:
+            self._training = _own_batches(own_data, job, preparation, seed)
+        if self._port and self._pieces:
+            if own_data is None:
+                self._training = training_batches(self._port, self._pieces, job, seed)
+            if assignment.evaluates:
+                self._held_out, self.held_out_count = held_out_batches(self._port, self._pieces, job)
+        self._worker = Workers(1, "heliotrope-batches")
+        self._next: tuple[int, Future[Batch]] | None = None
+
+    def training(self, step: int) -> Batch:
+        """The batch of a step. The next step's batch is prepared in the background."""
+        number, made = self._next or (None, None)
+        if made is None or number != step:
+            made = self._worker.submit(partial(self._training.__getitem__, step))
+        self._next = step + 1, self._worker.submit(partial(self._training.__getitem__, step + 1))
+        return made.result()
+
+    def held_out(self, number: int) -> Batch:
+        if self._held_out is None:
+            raise IndexError("this island has no held-out data")
+        return self._held_out[number]
+
+    def renew(self, base_url: str, offer: Mapping[str, Any]) -> None:
+        """Applies a new data offer after a reconnect."""
+        if self._port and offer["kind"] == "delivered":
+            self._port.renew(base_url, offer)
+
+    def close(self) -> None:
+        self._worker.close()
+        if self._port and self._pieces:
+            self._port.close()
+            self._pieces.close()
+
+
+def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, Any], seed: int) -> Batches:
+    if preparation["kind"] != "text":
+        raise HelioError(
+            "HELIO-1006",
+            f"The run trains on {preparation['kind']}, but PyTorch islands can read only text with --data.",
+            "Leave --data out, or join with the Node island: heliotrope join LINK --data.",
+        )
+    rows, context, packed = job["batch"], job["context"], job["data"]["packing"]
+    text = read_local_text(data, job["data"].get("field"), preparation)
+    for notice in text.notices:
+        logging.getLogger("heliotrope").warning("%s", notice)
+    needed = context + 1 if packed else 2
+    if len(text.tokens) < needed:
+        raise HelioError(
+            "HELIO-1003",
+            f"The text of --data has {len(text.tokens)} tokens, and {needed} are needed.",
+            "Provide more text.",
+        )
+    length = len(text.tokens)
+    spans = (
+        window_spans(length, context, rows, seed)
+        if packed
+        else document_spans(text.starts, length, context, rows, seed)
+    )
+    return Batches(InMemory(text.tokens), spans, partial(pack_text, count=rows, context=context))

@@ -1,0 +1,206 @@
+"""Connects the built-in trainer to the exchange process."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+import torch.distributed as dist
+from safetensors import safe_open
+from safetensors.torch import save_file
+from torch import nn
+
+from heliotrope.assignment import Assignment
+from heliotrope.builtin.trainer import BuiltinTrainer
+from heliotrope.errors import HelioError, explain_os_error
+from heliotrope.island.calls import Evaluation
+from heliotrope.island.clocks import Clock, Work
+from heliotrope.island.shared_memory import Floats
+from heliotrope.torch.loop import Loop
+from heliotrope.torch.ranks import Ranks
+
+# Checkpoints to keep: as many as the run keeps, plus one in progress.
+_KEPT_CHECKPOINTS = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """The local resources that the island may use."""
+
+    device: torch.device
+    threads: int | None = None
+    # Local text to train on instead of the run's data.
+    data: Path | None = None
+    compile: bool = False
+
+
+class BuiltinLoop(Loop):
+    """The built-in loop. Its trainer is created when the run's assignment arrives."""
+
+    def __init__(self, ranks: Ranks, group: dist.ProcessGroup | None, machine: Machine) -> None:
+        super().__init__(ranks)
+        self._group = group
+        self._machine = machine
+        self._trainer: BuiltinTrainer | None = None
+        self._folder = Path()
+        self._run = ""
+
+    @property
+    def trainer(self) -> BuiltinTrainer:
+        assert self._trainer is not None
+        return self._trainer
+
+    def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
+        self.trainer.renew_data(base_url, data_offer)
+
+    def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
+        """Write a checkpoint atomically and delete the oldest ones."""
+        trainer = self.trainer
+        tensors = {f"parameter/{name}": parameter.detach() for name, parameter in trainer.parameters.items()}
+        numbers: dict[str, float] = {}
+        for name, value in trainer.state().items():
+            if isinstance(value, torch.Tensor):
+                tensors[f"moment/{name}"] = value
+            else:
+                numbers[name] = value
+        tensors |= {f"exchange/{i}": torch.from_numpy(array) for i, array in enumerate(exchange)}
+        about = {"run": self._run, "clocks": json.dumps([asdict(clock) for clock in clocks])}
+        try:
+            self._folder.mkdir(parents=True, exist_ok=True)
+            file = self._folder / f"checkpoint-{checkpoint}.safetensors"
+            unfinished = file.with_suffix(".tmp")
+            whole = {name: tensor.contiguous().cpu() for name, tensor in tensors.items()}
+            save_file(whole, unfinished, {**about, "trainer": json.dumps(numbers)})
+            unfinished.replace(file)
+            for old in self._checkpoints()[:-_KEPT_CHECKPOINTS]:
+                old.unlink()
+        except OSError as error:
+            raise explain_os_error(error, f"write a checkpoint into {self._folder}") from error
+
+    def restore(
+        self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...]
+    ) -> tuple[Clock, ...] | None:
+        """Restore everything if the global fragments are unchanged; otherwise only the optimizer state."""
+        known = self._checkpoints()
+        file = known[-1] if known else None
+        if checkpoint is not None:
+            file = next((each for each in known if each.stem == f"checkpoint-{checkpoint}"), None)
+        if file is None:
+            return None
+        with _opened(file) as saved:
+            about = saved.metadata()
+            if about["run"] != self._run:
+                return None
+            clocks = tuple(_clock(each) for each in json.loads(about["clocks"]))
+            has_moved = tuple(clock.version for clock in clocks) != versions
+            names = list(saved.keys())
+            state: dict[str, Any] = json.loads(about["trainer"])
+            state |= {
+                n.removeprefix("moment/"): saved.get_tensor(n) for n in names if n.startswith("moment/")
+            }
+            for i, array in enumerate(exchange):
+                np.copyto(array, saved.get_tensor(f"exchange/{i}").numpy())
+            parameters = {
+                name.removeprefix("parameter/"): saved.get_tensor(name)
+                for name in names
+                if name.startswith("parameter/") and not has_moved
+            }
+        self._tell("load", state, parameters)
+        self._load(state, parameters)
+        return None if has_moved else clocks
+
+    def close(self) -> None:
+        super().close()
+        if self._trainer is not None:
+            self._trainer.close()
+
+    def _opened(self, assignment: Assignment) -> tuple[nn.Module, dict[str, nn.Parameter]]:
+        machine = self._machine
+        if assignment.job["model"]["architecture"] == "external":
+            raise _needs_user_loop()
+        self._folder, self._run = assignment.state, assignment.run
+        self._trainer = BuiltinTrainer(
+            assignment,
+            device=machine.device,
+            threads=machine.threads,
+            own_data=machine.data,
+            compile=machine.compile,
+            ranks=self._group,
+            fingerprint=assignment.fingerprint,
+        )
+        return self._trainer.model, self._trainer.parameters
+
+    def _take(self, *arguments: Any) -> dict[str, torch.Tensor]:
+        new = super()._take(*arguments)
+        self.trainer.anchor(new)
+        return new
+
+    def _own_parameters(self) -> dict[str, nn.Parameter]:
+        raise _needs_user_loop()
+
+    def _measured(self, part: int, of: int) -> Evaluation:
+        return self.trainer.evaluate(part, of)
+
+    def _go_to(self, place: int) -> int:
+        self.trainer.go_to(place)
+        return place
+
+    @torch.no_grad()
+    def _load(self, state: dict[str, Any], parameters: dict[str, torch.Tensor]) -> None:
+        self.trainer.load(state)
+        for name, parameter in parameters.items():
+            self.trainer.parameters[name].copy_(parameter)
+
+    def _checkpoints(self) -> list[Path]:
+        """Existing checkpoints, oldest first."""
+        return sorted(self._folder.glob("checkpoint-*.safetensors"))
+
+
+def _needs_user_loop() -> HelioError:
+    return HelioError(
+        "HELIO-4006",
+        "This run trains a user-defined model (architecture: external), which the built-in trainer cannot "
+        "build.",
+        "Join it from your own training loop: `with heliotrope.join(link, model, optimizer):`.",
+    )
+
+
+def _opened(file: Path) -> Any:
+    try:
+        return safe_open(file, "pt")
+    except Exception as error:
+        raise HelioError(
+            "HELIO-3001",
+            f"{file} is damaged.",
+            "Delete it. The island then continues with the run's model and a fresh optimizer state.",
+        ) from error
+
+
+def _clock(fields: Mapping[str, Any]) -> Clock:
+    before = fields["handed_in"]
+    return Clock(**{**fields, "handed_in": None if before is None else Work(**before), "held_since_s": None})
+
+
+class ReportedTokens:
+    """A token counter that is fed by the built-in trainer."""
+
+    def __init__(self) -> None:
+        self._tokens = 0
+
+    def tell(self, tokens: int) -> None:
+        self._tokens += tokens
+
+    def stepped(self) -> None:
+        pass
+
+    def take(self) -> int:
+        tokens, self._tokens = self._tokens, 0
+        return tokens
+
+    def close(self) -> None:
+        pass

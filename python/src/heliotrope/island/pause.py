@@ -1,0 +1,70 @@
+"""State transitions for pausing under the owner's energy policy, and when to disconnect. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from heliotrope.island.clocks import Clock
+from heliotrope.island.rounds import report_due
+from heliotrope.island.state import IslandState, Send
+from heliotrope.island.transition import Transition
+from heliotrope.protocol.status import Status, make_status
+
+# Stay connected during short pauses, because a reconnect could miss the next merge.
+_MIN_PAUSE_S = 5.0
+# Maximum wait for pending work to be merged. After that the island disconnects and uploads on its return.
+_UPLOAD_TIMEOUT_S = 600.0
+
+_RESUMED = make_status("training", "at-work", "The owner's energy policy allows training again.")
+
+
+def apply_policy(turn: Transition, rest: Status | None) -> None:
+    """Pause or resume by the owner's policy, which takes priority over the run.
+
+    A paused island takes no more steps, reports why and until when, and uploads each fragment at its next
+    merge.
+    """
+    before = turn.state.rest
+    turn.update(rest=rest)
+    if turn.state.link != "joined":
+        return
+    if rest is not None:
+        return report_paused(turn, rest)
+    if before is None:
+        return
+    turn.effect(Send({"kind": "standing", **_RESUMED}))
+    # Due reports sent before or during the pause are obsolete.
+    turn.update(clocks=tuple(replace(clock, reported=False) for clock in turn.state.clocks))
+    report_due(turn)
+
+
+def report_paused(turn: Transition, rest: Status) -> None:
+    due = [
+        {"fragment": fragment, "version": clock.version}
+        for fragment, clock in enumerate(turn.state.clocks)
+        if _has_work(clock)
+    ]
+    turn.effect(Send({"kind": "standing", **rest, "due": due}))
+
+
+def may_sleep(state: IslandState, rested_s: float) -> bool:
+    """Whether an island that has been paused for `rested_s` can disconnect."""
+    return rested_s >= _MIN_PAUSE_S and (
+        _is_all_merged(state) or (state.link == "joined" and rested_s > _UPLOAD_TIMEOUT_S)
+    )
+
+
+def _has_work(clock: Clock) -> bool:
+    """Whether the fragment has steps that were never uploaded."""
+    return clock.steps > (0 if clock.handed_in is None else clock.handed_in.steps)
+
+
+def _is_all_merged(state: IslandState) -> bool:
+    """Whether all local work has been merged."""
+    return state.link == "joined" and (
+        not state.training
+        or all(
+            clock.steps == 0 or (not _has_work(clock) and came > clock.version)
+            for clock, came in zip(state.clocks, state.came, strict=True)
+        )
+    )

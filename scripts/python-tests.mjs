@@ -1,5 +1,5 @@
 /**
- * Tests of the Python package: those that need PyTorch only where `npm run pytorch` has installed it.
+ * Lints, type-checks and tests the Python code. Tests that need PyTorch run only after `npm run pytorch`.
  *
  * Usage: node scripts/python-tests.mjs [pytest's arguments]     exit status 0 when all pass
  */
@@ -7,14 +7,19 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { hasTorch, preparePython } from './python.mjs';
+import { hasModules, hasTorch, preparePython } from './python.mjs';
 
 const cwd = path.resolve(import.meta.dirname, '../python');
-// Models are small, and several islands share the machine: threads of PyTorch would wait for each other.
+// The models are small and several islands share the machine, so more PyTorch threads would only contend.
 const env = { ...process.env, OMP_NUM_THREADS: '1' };
 
+/** The optional libraries that the package imports. mypy treats a missing one as `Any`. */
+const OPTIONAL = ['lightning', 'safetensors', 'tokenizers', 'torch', 'transformers'];
+/** The strict rules that such an `Any` would break. */
+const ALLOW_ANY = ['--allow-subclassing-any', '--allow-untyped-decorators', '--no-warn-return-any', '--no-warn-unused-ignores'];
+
 /**
- * @param {readonly string[]} more arguments for pytest
+ * @param {readonly string[]} more arguments for pytest; if there are any, only pytest runs
  * @returns {{passed: number, failed: number, skipped: number}}
  */
 export function testPython(more = []) {
@@ -23,13 +28,13 @@ export function testPython(more = []) {
   const total = { passed: 0, failed: 0, skipped: 0 };
   const check = (title, ...args) => {
     process.stdout.write(`\n— ${title}\n`);
-    total[spawnSync(python, ['-m', ...args], { cwd, env, stdio: 'inherit' }).status === 0 ? 'passed' : 'failed']++;
+    total[spawnSync(python, args, { cwd, env, stdio: 'inherit' }).status === 0 ? 'passed' : 'failed']++;
   };
   if (more.length === 0) {
-    check('lint of the Python package (ruff)', 'ruff', 'check', '.');
-    check('format of the Python package (ruff)', 'ruff', 'format', '--check', '.');
-    // Types of PyTorch come with it.
-    if (hasTorch()) check('types of the Python package (mypy)', 'mypy');
+    check('lint of all Python files (ruff)', '-m', 'ruff', 'check', '..');
+    check('format of the Python package and examples (ruff)', '-m', 'ruff', 'format', '--check', '.', '../examples');
+    check('types of the Python package (mypy)', '-m', 'mypy', ...(hasModules(OPTIONAL) ? [] : ALLOW_ANY));
+    check('docs/reference/python.md is up to date', 'scripts/write_reference.py', '--check');
   }
   process.stdout.write(`\n— tests of the Python package (pytest)${hasTorch() ? '' : ', without PyTorch'}\n`);
   const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-pytest-'));

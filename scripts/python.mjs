@@ -1,6 +1,6 @@
 /**
- * A Python of the project's own, in `.heliotrope/python`, with the package in `python/` as it stands there. Without PyTorch it takes some megabytes, and half
- * a minute to install.
+ * The project's virtual environment, `.heliotrope/python`, with an editable install of `python/`.
+ * Without PyTorch it installs in about half a minute.
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
@@ -13,13 +13,16 @@ const program = path.join(folder, 'bin', 'python');
 
 const succeeds = (command, ...args) => spawnSync(command, args, { stdio: 'ignore' }).status === 0;
 export const hasTorch = () => succeeds(program, '-c', 'import torch');
+/** Whether all these modules are installed. Does not import them, which would be slow. */
+export const hasModules = (names) =>
+  succeeds(program, '-c', 'import sys, importlib.util as u; sys.exit(not all(map(u.find_spec, sys.argv[1:])))', ...names);
 
 /**
- * Installs what is missing.
+ * Creates the environment if necessary and installs missing packages.
  *
- * @param {string} extras of the package, in its own brackets: '' or '[torch]'
- * @param {readonly string[]} packages others
- * @returns {string | undefined} the program; undefined when it cannot be had, which is said
+ * @param {string} extras the package's extras, with brackets: '' or '[torch]'
+ * @param {readonly string[]} packages additional packages
+ * @returns {string | undefined} the interpreter's path; undefined after printing an error
  */
 export function preparePython(extras, packages) {
   if (!existsSync(program) && !succeeds('python3', '-m', 'venv', folder)) {
@@ -32,6 +35,6 @@ export function preparePython(extras, packages) {
   const wanted = ['--editable', path.join(root, `python${extras}`), ...packages];
   const { status } = spawnSync(program, ['-m', 'pip', 'install', '--quiet', ...wanted], { stdio: 'inherit' });
   if (status === 0) return program;
-  process.stdout.write('Python packages could not be installed: they come from PyPI, for Python 3.11 or newer.\n');
+  process.stdout.write('Python packages could not be installed. They need access to PyPI and Python 3.11 or newer.\n');
   return undefined;
 }

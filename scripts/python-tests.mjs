@@ -16,7 +16,12 @@ const env = { ...process.env, OMP_NUM_THREADS: '1' };
 /** The optional libraries that the package imports. mypy treats a missing one as `Any`. */
 const OPTIONAL = ['lightning', 'safetensors', 'tokenizers', 'torch', 'transformers'];
 /** The strict rules that such an `Any` would break. */
-const ALLOW_ANY = ['--allow-subclassing-any', '--allow-untyped-decorators', '--no-warn-return-any', '--no-warn-unused-ignores'];
+const ALLOW_ANY = [
+  '--allow-subclassing-any',
+  '--allow-untyped-decorators',
+  '--no-warn-return-any',
+  '--no-warn-unused-ignores',
+];
 
 /**
  * @param {readonly string[]} more arguments for pytest; if there are any, only pytest runs

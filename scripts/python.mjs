@@ -15,7 +15,12 @@ const succeeds = (command, ...args) => spawnSync(command, args, { stdio: 'ignore
 export const hasTorch = () => succeeds(program, '-c', 'import torch');
 /** Whether all these modules are installed. Does not import them, which would be slow. */
 export const hasModules = (names) =>
-  succeeds(program, '-c', 'import sys, importlib.util as u; sys.exit(not all(map(u.find_spec, sys.argv[1:])))', ...names);
+  succeeds(
+    program,
+    '-c',
+    'import sys, importlib.util as u; sys.exit(not all(map(u.find_spec, sys.argv[1:])))',
+    ...names,
+  );
 
 /**
  * Creates the environment if necessary and installs missing packages.

@@ -1,4 +1,4 @@
-"""The error type for users. docs/errors.md lists the codes."""
+"""The error type for users. docs/reference/errors.md lists the codes."""
 
 from __future__ import annotations
 

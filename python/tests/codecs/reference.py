@@ -1,4 +1,4 @@
-"""Reference implementation of the dense codecs in plain loops, written from docs/protocol.md alone.
+"""Reference implementation of the dense codecs in plain loops, written from docs/reference/protocol.md alone.
 
 All arithmetic uses numpy float32 scalars, which round after each operation.
 """

@@ -1,4 +1,4 @@
-"""Checks the implementation against the test vectors of `docs/protocol.md`."""
+"""Checks the implementation against the test vectors of `docs/reference/protocol.md`."""
 
 import base64
 import gzip

@@ -1,4 +1,4 @@
-"""Dropout masks (Srivastava et al. 2014), identical to those of `src/ml/engine/functions.ts`.
+"""Dropout masks (Srivastava et al. 2014), identical to those of `src/ml/engine/ir/functions.ts`.
 
 A mask is computed from one random number per row and one per column. `models/layers.py` has the formula.
 """

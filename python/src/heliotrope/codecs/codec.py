@@ -1,5 +1,4 @@
-"""Interface for encoding the float32 values of one fragment. docs/protocol.md specifies each codec bit by
-bit.
+"""Encodings of one fragment of float32 values, specified bit by bit in docs/reference/protocol.md.
 
 Values are processed in chunks that fit the CPU cache, so encoding needs no full-size temporary array.
 """

@@ -1,4 +1,4 @@
-"""Quantization kernels, on whole blocks of 256 values. docs/protocol.md has the byte layouts.
+"""Quantization kernels, on whole blocks of 256 values. docs/reference/protocol.md has the byte layouts.
 
 An encoder takes (numbers, count, scales, codes, spare) and writes `scales` and `codes`:
 - numbers: blocks × 256. The first `count` values of a block are data; the rest is zero padding.

@@ -52,7 +52,7 @@ class PolicyProcess:
             raise HelioError(
                 "HELIO-1006",
                 f"Applying the site file {site} needs the command `{command}`, which was not found.",
-                "Install it (docs/install.md), or set HELIOTROPE_COMMAND.",
+                "Install it (docs/start/install.md), or set HELIOTROPE_COMMAND.",
             )
         process = await asyncio.create_subprocess_exec(
             *command.split(),

@@ -1,1 +1,1 @@
-"""The wire protocol between islands and the coordinator (docs/protocol.md). Start with `messages.py`."""
+"""The island–coordinator wire protocol (docs/reference/protocol.md). Start with `messages.py`."""

@@ -1,4 +1,4 @@
-"""Control messages: JSON objects tagged by `kind`, with the fields that docs/protocol.md specifies.
+"""Control messages: JSON objects tagged by `kind`, with the fields that docs/reference/protocol.md specifies.
 
 Unknown fields and kinds are ignored, so that either side can be newer. A message that must not be ignored
 needs a capability (`versions.py`) and is sent only to peers that have it.

@@ -30,7 +30,7 @@ class Status(TypedDict):
 def make_status(
     state: State, reason: str, what: str | None = None, at_s: float | None = None, fix: str | None = None
 ) -> Status:
-    """Build a status. `reason` is a code from docs/protocol.md, such as `quiet-hours`."""
+    """Build a status. `reason` is a code from docs/reference/protocol.md, such as `quiet-hours`."""
     return {
         "state": state,
         "reason": reason,

@@ -52,7 +52,7 @@ def test_token_ids_match_node(tokenizer: dict[str, Any], texts: Path) -> None:
     ("name", "text", "said"),
     [
         ("empty.txt", "", "holds no text"),
-        ("list.jsonl", "[1]", "no JSON object"),
+        ("list.jsonl", "[1]", "not a JSON object"),
         ("chat.jsonl", '{"messages": []}', "is a conversation"),
         ("other.jsonl", '{"body": "x"}', 'has no "text"'),
         ("packed.parquet", "PAR1", "PyTorch islands cannot read the format of"),

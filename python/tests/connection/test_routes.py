@@ -110,7 +110,7 @@ class TestFailover:
             await attic.until("lost")
             assert 2.5 < time.monotonic() - began_s < 4
             await attic.until("welcome", 2)
-            assert attic.sentences[0].startswith("connection lost (silent for ")
+            assert attic.sentences[0].startswith("connection lost (no heartbeat for ")
 
     @within_time
     async def test_after_a_certificate_mismatch_without_sending_data(self, tmp_path: Path) -> None:

@@ -59,7 +59,7 @@ def test_an_optimizer_of_another_model() -> None:
 def test_a_model_without_trainable_parameters() -> None:
     trained = model()
     optimizer = torch.optim.SGD(trained.parameters())
-    assert "no parameter that is trained" in str(refused(trained.requires_grad_(False), optimizer))
+    assert "no trainable parameters" in str(refused(trained.requires_grad_(False), optimizer))
 
 
 def test_an_invalid_invitation() -> None:

@@ -155,9 +155,7 @@ class BuiltinTrainer:
 
     @torch.no_grad()
     def evaluate(self, part: int, of: int) -> Evaluation:
-        """Evaluate the current parameters in float32 on the held-out batches whose index modulo `of` is
-        `part`.
-        """
+        """Evaluate in float32 on the held-out batches whose index modulo `of` is `part`."""
         sums = torch.zeros(2, device=self._device)
         tokens = 0
         for number in range(part, self._held_out_count, of):

@@ -108,9 +108,7 @@ class NumberReader:
     def __init__(self, name: str, elements: int, payload: Bytes) -> None:
         expected = encoded_bytes(name, elements)
         if payload.size != expected:
-            raise malformed(
-                f"it has {payload.size} bytes where {elements} elements in {name} take {expected}"
-            )
+            raise malformed(f"it has {payload.size} bytes, but {elements} values in {name} need {expected}")
         self._coder = CODERS[name]
         front = _scale_bytes(name, elements)
         self._scales: FloatArray = payload[:front].view(np.float32)

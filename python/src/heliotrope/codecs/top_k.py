@@ -43,7 +43,7 @@ class TopCodec(Codec):
         kept = self._kept_in_all()
         front = encoded_bytes(self.numbers, kept)
         if data.size < front:
-            raise malformed(f"it has {data.size} bytes where its values alone take {front}")
+            raise malformed(f"it has {data.size} bytes, but its values alone need {front}")
         values = NumberReader(self.numbers, kept, data[:front])
         gaps = data[front:]
         chunk = np.empty(min(self.elements, CHUNK), np.float32)

@@ -37,6 +37,6 @@ class WithStatistics(Codec):
         view = memoryview(payload).cast("B")
         size = 4 * (self.elements - self.statistics_offset)
         if len(view) < size:
-            raise malformed(f"it has {len(view)} bytes, and its statistics alone take {size}")
+            raise malformed(f"it has {len(view)} bytes, but its statistics alone need {size}")
         yield from self.inner.read(view[:-size])
         yield self.statistics_offset, np.frombuffer(bytes(view[-size:]), np.float32)

@@ -282,7 +282,7 @@ class CoordinatorSocket:
             silent_s = self._now_s() - self._heard_s
             if silent_s > self._lease_s * (self._share_of_lease if self._has_spoken else 1):
                 self._is_silent = self._close_reason is None
-                self.end(f"silent for {round(silent_s)} s")
+                self.end(f"no heartbeat for {round(silent_s)} s")
 
 
 def _why_closed(closed: ConnectionClosed) -> str:

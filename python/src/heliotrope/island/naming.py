@@ -21,8 +21,7 @@ class IslandName:
     """An island's name, reserved while the island is in a run."""
 
     def __init__(self, given: str | None, state: Path) -> None:
-        """Use `given`, else HELIOTROPE_NAME, else the hostname plus a hash of the key, which survives
-        restarts.
+        """Use `given`, else HELIOTROPE_NAME, else the hostname plus a hash of the key (a stable name).
 
         :raises HelioError: HELIO-1006 if the name is invalid, HELIO-3002 to 3004 if it cannot be reserved
         """

@@ -103,7 +103,9 @@ class PolicyProcess:
         if not self._first.done():
             # The subprocess has already printed its error to stderr.
             self._first.set_exception(
-                HelioError("HELIO-1011", "The owner's rules could not be read.", "See the error above.")
+                HelioError(
+                    "HELIO-1011", "The site file's energy policy could not be loaded.", "See the error above."
+                )
             )
             return
         # Stop training: without the subprocess, the owner's policy cannot be enforced.

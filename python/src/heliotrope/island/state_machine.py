@@ -259,11 +259,11 @@ def outer_of(job: Message) -> Outer:
 def _welcomed(turn: Transition, welcome: Message) -> None:
     state = turn.state
     if state.link != "joining" or state.awaited is not None:
-        raise malformed("welcomed this island twice")
+        raise malformed("sent a second welcome message")
     outer = outer_of(welcome["job"])
     fragments = tuple(welcome["fragments"])
     if any(fragment >= outer.fragments for fragment in fragments):
-        raise malformed(f"announced fragment {max(fragments)} of {outer.fragments}")
+        raise malformed(f"announced fragment {max(fragments)}, but the run has only {outer.fragments}")
     with_base = welcome["job"]["model"].get("lora") is not None
     turn.update(
         run=welcome["run"],
@@ -324,8 +324,8 @@ def _require_base(turn: Transition, content: Message) -> None:
     if content["form"] != "update" or has == version - 1:
         return
     raise malformed(
-        f"sent the difference to version {version - 1} of fragment {fragment}, "
-        f"and this island has version {has}"
+        f"sent a delta against version {version - 1} of fragment {fragment}, "
+        f"but this island has version {has}"
     )
 
 

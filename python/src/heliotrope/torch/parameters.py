@@ -59,7 +59,7 @@ def trained_parameters(
     named = {name: p for name, p in every.items() if p.requires_grad or name in later}
     if not named:
         raise HelioError(
-            "HELIO-2003", "The model has no parameter that is trained.", "Set requires_grad before joining."
+            "HELIO-2003", "The model has no trainable parameters.", "Set requires_grad before joining."
         )
     _require_same({name: p for name, p in named.items() if name not in later}, optimizers)
     for name, parameter in named.items():

@@ -297,7 +297,9 @@ def _document_of_v1(line: str, source: str, field: str | None) -> _Document | No
             "HELIO-1003", f"{source} is not JSON.", "Each line has to be one JSON object."
         ) from error
     if not isinstance(record, dict):
-        raise HelioError("HELIO-1003", f"{source} is no JSON object.", "Each line has to be one JSON object.")
+        raise HelioError(
+            "HELIO-1003", f"{source} is not a JSON object.", "Each line has to be one JSON object."
+        )
     name = field or "text"
     if name in record and (record[name] is None or isinstance(record[name], str)):
         return None if record[name] is None else _Document(record[name])

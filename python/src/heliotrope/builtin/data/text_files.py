@@ -118,7 +118,7 @@ def _parse(text: str) -> Any:
 
 def _end_of_record(text: str, begin: int, source: str) -> int:
     if text[begin] not in '{["':
-        raise _invalid(source, "is no JSON object")
+        raise _invalid(source, "is not a JSON object")
     at, depth, values, limit = begin, 0, 0, begin + MAX_RECORD_LENGTH
     while found := _STRUCTURE.search(text, at, limit):
         at = found.end()

@@ -1,6 +1,4 @@
-"""A multilayer perceptron with ReLU, in the names and layout of `torch.nn.Sequential(Linear, ReLU, …,
-Linear)`.
-"""
+"""A multilayer perceptron with the parameter names of `torch.nn.Sequential(Linear, ReLU, …, Linear)`."""
 
 from __future__ import annotations
 

@@ -51,6 +51,7 @@ describe.each(pages)('%s', (page) => {
   });
 
   it('has valid shell, YAML and JSON examples', () => {
+    // Texts that get signed also start with "heliotrope". They contain \n, or are quoted.
     const mentions = codeSpansOf(text).filter((span) => !span.includes('\\n'));
     expect([
       ...blocksOf(text).flatMap(blockProblems),

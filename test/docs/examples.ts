@@ -76,6 +76,11 @@ const SCHEMAS: readonly z.ZodType[] = [
   templateSchema,
 ];
 
+const SCHEMA_KEYS = SCHEMAS.map((schema) => {
+  const json = z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' });
+  return [json, ...(json.anyOf ?? json.oneOf ?? [])].flatMap(({ properties = {} }) => Object.keys(properties));
+});
+
 /** An excerpt may omit top-level keys. Everything that it shows must be valid. */
 function schemaProblems(schema: z.ZodType, document: object): string[] {
   const issues = schema.safeParse(document).error?.issues ?? [];
@@ -98,15 +103,11 @@ function yamlProblems(text: string): string[] {
     const document: object = parsed.toJS() ?? {};
     const keys = Object.keys(document);
     if (keys.every((key) => SERVE_OPTIONS.includes(key)) && keys.includes('port')) return [];
-    const overlap = (schema: z.ZodType): number => {
-      const { properties = {} } = z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' });
-      return keys.filter((key) => Object.hasOwn(properties, key)).length;
-    };
-    const results = SCHEMAS.map((schema) => schemaProblems(schema, document));
-    if (results.some((problems) => problems.length === 0)) return [];
-    const overlaps = SCHEMAS.map(overlap);
+    const overlaps = SCHEMA_KEYS.map((known) => keys.filter((key) => known.includes(key)).length);
     const best = Math.max(...overlaps);
-    return best === 0 && /^# \S+\.ya?ml\b/.test(text) ? [] : results[overlaps.indexOf(best)]!;
+    if (best === 0) return /^# \S+\.ya?ml\b/.test(text) ? [] : [`no file format has the keys ${keys.join(', ')}`];
+    const results = SCHEMAS.filter((_, i) => overlaps[i] === best).map((schema) => schemaProblems(schema, document));
+    return results.some((problems) => problems.length === 0) ? [] : results[0]!;
   });
 }
 

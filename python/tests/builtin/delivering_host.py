@@ -1,4 +1,4 @@
-"""A mock host that serves data over HTTP as docs/reference/protocol.md specifies."""
+"""A mock host that serves data over HTTP as src/protocol/extensions.md specifies."""
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ const fields = z.strictObject({
   counterfactual: z.strictObject({
     extraImportWh: change,
     lostExportWh: change,
-    /** Solar energy that would otherwise have been curtailed. It causes no emissions. */
+    /** Solar energy that would otherwise have been curtailed. It causes no extra import. */
     usedSpillWh: change,
     /** Reduction of the battery's charge, including losses. It causes grid import later. */
     fromBatteryWh: change,

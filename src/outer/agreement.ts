@@ -53,9 +53,7 @@ export interface Agreement {
   readonly outerStep: number | null;
 }
 
-/**
- * Unweighted mean of the islands' cosines with the average; null for fewer than two. N independent updates give 1/√N.
- */
+/** Mean of the islands' cosines with the average; null for fewer than two. N independent updates give 1/√N. */
 export function meanCosine({ islands }: Pick<Agreement, 'islands'>): number | null {
   const known = islands.flatMap(({ cosine }) => (cosine === null ? [] : [cosine]));
   return known.length < 2 ? null : known.reduce((sum, cosine) => sum + cosine, 0) / known.length;

@@ -5,9 +5,7 @@ import { addChunk, addDifference, type Codec, differenceTo, squaresOf, type Upda
 import { encodeNumbers, readNumbers } from './codecs/numbers.ts';
 import type { PseudoGradient } from './merge.ts';
 
-/**
- * An encoded fragment, the parameters that the receiver will compute from it, and the sender's error-feedback state.
- */
+/** An encoded fragment, the parameters that the receiver will compute, and the sender's error-feedback state. */
 export interface Packed {
   readonly encoded: EncodedFragment;
   readonly arrives: Float32Array;
@@ -88,9 +86,7 @@ function requireFinite(squares: number): void {
 const isStatistic = ({ statisticsOffset }: Codec, offset: number): boolean =>
   statisticsOffset !== undefined && offset >= statisticsOffset;
 
-/**
- * Decodes chunks that never mix parameters and statistics. `whole` is true if a chunk holds values, not differences.
- */
+/** Decodes chunks that never mix parameters and statistics. `whole` marks a chunk of values, not differences. */
 function eachChunk(
   { form, payload }: Pick<EncodedFragment, 'form' | 'payload'>,
   codec: Codec,

@@ -124,10 +124,7 @@ export function stepFragment(
   return merged;
 }
 
-/**
- * Averages parameters with the run's rule. Running statistics use the weighted mean, unless that rule is
- * Byzantine-robust.
- */
+/** Averages parameters with the run's rule. Running statistics use the mean, unless that rule is robust. */
 function pseudoGradientWithStatistics(
   fragment: Fragment,
   contributions: readonly Contribution[],

@@ -5,9 +5,7 @@ export interface Sampling {
   readonly share?: number | undefined;
   /** Sample uniformly, or in proportion to `siteWeights`. */
   readonly by: 'chance' | 'weight';
-  /**
-   * Fraction of extra islands selected to allow for stragglers. The round ends once the target number have finished.
-   */
+  /** Fraction of extra islands selected to allow for stragglers. A round ends once the target number finish. */
   readonly spare: number;
   /** After this time, the round ends as soon as one island has finished. The others upload partial work. */
   readonly deadlineS?: number | undefined;
@@ -21,10 +19,7 @@ export const wantedOf = ({ sites, share = 1 }: Pick<Sampling, 'sites' | 'share'>
 export const pickedOf = (sampling: Pick<Sampling, 'sites' | 'share' | 'spare'>, islands: number): number =>
   Math.min(islands, Math.ceil(wantedOf(sampling, islands) * (1 + sampling.spare)));
 
-/**
- * Upper bound on the rounds that one island joins: the mean plus three standard deviations. Differential privacy
- * enforces it.
- */
+/** Bound on one island's rounds: the mean plus three standard deviations. Differential privacy enforces it. */
 export function roundsOfOne(sampling: Sampling, islands: number, rounds: number): number {
   const usual = (rounds * pickedOf(sampling, islands)) / islands;
   return Math.min(rounds, Math.ceil(usual + 3 * Math.sqrt(usual)));

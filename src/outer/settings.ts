@@ -36,16 +36,11 @@ export interface OuterSettings {
   readonly shareMomentumEvery?: number | undefined;
   /** Number of islands that must finish their H steps before the grace period starts. */
   readonly quorum: number | 'all';
-  /**
-   * Which islands take part in a merge and receive its result: all connected ones, or only those that finished their H
-   * steps.
-   */
+  /** Which islands join a merge and get its result: all connected ones, or those that finished their H steps. */
   readonly pull: Pull;
   /** Grace period for stragglers after the quorum is reached. Also limits how long an island waits. */
   readonly graceS: number;
-  /**
-   * Maximum staleness of an update, in merges. A stale update is a difference from the version that it started from.
-   */
+  /** Maximum staleness of an update, in merges. A stale update is relative to the version that it started from. */
   readonly maxStaleness: number;
   /** τ: inner steps that an island may take while its fragment is being merged, before it blocks. */
   readonly overlapSteps: number;
@@ -87,22 +82,15 @@ export interface OuterSettings {
    */
   readonly upCodec: CodecName;
   readonly downCodec: CodecName;
-  /**
-   * Add each payload's compression error to the next, in both directions. Default true (docs/design/decisions.md).
-   */
+  /** Add each payload's compression error to the next, in both directions. Default true (docs/design/decisions.md). */
   readonly errorFeedback?: boolean | undefined;
-  /**
-   * Sum masked updates from at least `minSites` islands, with values within ±`range`. Undefined: updates are not
-   * masked.
-   */
+  /** Sum masked updates from at least `minSites` islands, with values within ±`range`. Undefined: no masking. */
   readonly secureAggregation?: SecureAggregation | undefined;
   /** Requires secure aggregation. Undefined: no noise. */
   readonly differentialPrivacy?: DifferentialPrivacy | undefined;
 }
 
-/**
- * Site-level differential privacy: each site clips its update and adds its share of the noise (`privacy/differential`).
- */
+/** Site-level differential privacy: each site clips its update and adds its share of the noise. */
 export interface DifferentialPrivacy {
   readonly epsilon: number;
   readonly delta: number;

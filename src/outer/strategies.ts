@@ -5,10 +5,7 @@ import { grownSteps, type OuterSettings } from './settings.ts';
 
 export type Strategy = (typeof STRATEGY_NAMES)[number];
 
-/**
- * The facts that a strategy's defaults depend on: expected islands, steps per island, inner optimizer, and any explicit
- * H and codecs.
- */
+/** Inputs of a strategy's defaults: islands, steps per island, inner optimizer, and any explicit H and codecs. */
 export interface RunShape {
   readonly islands: number;
   readonly steps: number;
@@ -183,10 +180,7 @@ function otherRates(inner: RunShape['inner'], codecs: readonly CodecName[]): Out
   return inner !== 'muon' || oneBit ? { rate: 0.9, momentum: 0.3 } : undefined;
 }
 
-/**
- * Outer Nesterov learning rate η and momentum μ for Muon as inner optimizer. Measurements:
- * docs/design/decisions.md.
- */
+/** Outer Nesterov learning rate η and momentum μ, measured with Muon as inner optimizer (docs/design/decisions.md). */
 
 export interface OuterRates {
   readonly rate: number;

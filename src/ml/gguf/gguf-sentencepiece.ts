@@ -43,10 +43,7 @@ export function sentencePieceOf(json: TokenizerJson): SentencePiece | string {
 
 const typeOf = (part: Part | null | undefined): string => part?.type ?? 'none';
 
-/**
- * Whether a space is prepended, for the standard ways of replacing spaces with ▁. Undefined for any other
- * normalization.
- */
+/** Whether a space is prepended. Undefined unless the normalization is a standard replacement of spaces with ▁. */
 function spacePrefixOf({ normalizer, pre_tokenizer: cut }: TokenizerJson): boolean | undefined {
   const steps =
     normalizer?.type === 'Sequence'

@@ -146,10 +146,7 @@ function ofUnigram({ pieces, unknown, table }: Unigram, kinds: number[]): readon
 
 const NEVER = -1e9;
 
-/**
- * Warnings about inputs that llama.cpp tokenizes differently, one sentence each. Its own converter does not report
- * these.
- */
+/** Warnings about inputs that llama.cpp tokenizes differently. Its own converter does not report these. */
 export function ggufDifferences({ tokenizer, tokenizerJson }: FolderTokenizer): readonly string[] {
   const { normalizer, pre_tokenizer: cut, model } = parseTokenizerJson(tokenizerJson);
   const composes = normalizer?.type === 'NFC';

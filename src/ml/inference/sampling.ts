@@ -99,10 +99,7 @@ function everything({ sums }: Histogram): Candidates {
   return { bucket: BUCKETS, ofBucket: [], sum };
 }
 
-/**
- * Keeps the smallest set of most likely candidates that satisfies `isEnough`, and at least one. Ties go to the lower
- * index.
- */
+/** Keeps the fewest most likely candidates that satisfy `isEnough`, at least one. Ties go to the lower index. */
 function cut(histogram: Histogram, kept: Candidates, isEnough: (number: number, sum: number) => boolean): Candidates {
   const { weights, counts, sums } = histogram;
   let [number, sum, bucket] = [0, 0, 0];

@@ -121,10 +121,7 @@ export const foreignModel = (
 /** Keys of a base's config that are regenerated or dropped on saving. */
 const REGENERATED_KEYS: readonly string[] = ['architectures', 'transformers_version', 'torch_dtype', 'dtype'];
 
-/**
- * Generic `transformers` keys that do not affect the logits: metadata, special tokens, generation settings and runtime
- * options.
- */
+/** `transformers` keys that do not affect the logits: metadata, special tokens, generation and runtime options. */
 export const HARMLESS: readonly string[] = [
   ...REGENERATED_KEYS,
   ...['auto_map', 'transformers.js_config'],

@@ -10,10 +10,7 @@ import { type LoraConfig, loraDelta, loraTargets } from './lora.ts';
 export interface ForwardPass {
   readonly g: Builder;
   parameter(name: string): Value;
-  /**
-   * Linear layer x · W (+ b) with parameters `name.weight` and `name.bias`, in either weight layout, plus its LoRA
-   * adapter.
-   */
+  /** Linear layer with parameters `name.weight` and `name.bias`, in either weight layout, plus its LoRA adapter. */
   dense(x: Value, name: string): Value;
   /**
    * Causal attention.

@@ -45,10 +45,7 @@ export const qwen2: LanguageFamily<Qwen2Config> = {
 /** Keys that {@link readQwenWindow} reads. They are saved again unchanged. */
 export const QWEN_WINDOW = ['use_sliding_window', 'sliding_window', 'max_window_layers', 'layer_types'];
 
-/**
- * The sliding-window size, if any layer uses one: those marked in `layer_types`, or else all from `max_window_layers`
- * on.
- */
+/** The sliding-window size, if any layer uses one according to `layer_types` or else `max_window_layers`. */
 export function readQwenWindow(config: ConfigReader, layers: number): number | undefined {
   const window = config.sizeOr('sliding_window', DEFAULT_WINDOW);
   const full = config.number('max_window_layers', DEFAULT_FULL_LAYERS);

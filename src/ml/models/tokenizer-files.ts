@@ -34,10 +34,7 @@ export function filesBeside(tokenizerFile: string): FilesBeside {
 
 const json = (value: unknown): string => `${JSON.stringify(value, null, 2)}\n`;
 
-/**
- * Writes the tokenizer and generation files that `transformers` needs. Existing files are copied and missing ones
- * generated.
- */
+/** Writes the tokenizer and generation files that `transformers` needs, generating any that are missing. */
 export function saveTokenizer(
   folder: string,
   model: LanguageConfig,

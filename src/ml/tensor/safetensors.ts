@@ -4,10 +4,7 @@ import { elementsOf } from './parameters.ts';
 import type { StoredTensor } from './safetensors-layout.ts';
 import type { TensorSource } from './tensor-source.ts';
 
-/**
- * Reads safetensors from any byte source. `safetensors-layout.ts` writes the format, and `safetensors-file.ts` adds
- * file I/O.
- */
+/** Reads safetensors from any byte source. `safetensors-layout.ts` writes them; `safetensors-file.ts` adds files. */
 
 /** A file with a validated header. Tensors are read on demand. */
 export interface Safetensors {
@@ -15,10 +12,7 @@ export interface Safetensors {
   readonly shapes: ReadonlyMap<string, readonly number[]>;
   /** Safetensors dtype names: F32, BF16, U8 … */
   readonly types: ReadonlyMap<string, string>;
-  /**
-   * Float tensors are converted to float32. Other types are listed, because files may hold unused masks, but reading
-   * them throws.
-   */
+  /** Float tensors are read as float32. Others, such as unused masks, are listed, but reading them throws. */
   readonly tensors: ReadonlyMap<string, TensorSource>;
   /** Reads a whole tensor. */
   read(name: string): Float32Array;

@@ -333,10 +333,7 @@ export class ParameterStore {
   }
 }
 
-/**
- * Gradients and optimizer state count as allocated but not resident, because a trainer that only evaluates never writes
- * them.
- */
+/** Gradients and optimizer state are allocated but not resident: a trainer that only evaluates never writes them. */
 export function storeMemoryNeed(optimizer: InnerOptimizer, specs: readonly ParameterSpec[]): MemoryNeed {
   const parameters = countParameters(specs);
   const allocated = trainable(specs).reduce(

@@ -277,10 +277,7 @@ export class Trainer {
     });
   }
 
-  /**
-   * The trainable parameters that {@link evaluate} uses. In CPU memory they may be views: use them before the next
-   * step.
-   */
+  /** The trainable parameters that {@link evaluate} uses. They may be views: use them before the next step. */
   measured(): Promise<ParameterArrays> {
     return this.#serialized(async () => {
       const own = await this.#store.parameters();
@@ -342,9 +339,7 @@ export class Trainer {
     return { loss: 0, gradNorm, tokens, skipped: false };
   }
 
-  /**
-   * Accumulates the gradients of all micro-batches in the store, and returns the loss and the squared gradient norm.
-   */
+  /** Accumulates the micro-batches' gradients in the store. Returns the loss and the squared gradient norm. */
   async #accumulate(
     batches: readonly Batch[],
     tokens: number,

@@ -1,10 +1,7 @@
 import { eachTensor } from './rule.ts';
 import { dot, length } from './vectors.ts';
 
-/**
- * c_ok, k_s and κ from Panocular's implementation of the paper. With these values its two caps never apply, and its k_d
- * is 1.
- */
+/** c_ok, k_s and κ from Panocular's implementation of the paper. Its two caps then never apply, and its k_d is 1. */
 const [ALIGNED_COSINE, SHRINKING, CAUTION] = [0.2, 0.5, 3] as const;
 
 /**

@@ -36,10 +36,7 @@ export type Visitor = (chunk: Float32Array, offset: number) => void;
 export interface Update {
   readonly parameters: Float32Array;
   readonly base: Float32Array;
-  /**
-   * Error feedback (Seide et al. 2014; Karimireddy et al., arXiv 1901.09847): earlier compression error, added to this
-   * update.
-   */
+  /** Earlier compression error, for error feedback (Seide et al. 2014; Karimireddy et al., arXiv 1901.09847). */
   readonly residual: Float32Array;
   /** −1 for a pseudo-gradient base − parameters, 1 for an update parameters − base. */
   readonly sign: 1 | -1;

@@ -3,15 +3,10 @@ import { KERNELS_BASE64 } from './kernels-wasm.ts';
 /** Elements per kernel call: a multiple of the block size that fits the CPU cache. */
 export const CHUNK = 32_768;
 
-/**
- * The compiled inner loops (kernels/codecs.ts) and views of their scratch memory, which is valid only during one codec
- * call.
- */
+/** The compiled inner loops (kernels/codecs.ts) and their scratch memory, which is valid for one codec call. */
 export interface Kernels {
   readonly loops: Loops;
-  /**
-   * The values to encode, sign · (parameters − base) + residual. Holds the parameters until {@link Loops.prepare} runs.
-   */
+  /** The parameters, which {@link Loops.prepare} turns into sign · (parameters − base) + residual. */
   readonly wanted: Float32Array;
   readonly base: Float32Array;
   readonly residual: Float32Array;

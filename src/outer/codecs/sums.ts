@@ -21,10 +21,7 @@ export function addDifference(
   });
 }
 
-/**
- * For each slice of the chunk: copies it and the matching slice of `sum` into kernel memory, calls `add`, and copies
- * the sum back.
- */
+/** Copies each slice of `chunk` and `sum` into kernel memory, calls `add`, and copies the sum back. */
 function eachSum(
   sum: Float32Array,
   chunk: Float32Array,

@@ -49,10 +49,7 @@ export function cutIntoFragments(
 const tooMany = (count: number, what: string, max: number): HelioError =>
   new HelioError('HELIO-1001', `outer.fragments ${count} is more than the model's ${what}.`, `Choose at most ${max}.`);
 
-/**
- * Balances fragment sizes by greedy bin packing of whole tensors, largest first (Decoupled DiLoCo, balanced tensor
- * fragmentation).
- */
+/** Greedy bin packing of whole tensors, largest first (Decoupled DiLoCo, balanced tensor fragmentation). */
 function balanced(tensors: readonly TensorLayout[], count: number): readonly (readonly TensorLayout[])[] {
   const bins: TensorLayout[][] = Array.from({ length: count }, () => []);
   const loads = new Float64Array(count);

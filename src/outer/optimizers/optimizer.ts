@@ -3,18 +3,13 @@ export interface GlobalFragment {
   readonly parameters: Float32Array;
   /** Momentum buffer v, or the first moment m of the adaptive optimizers. Initially zero. */
   readonly velocity: Float32Array;
-  /**
-   * Second moment of the adaptive optimizers, or delayed Nesterov's sum since its last momentum step. Otherwise empty.
-   */
+  /** Second moment of the adaptive optimizers, or delayed Nesterov's sum since its last momentum step; else empty. */
   readonly second: Float32Array;
   /** Outer steps taken. */
   readonly steps: number;
 }
 
-/**
- * Output arrays of a step. They may alias its input, because allocating a large fragment costs more than the
- * arithmetic.
- */
+/** Output arrays of a step. They may alias its input, because allocation costs more than the arithmetic. */
 export type Target = Pick<GlobalFragment, 'parameters' | 'velocity' | 'second'>;
 
 export interface Rates {
@@ -35,9 +30,6 @@ export interface Optimizer {
   step(current: GlobalFragment, delta: Float32Array, rates: Rates, into: Target): void;
   /** Initial value of `second`. Omit it if the optimizer has no second state array. */
   secondAtFirst?(rates: Pick<Rates, 'adaptivity'>): number;
-  /**
-   * Effective long-run step size along Δ, given the correlation ρ of consecutive Δ. Omit it for per-element learning
-   * rates.
-   */
+  /** Long-run step size along Δ, given the correlation ρ of consecutive Δ. Omit it for per-element learning rates. */
   along?(rates: Rates, correlation: number): number;
 }

@@ -10,10 +10,7 @@ export interface NoisySums {
   readonly delta: number;
 }
 
-/**
- * ε after `sums` sums, minimized over the Rényi order α (Canonne, Kamath and Steinke, arXiv 2004.00010, proposition
- * 12).
- */
+/** ε after `sums` sums, at the best Rényi order (Canonne, Kamath and Steinke, arXiv 2004.00010, proposition 12). */
 export function epsilonOf({ noise, delta }: NoisySums, sums: number): number {
   const rho = sums / (2 * noise * noise);
   if (rho === 0) return 0;

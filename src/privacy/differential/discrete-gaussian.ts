@@ -36,9 +36,7 @@ export class DiscreteGaussian {
     }
   }
 
-  /**
-   * True with probability exp(−x (2k + x) / 2), where x = j / σ. Uses k + 1 trials, each with an exponent of at most 1.
-   */
+  /** True with probability exp(−x (2k + x) / 2) for x = j / σ, by k + 1 trials with exponents of at most 1. */
   #accepts(k: number, j: number): boolean {
     for (let i = 0; i <= k; i++) {
       let step = 1;

@@ -88,10 +88,7 @@ class MoreBits {
 }
 
 interface Table {
-  /**
-   * The sample for each 16-bit prefix. For an ambiguous prefix, {@link UNDECIDED} plus the table index of the first
-   * candidate.
-   */
+  /** The sample for each 16-bit prefix; if ambiguous, {@link UNDECIDED} plus the index of the first candidate. */
   readonly decided: Int16Array;
   /** The CDF at −{@link END} … END, rounded down to 48 bits and to 128 bits. */
   readonly upTo48: Float64Array;

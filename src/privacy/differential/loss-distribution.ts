@@ -24,10 +24,7 @@ export function nearlyExactEpsilon(done: readonly NoisySteps[], delta: number): 
 const GRID_POINTS = 2 ** 15;
 const RARE = 1e-4;
 
-/**
- * A privacy loss distribution: probabilities at the grid points from −`GRID_POINTS` / 2 upward, and the mass above the
- * grid.
- */
+/** A privacy loss distribution: probabilities at grid points from −`GRID_POINTS` / 2 up, and the mass above them. */
 interface Losses {
   readonly chances: Float64Array;
   readonly beyond: number;

@@ -83,9 +83,7 @@ function divergencesOf(done: readonly NoisySteps[], orders = ORDERS): readonly n
 }
 const USELESS = 1e4;
 
-/**
- * A bound that the total privacy loss exceeds with probability at most `chance`, by Markov's inequality on its moments.
- */
+/** A bound that the total privacy loss exceeds with probability at most `chance` (Markov's inequality on moments). */
 export function lossBound(done: readonly NoisySteps[], chance: number): number {
   const divergences = divergencesOf(done, FEW_ORDERS);
   return Math.min(...FEW_ORDERS.map((order, i) => divergences[i]! - Math.log(chance) / (order - 1)));

@@ -241,9 +241,7 @@ function estimate(count: number, plusMinus: number, minCount: number): Estimate 
   return { value: plusMinus === 0 && rows > 0 && rows < minCount ? null : rows, plusMinus };
 }
 
-/**
- * Complementary suppression: a single hidden count could be derived from the total, so the next smallest is hidden too.
- */
+/** Complementary suppression: a lone hidden count follows from the total, so the next smallest is hidden too. */
 function withoutSmall(counts: readonly number[], error: number, minCount: number): readonly Estimate[] {
   const shown = counts.map((count) => estimate(count, error, minCount));
   if (shown.filter(({ value }) => value === null).length !== 1) return shown;

@@ -75,10 +75,7 @@ export const numbersIn = (measures: readonly Measure[]): number => {
 
 /** A question's noise multiplier and the resulting privacy guarantee. */
 export interface QuestionNoise {
-  /**
-   * Noise multiplier z: standard deviation divided by sensitivity. All measures use the same, so the budget is split
-   * evenly.
-   */
+  /** Noise multiplier z (standard deviation / sensitivity), equal for all measures to split the budget evenly. */
   readonly noise: number;
   readonly epsilon: number;
   readonly delta: number;
@@ -92,8 +89,6 @@ export function noiseOf({ differentialPrivacy }: Question, measures: readonly Me
   return { noise, epsilon: epsilonOf({ noise, delta }, measures.length), delta };
 }
 
-/**
- * Standard deviation of one site's noise, in fixed-point steps. Any `minSites` sites together supply the full noise.
- */
+/** Standard deviation of one site's noise, in fixed-point steps. Any `minSites` sites supply the full noise. */
 export const siteDeviation = (noise: number, { sensitivity }: Measure, minSites: number): number =>
   Math.ceil((noise * sensitivity) / Math.sqrt(minSites));

@@ -13,10 +13,7 @@ export interface SumContext {
   readonly threshold: number;
   /** The neighbor graph of a large sum. Undefined if every pair of sites shares a mask. */
   readonly ring: Ring | undefined;
-  /**
-   * Signatures on the contributor list that the committee requires before releasing shares. 0 if every site is a
-   * member.
-   */
+  /** Signatures on the contributor list needed before shares are released. 0 if every site is a committee member. */
   readonly witnesses: number;
 }
 

@@ -7,9 +7,7 @@ import { base64url, fromBase64 } from '../../protocol/identity.ts';
 /** Returns cryptographically secure random bytes. */
 export type Random = (bytes: number) => Uint8Array;
 
-/**
- * An island's X25519 key pair (RFC 7748), with a cache of shared secrets because each costs a scalar multiplication.
- */
+/** An island's X25519 key pair (RFC 7748). Shared secrets are cached, as each costs a scalar multiplication. */
 export interface MaskingKeys {
   readonly secret: Uint8Array;
   /** In base64url. */

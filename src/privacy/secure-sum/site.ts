@@ -163,9 +163,7 @@ export function sharesOf(
 
 /** The seeds of one contributor that are needed to unmask a sum. */
 export interface SeedsToOpen {
-  /**
-   * Each seed's partner, and its position among the contributor's seeds. The self mask has the contributor as partner.
-   */
+  /** Each seed's partner and its position among the contributor's seeds. A self mask's partner is the contributor. */
   readonly seeds: readonly { readonly with: number; readonly place: number }[];
   /** The contributor's total number of seeds. */
   readonly partners: number;

@@ -18,9 +18,7 @@ export type Unmasking =
   | { readonly kind: 'open'; readonly masks: readonly Mask[] }
   /** Fewer responses than the threshold. */
   | { readonly kind: 'waiting' }
-  /**
-   * No subset of responses matches this contributor's commitment. Either it or some committee members are malicious.
-   */
+  /** No subset of responses matches this contributor's commitment: it or some committee members are malicious. */
   | { readonly kind: 'unfit'; readonly contributor: number };
 
 /**
@@ -78,10 +76,7 @@ function firstOf<T>(items: Iterable<T>, isWanted: (item: T) => boolean): T | und
   return undefined;
 }
 
-/**
- * Random subsets tried in a large committee. If 8 of 72 members are malicious and 41 are needed, one subset in 1,500 is
- * all honest.
- */
+/** Subsets tried in a large committee. With 8 of 72 members malicious and 41 needed, one in 1,500 is all honest. */
 const MAX_TRIES = 4_000;
 
 /** Yields all subsets of a small committee (120 for ten members), or random subsets of a large one. */

@@ -2,10 +2,7 @@ import { castTo } from './autocast.ts';
 import type { Builder, Value } from './ir.ts';
 import { blocksOf, sizeOf, sumTo } from './shape.ts';
 
-/**
- * Neural-network functions composed from the operators, like `torch.nn.functional`. x is [rows, width], one row per
- * token.
- */
+/** Functions composed from the operators, like `torch.nn.functional`. x is [rows, width], one row per token. */
 
 /** x · W (+ b) with W [in, out] and b [out]. */
 export function linear(g: Builder, x: Value, weight: Value, bias?: Value): Value {

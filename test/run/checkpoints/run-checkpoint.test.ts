@@ -189,6 +189,8 @@ describe('the tensors of a run’s checkpoint', () => {
     expect(asked).toEqual(['a', 'b#1', 'c']);
     expect(STATE_PARTS).toContain('parameters');
     arrays.delete('c');
-    expect(() => [...piecesOf(FRAGMENTS, { parameters: arrays })]).toThrow(/Tensor c has no elements; expected 128/);
+    expect(() => [...piecesOf(FRAGMENTS, { parameters: arrays })]).toThrow(
+      /Tensor c has no elements, but 128 are expected/,
+    );
   });
 });

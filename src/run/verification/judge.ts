@@ -22,7 +22,7 @@ export interface Judgement {
   readonly verdict: 'stands' | 'false' | 'open';
 }
 
-/** On CPUs only the summation order differs (measured distance: 10⁻⁶). Other devices have larger rounding errors. */
+/** On CPUs only the summation order differs (distance 10⁻⁶). Other devices round more (docs/design/decisions.md). */
 const TOLERANCE = { processor: 0.002, other: 0.03 };
 
 export const toleranceOf = (device: string | undefined): number =>

@@ -14,7 +14,7 @@ import type { ServerOptions } from '../src/coordinator/server/options.ts';
 import type { Peer } from '../src/coordinator/server/peer.ts';
 import type { Receipts } from '../src/coordinator/server/receipts.ts';
 import type { SubmittedWork } from '../src/coordinator/server/work-checks.ts';
-import { mostInnerSteps } from '../src/outer/settings.ts';
+import { maxInnerSteps } from '../src/outer/settings.ts';
 import { type Offer, offerHash } from '../src/protocol/butterfly.ts';
 import type { Content, EncodedFragment, Transfer } from '../src/protocol/frame.ts';
 import { isSignedBy, updateText } from '../src/protocol/identity.ts';
@@ -229,7 +229,7 @@ export class ContributionReceiver {
       // A coarser codec could hide false work.
       if (codec !== settings.outer.upCodec)
         return out(`its work is verified, which requires the codec ${settings.outer.upCodec}, not ${codec}`);
-      const mostSteps = MAX_VERIFIED_ROUNDS * mostInnerSteps(settings.outer);
+      const mostSteps = MAX_VERIFIED_ROUNDS * maxInnerSteps(settings.outer);
       if (steps > mostSteps)
         return out(`its work is verified, which allows at most ${mostSteps} steps per round, not ${steps}`);
       // The original buffer is transferred to the aggregation thread.

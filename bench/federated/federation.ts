@@ -1,13 +1,13 @@
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { openLearning } from '../../src/run/simulated/open-learning.ts';
-import type { Dealing } from '../../src/simulate/learning/partition.ts';
+import type { Partitioning } from '../../src/simulate/learning/partition.ts';
 import { trainWorld } from '../../src/simulate/simulation.ts';
 import type { CurvePoint } from '../../src/simulate/world/description.ts';
 import { wholeMnist } from './whole-mnist.ts';
 
 /** A federation that learns MNIST: McMahan et al., arXiv 1602.05629, have a hundred clients, ten of them a round, E 1 and B 10. */
 export interface Federation {
-  readonly dealing: Dealing;
+  readonly dealing: Partitioning;
   /** Of the clients' SGD. */
   readonly rate: number;
   readonly rounds: number;

@@ -1,5 +1,5 @@
 import { STRATEGIES } from '../../src/outer/strategies.ts';
-import type { Dealing } from '../../src/simulate/learning/partition.ts';
+import type { Partitioning } from '../../src/simulate/learning/partition.ts';
 import type { Figure } from '../figures.ts';
 import { epsilons } from './epsilon.ts';
 import { type Federation, type Learned, learn } from './federation.ts';
@@ -17,7 +17,7 @@ export const PARTS: Readonly<Record<string, () => Promise<readonly Figure[]>>> =
 /** McMahan et al. 2017, table 1, 2NN with E 1, B 10 and C 0.1. The rate is the best of a grid, as there. */
 async function roundsTo97(
   name: string,
-  dealing: Dealing,
+  dealing: Partitioning,
   paper: number,
   rates: readonly number[],
 ): Promise<readonly Figure[]> {

@@ -6,16 +6,16 @@ import { parseDocument } from 'yaml';
 import { checkOuter } from '../config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../config/run-file.ts';
 import { readSource } from '../config/source-file.ts';
-import { wantedOf } from '../outer/sampling.ts';
+import { targetUpdates } from '../outer/sampling.ts';
 import { effectiveTokens } from '../plan/index.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { WorldFolder } from '../run/simulated/world-folder.ts';
 import { surroundingsOf } from '../run/simulated/world-surroundings.ts';
 import { writeReport } from '../run/views/write-report.ts';
 import { parseSpeed } from '../simulate/homes/site-clock.ts';
-import type { Way } from '../simulate/simulation.ts';
-import { type Attending, simulateWorld } from '../simulate/simulation.ts';
-import type { CurvePoint, Witness, WorldDescription, WorldOutcome } from '../simulate/world/description.ts';
+import type { SimulationProgress } from '../simulate/simulation.ts';
+import { type SimulateWorldOptions, simulateWorld } from '../simulate/simulation.ts';
+import type { CurvePoint, SimulationObserver, WorldDescription, WorldOutcome } from '../simulate/world/description.ts';
 import { membersOf, parseWorld, type WorldFile, worldOf } from '../simulate/world-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { integer } from '../util/format.ts';
@@ -29,12 +29,12 @@ export interface SimulateOptions {
 
 interface SimulationHooks {
   readonly notify: (message: string) => void;
-  readonly onProgress: (progress: Way) => void;
+  readonly onProgress: (progress: SimulationProgress) => void;
   readonly onEvaluation: ((point: CurvePoint) => void) | undefined;
   /** Called only if a model is trained. Other simulations never yield to the event loop, so no signal can stop them. */
   readonly signal?: () => AbortSignal;
   /** Wraps the observer so that events play at `options.speed`. */
-  readonly pace?: (speed: number, next: Witness | undefined) => Witness;
+  readonly pace?: (speed: number, next: SimulationObserver | undefined) => SimulationObserver;
 }
 
 export const readWorldSource = (file: string): string =>
@@ -117,11 +117,11 @@ export function createReplayFolder(folder: string, world: WorldFile, file: strin
 }
 
 /** Simulates the world, and adds the number of tokens that synchronous training would need for the same loss. */
-function simulateWithEffectiveTokens(description: WorldDescription, attending: Attending): WorldOutcome {
+function simulateWithEffectiveTokens(description: WorldDescription, attending: SimulateWorldOptions): WorldOutcome {
   const { run, islands } = description;
   const outcome = simulateWorld(description, attending);
   const { sampling } = run.outer;
-  const together = sampling === undefined ? islands.length : wantedOf(sampling, islands.length);
+  const together = sampling === undefined ? islands.length : targetUpdates(sampling, islands.length);
   const effective = effectiveTokens(run.parameters, outcome.mergedTokens, { ...run, islands: together });
   return { ...outcome, ...(effective === undefined ? {} : { effectiveTokens: effective }) };
 }

@@ -10,7 +10,7 @@ import { mergedStatistics, splitStatistics, statisticsOffset } from './fragments
 import { normFactors } from './norm-bound.ts';
 import { type GlobalFragment, type OuterStep, outerStep, type Target } from './outer-optimizer.ts';
 import type { OuterSettings, Weighting } from './settings.ts';
-import { JUDGES_NOBODY } from './up-codecs.ts';
+import { NON_ROBUST_RULES } from './up-codecs.ts';
 
 /** One island's pseudo-gradient Δₘ = θ − θₘ for a fragment. It may still be encoded. */
 export interface PseudoGradient {
@@ -149,7 +149,7 @@ function pseudoGradientWithStatistics(
   );
   whole.set(pseudoGradient(parameters, ofParameters, rule, momentum.subarray(0, offset)));
   const merged = whole.subarray(offset).fill(0);
-  if (JUDGES_NOBODY.has(rule.averaging)) {
+  if (NON_ROBUST_RULES.has(rule.averaging)) {
     const total = contributions.reduce((sum, { weight }) => sum + weight, 0);
     for (const { addTo, weight } of ofStatistics) addTo(merged, weight / total);
   } else merged.set(pseudoGradient(statistics, ofStatistics, rule, new Float32Array(statistics.elements)));

@@ -12,18 +12,19 @@ export interface Sampling {
 }
 
 /** Target number of updates per round. */
-export const wantedOf = ({ sites, share = 1 }: Pick<Sampling, 'sites' | 'share'>, islands: number): number =>
+export const targetUpdates = ({ sites, share = 1 }: Pick<Sampling, 'sites' | 'share'>, islands: number): number =>
   Math.min(islands, sites ?? Math.max(1, Math.round(share * islands)));
 
 /** Number of islands selected per round, including spares. */
-export const pickedOf = (sampling: Pick<Sampling, 'sites' | 'share' | 'spare'>, islands: number): number =>
-  Math.min(islands, Math.ceil(wantedOf(sampling, islands) * (1 + sampling.spare)));
+export const selectedPerRound = (sampling: Pick<Sampling, 'sites' | 'share' | 'spare'>, islands: number): number =>
+  Math.min(islands, Math.ceil(targetUpdates(sampling, islands) * (1 + sampling.spare)));
 
 /** Bound on one island's rounds: the mean plus three standard deviations. Differential privacy enforces it. */
-export function roundsOfOne(sampling: Sampling, islands: number, rounds: number): number {
-  const usual = (rounds * pickedOf(sampling, islands)) / islands;
+export function maxRoundsPerIsland(sampling: Sampling, islands: number, rounds: number): number {
+  const usual = (rounds * selectedPerRound(sampling, islands)) / islands;
   return Math.min(rounds, Math.ceil(usual + 3 * Math.sqrt(usual)));
 }
 
 /** Number of islands that evaluate the model in a sampled run: as many as train per round, and at least 10. */
-export const panelSize = (sampling: Sampling, islands: number): number => Math.max(10, wantedOf(sampling, islands));
+export const panelSize = (sampling: Sampling, islands: number): number =>
+  Math.max(10, targetUpdates(sampling, islands));

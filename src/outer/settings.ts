@@ -143,7 +143,7 @@ type Growing = Pick<OuterSettings, 'innerSteps'> & Partial<Pick<OuterSettings, '
 
 /** Number of merges per fragment in `steps` steps of a synchronous run. */
 export function roundsIn(steps: number, outer: Growing & Pick<OuterSettings, 'startSteps'>): number {
-  const max = mostInnerSteps(outer);
+  const max = maxInnerSteps(outer);
   let [at, rounds] = [Math.min(outer.startSteps, steps), Math.min(outer.startSteps, steps)];
   while (at < steps && innerStepsAt(outer, at) < max) {
     const length = innerStepsAt(outer, at);
@@ -167,5 +167,5 @@ export const innerStepsAt = ({ innerSteps, innerStepsGrowth = 0 }: Growing, runS
   innerStepsGrowth === 0 ? innerSteps : Math.max(innerSteps, grownSteps(runStep, 1, innerStepsGrowth));
 
 /** The largest H of a run. */
-export const mostInnerSteps = ({ innerSteps, innerStepsGrowth = 0 }: Growing): number =>
+export const maxInnerSteps = ({ innerSteps, innerStepsGrowth = 0 }: Growing): number =>
   innerStepsGrowth === 0 ? innerSteps : Math.max(innerSteps, MAX_AUTO_INNER_STEPS);

@@ -29,12 +29,12 @@ export function upCodecsOf(outer: Exchanging, fragments: readonly Fragment[]): r
   });
   const usual = inCodec(outer.upCodec);
   const mayDiffer =
-    outer.secureAggregation === undefined && outer.sampling === undefined && JUDGES_NOBODY.has(outer.averaging);
+    outer.secureAggregation === undefined && outer.sampling === undefined && NON_ROBUST_RULES.has(outer.averaging);
   return mayDiffer ? [usual, ...FALLBACK_CODECS.map(inCodec).filter((each) => bytesOf(each) < bytesOf(usual))] : [];
 }
 
 /** Averaging rules that do not try to exclude Byzantine islands. */
-export const JUDGES_NOBODY: ReadonlySet<string> = new Set(['mean', 'radial-directional', 'onwards', 'heloco']);
+export const NON_ROBUST_RULES: ReadonlySet<string> = new Set(['mean', 'radial-directional', 'onwards', 'heloco']);
 
 /** Maximum payload size of the whole model. */
 export const bytesOf = ({ bytes }: UpCodec): number => bytes.reduce((sum, each) => sum + each, 0);

@@ -1,6 +1,6 @@
 import { codecFor } from '../outer/codecs/index.ts';
 import type { Fragment } from '../outer/fragments/fragments.ts';
-import { roundsOfOne, wantedOf } from '../outer/sampling.ts';
+import { maxRoundsPerIsland, targetUpdates } from '../outer/sampling.ts';
 import { mergedCodec, roundsIn } from '../outer/settings.ts';
 import { bytesPerRound } from '../outer/shared-momentum.ts';
 import { epsilonOf } from '../privacy/differential/accountant.ts';
@@ -20,11 +20,11 @@ export function privacyNotices({ outer, islands, stop }: Job, trained: number): 
   const { epsilon, delta, clip, noise } = differentialPrivacy;
   const merges = roundsIn(stop.steps, outer);
   const { sampling } = outer;
-  const sums = sampling === undefined ? merges : roundsOfOne(sampling, islands, merges);
+  const sums = sampling === undefined ? merges : maxRoundsPerIsland(sampling, islands, merges);
   const spent = Math.min(epsilon, epsilonOf(differentialPrivacy, sums));
   // Each island adds enough noise for a sum of `minSites`. The mean has the noise of all islands, divided by their
   // number.
-  const sites = sampling === undefined ? islands : wantedOf(sampling, islands);
+  const sites = sampling === undefined ? islands : targetUpdates(sampling, islands);
   const times = noise * Math.sqrt(trained / (sites * secureAggregation.minSites));
   return [
     `differential privacy: after ${merges} merges${sums < merges ? `, at most ${sums} per island,` : ''} ε is ${spent.toFixed(2)} at δ ${delta}, for each island's whole data set; the run ends before ε ${epsilon}`,

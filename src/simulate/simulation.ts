@@ -1,47 +1,50 @@
 import type { RunRecord } from '../coordinator/core/events.ts';
 import type { RunSettings } from '../coordinator/core/state.ts';
 import type { Fragment } from '../outer/fragments/fragments.ts';
-import { pickedOf } from '../outer/sampling.ts';
+import { selectedPerRound } from '../outer/sampling.ts';
 import { upCodecsOf } from '../outer/up-codecs.ts';
-import { seedIn } from './core/random.ts';
+import { combineSeeds } from './core/random.ts';
 import { Timeline } from './core/timeline.ts';
 import { Crowd, type HomeIsland } from './crowd/crowd.ts';
 import type { Learning } from './learning/learning.ts';
 import { Connection, type Link } from './network/connection.ts';
 import { Pipe } from './network/pipe.ts';
 import { lossyBitsPerS } from './network/stream.ts';
-import { CoordinatorShell } from './world/coordinator-driver.ts';
+import { CoordinatorDriver } from './world/coordinator-driver.ts';
 import type {
   CurvePoint,
   IslandOutcome,
   SimulatedIsland,
   SimulatedRun,
-  Witness,
+  SimulationObserver,
   WorldDescription,
   WorldOutcome,
 } from './world/description.ts';
-import { IslandShell } from './world/island-driver.ts';
-import { type IslandHome, LivingHome } from './world/island-home.ts';
+import { IslandDriver } from './world/island-driver.ts';
+import { type IslandHome, PolicyHome } from './world/island-home.ts';
 import type { Member } from './world/member.ts';
-import { RelayShell } from './world/relay-driver.ts';
+import { RelayDriver } from './world/relay-driver.ts';
 
 /**
  * Simulates a run in virtual time. The real coordinator and island state machines make all decisions; clocks, links and
  * step times are simulated, and no model is trained.
  */
-export function simulateWorld(description: WorldDescription, { onWay, witness }: Attending = {}): WorldOutcome {
+export function simulateWorld(
+  description: WorldDescription,
+  { onWay, witness }: SimulateWorldOptions = {},
+): WorldOutcome {
   const world = new World(description, { witness });
   for (let events = 1; world.next(); events++) if (events % PROGRESS_EVERY === 0) onWay?.(world.way);
   return world.outcome();
 }
 
-export interface Attending {
-  readonly onWay?: (way: Way) => void;
-  readonly witness?: Witness | undefined;
+export interface SimulateWorldOptions {
+  readonly onWay?: (way: SimulationProgress) => void;
+  readonly witness?: SimulationObserver | undefined;
 }
 
 /** Progress of a simulation. */
-export interface Way {
+export interface SimulationProgress {
   readonly atMs: number;
   /** Completed fraction of the run. */
   readonly share: number;
@@ -50,7 +53,7 @@ export interface Way {
 /** Events between progress callbacks: a fraction of a second of CPU time. */
 const PROGRESS_EVERY = 1_000;
 
-export interface Watching {
+export interface TrainWorldOptions {
   /** Called after each evaluation of the global model. */
   readonly onMeasured?: (point: CurvePoint) => void;
   /** Aborting stops the run gracefully. */
@@ -61,7 +64,7 @@ export interface Watching {
 export async function trainWorld(
   description: WorldDescription,
   learning: Learning,
-  { onMeasured, signal }: Watching = {},
+  { onMeasured, signal }: TrainWorldOptions = {},
 ): Promise<WorldOutcome> {
   const world = new World(description, { learning, onMeasured });
   do {
@@ -85,9 +88,9 @@ const READY_SHARE = 1.2;
 /** Creates the drivers and links of a world, and collects the outcome. */
 class World {
   readonly #timeline: Timeline;
-  readonly #coordinator: CoordinatorShell;
-  readonly #islands: readonly IslandShell[];
-  readonly #relays: readonly RelayShell[];
+  readonly #coordinator: CoordinatorDriver;
+  readonly #islands: readonly IslandDriver[];
+  readonly #relays: readonly RelayDriver[];
   readonly #crowd: Crowd | undefined;
   readonly #learns: boolean;
   /** Connections that end at the coordinator. */
@@ -101,8 +104,8 @@ class World {
       witness,
     }: {
       readonly learning?: Learning;
-      readonly onMeasured?: Watching['onMeasured'] | undefined;
-      readonly witness?: Witness | undefined;
+      readonly onMeasured?: TrainWorldOptions['onMeasured'] | undefined;
+      readonly witness?: SimulationObserver | undefined;
     },
   ) {
     const { run, host, islands, seed = 0, startMs = 0, byTheHour = false } = description;
@@ -115,7 +118,7 @@ class World {
     };
     const settings = settingsOf(description, fragments);
     const { tickMs, reportMs } = byTheHour ? HOURLY_INTERVALS : INTERVALS;
-    const coordinator = new CoordinatorShell({
+    const coordinator = new CoordinatorDriver({
       settings,
       fragments,
       timeline,
@@ -130,13 +133,13 @@ class World {
     const relays = new Map(
       (description.relays ?? []).map(({ name, ...link }) => {
         const connection = new Connection(timeline, newLink(timeline, link), hostLink, link);
-        return [name, new RelayShell(name, connection, coordinator)] as const;
+        return [name, new RelayDriver(name, connection, coordinator)] as const;
       }),
     );
     for (const relay of relays.values()) coordinator.addRelay(relay);
     const hostEnds = [...relays.values()].map(({ connection }) => connection);
     const shared = { timeline, fragments, tokensPerStep: run.tokensPerStep, learning, reportMs };
-    const open = (described: SimulatedIsland, home: IslandHome | undefined, handsIn?: () => void): IslandShell => {
+    const open = (described: SimulatedIsland, home: IslandHome | undefined, handsIn?: () => void): IslandDriver => {
       const relay = described.relay === undefined ? undefined : relays.get(described.relay)!;
       // Traffic between a relay and its islands does not use the coordinator's link.
       const far = relay === undefined ? hostLink : newLink(timeline, UNBOUNDED);
@@ -144,7 +147,7 @@ class World {
       if (relay === undefined) hostEnds.push(connection);
       connections.set(described.name, connection);
       const own = { described, connection, home, upstream: relay ?? coordinator };
-      const island = new IslandShell({ ...shared, ...own, ...(handsIn && { handsIn }) });
+      const island = new IslandDriver({ ...shared, ...own, ...(handsIn && { handsIn }) });
       coordinator.add(relay === undefined ? island : behind(island, relay));
       return island;
     };
@@ -157,11 +160,11 @@ class World {
     this.#hostEnds = hostEnds;
     this.#islands = islands
       .filter((island) => !isInCrowd(island))
-      .map((described) => open(described, described.home && new LivingHome(described.home, startMs, witness)));
-    for (const [i, island] of this.#islands.entries()) island.start(seedIn(seed, i));
+      .map((described) => open(described, described.home && new PolicyHome(described.home, startMs, witness)));
+    for (const [i, island] of this.#islands.entries()) island.start(combineSeeds(seed, i));
     for (const island of this.#islands) island.liveAtHome();
     if (crowded.length > 0) {
-      const wanted = Math.ceil(READY_SHARE * pickedOf(run.outer.sampling!, crowded.length));
+      const wanted = Math.ceil(READY_SHARE * selectedPerRound(run.outer.sampling!, crowded.length));
       this.#crowd = new Crowd({ islands: crowded, timeline, wanted, seed: run.more?.seed ?? 0, open });
       this.#crowd.start();
     }
@@ -177,7 +180,7 @@ class World {
     this.#coordinator.stop();
   }
 
-  get way(): Way {
+  get way(): SimulationProgress {
     return { atMs: this.#timeline.nowMs, share: this.#coordinator.share };
   }
 
@@ -192,7 +195,7 @@ class World {
 
   outcome(): WorldOutcome {
     const { isOver, status, reason, merges, curve } = this.#coordinator;
-    const outcomeOf = (island: IslandShell): IslandOutcome =>
+    const outcomeOf = (island: IslandDriver): IslandOutcome =>
       island.outcome(this.#coordinator.mergedTokensOf(island.name));
     const islands = [...this.#islands.map(outcomeOf), ...(this.#crowd?.outcomes(outcomeOf) ?? [])];
     return {
@@ -219,7 +222,7 @@ class World {
 }
 
 /** The coordinator's view of an island behind a relay. */
-const behind = (island: IslandShell, relay: RelayShell): Member => ({
+const behind = (island: IslandDriver, relay: RelayDriver): Member => ({
   name: island.name,
   connection: relay.to(island.name, island.connection),
   get sending() {

@@ -3,7 +3,7 @@ import { parseYaml } from '../formats/yaml-document.ts';
 import { islandLocationSchema } from '../protocol/location.ts';
 import { HelioError } from '../util/errors.ts';
 import { checkHome, homeSchema, type SimulatedSite } from './homes/homes-file.ts';
-import type { Dealing } from './learning/partition.ts';
+import type { Partitioning } from './learning/partition.ts';
 
 /** Schema and validation of `world.yaml`: islands, their links and homes, and the run that they train. */
 
@@ -168,7 +168,7 @@ type Described = Omit<z.output<typeof worldSchema>, 'run' | 'train' | 'deal' | '
 export type WorldFile = Described & { readonly run: NonNullable<z.output<typeof worldSchema>['run']> };
 export type LearningWorld = Described & {
   readonly train: string | Readonly<Record<string, unknown>>;
-  readonly dealing: Dealing | undefined;
+  readonly dealing: Partitioning | undefined;
 };
 
 /** @throws HelioError HELIO-1011 with the position of the error or the conflicting settings */
@@ -347,7 +347,7 @@ export const worldOf = (train: string, islands: number): LearningWorld => ({
 /** Names islands as `heliotrope train` does, so that they draw the same batches. */
 const identicalGroup = (count: number) => groupSchema.parse({ name: count === 1 ? 'island-1' : 'island', count });
 
-function partitioningOf(deal: z.output<typeof partitionSchema> | undefined): Dealing | undefined {
+function partitioningOf(deal: z.output<typeof partitionSchema> | undefined): Partitioning | undefined {
   if (deal === undefined) return undefined;
   if (deal === 'iid') return { kind: 'iid' };
   if ('shards' in deal) return { kind: 'shards', each: deal.shards };

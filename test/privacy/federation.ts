@@ -45,20 +45,20 @@ export function federation(count: number, holders?: ShareHolders) {
   };
 }
 
-export interface HandedIn {
+export interface MaskedUpload {
   readonly site: number;
   readonly round: number;
   readonly words: Uint32Array<ArrayBuffer>;
   readonly masking: Masking;
 }
 
-export function handIn(
+export function maskedUpload(
   { place, keys }: TestSite,
   context: SumContext,
   numbers: Float32Array,
   weight: number,
   model = MODEL,
-): HandedIn {
+): MaskedUpload {
   const masking = maskingOf(keys, place, context, { round: 1, model }, random);
   const { words } = toWords(numbers, weight, { range: RANGE, sites: context.sites.length, headroom: 0 });
   addMasks(words, masking.masks);
@@ -68,7 +68,7 @@ export function handIn(
 /** The masks that the coordinator reconstructs when these members respond. */
 export function unmasked(
   context: SumContext,
-  contributions: readonly HandedIn[],
+  contributions: readonly MaskedUpload[],
   sites: readonly TestSite[],
   members: readonly number[],
   tamper = (_member: number, answer: Uint8Array): Uint8Array => answer,

@@ -2,11 +2,17 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { SEAL_BYTES } from '../../src/privacy/secure-sum/keys.ts';
 import { addMasks } from '../../src/privacy/secure-sum/masks.ts';
-import { fewestInReach, holdsTogether, partnersOf, reachOf, ringOf } from '../../src/privacy/secure-sum/ring.ts';
+import {
+  isRingConnected,
+  minContributorsInReach,
+  partnersOf,
+  reachOf,
+  ringOf,
+} from '../../src/privacy/secure-sum/ring.ts';
 import { MAX_WELCOME_BYTES } from '../../src/protocol/messages.ts';
 import { MAX_SEEDS, MAX_SUM_SITES, SEED_BYTES } from '../../src/protocol/secure-sum.ts';
 import { cases } from '../soak.ts';
-import { federation, handIn, opened, random, unmasked } from './federation.ts';
+import { federation, maskedUpload, opened, random, unmasked } from './federation.ts';
 
 /** log₂ of n choose k. */
 const logFactorials = [0];
@@ -53,15 +59,15 @@ describe('the ring of a large sum', () => {
       const after = (ring.standings[site]! - victim + 1_000) % 1_000;
       return after > 0 && after <= ring.reach;
     };
-    expect(holdsTogether(all, ring)).toBe(true);
+    expect(isRingConnected(all, ring)).toBe(true);
     expect(
-      holdsTogether(
+      isRingConnected(
         all.filter(({ site }) => site % 10 > 2),
         ring,
       ),
     ).toBe(true);
     expect(
-      holdsTogether(
+      isRingConnected(
         all.filter(({ site }) => !isNear(site)),
         ring,
       ),
@@ -74,7 +80,7 @@ describe('the ring of a large sum', () => {
     (sites) => {
       const [colluding, there] = [Math.floor(sites / 10), Math.ceil(0.7 * sites)];
       const reach = reachOf(sites);
-      const [fewest, threshold] = [fewestInReach(reach), Math.floor(reach / 2) + 1];
+      const [fewest, threshold] = [minContributorsInReach(reach), Math.floor(reach / 2) + 1];
       // Two stretches without an honest contributor disconnect the ring. The bound covers any two positions, with a
       // margin for a host that retries.
       const cut = 2 * Math.log2(sites) - 1 + logChance(sites, colluding, 2 * reach, 2 * fewest, 2 * reach);
@@ -98,7 +104,7 @@ describe('the ring of a large sum', () => {
 
 describe('a sum of 140 sites', () => {
   const { sites, context } = federation(140);
-  const all = sites.map((site) => handIn(site, context, site.numbers, site.weight));
+  const all = sites.map((site) => maskedUpload(site, context, site.numbers, site.weight));
 
   it('is the weighted mean of the contributors, despite dropouts', () => {
     const order = fc.shuffledSubarray(
@@ -109,7 +115,7 @@ describe('a sum of 140 sites', () => {
       fc.property(order, (there) => {
         const contributions = all.filter(({ site }) => there.includes(site));
         const members = context.committee.filter((site) => there.includes(site));
-        fc.pre(members.length >= context.threshold && holdsTogether(contributions, context.ring));
+        fc.pre(members.length >= context.threshold && isRingConnected(contributions, context.ring));
         const { mean, weight } = opened(context, contributions, sites, members.slice(0, context.threshold))!;
         const total = there.reduce((sum, site) => sum + sites[site]!.weight, 0);
         expect(weight).toBeCloseTo(total, 3);

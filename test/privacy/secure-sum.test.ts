@@ -6,7 +6,7 @@ import { isMaskingKey } from '../../src/privacy/secure-sum/keys.ts';
 import { addMasks } from '../../src/privacy/secure-sum/masks.ts';
 import { combine, split } from '../../src/privacy/secure-sum/shamir.ts';
 import { sharesOf } from '../../src/privacy/secure-sum/site.ts';
-import { federation, handIn, opened, random, unmasked } from './federation.ts';
+import { federation, maskedUpload, opened, random, unmasked } from './federation.ts';
 
 const RANGE = 4;
 
@@ -20,7 +20,7 @@ describe('a secure sum', () => {
           const { sites, context } = federation(count);
           const there = sites.filter((_, site) => lots[site]! < 0.8);
           if (there.length === 0) return;
-          const contributions = there.map((site) => handIn(site, context, site.numbers, site.weight));
+          const contributions = there.map((site) => maskedUpload(site, context, site.numbers, site.weight));
           // The maximum number of committee members drop out.
           const members = context.committee.slice(context.committee.length - context.threshold);
           const { mean, weight } = opened(context, contributions, sites, members)!;
@@ -42,7 +42,9 @@ describe('a secure sum', () => {
     // The other sites' model yields zero updates.
     const nothing = new Float32Array(40);
     const contributions = sites.map((site) =>
-      site.place === 0 ? handIn(site, context, site.numbers, 1) : handIn(site, context, nothing, 1, 'a broken model'),
+      site.place === 0
+        ? maskedUpload(site, context, site.numbers, 1)
+        : maskedUpload(site, context, nothing, 1, 'a broken model'),
     );
     const sum = contributions.reduce(
       (total, { words }) => total.map((word, i) => word + words[i]!),
@@ -55,7 +57,7 @@ describe('a secure sum', () => {
 
   test('cannot be unmasked below the threshold', () => {
     const { sites, context } = federation(7);
-    const contributions = sites.map((site) => handIn(site, context, site.numbers, 1));
+    const contributions = sites.map((site) => maskedUpload(site, context, site.numbers, 1));
     expect(context.threshold).toBe(5);
     expect(opened(context, contributions, sites, context.committee.slice(0, 4))).toBeUndefined();
     expect(opened(context, contributions, sites, context.committee.slice(0, 5))).toBeDefined();
@@ -63,7 +65,7 @@ describe('a secure sum', () => {
 
   test('tolerates wrong shares if enough members are honest', () => {
     const { sites, context } = federation(7);
-    const contributions = sites.slice(0, 6).map((site) => handIn(site, context, site.numbers, 1));
+    const contributions = sites.slice(0, 6).map((site) => maskedUpload(site, context, site.numbers, 1));
     const lie = (member: number, answer: Uint8Array): Uint8Array =>
       member < 2 ? answer.map((byte) => byte ^ 1) : answer;
     const honest = opened(context, contributions, sites, context.committee)!;
@@ -76,7 +78,7 @@ describe('a secure sum', () => {
   test('needs more than two thirds of all sites where all hold shares', () => {
     const { sites, context } = federation(13, 'all');
     expect([context.committee.length, context.threshold, context.witnesses]).toEqual([13, 9, 0]);
-    const contributions = sites.slice(2).map((site) => handIn(site, context, site.numbers, 1));
+    const contributions = sites.slice(2).map((site) => maskedUpload(site, context, site.numbers, 1));
     const few = opened(context, contributions, sites, context.committee.slice(0, 9))!;
     expect(few.weight).toBeCloseTo(11, 6);
     expect(opened(context, contributions, sites, context.committee.slice(4))).toEqual(few);
@@ -95,7 +97,7 @@ describe('a secure sum', () => {
           fc.pre(of('on time').length >= 3);
           // The updates are zero, so any nonzero word comes from a mask.
           const [inTime, late] = ['on time', 'late'].map((when) =>
-            of(when).map((site) => handIn(site, context, new Float32Array(40), 1)),
+            of(when).map((site) => maskedUpload(site, context, new Float32Array(40), 1)),
           );
           const members = context.committee.slice(context.committee.length - context.threshold);
           const masks = unmasked(context, inTime!, sites, members)!;
@@ -117,7 +119,7 @@ describe('a secure sum', () => {
 
   test('rejects shares from another sum, round or site', () => {
     const { sites, context, run } = federation(4);
-    const [first, second] = sites.map((site) => handIn(site, context, site.numbers, 1));
+    const [first, second] = sites.map((site) => maskedUpload(site, context, site.numbers, 1));
     const member = context.committee[0]!;
     const own = sites[member]!.keys;
     const asked = { site: 0, round: 1, sealed: first!.masking.sealed[0]! };
@@ -136,7 +138,7 @@ describe('a secure sum', () => {
   test('makes a single masked update look uniformly random', () => {
     const { sites, context } = federation(4);
     // The update is zero, so any nonzero word comes from a mask.
-    const { words } = handIn(sites[0]!, context, new Float32Array(65_536), 1);
+    const { words } = maskedUpload(sites[0]!, context, new Float32Array(65_536), 1);
     const counts = new Array<number>(256).fill(0);
     for (const byte of new Uint8Array(words.buffer)) counts[byte]!++;
     const expected = (4 * words.length) / 256;
@@ -148,8 +150,8 @@ describe('a secure sum', () => {
 
   test('hides a late update even after its pairwise masks are revealed', () => {
     const { sites, context } = federation(4);
-    const late = handIn(sites[3]!, context, new Float32Array(4_096), 1);
-    const contributions = sites.slice(0, 3).map((site) => handIn(site, context, site.numbers, 1));
+    const late = maskedUpload(sites[3]!, context, new Float32Array(4_096), 1);
+    const contributions = sites.slice(0, 3).map((site) => maskedUpload(site, context, site.numbers, 1));
     opened(context, contributions, sites, context.committee);
     const words = late.words.slice();
     // The coordinator knows site 3's pairwise seeds, but not its self mask.

@@ -1,10 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { type Dealing, deal } from '../../src/simulate/learning/partition.ts';
+import { type Partitioning, partitionRows } from '../../src/simulate/learning/partition.ts';
 
 /** A thousand rows with ten equally frequent labels. */
 const ROWS = Uint32Array.from({ length: 1_000 }, (_, i) => i);
 const label = (row: number): number => row % 10;
-const partitioned = (dealing: Dealing, clients = 20): readonly Uint32Array[] => deal(dealing, ROWS, label, clients, 1);
+const partitioned = (dealing: Partitioning, clients = 20): readonly Uint32Array[] =>
+  partitionRows(dealing, ROWS, label, clients, 1);
 const labelsOf = (rows: Uint32Array): number => new Set([...rows].map(label)).size;
 const mean = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0) / numbers.length;
 

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { Generator, generateText, promptIds, withRoomFor } from '../../ml/inference/generate.ts';
+import { Generator, generateText, promptIds, withContextFor } from '../../ml/inference/generate.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { countParameters } from '../../ml/tensor/parameters.ts';
 import { openLanguageModel, type TrainedLanguageModel } from '../../run/checkpoints/trained-model.ts';
@@ -50,7 +50,7 @@ export async function sample(run: string, options: SampleCommandOptions, context
     tell(
       `The prompt has ${length} tokens, and the model's context is ${model.contextLength} tokens: the beginning is ignored.`,
     );
-  const used = withRoomFor(model, tokenizer, { ...options, prompt });
+  const used = withContextFor(model, tokenizer, { ...options, prompt });
   const generator = await Generator.create(nodeRuntime(), used, parameters, threads);
   let text = options.chat === true ? '' : prompt;
   const write = (piece: string): void => {

@@ -1,7 +1,7 @@
 import { readWorldSource, type SimulateOptions, simulateSource } from '../../api/simulate.ts';
 import { SIMULATED_WORLD } from '../../report/api/simulation-label.ts';
 import { worldLines } from '../../report/simulation-text.ts';
-import type { Way } from '../../simulate/simulation.ts';
+import type { SimulationProgress } from '../../simulate/simulation.ts';
 import type { CurvePoint } from '../../simulate/world/description.ts';
 import { bytes, duration, integer, percent, roughly } from '../../util/format.ts';
 import { whole } from '../common/arguments.ts';
@@ -47,7 +47,7 @@ export async function simulate(file: string, options: SimulateOptions, context: 
 const PROGRESS_INTERVAL_MS = 5_000;
 
 /** Prints progress at intervals, because large or long simulations take minutes. */
-function progressPrinter(startedMs: number): (way: Way) => void {
+function progressPrinter(startedMs: number): (way: SimulationProgress) => void {
   let printedMs = startedMs;
   return ({ atMs, share }) => {
     const nowMs = performance.now();

@@ -1,11 +1,11 @@
 import { describeRecord } from '../../report/describe-record.ts';
 import type { LiveRecord } from '../../report/records.ts';
-import type { Witness } from '../../simulate/world/description.ts';
+import type { SimulationObserver } from '../../simulate/world/description.ts';
 import { count, duration } from '../../util/format.ts';
 import { tell } from '../common/context.ts';
 
 /** Slows a simulation to `speed` times real time and prints its events. @param next also receives every event */
-export function paced(speed: number, next: Witness | undefined): Witness {
+export function paced(speed: number, next: SimulationObserver | undefined): SimulationObserver {
   const startedMs = performance.now();
   const sleepCell = new Int32Array(new SharedArrayBuffer(4));
   return {

@@ -1,4 +1,4 @@
-import { pickedOf, wantedOf } from '../../outer/sampling.ts';
+import { selectedPerRound, targetUpdates } from '../../outer/sampling.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts';
 import type { Rule } from './rule.ts';
@@ -8,8 +8,8 @@ export function samplingRules({ outer, islands }: Job): readonly Rule[] {
   const { sampling, siteWeights, secureAggregation } = outer;
   if (sampling === undefined) return [];
   const setting = `outer.sampling.${sampling.sites === undefined ? `share ${sampling.share}` : `sites ${sampling.sites}`}`;
-  const wanted = wantedOf(sampling, islands);
-  const picked = pickedOf(sampling, islands);
+  const wanted = targetUpdates(sampling, islands);
+  const picked = selectedPerRound(sampling, islands);
   const maxSites = secureAggregation?.committee === 'all' ? MAX_COMPLETE_SITES : MAX_SUM_SITES;
   const conflict = asynchronousSetting(outer);
   return [

@@ -1,4 +1,4 @@
-import { roundsOfOne } from '../../outer/sampling.ts';
+import { maxRoundsPerIsland } from '../../outer/sampling.ts';
 import { type DifferentialPrivacy, roundsIn } from '../../outer/settings.ts';
 import { chooseSettings, type RunShape, STRATEGIES } from '../../outer/strategies.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
@@ -96,7 +96,7 @@ export function shortRoundIntervals(file: RunFile, innerSteps: number) {
 
 /** The maximum number of sums that one island contributes to. */
 const sumsPerIsland = ({ outer: { sampling }, islands }: RunFile, rounds: number): number =>
-  sampling === undefined ? rounds : roundsOfOne(sampling, islands, rounds);
+  sampling === undefined ? rounds : maxRoundsPerIsland(sampling, islands, rounds);
 
 /** Calibrates the noise so that ε lasts for all merges of the run. */
 function withNoise(privacy: RunFile['outer']['differentialPrivacy'], rounds: number): DifferentialPrivacy | undefined {

@@ -1,4 +1,4 @@
-import { mostInnerSteps } from '../../outer/settings.ts';
+import { maxInnerSteps } from '../../outer/settings.ts';
 import { type NormSample, normBoundFor } from './norm-outliers.ts';
 import type { FragmentState, Pace, RunSettings } from './state.ts';
 
@@ -75,7 +75,7 @@ export function boundedClaim(
 ): { readonly steps: number; readonly tokens: number } {
   const timeFor =
     usual === null || workSinceMs === null
-      ? MAX_UNTIMED_ROUNDS * (mostInnerSteps(outer) * (isMomentum ? outer.shareMomentumEvery! : 1) + outer.overlapSteps)
+      ? MAX_UNTIMED_ROUNDS * (maxInnerSteps(outer) * (isMomentum ? outer.shareMomentumEvery! : 1) + outer.overlapSteps)
       : Math.ceil(MAX_SPEEDUP * usual * Math.max(0, nowMs - workSinceMs));
   const steps = Math.min(claimedSteps, Math.max(1, timeFor));
   // Logs from earlier versions lack `tokensPerStep`.

@@ -1,5 +1,5 @@
 import { siteWeight } from '../../outer/merge.ts';
-import { panelSize, pickedOf, type Sampling } from '../../outer/sampling.ts';
+import { panelSize, type Sampling, selectedPerRound } from '../../outer/sampling.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { emptyMap, has, keysOf, mapFrom, withEntry } from './persistent-map.ts';
 import { allIslands } from './roster.ts';
@@ -120,7 +120,7 @@ function pick(tx: Transition, index: number, sampling: Sampling, eligible: reado
     [...weights].map(([name, weight]) => [name, -Math.log(hashToUnit(`${turn} ${name}`)) / weight]),
   );
   const names = ranked(eligible, (name) => times.get(name)!).map(({ name }) => name);
-  const count = sampling.share === undefined ? pickedOf(sampling, expectedIslands) : withinShare();
+  const count = sampling.share === undefined ? selectedPerRound(sampling, expectedIslands) : withinShare();
   return names.slice(0, Math.max(minParticipants(tx), count));
 
   /** Poisson sampling: each island is selected independently. */

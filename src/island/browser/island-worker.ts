@@ -1,4 +1,4 @@
-import { operatorsOnProcessor } from '../../ml/engine/capabilities.ts';
+import { cpuFallbackOperators } from '../../ml/engine/capabilities.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import { HelioError } from '../../util/errors.ts';
 import { leaveReason } from '../core/leave-reason.ts';
@@ -78,7 +78,7 @@ async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession
     invitation: start.invitation,
     software: `heliotrope ${start.version}`,
     threads,
-    engine: { device, onProcessor: operatorsOnProcessor(device) },
+    engine: { device, onProcessor: cpuFallbackOperators(device) },
     stateFolder: (of) => of,
     data: { kind: 'delivered' },
     evaluates: true,

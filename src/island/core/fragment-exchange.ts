@@ -2,7 +2,7 @@ import { type Codec, codecFor, malformed } from '../../outer/codecs/index.ts';
 import { openFragment, packUpdate, packWhole } from '../../outer/encoded-fragment.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
-import { type Hiding, type MaskedUpdate, packMasked } from '../../privacy/secure-sum/masked.ts';
+import { type MaskedUpdate, type MaskingOptions, packMasked } from '../../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { REGIONAL_CODEC } from '../../protocol/relay.ts';
@@ -120,7 +120,7 @@ export class FragmentExchange {
   }
 
   /** Encodes and masks the update for secure aggregation. Quantization is fine enough to omit error feedback. */
-  contributeMasked(fragment: number, own: Float32Array, hiding: Hiding): MaskedUpdate {
+  contributeMasked(fragment: number, own: Float32Array, hiding: MaskingOptions): MaskedUpdate {
     const { base } = this.#fragments[fragment]!;
     // Integer statistics ignore the base, so they stay integers whatever the coordinator sent.
     const isWhole = hiding.rule.secureAggregation.whole === true;

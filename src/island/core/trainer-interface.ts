@@ -1,7 +1,7 @@
 import type { Provider } from '../../ml/engine/session.ts';
 import type { Evaluation, StepResult } from '../../ml/training/trainer.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
-import type { Hiding, MaskedUpdate } from '../../privacy/secure-sum/masked.ts';
+import type { MaskedUpdate, MaskingOptions } from '../../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
@@ -87,7 +87,7 @@ export interface IslandExchange {
   /** Decodes a regional average. @throws HelioError HELIO-4004 if it is malformed */
   met(fragment: number, encoded: EncodedFragment): Promise<Float32Array>;
   /** Encodes and masks an update for secure aggregation. @param own ownership is transferred */
-  contributeMasked(fragment: number, own: Float32Array, hiding: Hiding): Promise<MaskedUpdate>;
+  contributeMasked(fragment: number, own: Float32Array, hiding: MaskingOptions): Promise<MaskedUpdate>;
   /** Decodes a merged fragment. @throws HelioError HELIO-4004 if it is malformed */
   receive(fragment: number, version: number, encoded: EncodedFragment, round: number): Promise<Float32Array>;
   /** Accepts a full fragment received for evaluation. */

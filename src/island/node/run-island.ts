@@ -1,4 +1,4 @@
-import { operatorsOnProcessor } from '../../ml/engine/capabilities.ts';
+import { cpuFallbackOperators } from '../../ml/engine/capabilities.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Provider } from '../../ml/engine/session.ts';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
@@ -110,7 +110,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     invitation: options.invitation,
     software: options.software,
     threads: options.threads,
-    engine: { device: options.device, onProcessor: operatorsOnProcessor(options.device) },
+    engine: { device: options.device, onProcessor: cpuFallbackOperators(options.device) },
     stateFolder(run) {
       folder = options.stateFolder(run);
       return folder;

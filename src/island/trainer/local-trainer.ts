@@ -6,7 +6,7 @@ import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import { joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import { type Evaluation, type StepResult, Trainer, type TrainerState } from '../../ml/training/trainer.ts';
 import { type Fragment, shapeOf, unpack } from '../../outer/fragments/fragments.ts';
-import { wantedOf } from '../../outer/sampling.ts';
+import { targetUpdates } from '../../outer/sampling.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { digest } from '../../protocol/hash.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -342,7 +342,7 @@ async function prepareWork(assignment: Assignment, packed: readonly Float32Array
 
 /** Fraction of the islands sampled in each round. */
 const shareOf = ({ outer: { sampling }, islands }: Job): number =>
-  sampling === undefined ? 1 : wantedOf(sampling, islands) / islands;
+  sampling === undefined ? 1 : targetUpdates(sampling, islands) / islands;
 
 const secretSeed = (): number => {
   const [low, high] = crypto.getRandomValues(new Uint32Array(2));

@@ -1,5 +1,5 @@
 import type { Fragment } from '../../outer/fragments/fragments.ts';
-import type { Hiding, MaskedUpdate } from '../../privacy/secure-sum/masked.ts';
+import type { MaskedUpdate, MaskingOptions } from '../../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
@@ -30,7 +30,7 @@ export class RemoteExchange implements IslandExchange {
   met(fragment: number, encoded: EncodedFragment): Promise<Float32Array> {
     return this.#thread.call('met', [fragment, encoded], [encoded.payload.buffer]);
   }
-  contributeMasked(fragment: number, own: Float32Array, hiding: Hiding): Promise<MaskedUpdate> {
+  contributeMasked(fragment: number, own: Float32Array, hiding: MaskingOptions): Promise<MaskedUpdate> {
     return this.#thread.call('contributeMasked', [fragment, own, hiding], [own.buffer as ArrayBuffer]);
   }
   receive(fragment: number, version: number, encoded: EncodedFragment, round: number): Promise<Float32Array> {
@@ -68,7 +68,7 @@ export function answerAsExchange(port: ThreadPort): void {
       exchange!.contribute(fragment, own, round, fallback),
     meet: (fragment: number, own: Float32Array): EncodedFragment => exchange!.meet(fragment, own),
     met: (fragment: number, encoded: EncodedFragment): Float32Array => exchange!.met(fragment, encoded),
-    contributeMasked: (fragment: number, own: Float32Array, hiding: Hiding): MaskedUpdate =>
+    contributeMasked: (fragment: number, own: Float32Array, hiding: MaskingOptions): MaskedUpdate =>
       exchange!.contributeMasked(fragment, own, hiding),
     receive: (fragment: number, version: number, encoded: EncodedFragment, round: number): Float32Array =>
       exchange!.receive(fragment, version, encoded, round),

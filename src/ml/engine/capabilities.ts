@@ -19,5 +19,5 @@ export const ONNX_NAMES: Readonly<Record<string, string>> = {
   Head: 'Gemm',
 };
 
-export const operatorsOnProcessor = (provider: Provider): readonly string[] =>
+export const cpuFallbackOperators = (provider: Provider): readonly string[] =>
   (LACKING[provider] ?? []).filter((op) => Object.hasOwn(operators, op));

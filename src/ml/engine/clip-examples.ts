@@ -1,6 +1,6 @@
 import type { Graph } from './graph.ts';
 import type { Node, Value } from './ir/ir.ts';
-import { misfit, sizeOf } from './ir/shape.ts';
+import { graphError, sizeOf } from './ir/shape.ts';
 
 /**
  * Per-example gradient clipping for DP-SGD in a single backward pass (book-keeping: Bu et al., arXiv 2210.00038).
@@ -53,7 +53,7 @@ const MOVES: ReadonlySet<string> = new Set(['Reshape', 'Transpose', 'Pad', 'Iden
 
 function decompose(g: Graph, producers: Producers, gradient: Value, examples: number): Sum {
   const node = producers.get(gradient);
-  if (node === undefined) throw misfit('clipExamples', 'a gradient does not depend on the examples');
+  if (node === undefined) throw graphError('clipExamples', 'a gradient does not depend on the examples');
   const { op, attributes } = node;
   const inputs = op === 'Identity' ? node.inputs.slice(-1) : node.inputs;
   if (MOVES.has(op)) {
@@ -80,7 +80,7 @@ function decompose(g: Graph, producers: Producers, gradient: Value, examples: nu
     case 'ReduceSum':
       return reductionOf(g, node, examples);
     default:
-      throw misfit('clipExamples', `a gradient that ends in ${op} cannot be split by example`);
+      throw graphError('clipExamples', `a gradient that ends in ${op} cannot be split by example`);
   }
 }
 
@@ -90,7 +90,7 @@ function productOf(g: Graph, { inputs, attributes }: Node, examples: number): Su
   const { transA = 0, transB = 0, alpha = 1 } = attributes;
   const isRow = transA !== 1 && a.shape[0] === 1;
   if (more !== undefined || transB === 1 || !(transA === 1 || isRow))
-    throw misfit('clipExamples', 'a product does not sum over rows');
+    throw graphError('clipExamples', 'a product does not sum over rows');
   const right = byExample(g, b, examples);
   const left = byExample(g, isRow ? g.one('Reshape', [a], { shape: [a.shape[1]!, 1] }) : a, examples);
   const isLeftNarrow = left.shape[2]! < right.shape[2]!;
@@ -121,7 +121,7 @@ function lookupsOf(g: Graph, { inputs }: Node, examples: number): Sum {
 function reductionOf(g: Graph, { inputs: [x], attributes }: Node, examples: number): Sum {
   const axes = attributes.axes as readonly number[];
   if (!axes.includes(0) || x!.shape[0] !== examples)
-    throw misfit('clipExamples', `a sum over axes ${axes.join(', ')} is not over the examples`);
+    throw graphError('clipExamples', `a sum over axes ${axes.join(', ')} is not over the examples`);
   const others = axes.filter((axis) => axis !== 0);
   const each = others.length === 0 ? x! : g.one('ReduceSum', [x!], { axes: others, keepDims: 0 });
   return {
@@ -134,7 +134,7 @@ function reductionOf(g: Graph, { inputs: [x], attributes }: Node, examples: numb
 function byExample(g: Graph, x: Value, examples: number): Value {
   const [rows, columns] = x.shape as readonly [number, number];
   if (rows % examples !== 0)
-    throw misfit('clipExamples', `${rows} rows do not divide evenly into ${examples} examples`);
+    throw graphError('clipExamples', `${rows} rows do not divide evenly into ${examples} examples`);
   return g.one('Reshape', [x], { shape: [examples, rows / examples, columns] });
 }
 
@@ -165,7 +165,7 @@ function ownSquare(g: Graph, part: Part): Value {
 
 /** Per-example inner product ⟨Σₜ lₜ ⊗ rₜ, Σₛ l′ₛ ⊗ r′ₛ⟩ = Σₜₛ ⟨lₜ, l′ₛ⟩ ⟨rₜ, r′ₛ⟩. */
 function innerProduct(g: Graph, a: Part, b: Part): Value {
-  if (a.kind === 'whole' || b.kind === 'whole') throw misfit('clipExamples', 'a shared parameter must be a matrix');
+  if (a.kind === 'whole' || b.kind === 'whole') throw graphError('clipExamples', 'a shared parameter must be a matrix');
   const rights = g.one('MatMul', [a.right, b.right], { transB: 1 });
   const factor = (part: Part): number => (part.kind === 'products' ? part.factor : 1);
   const sum = sumIn(g, g.one('Mul', [leftsOf(g, a, b), rights]));

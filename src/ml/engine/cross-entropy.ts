@@ -1,7 +1,7 @@
 import { castTo } from './ir/autocast.ts';
 import { after, head, sumAll } from './ir/functions.ts';
 import type { Builder, Value } from './ir/ir.ts';
-import { blocksOf, misfit, wholeNumbers } from './ir/shape.ts';
+import { blocksOf, graphError, wholeNumbers } from './ir/shape.ts';
 
 /** Logits per block of rows: 128 MiB. The loss and its gradient need about three times that. */
 const LOGITS_AT_ONCE = 2 ** 25;
@@ -72,7 +72,7 @@ export function headCrossEntropySum(
     sum = sum === undefined ? own : g.one('Add', [sum, own]);
   }
   return g.withGradient(sum!, [x, weight], (given) => {
-    if (given !== dSum) throw misfit('headCrossEntropySum', 'the upstream gradient differs from options.dSum');
+    if (given !== dSum) throw graphError('headCrossEntropySum', 'the upstream gradient differs from options.dSum');
     return [g.one('Concat', dxs, { axis: 0 }), dWeight];
   });
 }

@@ -1,7 +1,7 @@
 import type { Graph } from './graph.ts';
 import { castTo } from './ir/autocast.ts';
 import type { Value } from './ir/ir.ts';
-import { misfit, sizeOf } from './ir/shape.ts';
+import { graphError, sizeOf } from './ir/shape.ts';
 import { operatorOf } from './operators/index.ts';
 
 /**
@@ -20,9 +20,9 @@ export function differentiate(
   wrt: readonly Value[],
   seed: Value = graph.scalar(1),
 ): readonly Value[] {
-  if (sizeOf(loss.shape) !== 1) throw misfit('differentiate', `the loss has shape [${loss.shape.join(', ')}]`);
+  if (sizeOf(loss.shape) !== 1) throw graphError('differentiate', `the loss has shape [${loss.shape.join(', ')}]`);
   return backward(graph, loss, seed, wrt, 0).map((gradient, i) => {
-    if (gradient === undefined) throw misfit('differentiate', `the loss does not depend on ${wrt[i]!.name}`);
+    if (gradient === undefined) throw graphError('differentiate', `the loss does not depend on ${wrt[i]!.name}`);
     return castTo(graph, gradient, wrt[i]!.dtype);
   });
 }
@@ -45,7 +45,7 @@ export function backward(
   for (const node of nodes.reverse()) {
     if (!node.outputs.some((output) => gradients.has(output)) || !node.inputs.some((x) => needed.has(x))) continue;
     const rule = node.gradient ?? operatorOf(node.op).gradient;
-    if (rule === undefined) throw misfit(node.op, 'has no gradient, but the loss depends on it');
+    if (rule === undefined) throw graphError(node.op, 'has no gradient, but the loss depends on it');
     const dInputs = rule(
       graph,
       node,

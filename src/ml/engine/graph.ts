@@ -1,6 +1,6 @@
 import { autocast } from './ir/autocast.ts';
 import type { Attributes, Build, Builder, DType, FloatType, Node, SegmentKind, Shape, Value } from './ir/ir.ts';
-import { misfit, show, sizeOf } from './ir/shape.ts';
+import { graphError, show, sizeOf } from './ir/shape.ts';
 import { operatorOf } from './operators/index.ts';
 
 export interface Constant {
@@ -38,7 +38,7 @@ export class Graph implements Builder {
 
   /** Declares a named input. */
   input(name: string, dtype: DType, shape: Shape): Value {
-    if (this.inputs.some((i) => i.name === name)) throw misfit('input', `the name ${name} is taken`);
+    if (this.inputs.some((i) => i.name === name)) throw graphError('input', `the name ${name} is taken`);
     const value: Value = { name, dtype, shape };
     this.inputs.push(value);
     return value;
@@ -90,7 +90,7 @@ export class Graph implements Builder {
   }
 
   constant(data: Float32Array | BigInt64Array, shape: Shape): Value {
-    if (data.length !== sizeOf(shape)) throw misfit('constant', `${data.length} numbers for shape ${show(shape)}`);
+    if (data.length !== sizeOf(shape)) throw graphError('constant', `${data.length} numbers for shape ${show(shape)}`);
     const dtype = data instanceof Float32Array ? 'float32' : 'int64';
     const value: Value = { name: `c${this.#count++}`, dtype, shape };
     this.constants.push({ value, data });

@@ -1,7 +1,7 @@
 import type { Graph } from './graph.ts';
 import { typeCodeOf } from './ir/autocast.ts';
 import { type Dialect, ints, type Node, type OnnxAttribute, type OnnxForm, type Value } from './ir/ir.ts';
-import { misfit, swapLastTwo } from './ir/shape.ts';
+import { graphError, swapLastTwo } from './ir/shape.ts';
 import { operators } from './operators/index.ts';
 import { ProtobufWriter } from './protobuf.ts';
 
@@ -44,7 +44,10 @@ export function toOnnx(
 ): Uint8Array {
   const bytes = [...weights.values()].reduce((sum, data) => sum + data.byteLength, 0);
   if (bytes > MAX_ONNX_BYTES)
-    throw misfit('toOnnx', `${name} has ${bytes} bytes of weights, but an ONNX file holds at most ${MAX_ONNX_BYTES}`);
+    throw graphError(
+      'toOnnx',
+      `${name} has ${bytes} bytes of weights, but an ONNX file holds at most ${MAX_ONNX_BYTES}`,
+    );
   const names = outputNames(graph);
   const nameOf = (value: Value): string => names.get(value) ?? value.name;
   const model = new ProtobufWriter();

@@ -146,7 +146,7 @@ const MIN_CONTEXT = 64;
  * Shrinks the model's context to fit the prompt and its continuation, because prefill always costs a full context.
  * Sizes are powers of two, so most prompts compile to the same graph.
  */
-export function withRoomFor(
+export function withContextFor(
   model: LanguageConfig,
   tokenizer: Tokenizer,
   options: Pick<GenerateOptions, 'prompt' | 'chat' | 'tokens'>,
@@ -177,7 +177,7 @@ export async function generate(
   tokenizer: Tokenizer,
   options: GenerateOptions,
 ): Promise<string> {
-  const used = withRoomFor(model, tokenizer, options);
+  const used = withContextFor(model, tokenizer, options);
   const generator = await Generator.create(runtime, used, parameters, options.threads);
   let text = options.chat === true ? `${options.prompt}\n` : options.prompt;
   for await (const piece of generateText(generator, tokenizer, options)) text += piece;

@@ -4,7 +4,7 @@ import { writeFileAtomic } from '../../util/files.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
 import { openSafetensors, writeSafetensors } from '../tensor/safetensors-file.ts';
 import { LazyArrays, lazySources, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
-import { foreignModel } from './config-reader.ts';
+import { unusableModel } from './config-reader.ts';
 import { type LoraConfig, loraName, loraTargets } from './lora.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig, parametersOf } from './model.ts';
 
@@ -54,14 +54,14 @@ export function loadAdapter(
     const wanted = parametersOf(model).filter((spec) => spec.frozen !== true);
     for (const { name, shape } of wanted) {
       const found = opened.shapes.get(PREFIX + name);
-      if (found === undefined) throw foreignModel(file, `it has no ${PREFIX + name}`);
+      if (found === undefined) throw unusableModel(file, `it has no ${PREFIX + name}`);
       if (found.join() !== shape.join())
-        throw foreignModel(file, `${name} is [${found.join(', ')}], and the base needs [${shape.join(', ')}]`);
+        throw unusableModel(file, `${name} is [${found.join(', ')}], and the base needs [${shape.join(', ')}]`);
       parameters.set(name, opened.read(PREFIX + name));
     }
     const known = new Set(wanted.map(({ name }) => PREFIX + name));
     const surplus = [...opened.shapes.keys()].filter((name) => !known.has(name));
-    if (surplus.length > 0) throw foreignModel(file, `${surplus.slice(0, 5).join(', ')} do not belong to the base`);
+    if (surplus.length > 0) throw unusableModel(file, `${surplus.slice(0, 5).join(', ')} do not belong to the base`);
     return { model, parameters };
   } finally {
     opened.close();
@@ -76,7 +76,7 @@ function readLora(file: string): LoraConfig {
   try {
     config = JSON.parse(readFileSync(file, 'utf8')) as Readonly<Record<string, unknown>>;
   } catch (error) {
-    throw foreignModel(file, `it cannot be read (${error instanceof Error ? error.message : String(error)})`);
+    throw unusableModel(file, `it cannot be read (${error instanceof Error ? error.message : String(error)})`);
   }
   const {
     peft_type: type,
@@ -90,9 +90,9 @@ function readLora(file: string): LoraConfig {
     (p) => Object.keys((p as object | null) ?? {}).length > 0,
   );
   if (type !== 'LORA' || rs === true || dora === true || patterned)
-    throw foreignModel(file, 'it is not a plain LoRA adapter');
+    throw unusableModel(file, 'it is not a plain LoRA adapter');
   if (!Number.isSafeInteger(rank) || Number(rank) < 1 || typeof alpha !== 'number' || !Array.isArray(targets))
-    throw foreignModel(file, 'r, lora_alpha or target_modules is missing');
+    throw unusableModel(file, 'r, lora_alpha or target_modules is missing');
   return { rank: Number(rank), alpha, targets: targets.map(String) };
 }
 

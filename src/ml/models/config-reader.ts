@@ -36,7 +36,7 @@ export function configReader(json: string, file: string): ConfigReader {
   try {
     config = JSON.parse(json) as Readonly<Record<string, unknown>>;
   } catch {
-    throw foreignModel(file, 'it is not JSON');
+    throw unusableModel(file, 'it is not JSON');
   }
   return objectReader(config, file);
 }
@@ -44,7 +44,7 @@ export function configReader(json: string, file: string): ConfigReader {
 /** @param file its name, for messages @throws HelioError HELIO-3001 */
 export function objectReader(config: Readonly<Record<string, unknown>>, file: string): ConfigReader {
   if (typeof config !== 'object' || config === null || Array.isArray(config))
-    throw foreignModel(file, 'it is not a JSON object');
+    throw unusableModel(file, 'it is not a JSON object');
   const asked = new Set<string>(['model_type']);
   const expected = new Set<string>();
   const value = (key: string): unknown => {
@@ -52,7 +52,7 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
     return Object.hasOwn(config, key) ? config[key] : undefined;
   };
   const wrong = (key: string, wanted: string): HelioError =>
-    foreignModel(file, `${key} is ${JSON.stringify(config[key]) ?? 'missing'}, but must be ${wanted}`);
+    unusableModel(file, `${key} is ${JSON.stringify(config[key]) ?? 'missing'}, but must be ${wanted}`);
   const isSize = (found: unknown): found is number => Number.isSafeInteger(found) && Number(found) >= 1;
   const size = (key: string, max = MAX_SIZE): number => {
     const found = value(key);
@@ -106,13 +106,13 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
 }
 
 const unknownKey = (file: string, key: string, value: unknown): HelioError =>
-  foreignModel(
+  unusableModel(
     file,
     `${key} is ${JSON.stringify(value).slice(0, 80)}, but this key is not supported`,
     `Remove ${key} from the file if it does not affect the model's output. Otherwise this model cannot be used.`,
   );
 
-export const foreignModel = (
+export const unusableModel = (
   file: string,
   detail: string,
   remedy = 'Name the folder of a finished run, or of a Hugging Face model from a family that docs/guides/models.md lists.',
@@ -122,7 +122,7 @@ export const foreignModel = (
 const REGENERATED_KEYS: readonly string[] = ['architectures', 'transformers_version', 'torch_dtype', 'dtype'];
 
 /** `transformers` keys that do not affect the logits: metadata, special tokens, generation and runtime options. */
-export const HARMLESS: readonly string[] = [
+export const IGNORED_CONFIG_KEYS: readonly string[] = [
   ...REGENERATED_KEYS,
   ...['auto_map', 'transformers.js_config'],
   ...['unsloth_fixed', 'unsloth_version', 'is_llama_config', 'tokenizer_class', 'prefix', 'task_specific_params'],

@@ -2,7 +2,7 @@ import { HelioError } from '../../util/errors.ts';
 import { head, rmsNorm, rotary, swiglu } from '../engine/ir/functions.ts';
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
-import { type ConfigReader, HARMLESS } from './config-reader.ts';
+import { type ConfigReader, IGNORED_CONFIG_KEYS } from './config-reader.ts';
 import { float32, type GgufLayout, type LanguageFamily, type LanguageSizes, positionsOf, uint32 } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';
 import { type Rope, readRope, ropeGguf, ropeHuggingFaceConfig, rotaryTables } from './rope.ts';
@@ -184,25 +184,28 @@ export function decoderHuggingFaceConfig(config: DecoderConfig): Readonly<Record
 }
 
 /** Decoder config keys that do not affect the logits. */
-export const DECODER_HARMLESS = [...HARMLESS, 'attention_dropout'];
+export const IGNORED_DECODER_KEYS = [...IGNORED_CONFIG_KEYS, 'attention_dropout'];
 
 /** Reads the keys common to all decoder families. @param defaults the family's values for missing keys */
 export function readDecoder(config: ConfigReader, defaults: { headWidth?: number; keyValueHeads?: number } = {}) {
-  const [width, heads] = [config.size('hidden_size', MOST_WIDTH), config.size('num_attention_heads', MOST_HEADS)];
+  const [width, heads] = [
+    config.size('hidden_size', MAX_MODEL_WIDTH),
+    config.size('num_attention_heads', MAX_MODEL_HEADS),
+  ];
   const positions = config.size('max_position_embeddings');
   config.expect('hidden_act', ['silu', 'swish']);
   for (const key of ['is_encoder_decoder', 'add_cross_attention']) config.expect(key, [false, null]);
   config.expect('cross_attention_hidden_size', [null]);
-  const headWidth = config.sizeOr('head_dim', defaults.headWidth ?? width / heads, MOST_WIDTH);
+  const headWidth = config.sizeOr('head_dim', defaults.headWidth ?? width / heads, MAX_MODEL_WIDTH);
   return {
-    vocabularySize: config.size('vocab_size', MOST_VOCABULARY),
+    vocabularySize: config.size('vocab_size', MAX_MODEL_VOCABULARY),
     contextLength: positions,
     width,
-    layers: config.size('num_hidden_layers', MOST_LAYERS),
+    layers: config.size('num_hidden_layers', MAX_MODEL_LAYERS),
     heads,
-    keyValueHeads: config.sizeOr('num_key_value_heads', defaults.keyValueHeads ?? heads, MOST_HEADS),
+    keyValueHeads: config.sizeOr('num_key_value_heads', defaults.keyValueHeads ?? heads, MAX_MODEL_HEADS),
     ...(headWidth === width / heads ? {} : { headWidth }),
-    hiddenWidth: config.size('intermediate_size', MOST_WIDTH),
+    hiddenWidth: config.size('intermediate_size', MAX_MODEL_WIDTH),
     tied: config.flag('tie_word_embeddings', false),
     ...readRope(config, positions),
     normEpsilon: config.number('rms_norm_eps', 1e-6),
@@ -210,10 +213,10 @@ export function readDecoder(config: ConfigReader, defaults: { headWidth?: number
 }
 
 /** Size limits. A config is untrusted input and determines how much memory is allocated. */
-export const MOST_WIDTH = 2 ** 20;
-export const MOST_HEADS = 2 ** 12;
-export const MOST_LAYERS = 2 ** 10;
-export const MOST_VOCABULARY = 2 ** 24;
+export const MAX_MODEL_WIDTH = 2 ** 20;
+export const MAX_MODEL_HEADS = 2 ** 12;
+export const MAX_MODEL_LAYERS = 2 ** 10;
+export const MAX_MODEL_VOCABULARY = 2 ** 24;
 
 /** Limits the context to the sliding window, if that is smaller than the model's maximum positions. */
 export function windowed(window: number | undefined, positions: number) {

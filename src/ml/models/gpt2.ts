@@ -2,8 +2,8 @@ import { HelioError } from '../../util/errors.ts';
 import { exactGelu, gelu, head, layerNorm } from '../engine/ir/functions.ts';
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
-import { HARMLESS } from './config-reader.ts';
-import { MOST_HEADS, MOST_LAYERS, MOST_VOCABULARY, MOST_WIDTH, noGguf } from './decoder.ts';
+import { IGNORED_CONFIG_KEYS } from './config-reader.ts';
+import { MAX_MODEL_HEADS, MAX_MODEL_LAYERS, MAX_MODEL_VOCABULARY, MAX_MODEL_WIDTH, noGguf } from './decoder.ts';
 import { float32, type GgufLayout, type LanguageFamily, type LanguageSizes, positionsOf, uint32 } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';
 
@@ -126,7 +126,7 @@ function queryScale(
 
 /** Keys that do not change the logits: dropout is set in the run file, and classifier heads are not used. */
 const IGNORED_GPT2_KEYS = [
-  ...HARMLESS,
+  ...IGNORED_CONFIG_KEYS,
   ...['attn_pdrop', 'embd_pdrop', 'resid_pdrop', 'n_ctx', 'n_special', 'predict_special_tokens'],
   ...['summary_type', 'summary_use_proj', 'summary_activation', 'summary_proj_to_labels', 'summary_first_dropout'],
   // Has no effect in float32.
@@ -164,16 +164,16 @@ export const gpt2: LanguageFamily<Gpt2Config> = {
     config.expect('activation_function', ['gelu_new', 'gelu_pytorch_tanh', 'gelu']);
     for (const key of ['is_encoder_decoder', 'add_cross_attention']) config.expect(key, [false, null]);
     config.expect('cross_attention_hidden_size', [null]);
-    const width = config.size('n_embd', MOST_WIDTH);
-    const hiddenWidth = config.sizeOr('n_inner', 4 * width, MOST_WIDTH);
+    const width = config.size('n_embd', MAX_MODEL_WIDTH);
+    const hiddenWidth = config.sizeOr('n_inner', 4 * width, MAX_MODEL_WIDTH);
     const normEpsilon = config.number('layer_norm_epsilon', LAYER_NORM_EPSILON);
     return {
       architecture: 'gpt2',
-      vocabularySize: config.size('vocab_size', MOST_VOCABULARY),
+      vocabularySize: config.size('vocab_size', MAX_MODEL_VOCABULARY),
       contextLength: config.size('n_positions'),
       width,
-      layers: config.size('n_layer', MOST_LAYERS),
-      heads: config.size('n_head', MOST_HEADS),
+      layers: config.size('n_layer', MAX_MODEL_LAYERS),
+      heads: config.size('n_head', MAX_MODEL_HEADS),
       ...(hiddenWidth === 4 * width ? {} : { hiddenWidth }),
       ...(normEpsilon === LAYER_NORM_EPSILON ? {} : { normEpsilon }),
       ...(config.flag('tie_word_embeddings', true) ? {} : { tied: false }),

@@ -4,7 +4,7 @@ import type { ParameterArrays, ParameterSpec } from '../tensor/parameters.ts';
 import { FLOAT_TYPES, type Safetensors } from '../tensor/safetensors.ts';
 import { openSafetensors } from '../tensor/safetensors-file.ts';
 import { LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
-import { configReader, foreignModel } from './config-reader.ts';
+import { configReader, unusableModel } from './config-reader.ts';
 import {
   huggingFaceConfigOf,
   isLanguage,
@@ -112,7 +112,7 @@ function collect(
   const expected = new Set(specs.map(({ name }) => stored(name)));
   for (const name of holders.keys())
     if (!expected.has(name) && !IGNORED_TENSORS.test(name)) wrong.push(`${name} is unexpected`);
-  if (wrong.length > 0) throw foreignModel(folder, summary(wrong));
+  if (wrong.length > 0) throw unusableModel(folder, summary(wrong));
   return parameters;
 }
 

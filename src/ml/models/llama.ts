@@ -1,9 +1,9 @@
 import {
-  DECODER_HARMLESS,
   type DecoderConfig,
   decoder,
   decoderGguf,
   decoderHuggingFaceConfig,
+  IGNORED_DECODER_KEYS,
   readDecoder,
 } from './decoder.ts';
 import type { LanguageFamily } from './family.ts';
@@ -31,7 +31,7 @@ export const llama: LanguageFamily<LlamaConfig> = {
     const bias = config.flag('attention_bias', false) ? ({ attentionBias: 'all' } as const) : {};
     const mlp = config.flag('mlp_bias', false) ? { mlpBias: true } : {};
     const sizes = readDecoder(config);
-    return { architecture: 'llama', ...sizes, ...bias, ...mlp, notes: config.rest(DECODER_HARMLESS) };
+    return { architecture: 'llama', ...sizes, ...bias, ...mlp, notes: config.rest(IGNORED_DECODER_KEYS) };
   },
   gguf: (config) => decoderGguf(config, 'llama', 'neighbours'),
 };

@@ -1,9 +1,9 @@
 import {
-  DECODER_HARMLESS,
   type DecoderConfig,
   decoder,
   decoderGguf,
   decoderHuggingFaceConfig,
+  IGNORED_DECODER_KEYS,
   readDecoder,
   windowed,
 } from './decoder.ts';
@@ -35,7 +35,7 @@ export const mistral: LanguageFamily<MistralConfig> = {
       architecture: 'mistral',
       ...sizes,
       ...windowed(window, sizes.contextLength),
-      notes: config.rest([...DECODER_HARMLESS, 'sliding_window']),
+      notes: config.rest([...IGNORED_DECODER_KEYS, 'sliding_window']),
     };
   },
   // llama.cpp runs Mistral as Llama, without a sliding window, so the exported context is limited to the window.

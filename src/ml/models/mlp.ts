@@ -77,7 +77,7 @@ export const mlp: ExampleFamily<MlpConfig> = {
  * A regression is trained on standardized targets. This folds their standard deviation d and mean m into the last
  * layer, so that it predicts in the original units: y = d · (W h + b) + m = (d W) h + (d b + m).
  */
-export function inOwnUnits(
+export function inOriginalUnits(
   { hidden, outputs }: MlpConfig,
   parameters: ParameterArrays,
   { mean, deviation }: { readonly mean: readonly number[]; readonly deviation: readonly number[] },

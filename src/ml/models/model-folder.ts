@@ -1,6 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { foreignModel } from './config-reader.ts';
+import { unusableModel } from './config-reader.ts';
 
 /** Detects common mistakes in a Hugging Face model folder, and says how to fix them. */
 
@@ -9,22 +9,22 @@ export function requireModelFolder(folder: string): void {
   const has = (name: string): boolean => existsSync(path.join(folder, name));
   const stat = statSync(folder, { throwIfNoEntry: false });
   if (stat === undefined)
-    throw foreignModel(
+    throw unusableModel(
       folder,
       'there is no such folder',
       'Check the path. To download a model from the Hugging Face Hub, name it as OWNER/NAME.',
     );
   if (!stat.isDirectory())
-    throw foreignModel(folder, 'it is a file', 'Name the folder that holds config.json and model.safetensors.');
+    throw unusableModel(folder, 'it is a file', 'Name the folder that holds config.json and model.safetensors.');
   if (!has('config.json') && has('adapter_config.json'))
-    throw foreignModel(
+    throw unusableModel(
       folder,
       'it holds only an adapter',
       `Merge it into its base: ${saved('AutoPeftModelForCausalLM', '.merge_and_unload()')}`,
     );
   const hasWeights = has('model.safetensors') || has('model.safetensors.index.json');
   if (!hasWeights && (has('pytorch_model.bin') || has('pytorch_model.bin.index.json')))
-    throw foreignModel(
+    throw unusableModel(
       folder,
       'its weights are pickled (pytorch_model.bin), but only safetensors are supported',
       `Convert them: ${saved('AutoModelForCausalLM')}`,
@@ -39,12 +39,12 @@ export function requireTokenizerFile(folder: string): void {
   );
   // A model's `save_pretrained` does not save its tokenizer.
   if (other === undefined)
-    throw foreignModel(
+    throw unusableModel(
       folder,
       'it has no tokenizer.json',
       'Save the tokenizer beside the weights: AutoTokenizer.from_pretrained("NAME").save_pretrained("FOLDER").',
     );
-  throw foreignModel(
+  throw unusableModel(
     folder,
     `its tokenizer is ${other}, but only tokenizer.json is supported`,
     `Convert it: ${saved('AutoTokenizer')}`,

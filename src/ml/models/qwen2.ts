@@ -1,11 +1,11 @@
 import type { ConfigReader } from './config-reader.ts';
 import {
-  DECODER_HARMLESS,
   type DecoderConfig,
   decoder,
   decoderGguf,
   decoderHuggingFaceConfig,
   headWidthOf,
+  IGNORED_DECODER_KEYS,
   noGguf,
   readDecoder,
   windowed,
@@ -33,7 +33,7 @@ export const qwen2: LanguageFamily<Qwen2Config> = {
       ...sizes,
       attentionBias: 'inputs',
       ...windowed(readQwenWindow(config, sizes.layers), sizes.contextLength),
-      notes: config.rest([...DECODER_HARMLESS, ...QWEN_WINDOW]),
+      notes: config.rest([...IGNORED_DECODER_KEYS, ...QWEN_WINDOW]),
     };
   },
   gguf(config) {

@@ -1,9 +1,9 @@
 import {
-  DECODER_HARMLESS,
   type DecoderConfig,
   decoder,
   decoderGguf,
   decoderHuggingFaceConfig,
+  IGNORED_DECODER_KEYS,
   noGguf,
   readDecoder,
   windowed,
@@ -37,7 +37,7 @@ export const qwen3: LanguageFamily<Qwen3Config> = {
       queryKeyNorm: true,
       ...bias,
       ...windowed(readQwenWindow(config, sizes.layers), sizes.contextLength),
-      notes: config.rest([...DECODER_HARMLESS, ...QWEN_WINDOW]),
+      notes: config.rest([...IGNORED_DECODER_KEYS, ...QWEN_WINDOW]),
     };
   },
   gguf(config) {

@@ -4,7 +4,7 @@ import { writeFileAtomic } from '../../util/files.ts';
 import { elementsOf } from '../tensor/parameters.ts';
 import { writeSafetensors } from '../tensor/safetensors-file.ts';
 import type { TensorSource } from '../tensor/tensor-source.ts';
-import { foreignModel } from './config-reader.ts';
+import { unusableModel } from './config-reader.ts';
 
 /** Hugging Face weight files: `model.safetensors`, or `model-00001-of-0000N.safetensors` shards with an index. */
 
@@ -72,10 +72,11 @@ export function weightFiles(folder: string): readonly string[] {
   try {
     names = Object.values((JSON.parse(readText(index)) as { weight_map: Record<string, unknown> }).weight_map);
   } catch {
-    throw foreignModel(index, 'it has no weight_map');
+    throw unusableModel(index, 'it has no weight_map');
   }
   return [...new Set(names)].map((name) => {
-    if (typeof name !== 'string' || path.basename(name) !== name) throw foreignModel(index, `it names ${String(name)}`);
+    if (typeof name !== 'string' || path.basename(name) !== name)
+      throw unusableModel(index, `it names ${String(name)}`);
     return path.join(folder, name);
   });
 }
@@ -85,6 +86,6 @@ export function readText(file: string): string {
   try {
     return readFileSync(file, 'utf8');
   } catch (error) {
-    throw foreignModel(file, `it cannot be read (${(error as NodeJS.ErrnoException).code ?? 'unknown error'})`);
+    throw unusableModel(file, `it cannot be read (${(error as NodeJS.ErrnoException).code ?? 'unknown error'})`);
   }
 }

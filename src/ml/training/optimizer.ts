@@ -63,7 +63,7 @@ export function decayOf({ weightDecay }: InnerOptimizer, { role }: ParameterSpec
 }
 
 /** The extra read-only input of the update, if any: FedProx's anchor or SCAFFOLD's correction. */
-export function asideOf(optimizer: InnerOptimizer): 'anchor' | 'correction' | undefined {
+export function extraInputOf(optimizer: InnerOptimizer): 'anchor' | 'correction' | undefined {
   if ((optimizer.proximal ?? 0) > 0) return 'anchor';
   return optimizer.kind === 'sgd' && optimizer.corrected === true ? 'correction' : undefined;
 }
@@ -178,7 +178,7 @@ function shiftedGradient(
   parameter: Value,
   scalar: (name: string) => Value,
 ): Value | undefined {
-  const extra = asideOf(optimizer);
+  const extra = extraInputOf(optimizer);
   if (extra === undefined) return undefined;
   const clipped = g.one('Mul', [input('gradient'), scalar('gradientFactor')]);
   if (extra === 'correction') return g.one('Add', [clipped, input(extra)]);

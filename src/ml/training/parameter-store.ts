@@ -18,8 +18,8 @@ import {
 } from '../tensor/parameters.ts';
 import { type AdamwArrays, type SgdArrays, updateAdamw, updateSgd } from './adamw.ts';
 import {
-  asideOf,
   decayOf,
+  extraInputOf,
   type InnerOptimizer,
   momentName,
   momentsOf,
@@ -227,9 +227,9 @@ export class ParameterStore {
     this.#setExtraInput('correction', name, data);
   }
 
-  #setExtraInput(kind: ReturnType<typeof asideOf>, name: string, data: Float32Array): void {
+  #setExtraInput(kind: ReturnType<typeof extraInputOf>, name: string, data: Float32Array): void {
     const tensor = this.#extraInputs.get(name);
-    if (tensor === undefined || kind !== asideOf(this.#optimizer)) return;
+    if (tensor === undefined || kind !== extraInputOf(this.#optimizer)) return;
     if (this.#shared) return (tensor.data as Float32Array).set(data);
     const fresh = floatTensor(data.slice(), tensor.dims);
     this.#groups.find(({ specs }) => specs[0]!.name === name)!.runs[0]!.tensors[kind!] = fresh;
@@ -298,7 +298,7 @@ export class ParameterStore {
   #allocate({ rule, decay, specs, shapes }: GroupPlan, compiled: ReadonlyMap<string, Session>): Group {
     const sizes = shapes.map((shape) => elementsOf({ shape }));
     const total = sizes.reduce((sum, size) => sum + size, 0);
-    const extra = asideOf(this.#optimizer);
+    const extra = extraInputOf(this.#optimizer);
     const kinds = [
       'parameter',
       'gradient',

@@ -70,7 +70,7 @@ export const malformed = (detail: string): HelioError =>
   );
 
 /** sign · (parameters − base) + residual. */
-export function wantedOf({ parameters, base, residual, sign }: Update): Float32Array {
+export function valuesToEncode({ parameters, base, residual, sign }: Update): Float32Array {
   const wanted = new Float32Array(parameters.length);
   // Rounded after each operation, as the kernels do.
   for (let i = 0; i < wanted.length; i++)
@@ -79,13 +79,13 @@ export function wantedOf({ parameters, base, residual, sign }: Update): Float32A
 }
 
 /** Output arrays for the receiver's parameters and the new residual. */
-export function placesFor({ base, residual, inPlace = false }: Update): Pick<Sent, 'arrives' | 'residual'> {
+export function outputArraysFor({ base, residual, inPlace = false }: Update): Pick<Sent, 'arrives' | 'residual'> {
   if (inPlace) return { arrives: base, residual };
   return { arrives: new Float32Array(base.length), residual: new Float32Array(base.length) };
 }
 
 /** Builds the result of `send` from the values to encode (`wanted`) and their decoded approximation. */
-export function settled(
+export function finishSend(
   update: Update,
   wanted: Float32Array,
   decoded: Float32Array,
@@ -93,7 +93,7 @@ export function settled(
   memory: Float32Array,
 ): Sent {
   const { base, sign } = update;
-  const { arrives, residual } = placesFor(update);
+  const { arrives, residual } = outputArraysFor(update);
   for (let i = 0; i < wanted.length; i++) {
     residual[i] = wanted[i]! - decoded[i]!;
     arrives[i] = base[i]! + sign * decoded[i]!;

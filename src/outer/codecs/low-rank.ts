@@ -1,6 +1,6 @@
 import type { NumberCodecName } from '../../protocol/codec-names.ts';
 import type { Fragment } from '../fragments/fragments.ts';
-import { type Codec, malformed, type Sent, settled, type Update, type Visitor, wantedOf } from './codec.ts';
+import { type Codec, finishSend, malformed, type Sent, type Update, type Visitor, valuesToEncode } from './codec.ts';
 import { encodedBytes, encodeNumbers, readNumbers } from './numbers.ts';
 
 /**
@@ -56,7 +56,7 @@ export function lowRankCodec(rank: number, numbers: NumberCodecName, fragment: F
 }
 
 function send(parts: readonly Part[], numbers: NumberCodecName, update: Update): Sent {
-  const wanted = wantedOf(update);
+  const wanted = valuesToEncode(update);
   const memory = update.memory.slice();
   const flat: Float32Array[] = [];
   const ranks: number[] = [];
@@ -85,7 +85,7 @@ function send(parts: readonly Part[], numbers: NumberCodecName, update: Update):
   payload.set(encoded, 2 * ranks.length);
   const decoded = new Float32Array(wanted.length);
   read(parts, numbers, payload, (chunk, at) => decoded.set(chunk, at));
-  return settled(update, wanted, decoded, payload, memory);
+  return finishSend(update, wanted, decoded, payload, memory);
 }
 
 interface Factor {

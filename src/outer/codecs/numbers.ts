@@ -4,7 +4,7 @@ import {
   type Codec,
   malformed,
   notFinite,
-  placesFor,
+  outputArraysFor,
   type Sent,
   type Update,
   type Visitor,
@@ -171,7 +171,7 @@ function sendNumbers(name: NumberCodecName, update: Update): Sent {
   const { parameters, base, residual, sign, memory } = update;
   const { length } = parameters;
   const payload = new Uint8Array(encodedBytes(name, length));
-  const { arrives, residual: left } = placesFor(update);
+  const { arrives, residual: left } = outputArraysFor(update);
   const { loops, ...chunk } = kernels();
   const prepare = (offset: number, count: number): void => {
     load(chunk.wanted, parameters, offset, count);

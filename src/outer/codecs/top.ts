@@ -1,5 +1,14 @@
 import type { NumberCodecName } from '../../protocol/codec-names.ts';
-import { type Codec, malformed, notFinite, type Sent, settled, type Update, type Visitor, wantedOf } from './codec.ts';
+import {
+  type Codec,
+  finishSend,
+  malformed,
+  notFinite,
+  type Sent,
+  type Update,
+  type Visitor,
+  valuesToEncode,
+} from './codec.ts';
 import { encodedBytes, encodeNumbers, readNumbers } from './numbers.ts';
 
 /**
@@ -34,7 +43,7 @@ export function topCodec(oneIn: number, numbers: NumberCodecName, elements: numb
 }
 
 function send(oneIn: number, numbers: NumberCodecName, kept: number, update: Update): Sent {
-  const wanted = wantedOf(update);
+  const wanted = valuesToEncode(update);
   const indices = new Uint32Array(kept);
   const values = new Float32Array(kept);
   const gaps = new Uint8Array(2 * kept);
@@ -59,7 +68,7 @@ function send(oneIn: number, numbers: NumberCodecName, kept: number, update: Upd
   readNumbers(numbers, kept, front, (chunk, offset) => {
     for (let i = 0; i < chunk.length; i++) decoded[indices[offset + i]!] = chunk[i]!;
   });
-  return settled(update, wanted, decoded, payload, update.memory);
+  return finishSend(update, wanted, decoded, payload, update.memory);
 }
 
 /** Indices of the `kept` largest magnitudes, ascending. Ties go to the lower index. */

@@ -1,4 +1,4 @@
-import { type Codec, malformed, notFinite, placesFor } from './codec.ts';
+import { type Codec, malformed, notFinite, outputArraysFor } from './codec.ts';
 import { encodeNumbers, readNumbers } from './numbers.ts';
 
 /**
@@ -30,7 +30,7 @@ export function withStatisticsCodec(inner: Codec, count: number): Codec {
       const payload = new Uint8Array(sent.payload.length + bytes);
       payload.set(sent.payload);
       payload.set(encodeNumbers('f32', statistics), sent.payload.length);
-      const { arrives, residual } = placesFor(update);
+      const { arrives, residual } = outputArraysFor(update);
       arrives.set(sent.arrives);
       arrives.set(statistics, offset);
       residual.set(sent.residual);

@@ -21,10 +21,10 @@ export const splitNoise = (noise: number) => ({
 
 /** @param within noisy estimate of the fraction of unclipped updates */
 export const nextClip = (scale: number, within: number): number =>
-  Math.min(MOST, Math.max(1 / MOST, scale * Math.exp(-RATE * (within - TARGET_QUANTILE))));
+  Math.min(MAX_CLIP_SCALE, Math.max(1 / MAX_CLIP_SCALE, scale * Math.exp(-RATE * (within - TARGET_QUANTILE))));
 
 /** Maximum factor by which the clipping norm can differ from its initial value. */
-export const MOST = 1e6;
+export const MAX_CLIP_SCALE = 1e6;
 
 /** Standard deviation of the estimated fraction of unclipped updates. */
 export const withinError = (noise: number, sites: number, minSites: number): number =>

@@ -55,7 +55,7 @@ export function noiseForSteps(
       ) <= epsilon
     );
   };
-  let [low, high] = [LEAST_NOISE, MOST_NOISE];
+  let [low, high] = [MIN_NOISE_MULTIPLIER, MAX_NOISE_MULTIPLIER];
   if (!suffices(high)) return undefined;
   while (high / low > 1.0005) {
     const middle = Math.sqrt(low * high);
@@ -66,8 +66,8 @@ export function noiseForSteps(
   return Number((Math.ceil(high / digit) * digit).toPrecision(3));
 }
 /** Search range of the noise multiplier. Below it, integration is slow and ε is too large to be meaningful. */
-export const LEAST_NOISE = 0.2;
-export const MOST_NOISE = 1e5;
+export const MIN_NOISE_MULTIPLIER = 0.2;
+export const MAX_NOISE_MULTIPLIER = 1e5;
 
 /**
  * Total Rényi divergence at each order. Divergence grows with the order and high orders are slow to compute, so they

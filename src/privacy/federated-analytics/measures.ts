@@ -33,7 +33,7 @@ export const SITES = 0;
  * the rounding error anyway.
  */
 const DIGITS = { exact: 24, noisy: 16 } as const;
-export const MOST_ROWS = 2 ** 24;
+export const MAX_ANALYTICS_ROWS = 2 ** 24;
 
 export const centreOf = ([low, high]: readonly [number, number]): number => low + (high - low) / 2;
 

@@ -7,7 +7,7 @@ import { packWhole } from './whole-numbers.ts';
 /** Masks updates and decodes their sum. The arrays are large, so callers run this in worker threads. */
 
 /** Parameters for masking one site's update. */
-export interface Hiding {
+export interface MaskingOptions {
   readonly masks: readonly Mask[];
   readonly rule: SumRule;
   readonly sites: number;
@@ -31,7 +31,7 @@ export const maskedBytes = (numbers: number): number => 4 * wordsOf(numbers);
 /** @throws HelioError HELIO-2002 if a value is not finite */
 export function packMasked(
   update: Float32Array,
-  { masks, rule, sites, weight, seed, clipScale }: Hiding,
+  { masks, rule, sites, weight, seed, clipScale }: MaskingOptions,
 ): MaskedUpdate {
   const { differentialPrivacy, secureAggregation } = rule;
   if (secureAggregation.whole) return packWhole(update, masks);

@@ -24,7 +24,7 @@ export const reachOf = (sites: number): number => 8 * Math.ceil(Math.log2(sites)
  * Minimum contributors among the `reach` sites after each contributor. It exceeds the likely number of colluders, so
  * one of them is honest.
  */
-export const fewestInReach = (reach: number): number => Math.ceil((2 * reach) / 5);
+export const minContributorsInReach = (reach: number): number => Math.ceil((2 * reach) / 5);
 
 /** Returns undefined for a small sum, in which every pair of sites shares a mask. */
 export function ringOf(hash: Uint8Array, sites: number): Ring | undefined {
@@ -53,10 +53,10 @@ export function partnersOf(site: number, sites: number, ring: Ring | undefined):
 
 /**
  * Whether pairwise masks connect all honest contributors. Otherwise a coordinator could drop one site's neighbors and
- * see its update. Each contributor has an honest successor unless {@link fewestInReach} of `reach` adjacent sites
+ * see its update. Each contributor has an honest successor unless {@link minContributorsInReach} of `reach` adjacent sites
  * collude, and the ring disconnects only if that happens in two places.
  */
-export function holdsTogether(contributors: readonly Contributor[], ring: Ring | undefined): boolean {
+export function isRingConnected(contributors: readonly Contributor[], ring: Ring | undefined): boolean {
   if (ring === undefined) return true;
   const { order, standings, reach } = ring;
   const there = new Uint8Array(order.length);
@@ -64,6 +64,6 @@ export function holdsTogether(contributors: readonly Contributor[], ring: Ring |
   return contributors.every(({ site }) => {
     let after = 0;
     for (let i = 1; i <= reach; i++) after += there[(standings[site]! + i) % order.length]!;
-    return after >= fewestInReach(reach);
+    return after >= minContributorsInReach(reach);
   });
 }

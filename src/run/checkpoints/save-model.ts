@@ -4,7 +4,7 @@ import { writeRunFile } from '../../config/run-file.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { mergeAdapters, saveAdapter } from '../../ml/models/adapter.ts';
 import { saveWeights, withoutLora } from '../../ml/models/hugging-face.ts';
-import { inOwnUnits } from '../../ml/models/mlp.ts';
+import { inOriginalUnits } from '../../ml/models/mlp.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
@@ -43,7 +43,7 @@ export function saveTrained(folder: string, prepared: PreparedRun, parameters: P
     model: withoutLora(model),
     parameters:
       preparation.kind === 'table' && preparation.targetScaling !== undefined && model.architecture === 'mlp'
-        ? inOwnUnits(model, parameters, preparation.targetScaling)
+        ? inOriginalUnits(model, parameters, preparation.targetScaling)
         : mergeAdapters(model, parameters),
   };
   saveWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer));

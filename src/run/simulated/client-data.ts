@@ -10,13 +10,13 @@ import type { TokenizedText } from '../../data/text/tokenized-text.ts';
 import { exampleBatches, heldOutBatches, textBatches } from '../../island/node/data/island-data.ts';
 import { openRunExamples, openRunText } from '../../island/node/data/run-data.ts';
 import { heldOutShare } from '../../protocol/run-file/job.ts';
-import type { Lessons } from '../../simulate/learning/learner.ts';
-import { type Dealing, deal } from '../../simulate/learning/partition.ts';
+import type { LearningContext } from '../../simulate/learning/learner.ts';
+import { partitionRows as deal, type Partitioning } from '../../simulate/learning/partition.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { BuiltinRun } from '../prepare/prepare-run.ts';
 
 export interface SimulatedData {
-  readonly dataOf: Lessons['dataOf'];
+  readonly dataOf: LearningContext['dataOf'];
   /** Held-out data in batches of a given size. Undefined for text, whose batches are already large. */
   readonly heldOut?: (batch: number) => BatchList;
 }
@@ -30,7 +30,7 @@ export interface SimulatedData {
 export async function clientData(
   { job, preparation }: BuiltinRun,
   files: readonly string[],
-  dealing: Dealing | undefined,
+  dealing: Partitioning | undefined,
 ): Promise<SimulatedData> {
   const count = job.islands;
   if (preparation.kind === 'text') {
@@ -40,7 +40,7 @@ export async function clientData(
     const text = await openRunText(job, preparation, files, { cache, onProgress: () => {} });
     const heldOut = heldOutBatches(job, text.heldOut(), job.evaluation.tokens);
     const shards = new Map<number, TokenizedText>();
-    const dataOf: Lessons['dataOf'] = (index, seed) => {
+    const dataOf: LearningContext['dataOf'] = (index, seed) => {
       const shard = shards.get(index) ?? text.training({ index, count });
       shards.set(index, shard);
       return { ...textBatches(job, shard, seed), heldOut };
@@ -53,7 +53,7 @@ export async function clientData(
     exampleEvaluationBatches(rowsOfSet(set), held, batch, job.evaluation.tokens);
   const own = heldOut(job.batch / job.inner.microBatches);
   const partitions = dealing === undefined ? undefined : await partitionRows(dealing, { job, preparation }, files, set);
-  const dataOf: Lessons['dataOf'] = (index, seed) => {
+  const dataOf: LearningContext['dataOf'] = (index, seed) => {
     const some = partitions === undefined ? examples.training({ index, count }) : { set, rows: partitions[index]! };
     return { ...exampleBatches(job, some, seed), heldOut: own };
   };
@@ -61,7 +61,7 @@ export async function clientData(
 }
 
 async function partitionRows(
-  dealing: Dealing,
+  dealing: Partitioning,
   run: Pick<BuiltinRun, 'job' | 'preparation'>,
   files: readonly string[],
   set: ExampleSet,
@@ -72,7 +72,7 @@ async function partitionRows(
   return deal(dealing, training, groupOf, job.islands, job.seed);
 }
 
-function labelsOf({ kind }: Dealing, { targets }: ExampleSet): (row: number) => number {
+function labelsOf({ kind }: Partitioning, { targets }: ExampleSet): (row: number) => number {
   if (targets instanceof BigInt64Array) return (row) => Number(targets[row]);
   if (kind === 'iid') return () => 0;
   throw partitionError(

@@ -12,9 +12,9 @@ import { pack } from '../../outer/fragments/fragments.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { ClientData, Lessons } from '../../simulate/learning/learner.ts';
+import type { ClientData, LearningContext } from '../../simulate/learning/learner.ts';
 import { Learning } from '../../simulate/learning/learning.ts';
-import type { Dealing } from '../../simulate/learning/partition.ts';
+import type { Partitioning } from '../../simulate/learning/partition.ts';
 import { SharedTrainer } from '../../simulate/learning/shared-trainer.ts';
 import type { SimulatedRun } from '../../simulate/world/description.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -48,7 +48,7 @@ export async function openLearning(
   read: Job,
   folder: string,
   names: readonly string[],
-  dealing: Dealing | undefined,
+  dealing: Partitioning | undefined,
   leaseMs: number,
 ): Promise<OpenedLearning> {
   const asked = simulated(read, names.length);
@@ -65,7 +65,7 @@ export async function openLearning(
   const examiner = heldOut === undefined ? trainer : await evaluatorOf(prepared, dataOf(0, 0), heldOut);
   const begun = await trainer.inTurn((own) => own.leave());
   const fresh = { trainer: { ...begun.trainer, parameters: new Map() } };
-  const lessons: Lessons = { job, fragments, trainer, examiner, fresh, seeds, dataOf };
+  const lessons: LearningContext = { job, fragments, trainer, examiner, fresh, seeds, dataOf };
   const { stop, evaluation, seed, tokensPerStep } = settingsOf(prepared, { gatherS: 0, leaseS: leaseMs / 1_000 });
   return {
     learning: new Learning(lessons, initial, () => new SpillBuffer(WAITING_BYTES)),
@@ -120,7 +120,7 @@ function simulated(job: Job, islands: number): Job {
 }
 
 /** A real island's trainer with the thread count that `heliotrope train` uses, so that both give identical results. */
-async function trainerOf(prepared: BuiltinRun, dataOf: Lessons['dataOf']): Promise<LocalTrainer> {
+async function trainerOf(prepared: BuiltinRun, dataOf: LearningContext['dataOf']): Promise<LocalTrainer> {
   const { job, fragments, preparation } = prepared;
   const initial = initialParameters(prepared);
   const frozen = frozenFile(prepared);

@@ -6,7 +6,7 @@ import type { RunEnergyLog } from '../../island/core/platform.ts';
 import { Governor } from '../../island/features/energy/governor.ts';
 import type { IslandLocation } from '../../protocol/location.ts';
 import { HomeRecorder } from '../../simulate/homes/home-records.ts';
-import { BookedHome } from '../../simulate/homes/metered-home.ts';
+import { MeteredHome } from '../../simulate/homes/metered-home.ts';
 import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
@@ -44,7 +44,7 @@ export function openSimulatedHome(
   const site = readHomes(file).homes.find((home) => home.name === name);
   if (site === undefined) throw new HelioError('HELIO-1011', `${file} has no home ${name}.`, 'Check its name.');
   const startMs = siteMs(clock, Date.now());
-  const booked = new BookedHome(site, startMs, (record) =>
+  const booked = new MeteredHome(site, startMs, (record) =>
     appendFileSync(path.join(folder, 'energy.jsonl'), intervalLine(record)),
   );
   const { home, around } = booked;

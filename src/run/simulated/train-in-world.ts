@@ -4,7 +4,7 @@ import { resolveRunFile } from '../../config/run-file.ts';
 import { readSource } from '../../config/source-file.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { seedIn } from '../../simulate/core/random.ts';
+import { combineSeeds } from '../../simulate/core/random.ts';
 import { trainWorld } from '../../simulate/simulation.ts';
 import type { CurvePoint, WorldOutcome } from '../../simulate/world/description.ts';
 import { type LearningWorld, membersOf } from '../../simulate/world-file.ts';
@@ -36,7 +36,7 @@ export async function trainInWorld(
   const { islands, ...around } = surroundingsOf(world);
   const names = world.islands.flatMap((group) => membersOf(group).map(({ name }) => name));
   const { job: written, folder } = jobOf(world.train, file, names.length);
-  const job = world.seed === 0 ? written : { ...written, seed: seedIn(world.seed, written.seed) };
+  const job = world.seed === 0 ? written : { ...written, seed: combineSeeds(world.seed, written.seed) };
   const { learning, run, prepared, close } = await openLearning(job, folder, names, world.dealing, LEASE_MS);
   for (const notice of prepared.notices) notify(notice);
   const { dealing } = world;

@@ -11,7 +11,7 @@ import type { LiveRecord } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
 import type { HomeRecord } from '../../simulate/homes/home-records.ts';
 import type { SimulatedSite } from '../../simulate/homes/homes-file.ts';
-import type { Witness, WorldOutcome } from '../../simulate/world/description.ts';
+import type { SimulationObserver, WorldOutcome } from '../../simulate/world/description.ts';
 import type { WorldGroup } from '../../simulate/world-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
@@ -38,7 +38,7 @@ interface WorldInfo {
 }
 
 /** Writes a simulated run as a run folder, so that the dashboard can replay it on the simulated clock. */
-export class WorldFolder implements Witness {
+export class WorldFolder implements SimulationObserver {
   readonly #folder: string;
   readonly #world: WorldInfo;
   readonly #buffered = new Map<string, string[]>();
@@ -72,7 +72,7 @@ export class WorldFolder implements Witness {
       writeStoredHomes(folder, { realStartMs: startMs, siteStartMs: startMs, speed: 1 }, { fromMs: startMs, homes });
   }
 
-  recorded(record: RunRecord, atMs: number, bytes: Parameters<Witness['recorded']>[2]): void {
+  recorded(record: RunRecord, atMs: number, bytes: Parameters<SimulationObserver['recorded']>[2]): void {
     // No model is trained, so evaluations and checkpoints carry no information.
     if (record.kind === 'evaluation' || record.kind === 'checkpoint') return;
     if (record.kind === 'progress') {

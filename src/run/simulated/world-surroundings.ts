@@ -1,4 +1,4 @@
-import { homeIn } from '../../simulate/homes/homes-file.ts';
+import { reseedHome } from '../../simulate/homes/homes-file.ts';
 import type { SimulatedIsland, WorldDescription } from '../../simulate/world/description.ts';
 import { isReached, type LearningWorld, membersOf, type WorldFile } from '../../simulate/world-file.ts';
 
@@ -25,7 +25,7 @@ export const surroundingsOf = ({ seed, from, host, islands }: WorldFile | Learni
   ),
   islands: (tokensPerStep) =>
     islands.flatMap((group) =>
-      membersOf({ ...group, home: group.home && homeIn(seed, group.home) }).map((member) => ({
+      membersOf({ ...group, home: group.home && reseedHome(seed, group.home) }).map((member) => ({
         ...member,
         stepMs: (1_000 * tokensPerStep) / group.tokensPerS,
         upBitsPerS: 1e6 * group.uplinkMbitPerS,

@@ -5,7 +5,7 @@ import type {
   WorkChecks,
 } from '../../coordinator/server/work-checks.ts';
 import { chanceAfter } from '../../market/core/verification-rate.ts';
-import { mostInnerSteps } from '../../outer/settings.ts';
+import { maxInnerSteps } from '../../outer/settings.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Findings } from './findings-file.ts';
@@ -132,7 +132,7 @@ export class RunChecks implements WorkChecks {
         : this.#onInconclusive(work, 'was interrupted before its optimizer state arrived');
     this.#unrevealed.delete(key);
     // Far ahead in the schedule, the learning rate may be so low that any update would pass.
-    if (work.work.place > runStep + MAX_ROUNDS_AHEAD * mostInnerSteps(this.#options.job.outer))
+    if (work.work.place > runStep + MAX_ROUNDS_AHEAD * maxInnerSteps(this.#options.job.outer))
       return this.#onInconclusive(
         work,
         `began at step ${work.work.place} of its data while the run was at step ${runStep}`,

@@ -10,4 +10,4 @@ export function uniform(seed: number, stream: number, index: number): number {
 const SEED_STRIDE = 1_000_003;
 
 /** Combines a component's seed with the world's seed. World seed 0 leaves it unchanged. */
-export const seedIn = (worldSeed: number, own: number): number => (own + SEED_STRIDE * worldSeed) % 2 ** 31;
+export const combineSeeds = (worldSeed: number, own: number): number => (own + SEED_STRIDE * worldSeed) % 2 ** 31;

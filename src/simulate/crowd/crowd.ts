@@ -5,7 +5,7 @@ import { uniform } from '../core/random.ts';
 import type { Timeline } from '../core/timeline.ts';
 import type { SimulatedSite } from '../homes/homes-file.ts';
 import type { IslandOutcome, SimulatedIsland } from '../world/description.ts';
-import type { IslandShell } from '../world/island-driver.ts';
+import type { IslandDriver } from '../world/island-driver.ts';
 import { CrowdHome } from './crowd-home.ts';
 import { HomeYear } from './home-year.ts';
 
@@ -23,12 +23,12 @@ export interface CrowdParts {
   readonly wanted: number;
   readonly seed: number;
   /** Creates the island of a home. */
-  open(described: HomeIsland, home: CrowdHome, handsIn: () => void): IslandShell;
+  open(described: HomeIsland, home: CrowdHome, handsIn: () => void): IslandDriver;
 }
 
 interface Member {
   readonly home: CrowdHome;
-  readonly island: IslandShell;
+  readonly island: IslandDriver;
   isDone: boolean;
 }
 
@@ -117,7 +117,7 @@ export class Crowd {
   }
 
   /** One outcome per home; homes that were never selected get an empty one. */
-  outcomes(outcomeOf: (island: IslandShell) => IslandOutcome): readonly IslandOutcome[] {
+  outcomes(outcomeOf: (island: IslandDriver) => IslandOutcome): readonly IslandOutcome[] {
     return this.#parts.islands.map(({ name }, index) => {
       const member = this.#members.get(index);
       return member === undefined ? emptyOutcome(name) : { ...outcomeOf(member.island), idle: undefined };

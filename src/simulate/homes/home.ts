@@ -35,7 +35,7 @@ export interface HomeSpan {
 }
 
 /** The grid and weather of a simulated home. */
-export interface Around {
+export interface HomeEnvironment {
   readonly weatherAt: WeatherAt;
   intensityGPerKWh(atMs: number): number;
   /** Undefined if the home has no tariff. */
@@ -48,7 +48,7 @@ export class SimulatedHome {
   readonly site: Site;
   readonly #plant: SolarPlant | undefined;
   readonly #home: Home;
-  readonly #environment: Around;
+  readonly #environment: HomeEnvironment;
   readonly #visit: (span: HomeSpan) => void;
   readonly #flows: FlowsBuffer;
   #nowMs: number;
@@ -59,7 +59,7 @@ export class SimulatedHome {
    * @param visit receives a copy of every step of the energy balance
    * @throws HelioError HELIO-1008 or HELIO-1010 if the site is invalid
    */
-  constructor(site: Site, startMs: number, around: Around, visit: (span: HomeSpan) => void = () => {}) {
+  constructor(site: Site, startMs: number, around: HomeEnvironment, visit: (span: HomeSpan) => void = () => {}) {
     this.site = site;
     this.#plant = plantOf(site);
     this.#environment = around;

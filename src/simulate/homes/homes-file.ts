@@ -4,7 +4,7 @@ import { parseSite } from '../../energy/site/site-file.ts';
 import { siteSchema } from '../../energy/site/site-schema.ts';
 import { parseYaml } from '../../formats/yaml-document.ts';
 import { HelioError } from '../../util/errors.ts';
-import { seedIn } from '../core/random.ts';
+import { combineSeeds } from '../core/random.ts';
 
 /** Schema of `homes.yaml`: each simulated home is a site file plus cloud settings. */
 
@@ -114,9 +114,9 @@ export const ZONE_NAMES: readonly string[] = ZONES.map(({ name }) => name);
 type Home = Omit<SimulatedSite, 'name'>;
 
 /** Applies the world's seed to a home's clouds and to its synthetic weather, grid and tariff. */
-export function homeIn(worldSeed: number, home: Home): Home {
+export function reseedHome(worldSeed: number, home: Home): Home {
   const reseed = <Part extends object>(part: Part): Part =>
-    'seed' in part && typeof part.seed === 'number' ? { ...part, seed: seedIn(worldSeed, part.seed) } : part;
+    'seed' in part && typeof part.seed === 'number' ? { ...part, seed: combineSeeds(worldSeed, part.seed) } : part;
   const { weather, grid } = home;
   const tariff = grid.tariff && { tariff: reseed(grid.tariff) };
   return { ...reseed(home), weather: reseed(weather), grid: { ...grid, intensity: reseed(grid.intensity), ...tariff } };

@@ -4,7 +4,7 @@ import type { SimulatedSite } from './homes-file.ts';
 import { type Surroundings, surroundingsOf } from './surroundings.ts';
 
 /** A simulated home with an energy log of training. An identical home that never trains gives the counterfactual. */
-export class BookedHome {
+export class MeteredHome {
   readonly home: SimulatedHome;
   readonly around: Surroundings;
   readonly #baseline: SimulatedHome;

@@ -4,7 +4,7 @@ import type { SiteForecast } from '../../energy/policy/index.ts';
 import { HOUR_MS, type Series, valueAt } from '../../energy/series.ts';
 import { clearSkyWeather } from '../../energy/sun/index.ts';
 import { cloudFactor } from './clouds.ts';
-import type { Around } from './home.ts';
+import type { HomeEnvironment } from './home.ts';
 import type { SimulatedSite } from './homes-file.ts';
 
 const AIR_C = 18;
@@ -12,7 +12,7 @@ const WIND_M_PER_S = 2;
 const AHEAD_MS = 48 * HOUR_MS;
 
 /** The grid and weather of a home in a homes file. Values depend only on the time, so all processes agree. */
-export interface Surroundings extends Around {
+export interface Surroundings extends HomeEnvironment {
   /** Average carbon intensity with its provenance, for the energy log. */
   averageAt(atMs: number): AverageIntensity;
 }
@@ -70,7 +70,7 @@ function priceOf({ grid, location }: SimulatedSite): (atMs: number) => number | 
   }
 }
 
-function weatherOf(site: SimulatedSite): Around['weatherAt'] {
+function weatherOf(site: SimulatedSite): HomeEnvironment['weatherAt'] {
   const { location, cloudiness, seed, weather } = site;
   if (weather.kind !== 'synthetic')
     return (atMs) => clearSkyWeather(location, atMs, AIR_C, WIND_M_PER_S, cloudFactor(seed, atMs, cloudiness));

@@ -16,7 +16,7 @@ export interface ClientData {
 }
 
 /** Resources shared by all learners of a run. */
-export interface Lessons {
+export interface LearningContext {
   readonly job: Job;
   readonly fragments: readonly Fragment[];
   readonly trainer: SharedTrainer;
@@ -55,7 +55,7 @@ interface Snapshot {
  * computed.
  */
 export class Learner {
-  readonly #context: Lessons;
+  readonly #context: LearningContext;
   readonly #seed: number;
   #data: ClientData | undefined;
   /**
@@ -70,7 +70,7 @@ export class Learner {
   #state: Snapshot | Promise<Snapshot>;
   #exchange: Promise<FragmentExchange> | undefined;
 
-  constructor(lessons: Lessons, name: string) {
+  constructor(lessons: LearningContext, name: string) {
     this.#context = lessons;
     this.#seed = lessons.seeds.get(name)!;
     this.#state = { own: lessons.fresh, taken: [] };

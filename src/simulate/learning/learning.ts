@@ -3,14 +3,14 @@ import type { Effect } from '../../coordinator/core/events.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Evaluation } from '../../ml/training/trainer.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import { Learner, type Lessons } from './learner.ts';
+import { Learner, type LearningContext } from './learner.ts';
 
 /**
  * The global model of a simulation that trains. It merges with the real aggregation code and creates one {@link
  * Learner} per island.
  */
 export class Learning {
-  readonly lessons: Lessons;
+  readonly lessons: LearningContext;
   readonly #aggregation: Aggregation;
   /** Latest parameters by fragment. Each version is a new, immutable array. */
   readonly #newest: Float32Array[];
@@ -24,7 +24,7 @@ export class Learning {
    * @param initial the initial parameters
    * @param newBuffer creates the buffers that hold updates until their merge
    */
-  constructor(lessons: Lessons, initial: ParameterArrays, newBuffer?: () => PayloadBuffer) {
+  constructor(lessons: LearningContext, initial: ParameterArrays, newBuffer?: () => PayloadBuffer) {
     this.lessons = lessons;
     const { fragments, job } = lessons;
     this.#aggregation = new Aggregation(fragments, job.outer, { parameters: initial }, newBuffer);

@@ -10,7 +10,7 @@ import { type Random, seededRandom, shuffled } from '../../util/random.ts';
  * 1909.06335, section 3; α is per label, as in Li et al., arXiv 2102.02079).
  * - by: rows with the same value in a column stay together, such as the patients of one hospital.
  */
-export type Dealing =
+export type Partitioning =
   | { readonly kind: 'iid' }
   | { readonly kind: 'shards'; readonly each: number }
   | { readonly kind: 'dirichlet'; readonly alpha: number }
@@ -22,8 +22,8 @@ export type Dealing =
  * @returns the rows of each client
  * @throws HelioError HELIO-1011 if there are too few examples or groups for the clients
  */
-export function deal(
-  dealing: Dealing,
+export function partitionRows(
+  dealing: Partitioning,
   rows: Uint32Array,
   groupOf: (row: number) => number,
   clients: number,

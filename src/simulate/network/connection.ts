@@ -2,7 +2,7 @@ import type { Hop } from '../../coordinator/core/download-time.ts';
 import { MIN_SAMPLE_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
 import type { Timeline } from '../core/timeline.ts';
 import type { Pipe } from './pipe.ts';
-import { lossyBitsPerS, type Passage, Stream } from './stream.ts';
+import { lossyBitsPerS, Stream, type TransferProgress } from './stream.ts';
 
 /** The network path of a connection. */
 export interface Path {
@@ -33,7 +33,7 @@ export class Connection {
   /** Streams to and from the coordinator. */
   readonly #up: Stream;
   readonly #down: Stream;
-  #reception = new Reception();
+  #reception = new DownloadMeter();
   /** Covers both directions and all peers. */
   readonly #busy = new BusyTime();
   /** Peer traffic: finished bytes, and a function that ends each active transfer. */
@@ -71,7 +71,7 @@ export class Connection {
   }
 
   /** Sends to the coordinator. @param ready delays delivery, in real time only, until the payload is computed */
-  sendUp(bytes: number, arrive: () => void, ready?: Promise<unknown>): Passage {
+  sendUp(bytes: number, arrive: () => void, ready?: Promise<unknown>): TransferProgress {
     return this.#send(this.#up, bytes, arrive, ready);
   }
 
@@ -149,10 +149,10 @@ export class Connection {
     this.#down.clear();
     for (const end of this.#directEnds) end();
     this.#busy.allEnd(this.#timeline.nowMs);
-    this.#reception = new Reception();
+    this.#reception = new DownloadMeter();
   }
 
-  #send(stream: Stream, bytes: number, arrive: () => void, ready?: Promise<unknown>): Passage {
+  #send(stream: Stream, bytes: number, arrive: () => void, ready?: Promise<unknown>): TransferProgress {
     const timeline = this.#timeline;
     const end = this.unlessBroken(() => {
       this.#busy.ends(timeline.nowMs);
@@ -188,7 +188,7 @@ export class BusyTime {
 }
 
 /** The sender's estimate of a download's duration and bandwidth, like the real bandwidth meter. */
-export class Reception {
+export class DownloadMeter {
   #beganMs = 0;
   #open = 0;
   /** Bytes in the current uninterrupted burst. */

@@ -3,7 +3,7 @@ import type { Timeline } from '../core/timeline.ts';
 import type { Flow, Pipe } from './pipe.ts';
 
 /** Progress of a transfer. */
-export interface Passage {
+export interface TransferProgress {
   readonly bytes: number;
   readonly carriedBytes: number;
 }
@@ -12,7 +12,7 @@ export interface Passage {
 const SMALL_MESSAGE_BYTES = 512;
 const MIN_ACTIVE_MS = 1_000;
 
-class Transfer implements Passage {
+class Transfer implements TransferProgress {
   readonly bytes: number;
   readonly through: () => void;
   /** Undefined while queued. */
@@ -69,7 +69,7 @@ export class Stream {
     return passedMs < minMs ? undefined : (8_000 * transfer.carriedBytes) / passedMs;
   }
 
-  send(bytes: number, through: () => void): Passage {
+  send(bytes: number, through: () => void): TransferProgress {
     const transfer = new Transfer(bytes, through);
     if (this.#last === undefined) this.#begin(transfer);
     else this.#last.next = transfer;

@@ -1,7 +1,7 @@
 import { pieceTimeoutMs, stragglerTimeoutMs } from '../../island/features/butterfly/timeouts.ts';
 import type { Timeline } from '../core/timeline.ts';
 import type { Connection } from '../network/connection.ts';
-import { type DirectWay, MESSAGE_BYTES, type Sent } from './member.ts';
+import { MESSAGE_BYTES, type PeerPath, type Sent } from './member.ts';
 
 /** Size of a gather request: a base, plus an amount per piece. */
 const GATHER_BYTES = 240;
@@ -12,11 +12,11 @@ interface Gatherer {
   /** Whether the island has the piece that it forwards. */
   hasPiece: boolean;
   /** Its outstanding pieces; undefined until it has requested them. */
-  awaited?: Awaited;
+  awaited?: PendingPieces;
 }
 
 /** All-gather of one payload: the coordinator sends each island one piece, and the islands exchange the pieces. */
-export class Gathering {
+export class SimulatedAllGather {
   readonly #timeline: Timeline;
   readonly #pieceBytes: number;
   readonly #gatherers: readonly Gatherer[];
@@ -40,7 +40,7 @@ export class Gathering {
   }
 
   /** @returns false if the island does not take part and needs the full payload */
-  sendTo(to: DirectWay | undefined, sent: Sent): boolean {
+  sendTo(to: PeerPath | undefined, sent: Sent): boolean {
     const place = this.#gatherers.findLastIndex(({ connection }) => connection === to?.connection);
     const own = this.#gatherers[place];
     if (own === undefined) return false;
@@ -56,7 +56,7 @@ export class Gathering {
         if (missing.length === 0) settle();
         else this.#fetch(connection, missing.length, settle);
       });
-      own.awaited = new Awaited(this.#timeline, others, this.#pieceBytes * others.length, finish);
+      own.awaited = new PendingPieces(this.#timeline, others, this.#pieceBytes * others.length, finish);
       for (const other of others) if (this.#gatherers[other]!.hasPiece) this.#forward(other, place);
     });
     connection.sendDown(this.#pieceBytes, () => {
@@ -81,7 +81,7 @@ export class Gathering {
 }
 
 /** A set of pieces that an island requested from its peers, with the same timeouts as a real island. */
-export class Awaited {
+export class PendingPieces {
   readonly #timeline: Timeline;
   readonly #sinceMs: number;
   /** Indexes of the outstanding pieces. */

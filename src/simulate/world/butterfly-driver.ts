@@ -12,7 +12,7 @@ import { type Offer, type PeerAddress, type Reduce, sumCodecOf } from '../../pro
 import type { NumberCodecName } from '../../protocol/codec-names.ts';
 import type { Timeline } from '../core/timeline.ts';
 import type { Connection } from '../network/connection.ts';
-import { Awaited, Gathering } from './all-gather.ts';
+import { PendingPieces, SimulatedAllGather } from './all-gather.ts';
 import type { Member } from './member.ts';
 
 export interface ButterflyParts {
@@ -43,7 +43,7 @@ const NOWHERE: PeerAddress = { host: null, port: 0, key: '' };
 const CHUNK = { hash: '', squares: 0 };
 
 /** Simulates butterfly all-reduce on the world's links, following `coordinator/features/butterfly/`. */
-export class ButterflyShell {
+export class ButterflyDriver {
   readonly #parts: ButterflyParts;
   readonly #offers = new Map<number, Map<string, () => boolean>>();
   readonly #stragglers = new Stragglers();
@@ -140,7 +140,7 @@ export class ButterflyShell {
       });
     };
     own.sendDown(REQUEST_BYTES + PART_BYTES * reduction.parts.length, () => {
-      const awaited = new Awaited(timeline, others, bytes * others.length, own.unlessBroken(send));
+      const awaited = new PendingPieces(timeline, others, bytes * others.length, own.unlessBroken(send));
       for (const place of others) {
         const name = reduction.parts[place]!.island;
         if (offers.get(name)!())
@@ -159,16 +159,16 @@ export class ButterflyShell {
   }
 
   /** Starts an all-gather of a merged fragment; undefined if fewer than two receivers can take part. */
-  gather(receivers: readonly string[], bytes: number): Gathering | undefined {
+  gather(receivers: readonly string[], bytes: number): SimulatedAllGather | undefined {
     const { settings, timeline } = this.#parts;
     const { islands } = this.#parts.state();
     const known = receivers.flatMap((name) => islandOf(islands, name) ?? []);
     const direct = directIslands(settings.outer, known).map((name) => this.#linkOf(name));
-    return direct.length < 2 ? undefined : new Gathering(timeline, bytes, direct);
+    return direct.length < 2 ? undefined : new SimulatedAllGather(timeline, bytes, direct);
   }
 
   /** Lets a joining island download a fragment from peers; undefined if fewer than two have it. */
-  gatherWhole(fragment: number, { name, direct: own }: Member, bytes: number): Gathering | undefined {
+  gatherWhole(fragment: number, { name, direct: own }: Member, bytes: number): SimulatedAllGather | undefined {
     const { islands, fragments } = this.#parts.state();
     const { version } = fragments[fragment]!;
     const holders = trainingNames(islands).filter((other) => {
@@ -178,7 +178,7 @@ export class ButterflyShell {
     if (own === undefined || holders.length < 2) return undefined;
     const first = this.#turn++ % holders.length;
     const some = [...holders.slice(first), ...holders.slice(0, first)].slice(0, MAX_HOLDERS);
-    return new Gathering(
+    return new SimulatedAllGather(
       this.#parts.timeline,
       bytes,
       [own.connection],

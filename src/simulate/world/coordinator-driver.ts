@@ -21,19 +21,19 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import type { Timeline } from '../core/timeline.ts';
 import type { Learning } from '../learning/learning.ts';
-import type { Gathering } from './all-gather.ts';
-import { ButterflyShell } from './butterfly-driver.ts';
+import type { SimulatedAllGather } from './all-gather.ts';
+import { ButterflyDriver } from './butterfly-driver.ts';
 import type { CurvePoint, WorldOutcome } from './description.ts';
 import {
-  BESIDE_UPDATE_BYTES,
   type Contributed,
   MESSAGE_BYTES,
   type Member,
   type Sent,
+  UPDATE_OVERHEAD_BYTES,
   type Upstream,
   WELCOME_BYTES,
 } from './member.ts';
-import type { RelayShell } from './relay-driver.ts';
+import type { RelayDriver } from './relay-driver.ts';
 
 const RUN = 'simulated';
 
@@ -51,7 +51,7 @@ export interface CoordinatorParts {
 }
 
 /** Drives the real coordinator state machine: supplies its clock and performs its effects on simulated connections. */
-export class CoordinatorShell implements Upstream {
+export class CoordinatorDriver implements Upstream {
   readonly greeting: readonly InboundMessage[];
   readonly curve: CurvePoint[] = [];
   /** Time of the last merge. */
@@ -60,8 +60,8 @@ export class CoordinatorShell implements Upstream {
   status: WorldOutcome['status'] = 'failed';
   readonly #parts: CoordinatorParts;
   readonly #members = new Map<string, Member>();
-  readonly #relays = new Map<string, RelayShell>();
-  readonly #butterfly: ButterflyShell | undefined;
+  readonly #relays = new Map<string, RelayDriver>();
+  readonly #butterfly: ButterflyDriver | undefined;
   readonly #mergeBytes: number;
   /** By member; a fragment counts for its share of the model. */
   readonly #mergedTokens = new Map<string, number>();
@@ -78,7 +78,7 @@ export class CoordinatorShell implements Upstream {
     const { settings, fragments, timeline, tickMs: lookMs } = parts;
     this.#mergeBytes = mergeBytesOf(settings.outer, fragments);
     if (settings.outer.topology === 'butterfly')
-      this.#butterfly = new ButterflyShell({
+      this.#butterfly = new ButterflyDriver({
         ...{ settings, fragments, timeline, lookMs, members: this.#members },
         state: () => this.#state,
         dispatch: (event) => this.dispatch(event),
@@ -115,7 +115,7 @@ export class CoordinatorShell implements Upstream {
     this.#members.set(member.name, member);
   }
 
-  addRelay(relay: RelayShell): void {
+  addRelay(relay: RelayDriver): void {
     const { name } = relay;
     this.#relays.set(name, relay);
     this.dispatch({ kind: 'relay-came', relay: { name, key: name, invitation: '' } });
@@ -295,7 +295,7 @@ export class CoordinatorShell implements Upstream {
     }
   }
 
-  #sendWhole(member: Member, indexes: readonly number[], state: RunState, gathering?: Gathering): void {
+  #sendWhole(member: Member, indexes: readonly number[], state: RunState, gathering?: SimulatedAllGather): void {
     const fragments = indexes.map((fragment) => {
       const { version, runStep } = state.fragments[fragment]!;
       const content = { kind: 'global', fragment, version, runStep } as const;
@@ -320,12 +320,12 @@ export class CoordinatorShell implements Upstream {
       const place = this.#placeOf(fragment, member);
       const content: Merged = { ...place, kind: 'merged', runStep, form, codec };
       const payload = `merged-${fragment} ${place.version}`;
-      const bytes = mostBytes + BESIDE_UPDATE_BYTES.down;
+      const bytes = mostBytes + UPDATE_OVERHEAD_BYTES.down;
       this.#send(member, bytes, { kind: 'merged', place, content, parameters }, payload, gathering);
     }
   }
 
-  #send(member: Member, bytes: number, sent: Sent, payload?: string, gathering?: Gathering): void {
+  #send(member: Member, bytes: number, sent: Sent, payload?: string, gathering?: SimulatedAllGather): void {
     const { timeline } = this.#parts;
     const send = (): void => {
       if (gathering?.sendTo(member.direct, sent) === true) return;

@@ -143,7 +143,7 @@ export interface WorldOutcome {
 }
 
 /** Receives a simulation's records for later display. */
-export interface Witness {
+export interface SimulationObserver {
   /** @param bytes total traffic so far of the record's island */
   recorded(
     record: RunRecord,

@@ -18,12 +18,12 @@ import type { ExchangeCosts, SimulatedIsland, WorldOutcome } from './description
 import { Inbox } from './inbox.ts';
 import type { IslandHome } from './island-home.ts';
 import {
-  BESIDE_UPDATE_BYTES,
-  type DirectWay,
   MESSAGE_BYTES,
   type Member,
-  type Sending,
+  type PeerPath,
   type Sent,
+  type SimulatedUpload,
+  UPDATE_OVERHEAD_BYTES,
   type Upstream,
 } from './member.ts';
 import { type Occupation, TimeSheet } from './time-sheet.ts';
@@ -58,12 +58,12 @@ export interface IslandParts {
 }
 
 /** Drives the real island state machine: simulates its connection, home, failures and step times. */
-export class IslandShell implements Member {
+export class IslandDriver implements Member {
   readonly name: string;
   readonly connection: Connection;
-  readonly direct: DirectWay | undefined;
+  readonly direct: PeerPath | undefined;
   /** Uploads in flight, in order. */
-  #uploads: readonly Sending[] = [];
+  #uploads: readonly SimulatedUpload[] = [];
   readonly #parts: IslandParts;
   readonly #inbox = new Inbox<Sent>((sent) => this.#afterStep(this.connection.unlessBroken(() => this.#handle(sent))));
   #learner: Learner | undefined;
@@ -131,7 +131,7 @@ export class IslandShell implements Member {
     if (hasPauseChanged(rest, this.#state.rest)) this.#afterStep(() => this.#dispatch({ kind: 'ruled', rest }));
   }
 
-  get sending(): Sending | undefined {
+  get sending(): SimulatedUpload | undefined {
     return this.#uploads[0];
   }
 
@@ -360,7 +360,7 @@ export class IslandShell implements Member {
     const bytes = isOffered
       ? OFFER_BYTES + CHUNK_BYTES * chunkCount(elements, islands)
       : codecFor(effect.thrifty ?? this.#state.work!.outer.upCodec, fragments[fragment]!).mostBytes +
-        BESIDE_UPDATE_BYTES.up;
+        UPDATE_OVERHEAD_BYTES.up;
     const update = this.#learner && computed(this.#learner.handIn(effect));
     const arrive = (): void => {
       this.#uploads = this.#uploads.slice(1);

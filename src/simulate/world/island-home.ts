@@ -4,8 +4,8 @@ import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { HomeRecorder } from '../homes/home-records.ts';
 import type { SimulatedSite } from '../homes/homes-file.ts';
-import { BookedHome } from '../homes/metered-home.ts';
-import type { Witness } from './description.ts';
+import { MeteredHome } from '../homes/metered-home.ts';
+import type { SimulationObserver } from './description.ts';
 
 /** Decides when an island may train, and accounts for its energy. */
 export interface IslandHome {
@@ -23,9 +23,9 @@ export interface IslandHome {
 }
 
 /** An individually simulated home that runs the real energy policy every few minutes. */
-export class LivingHome implements IslandHome {
+export class PolicyHome implements IslandHome {
   readonly #site: SimulatedSite;
-  readonly #metered: BookedHome;
+  readonly #metered: MeteredHome;
   readonly #recorder: HomeRecorder | undefined;
   #memory: PolicyMemory;
   #decision: Decision | undefined;
@@ -35,10 +35,10 @@ export class LivingHome implements IslandHome {
   /** The last nonzero power limit. A step in progress finishes at this power after a pause. */
   #trainsW = 0;
 
-  constructor(site: SimulatedSite, startMs: number, witness?: Witness) {
+  constructor(site: SimulatedSite, startMs: number, witness?: SimulationObserver) {
     this.#site = site;
     this.#memory = newMemory(startMs);
-    this.#metered = new BookedHome(site, startMs, (record) => {
+    this.#metered = new MeteredHome(site, startMs, (record) => {
       this.#totals = sumOfTotals(this.#totals, totalsOfRecord(record));
       witness?.used(site.name, record);
     });

@@ -3,23 +3,23 @@ import type { Event } from '../../coordinator/core/events.ts';
 import type { FragmentCursor, Global, InboundMessage, Merged } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from '../network/connection.ts';
-import type { Passage } from '../network/stream.ts';
+import type { TransferProgress } from '../network/stream.ts';
 
 /** The coordinator driver's view of an island, connected directly or through a relay. */
 export interface Member {
   readonly name: string;
   readonly connection: Downward;
   /** The path for peer transfers; undefined behind a relay. */
-  readonly direct?: DirectWay | undefined;
+  readonly direct?: PeerPath | undefined;
   /** The upload in flight; others may be queued behind it. */
-  readonly sending: Sending | undefined;
+  readonly sending: SimulatedUpload | undefined;
   /** Delivers a message from the coordinator. */
   take(sent: Sent): void;
   /** The coordinator closed the connection; the member reconnects. */
   cutOff(): void;
 }
 
-export interface DirectWay {
+export interface PeerPath {
   readonly connection: Connection;
   /** Reserves an inbox slot for a payload that arrives in pieces. @returns the function that delivers it */
   expect(): (sent: Sent) => void;
@@ -34,11 +34,11 @@ export interface Downward {
   readonly upBitsPerS: number | null;
 }
 
-export interface Sending {
+export interface SimulatedUpload {
   readonly fragment: number;
   readonly round: number;
   readonly isOffered: boolean;
-  readonly passage: Passage;
+  readonly passage: TransferProgress;
 }
 
 /** A message from the coordinator. */
@@ -81,7 +81,7 @@ export const MESSAGE_BYTES = 200;
  * receipt. Measured with `heliotrope train examples/table.yaml`, minus one control message each way, which is counted
  * separately.
  */
-export const BESIDE_UPDATE_BYTES = { up: 810, down: 690 } as const;
+export const UPDATE_OVERHEAD_BYTES = { up: 810, down: 690 } as const;
 
 /** Size of the run file, tensor manifest and data preparation, measured in the same run. */
 export const WELCOME_BYTES = 3_000;

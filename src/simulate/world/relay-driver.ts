@@ -13,7 +13,7 @@ const MEMBER_BYTES = 120;
  * Simulates the relay of `src/relay`: it forwards messages, downloads each broadcast once, and uploads one average of
  * its islands' updates.
  */
-export class RelayShell implements Upstream {
+export class RelayDriver implements Upstream {
   readonly name: string;
   readonly connection: Connection;
   readonly #coordinator: Upstream;

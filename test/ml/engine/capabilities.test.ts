@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { ONNX_NAMES, operatorsOnProcessor } from '../../../src/ml/engine/capabilities.ts';
+import { cpuFallbackOperators, ONNX_NAMES } from '../../../src/ml/engine/capabilities.ts';
 import { nodeProviders, nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { operators } from '../../../src/ml/engine/operators/index.ts';
 
@@ -13,8 +13,8 @@ describe('capabilities', () => {
     const onGpu = new Set([...table.matchAll(/^\| (\w+) \|/gm)].map(([, name]) => name));
     expect(onGpu.size).toBeGreaterThan(80);
     const lacking = Object.keys(operators).filter((op) => !onGpu.has(ONNX_NAMES[op] ?? op));
-    expect(operatorsOnProcessor('webgpu')).toEqual(lacking);
-    expect(operatorsOnProcessor('cpu')).toEqual([]);
+    expect(cpuFallbackOperators('webgpu')).toEqual(lacking);
+    expect(cpuFallbackOperators('cpu')).toEqual([]);
   });
 
   it('report a missing device and list the installed ones', () => {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
-import { inOwnUnits, type MlpConfig, mlpParameters } from '../../../src/ml/models/mlp.ts';
+import { inOriginalUnits, type MlpConfig, mlpParameters } from '../../../src/ml/models/mlp.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../../src/ml/training/trainer.ts';
 
@@ -24,7 +24,7 @@ function predictions(of: ReadonlyMap<string, Float32Array>): number[] {
 
 it('predicts in each target’s original units', () => {
   const scaling = { mean: [7, -2e5], deviation: [3, 1e5] };
-  const [scaled, own] = [predictions(parameters), predictions(inOwnUnits(model, parameters, scaling))];
+  const [scaled, own] = [predictions(parameters), predictions(inOriginalUnits(model, parameters, scaling))];
   scaled.forEach((y, i) => {
     const [mean, deviation] = [scaling.mean[i % 2]!, scaling.deviation[i % 2]!];
     expect((own[i]! - mean) / deviation).toBeCloseTo(y, 5);

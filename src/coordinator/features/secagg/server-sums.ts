@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { contextOf, type SumContext } from '../../../privacy/secure-sum/committee.ts';
 import type { Mask } from '../../../privacy/secure-sum/masks.ts';
-import { holdsTogether, partnersOf } from '../../../privacy/secure-sum/ring.ts';
+import { isRingConnected, partnersOf } from '../../../privacy/secure-sum/ring.ts';
 import { answerBytes, unmask } from '../../../privacy/secure-sum/unmask.ts';
 import { fromBase64, isSignedBy } from '../../../protocol/identity.ts';
 import type { IslandMessage } from '../../../protocol/messages.ts';
@@ -158,7 +158,7 @@ export class SecureSums {
       clipScale,
     };
     this.#asked.set(fragment, asked);
-    if (!holdsTogether(contributors, context.ring))
+    if (!isRingConnected(contributors, context.ring))
       return this.#context.take({ kind: 'unmasked', fragment, session, masks: false });
     if (context.witnesses === 0) return this.#askCommittee(asked);
     const question = { kind: 'witness', fragment, session, contributors: asked.contributors, signature } as const;

@@ -1,4 +1,4 @@
-import { mostInnerSteps } from '../../../outer/settings.ts';
+import { maxInnerSteps } from '../../../outer/settings.ts';
 import type { Transfer } from '../../../protocol/frame.ts';
 import { islandOf } from '../../core/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
@@ -33,7 +33,7 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
       // A coarser codec could hide false work.
       if (codec !== settings.outer.upCodec)
         return `its work is verified, which requires the codec ${settings.outer.upCodec}, not ${codec}`;
-      const maxSteps = MAX_VERIFIED_ROUNDS * mostInnerSteps(settings.outer);
+      const maxSteps = MAX_VERIFIED_ROUNDS * maxInnerSteps(settings.outer);
       if (steps > maxSteps)
         return `its work is verified, which allows at most ${maxSteps} steps per round, not ${steps}`;
       if (!checks.picks({ key: peer.key, tokens }, invitation) || form === 'masked') return undefined;

@@ -3,8 +3,8 @@ import type { DifferentialPrivacy, OuterSettings } from '../../../outer/settings
 import { epsilonOf } from '../../../privacy/differential/accountant.ts';
 import { contextOf, type SumContext } from '../../../privacy/secure-sum/committee.ts';
 import { type MaskingKeys, newMaskingKeys } from '../../../privacy/secure-sum/keys.ts';
-import type { Hiding } from '../../../privacy/secure-sum/masked.ts';
-import { holdsTogether } from '../../../privacy/secure-sum/ring.ts';
+import type { MaskingOptions } from '../../../privacy/secure-sum/masked.ts';
+import { isRingConnected } from '../../../privacy/secure-sum/ring.ts';
 import { maskingOf, sharesOf } from '../../../privacy/secure-sum/site.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { base64url, fromBase64, type Identity, isSignedBy, updateText } from '../../../protocol/identity.ts';
@@ -54,7 +54,7 @@ export interface SecureRun {
 }
 
 export interface Masked {
-  readonly hiding: Hiding;
+  readonly hiding: MaskingOptions;
   /** The `shares` message, without the update's hash. */
   readonly shares: Omit<IslandMessage & { readonly kind: 'shares' }, 'hash'>;
 }
@@ -266,7 +266,7 @@ export class SecAggClient {
       throw untrusted(
         `requested unmasking of ${contributors.length} updates, but the run requires at least ${minSites}`,
       );
-    if (!holdsTogether(contributors, ring)) throw untrusted("excluded most of one site's neighbors from a sum");
+    if (!isRingConnected(contributors, ring)) throw untrusted("excluded most of one site's neighbors from a sum");
     const keyOf = ({ site }: Contributor): string => sites[site]!.key;
     // A coordinator that crashed may ask this innocently. It gets no response and restarts the round.
     if (contributors.some((who) => who.round <= this.#lastUnmasked(fragment, keyOf(who)))) return undefined;

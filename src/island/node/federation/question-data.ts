@@ -2,7 +2,7 @@ import path from 'node:path';
 import { labelIndexer, labelText, MISSING } from '../../../data/tables/labels.ts';
 import { openTable, type TablePart } from '../../../data/tables/table-parts.ts';
 import { parseNumbers } from '../../../formats/numbers.ts';
-import { MOST_ROWS } from '../../../privacy/federated-analytics/measures.ts';
+import { MAX_ANALYTICS_ROWS } from '../../../privacy/federated-analytics/measures.ts';
 import { tally, type Values } from '../../../privacy/federated-analytics/tally.ts';
 import { isNumericColumn, type Question } from '../../../protocol/run-file/question.ts';
 import { HelioError } from '../../../util/errors.ts';
@@ -31,7 +31,7 @@ export async function ownNumbers(
   for (const file of files) {
     const [part] = (await openTable([file], [...columns.keys()])) as [TablePart];
     rows += part.rowCount;
-    if (rows > MOST_ROWS) throw tooMany(rows);
+    if (rows > MAX_ANALYTICS_ROWS) throw tooMany(rows);
     const lacking = [...columns.keys()].filter((name) => part.column(name) === undefined);
     if (lacking.length > 0) {
       say(`${path.basename(file)} has the columns ${part.header.slice(0, 50).join(', ')}`);
@@ -102,6 +102,6 @@ const lacks = (columns: readonly string[]): HelioError =>
 const tooMany = (rows: number): HelioError =>
   new HelioError(
     'HELIO-1003',
-    `The tables have more than ${MOST_ROWS} rows: ${rows} so far.`,
+    `The tables have more than ${MAX_ANALYTICS_ROWS} rows: ${rows} so far.`,
     'Split the data and join as several sites.',
   );

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { stringify } from 'yaml';
 import { saveWeights } from '../../../ml/models/hugging-face.ts';
-import { inOwnUnits } from '../../../ml/models/mlp.ts';
+import { inOriginalUnits } from '../../../ml/models/mlp.ts';
 import type { ModelConfig } from '../../../ml/models/model.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
@@ -25,7 +25,7 @@ export function saveOwnModel(
   const preparation = JSON.parse(text) as Preparation;
   const scaling = preparation.kind === 'table' ? preparation.targetScaling : undefined;
   const inUnits = scaling !== undefined && model.architecture === 'mlp';
-  saveWeights(folder, { model, parameters: inUnits ? inOwnUnits(model, parameters, scaling) : parameters });
+  saveWeights(folder, { model, parameters: inUnits ? inOriginalUnits(model, parameters, scaling) : parameters });
   writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
   const { personal: _, ...whole } = job.model;
   writeFileAtomic(path.join(folder, 'run.yaml'), stringify({ ...withFiles(job, data.access), model: whole }));

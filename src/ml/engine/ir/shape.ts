@@ -16,7 +16,7 @@ export const blocksOf = (length: number, block: number): readonly number[] =>
   Array.from({ length: Math.ceil(length / block) }, (_, i) => Math.min(block, length - i * block));
 
 /** An error in graph construction, such as a shape mismatch. It indicates a bug in a model definition. */
-export const misfit = (op: string, detail: string): HelioError =>
+export const graphError = (op: string, detail: string): HelioError =>
   new HelioError('HELIO-2001', `${op}: ${detail}.`, 'This is a bug in the model definition that builds the graph.');
 
 /** NumPy's broadcasting rule for two shapes. */
@@ -25,7 +25,7 @@ export function broadcast(op: string, a: Shape, b: Shape): Shape {
   return Array.from({ length: rank }, (_, i) => {
     const da = a[i - rank + a.length] ?? 1;
     const db = b[i - rank + b.length] ?? 1;
-    if (da !== db && da !== 1 && db !== 1) throw misfit(op, `shapes ${show(a)} and ${show(b)} do not broadcast`);
+    if (da !== db && da !== 1 && db !== 1) throw graphError(op, `shapes ${show(a)} and ${show(b)} do not broadcast`);
     return Math.max(da, db);
   });
 }

@@ -1,5 +1,5 @@
 import { type Builder, ints, type Operator, type Value } from '../ir/ir.ts';
-import { misfit, show } from '../ir/shape.ts';
+import { graphError, show } from '../ir/shape.ts';
 
 /** Convolution with stride 1 and "same" zero padding: (x [N, C, H, W], kernel [O, C, k, k], k odd) → [N, O, H, W]. */
 const Conv: Operator = {
@@ -7,7 +7,7 @@ const Conv: Operator = {
     const [batch, channels, height, width] = x!.shape as readonly [number, number, number, number];
     const [outputs, inputs, rows, columns] = kernel!.shape as readonly [number, number, number, number];
     if (channels !== inputs || rows !== columns || rows % 2 === 0)
-      throw misfit('Conv', `a kernel ${show(kernel!.shape)} does not fit an image ${show(x!.shape)}`);
+      throw graphError('Conv', `a kernel ${show(kernel!.shape)} does not fit an image ${show(x!.shape)}`);
     return [{ dtype: x!.dtype, shape: [batch, outputs, height, width] }];
   },
   emit({ inputs: [, kernel] }) {

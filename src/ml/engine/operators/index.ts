@@ -1,5 +1,5 @@
 import type { Operator } from '../ir/ir.ts';
-import { misfit } from '../ir/shape.ts';
+import { graphError } from '../ir/shape.ts';
 import { convolution } from './convolution.ts';
 import { elementwise } from './elementwise.ts';
 import { indexing } from './indexing.ts';
@@ -21,6 +21,6 @@ export const operators: Readonly<Record<string, Operator>> = {
 
 export function operatorOf(op: string): Operator {
   const operator = operators[op];
-  if (operator === undefined) throw misfit(op, 'there is no such operator');
+  if (operator === undefined) throw graphError(op, 'there is no such operator');
   return operator;
 }

@@ -1,12 +1,12 @@
 import { int, ints, type Operator } from '../ir/ir.ts';
-import { misfit, permute, show, sizeOf } from '../ir/shape.ts';
+import { graphError, permute, show, sizeOf } from '../ir/shape.ts';
 
 const list = (attribute: unknown): readonly number[] => attribute as readonly number[];
 
 const Reshape: Operator = {
   infer([x], { shape }) {
     if (sizeOf(x!.shape) !== sizeOf(list(shape))) {
-      throw misfit('Reshape', `${show(x!.shape)} cannot become ${show(list(shape))}`);
+      throw graphError('Reshape', `${show(x!.shape)} cannot become ${show(list(shape))}`);
     }
     return [{ dtype: x!.dtype, shape: list(shape) }];
   },
@@ -30,7 +30,7 @@ const Split: Operator = {
   infer([x], { axis, sizes }) {
     const along = Number(axis);
     if (x!.shape[along] !== list(sizes).reduce((sum, s) => sum + s, 0)) {
-      throw misfit('Split', `${show(x!.shape)} cannot be split into ${show(list(sizes))} on axis ${along}`);
+      throw graphError('Split', `${show(x!.shape)} cannot be split into ${show(list(sizes))} on axis ${along}`);
     }
     return list(sizes).map((size) => ({ dtype: x!.dtype, shape: x!.shape.with(along, size) }));
   },
@@ -67,7 +67,7 @@ const Slice: Operator = {
       shape[axis] = list(ends)[i]! - list(starts)[i]!;
     });
     if (shape.some((d, i) => d < 1 || d > x!.shape[i]!))
-      throw misfit('Slice', `the range is outside ${show(x!.shape)}`);
+      throw graphError('Slice', `the range is outside ${show(x!.shape)}`);
     return [{ dtype: x!.dtype, shape }];
   },
   emit: ({ attributes: { starts, ends, axes } }) => ({

@@ -1,11 +1,11 @@
 import { after } from '../ir/functions.ts';
 import { float, int, type Node, type Operator, type Shape, type Value } from '../ir/ir.ts';
-import { broadcast, misfit, show, sizeOf, sumTo } from '../ir/shape.ts';
+import { broadcast, graphError, show, sizeOf, sumTo } from '../ir/shape.ts';
 
 const matrix = (op: string, shape: Shape, transposed: boolean): readonly [number, number] => {
   const [rows, columns, ...rest] = shape;
   if (rows === undefined || columns === undefined || rest.length > 0) {
-    throw misfit(op, `needs a matrix, got ${show(shape)}`);
+    throw graphError(op, `needs a matrix, got ${show(shape)}`);
   }
   return transposed ? [columns, rows] : [rows, columns];
 };
@@ -37,7 +37,8 @@ const Gemm: Operator = {
   infer([a, b, c], { transA = 0, transB = 0 }) {
     const [m, k] = matrix('Gemm', a!.shape, transA === 1);
     const [k2, n] = matrix('Gemm', b!.shape, transB === 1);
-    if (k !== k2) throw misfit('Gemm', `inner sizes ${k} and ${k2} differ for ${show(a!.shape)} · ${show(b!.shape)}`);
+    if (k !== k2)
+      throw graphError('Gemm', `inner sizes ${k} and ${k2} differ for ${show(a!.shape)} · ${show(b!.shape)}`);
     if (c !== undefined) broadcast('Gemm', c.shape, [m, n]);
     return [{ dtype: a!.dtype, shape: [m, n] }];
   },
@@ -102,7 +103,7 @@ const MatMul: Operator = {
     const [m, k] = lastTwo(a!.shape, transA === 1);
     const [k2, n] = lastTwo(b!.shape, transB === 1);
     if (m === undefined || n === undefined || k !== k2) {
-      throw misfit('MatMul', `${show(a!.shape)} · ${show(b!.shape)} do not multiply`);
+      throw graphError('MatMul', `${show(a!.shape)} · ${show(b!.shape)} do not multiply`);
     }
     return [{ dtype: a!.dtype, shape: [...broadcast('MatMul', a!.shape.slice(0, -2), b!.shape.slice(0, -2)), m, n] }];
   },

@@ -7,9 +7,9 @@ import { chromium } from 'playwright-core';
 import { build } from 'vite';
 import { findChromium } from '../../scripts/chromium.mjs';
 
-/** A page of our own in headless Chromium, whose worker is built from `worker.ts`. */
+/** A test page in headless Chromium, with a worker built from `worker.ts`. */
 export interface BrowserPage {
-  /** Sends work to a fresh worker and returns what it posts. @throws what the worker could not do */
+  /** Sends a message to a new worker and returns its reply. @throws the worker's error */
   work<T>(message: object): Promise<T>;
   readonly version: string;
   close(): Promise<void>;
@@ -49,7 +49,7 @@ export async function openPage(): Promise<BrowserPage> {
       ? path.join(ORT, path.basename(name))
       : path.join(site, name === '/' ? 'index.html' : path.basename(name));
     if (!existsSync(file)) return response.writeHead(404).end();
-    // WebAssembly threads need shared memory, and that a page that nobody else can look into.
+    // WebAssembly threads need shared memory, which requires cross-origin isolation.
     response.writeHead(200, {
       'content-type': TYPES[path.extname(file)] ?? 'text/javascript',
       'cross-origin-opener-policy': 'same-origin',
@@ -64,7 +64,7 @@ export async function openPage(): Promise<BrowserPage> {
       '--no-sandbox',
       '--disable-background-networking',
       '--disable-component-update',
-      // A WebGPU adapter in software, for machines without a GPU.
+      // A software WebGPU adapter, for machines without a GPU.
       '--enable-unsafe-webgpu',
       '--use-webgpu-adapter=swiftshader',
       '--enable-features=Vulkan',
@@ -86,7 +86,7 @@ export async function openPage(): Promise<BrowserPage> {
             };
             worker.onmessage = (event) => done(event.data);
             worker.onerror = (event) => done({ error: event.message });
-            // Playwright passes plain JSON: the tokens become an array of their kind again here.
+            // Playwright passes plain JSON, so convert the tokens back to a Uint32Array.
             worker.postMessage({ ...data, tokens: Uint32Array.from(data.tokens as number[]) });
           }),
         toPlain(message),

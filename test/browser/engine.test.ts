@@ -38,8 +38,8 @@ const llama: Work = {
   optimizer: 'muon',
 };
 
-/** Largest distance between two curves. */
-const apart = (a: Outcome, b: Outcome): number =>
+/** The maximum absolute difference between two loss curves. */
+const maxDifference = (a: Outcome, b: Outcome): number =>
   Math.max(...a.losses.map((loss, i) => Math.abs(loss - b.losses[i]!)), Math.abs(a.evaluated - b.evaluated));
 
 describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
@@ -52,13 +52,13 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
   it.each([
     ['GPT-2 with AdamW', gpt2],
     ['Llama with Muon', llama],
-  ])('trains %s in WebAssembly along the curve of Node, on one thread and on two', async (_, work) => {
+  ])('trains %s in WebAssembly with the same losses as in Node, on one and two threads', async (_, work) => {
     const here = await train(nodeRuntime(), work, 1);
     expect(here.losses.at(-1)!).toBeLessThan(here.losses[0]! - 1.2);
     for (const threads of [1, 2]) {
       const there = await page.work<Outcome>({ ...work, provider: 'wasm', threads });
       expect(there.losses).toHaveLength(100);
-      expect(apart(there, here)).toBeLessThan(1e-3);
+      expect(maxDifference(there, here)).toBeLessThan(1e-3);
     }
   });
 
@@ -67,12 +67,12 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
     ...(IS_SOAK ? [['GPT-2 with AdamW', { ...gpt2, steps: 8 }] as const] : []),
     ['Llama with Muon and micro-batches', { ...llama, steps: IS_SOAK ? 6 : 2, batchSize: 2, microBatches: 2 }],
   ])(
-    'computes %s on WebGPU as in Node, with parameters that stay on the device',
+    'trains %s on WebGPU with the same losses as in Node, keeping parameters on the device',
     { timeout: 240_000 },
     async (_, work) => {
       const here = await train(nodeRuntime(), work, 1);
       const there = await page.work<Outcome>({ ...work, provider: 'webgpu', threads: 1 });
-      expect(apart(there, here)).toBeLessThan(1e-3);
+      expect(maxDifference(there, here)).toBeLessThan(1e-3);
       expect(there.parameterSum).toBeCloseTo(here.parameterSum, 1);
     },
   );

@@ -6,7 +6,7 @@ import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import type { InnerOptimizer } from '../../src/ml/training/optimizer.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 
-/** What is trained, the same in Node and in a browser. */
+/** A training job that runs identically in Node and in a browser. */
 export interface Work {
   readonly model: LanguageConfig;
   readonly optimizer: 'adamw' | 'muon';
@@ -18,7 +18,7 @@ export interface Work {
 
 export interface Outcome {
   readonly losses: readonly number[];
-  /** Over all steps but the first. */
+  /** Excludes the first step. */
   readonly tokensPerS: number;
   /** Mean loss on a batch after the last step, and the sum of all parameters. */
   readonly evaluated: number;

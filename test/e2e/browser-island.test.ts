@@ -89,7 +89,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     const faults: string[] = [];
     page.on('pageerror', (error) => faults.push(String(error)));
     await page.goto(invitation);
-    await page.getByText(/Changes of the model/).waitFor();
+    await page.getByText(/Model updates/).waitFor();
     await page.getByRole('button', { name: 'Start' }).click();
 
     const merged = await lines.record(
@@ -97,7 +97,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
         record.kind === 'merge' &&
         ['node', 'browser'].every((who) => record.contributions.some(({ island }) => island.startsWith(who))),
     );
-    await page.getByText(/Its work is in the model/).waitFor();
+    await page.getByText(/It has contributed to/).waitFor();
     // The page asks for the whole of the run every few seconds.
     await expect.poll(() => figure(page, 'Your share of the run'), { timeout: 60_000 }).toMatch(/%$/);
 
@@ -108,7 +108,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     );
     await page.getByText('Paused by you until you resume it.').waitFor();
     await page.getByRole('button', { name: 'Resume' }).click();
-    await page.getByText(/Its work is in the model/).waitFor();
+    await page.getByText(/It has contributed to/).waitFor();
 
     await page.close();
     await lines.record(

@@ -10,7 +10,7 @@ import { type OpenDashboard, openDashboard } from '../../scripts/open-dashboard.
 import type { EndedSummary } from '../../src/run/folder/summary-file.ts';
 import { scratch, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 
-/** The dashboard in a browser, with a run that was really trained. */
+/** Tests the dashboard in Chromium against real training runs. */
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const PAGES = {
@@ -20,8 +20,8 @@ const PAGES = {
   'an island': '/runs/latest/islands/island-1',
   energy: '/runs/latest/energy',
   events: '/runs/latest/events',
-  'two runs beside each other': '/compare?runs=first,second',
-  'a run that is not there': '/runs/nobody',
+  'a comparison': '/compare?runs=first,second',
+  'an unknown run': '/runs/nobody',
 } as const;
 
 describe.skipIf(findChromium() === undefined)('the dashboard', () => {
@@ -35,7 +35,7 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
       ['first', 20],
       ['second', 40],
     ] as const) {
-      // A curve has a point a second: steps large enough for several of them, also on a fast machine.
+      // Curves have one point per second, so use batches large enough to give several points on a fast machine.
       const file = tinyRun(folder, name, { name, islands: 2, batch: 32, stop: { steps } });
       const { status, stderr } = await trainInOneProcess(file, folder);
       expect(status, stderr).toBe(0);
@@ -45,25 +45,25 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
   }, 300_000);
   afterAll(() => dashboard?.close());
 
-  /** A page that has loaded, and what its console complains of. */
+  /** Opens a page and collects its console errors. */
   async function show(at: string, options: Parameters<OpenDashboard['open']>[0] = {}): Promise<[Page, string[]]> {
     const page = await dashboard.open({ reducedMotion: 'reduce', ...options });
-    const complaints: string[] = [];
-    page.on('pageerror', (error) => complaints.push(String(error)));
+    const errors: string[] = [];
+    page.on('pageerror', (error) => errors.push(String(error)));
     page.on('console', (message) => {
-      if (message.type() === 'error' && !message.text().includes('404')) complaints.push(message.text());
+      if (message.type() === 'error' && !message.text().includes('404')) errors.push(message.text());
     });
     await page.goto(dashboard.origin + at);
     await page.waitForSelector('main h1, main [role=alert]');
     await page.waitForLoadState('domcontentloaded');
-    return [page, complaints];
+    return [page, errors];
   }
 
-  it('shows the figures of the run, in words, in its chart and in its table', async () => {
+  it('shows the run metrics in the summary, the chart and the table', async () => {
     const [page] = await show('/runs/second');
     const loss = summary.validationLoss.after!.toFixed(3);
-    expect(await page.textContent('[data-figure="Loss on held-out data"]')).toBe(loss);
-    const chart = page.getByRole('figure', { name: 'Loss against steps' });
+    expect(await page.textContent('[data-figure="Validation loss"]')).toBe(loss);
+    const chart = page.getByRole('figure', { name: 'Loss vs. steps' });
     const curve = await dashboard.ask<{ step: number[]; loss: (number | null)[] }>('/v1/runs/second/curve');
     expect(await chart.getByRole('img').getAttribute('aria-label')).toContain(`to ${loss}`);
     await chart.getByRole('button', { name: 'Table' }).click();
@@ -74,26 +74,24 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     await page.close();
   });
 
-  it("is in the run's report as well: one file, which asks nobody", async () => {
+  it("is embedded in the run's report, a single file that makes no requests", async () => {
     const page = await dashboard.open({ reducedMotion: 'reduce' });
     const asked: string[] = [];
-    const complaints: string[] = [];
+    const errors: string[] = [];
     page.on('request', (request) => asked.push(request.url().slice(0, 80)));
-    page.on('pageerror', (error) => complaints.push(String(error)));
+    page.on('pageerror', (error) => errors.push(String(error)));
     const file = pathToFileURL(path.join(folder, 'runs/second/report.html')).href;
     await page.goto(file);
-    await page.getByRole('figure', { name: 'Loss against steps' }).waitFor();
-    expect(await page.textContent('[data-figure="Loss on held-out data"]')).toBe(
-      summary.validationLoss.after!.toFixed(3),
-    );
+    await page.getByRole('figure', { name: 'Loss vs. steps' }).waitFor();
+    expect(await page.textContent('[data-figure="Validation loss"]')).toBe(summary.validationLoss.after!.toFixed(3));
     await page.getByRole('radio', { name: 'energy' }).check();
-    await page.getByRole('figure', { name: 'Loss against energy' }).waitFor();
+    await page.getByRole('figure', { name: 'Loss vs. energy' }).waitFor();
     await page.getByRole('link', { name: 'Islands' }).click();
     await page.getByRole('link', { name: 'island-2' }).click();
     await page.getByRole('heading', { name: /island-2/ }).waitFor();
     await page.goBack();
     await page.getByRole('link', { name: 'island-1' }).waitFor();
-    // Whatever it links to is in it.
+    // Every page that the report links to must be included in it.
     const seen = new Set<string>();
     const toSee = ['/runs/second'];
     for (let to = toSee.pop(); to !== undefined; to = toSee.pop()) {
@@ -105,28 +103,28 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
       toSee.push(...(await page.$$eval('a[href^="/"]', (links) => links.map((link) => link.getAttribute('href')!))));
     }
     expect(seen.size).toBeGreaterThan(4);
-    expect([asked.filter((url) => !url.startsWith('data:')), complaints]).toEqual([[file.slice(0, 80)], []]);
+    expect([asked.filter((url) => !url.startsWith('data:')), errors]).toEqual([[file.slice(0, 80)], []]);
     await page.close();
   });
 
-  it('draws the loss against energy, and remembers that in its address', async () => {
+  it('plots the loss against energy and stores that choice in the URL', async () => {
     const [page] = await show('/runs/second');
     await page.getByRole('radio', { name: 'energy' }).check();
-    await page.getByRole('figure', { name: 'Loss against energy' }).waitFor();
+    await page.getByRole('figure', { name: 'Loss vs. energy' }).waitFor();
     expect(page.url()).toContain('against=energy');
     await page.close();
   });
 
-  it('compares two runs, and what their files say differently', async () => {
-    const [page] = await show(PAGES['two runs beside each other']);
+  it('compares two runs and lists the differences between their run files', async () => {
+    const [page] = await show(PAGES['a comparison']);
     await page.getByRole('rowheader', { name: 'stop.steps' }).waitFor();
     const row = page.getByRole('row', { name: /stop\.steps/ });
     expect(await row.getByRole('cell').allTextContents()).toEqual(['20', '40']);
     await page.close();
   });
 
-  it('fits a phone while the sun stands over the date line', async () => {
-    const [page] = await show(PAGES['a run that is not there'], { viewport: { width: 360, height: 740 } });
+  it('fits a phone when it is noon at the date line', async () => {
+    const [page] = await show(PAGES['an unknown run'], { viewport: { width: 360, height: 740 } });
     await page.clock.setFixedTime('2026-12-26T00:05:00Z');
     await page.reload();
     await page.getByRole('img', { name: /it is noon at 17\d° east/ }).waitFor();
@@ -134,8 +132,8 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     await page.close();
   });
 
-  it.each(Object.entries(PAGES))('can be read by everybody, and fits a phone: %s', async (_, at) => {
-    const [page, complaints] = await show(at, { colorScheme: 'light', viewport: { width: 360, height: 740 } });
+  it.each(Object.entries(PAGES))('passes accessibility checks and fits a phone: %s', async (_, at) => {
+    const [page, errors] = await show(at, { colorScheme: 'light', viewport: { width: 360, height: 740 } });
     await page.evaluate(AXE);
     for (const colorScheme of ['light', 'dark'] as const) {
       await page.emulateMedia({ colorScheme });
@@ -144,16 +142,16 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
       const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html).join(' ')}`);
       expect(found).toEqual([]);
       expect(await page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360);
-      expect(complaints).toEqual([]);
+      expect(errors).toEqual([]);
     }
     await page.close();
   });
 
-  it('is used with the keyboard alone', async () => {
+  it('can be navigated by keyboard', async () => {
     const [page] = await show('/runs/second');
     const focused = () => page.evaluate<string>('document.activeElement.textContent.trim()');
     await page.keyboard.press('Tab');
-    expect(await focused()).toBe('Skip to the content');
+    expect(await focused()).toBe('Skip to content');
     for (let presses = 0; (await focused()) !== 'Islands' && presses < 10; presses++) await page.keyboard.press('Tab');
     await page.keyboard.press('Enter');
     await page.getByRole('table', { name: 'Islands' }).waitFor();
@@ -161,7 +159,7 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     await page.close();
   });
 
-  it('says that its host is gone, and goes on by itself when it is back', async () => {
+  it('shows a lost connection and reconnects when the host restarts', async () => {
     const [page] = await show('/runs/second');
     const chip = (words: string) => page.locator('.chip', { hasText: words }).waitFor({ timeout: 30_000 });
     await chip('live');
@@ -174,7 +172,7 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
 });
 
 describe.skipIf(findChromium() === undefined)('the dashboard of a folder without a run', () => {
-  it('says what to do first', async () => {
+  it('suggests the quickstart', async () => {
     const empty = await openDashboard(scratch());
     const page = await empty.open();
     await page.goto(empty.origin);

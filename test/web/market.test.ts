@@ -15,7 +15,7 @@ import { OFFER } from '../market/world.ts';
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
-/** By everybody, on a telephone. */
+/** Checks accessibility, and that the page fits a phone. */
 async function requireUsable(page: Page): Promise<void> {
   await page.evaluate(AXE);
   const { violations } = await page.evaluate(() =>
@@ -27,7 +27,7 @@ async function requireUsable(page: Page): Promise<void> {
 }
 
 it.skipIf(findChromium() === undefined)(
-  'the page of a market shows offers for a model of a size, and everybody can use it',
+  'the market page prices offers by model size and is accessible',
   async () => {
     await buildWeb();
     const runs = newRuns();
@@ -38,26 +38,26 @@ it.skipIf(findChromium() === undefined)(
     const browser = await chromium.launch({ executablePath: findChromium()!, args: ['--no-sandbox'] });
     onTestFinished(() => browser.close());
     const page = await browser.newPage({ viewport: { width: 375, height: 780 } });
-    const complaints: string[] = [];
-    page.on('console', (message) => message.type() === 'error' && complaints.push(message.text()));
+    const errors: string[] = [];
+    page.on('console', (message) => message.type() === 'error' && errors.push(message.text()));
     await page.goto(host.dashboard.replace('/#', '/market#'));
     await page.getByRole('heading', { name: '2 islands on offer, and none rented.' }).waitFor();
-    // 0.036 credits an hour, for 1,000 tokens a second of a model of 100 M parameters.
+    // 0.036 credits per hour at 1,000 tokens/s, for a model with 100 M parameters.
     await page.getByRole('cell', { name: '0.01', exact: true }).waitFor();
     await page.getByRole('radio', { name: '1 B' }).check({ force: true });
     await page.getByRole('cell', { name: '0.1', exact: true }).waitFor();
     await provider.send({ kind: 'offer', offer: { ...OFFER, name: 'attic', perHourMicro: 500_000 } });
-    await page.getByLabel('Hours a day').fill('24');
-    await page.getByText('would bring 10.56 credits a day after power').waitFor();
+    await page.getByLabel('Hours per day').fill('24');
+    await page.getByText('would earn 10.56 credits per day after electricity costs').waitFor();
     await requireUsable(page);
-    // What a run rents is on its own page.
+    // A run's leases are shown on the run's page.
     await writeRun(runs, 'sun', { stored: true, summary: false });
     rentFor(runs, 'sun');
     await page.goto(new URL('/runs/sun', host.dashboard).href);
     await page.getByRole('heading', { name: 'Rented islands' }).waitFor();
     await page.getByRole('cell', { name: '0.0005', exact: true }).waitFor();
     await requireUsable(page);
-    expect(complaints).toEqual([]);
+    expect(errors).toEqual([]);
   },
   120_000,
 );

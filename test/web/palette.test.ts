@@ -7,7 +7,7 @@ const MEANINGS = ['training', 'sun', 'battery', 'grid', 'house'] as const;
 
 type Color = readonly [number, number, number];
 
-/** The light and the dark value of a colour, as linear RGB. */
+/** A color's value in the light or dark theme, as linear RGB. */
 function colorOf(name: string, theme: 'light' | 'dark'): Color {
   const found = new RegExp(`--${name}: light-dark\\((#\\w{6}), (#\\w{6})\\)`).exec(TOKENS);
   if (found === null) throw new Error(`tokens.css has no colour ${name}.`);
@@ -25,9 +25,9 @@ function contrast(a: Color, b: Color): number {
   return (high + 0.05) / (low + 0.05);
 }
 
-/** How colours look to whoever lacks a kind of cone: Machado, Oliveira and Fernandes (2009), severity 1. */
+/** Color vision deficiency simulation matrices: Machado, Oliveira and Fernandes (2009), severity 1. */
 const EYES: Readonly<Record<string, readonly Color[]>> = {
-  usual: [
+  normal: [
     [1, 0, 0],
     [0, 1, 0],
     [0, 0, 1],
@@ -52,7 +52,7 @@ const dot = (a: Color, b: Color): number => a[0] * b[0] + a[1] * b[1] + a[2] * b
 const seen = (color: Color, eye: readonly Color[]): Color =>
   eye.map((row) => Math.min(1, Math.max(0, dot(row, color)))) as unknown as Color;
 
-/** Distance in Oklab (Ottosson 2020), times 100: 2 is just noticed. */
+/** Distance in Oklab (Ottosson 2020) times 100. A just-noticeable difference is 2. */
 function distance(a: Color, b: Color): number {
   const lab = ([r, g, bl]: Color): Color => {
     const [l, m, s] = [
@@ -70,14 +70,14 @@ function distance(a: Color, b: Color): number {
   return 100 * Math.hypot(x[0] - y[0], x[1] - y[1], x[2] - y[2]);
 }
 
-describe.each(['light', 'dark'] as const)('the colours of the %s page', (theme) => {
-  it.each(Object.keys(EYES))('stay apart from each other to an eye with %s', (eye) => {
+describe.each(['light', 'dark'] as const)('the colors of the %s theme', (theme) => {
+  it.each(Object.keys(EYES))('are distinguishable with color vision: %s', (eye) => {
     const colors = MEANINGS.map((name) => seen(colorOf(name, theme), EYES[eye]!));
     const distances = colors.flatMap((a, i) => colors.slice(i + 1).map((b) => distance(a, b)));
     expect(Math.min(...distances)).toBeGreaterThan(10);
   });
 
-  it('stand out from the page: graphics 3:1, words 4.5:1', () => {
+  it('contrast with the background: graphics 3:1, text 4.5:1', () => {
     for (const name of MEANINGS)
       expect(contrast(colorOf(name, theme), colorOf('page', theme)), name).toBeGreaterThan(3);
     for (const name of ['ink', 'muted', 'training', 'problem'])

@@ -13,7 +13,7 @@ const WORLD = `run: { parameters: 1000000, steps: 20, tokensPerStep: 180 }
 islands: [{ name: lab, tokensPerS: 1, powerW: 500 }]`;
 
 it.skipIf(findChromium() === undefined)(
-  'every page and download of a simulated run says so',
+  'every page and download of a simulated run is labelled as simulated',
   { timeout: 240_000 },
   async () => {
     const runs = scratch();
@@ -39,7 +39,7 @@ it.skipIf(findChromium() === undefined)(
     }[];
     expect(rows.at(-1)!.Simulated).toContain('simulated machines in accelerated time');
     expect((await download('PNG')).suggestedFilename()).toMatch(/-simulated\.png$/);
-    // The label belongs to the run: it goes when another page is shown without a reload.
+    // The label must disappear after client-side navigation away from the run.
     await page.getByRole('link', { name: 'Heliotrope: all runs' }).click();
     await page.getByRole('heading', { name: 'Runs', exact: true }).waitFor();
     expect(await page.getByRole('note').count()).toBe(0);

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { type Component, untrack } from 'svelte';
   import type { Session } from '../../src/report/api/access.ts';
-  import { address } from './data/address.svelte.ts';
+  import { router } from './data/router.svelte.ts';
   import { get } from './data/api.ts';
   import { live } from './data/live.svelte.ts';
   import { saved } from './data/saved.ts';
@@ -14,7 +14,7 @@
   type Page = Component<{ run: string; island: string }>;
   type Module = Promise<{ default: Component<never> }>;
 
-  /** Each page is loaded when it is first seen. */
+  /** Pages are loaded lazily. */
   const PAGES: Readonly<Record<string, () => Module>> = {
     runs: () => import('./pages/Runs.svelte') as Module,
     run: () => import('./pages/Run.svelte') as Module,
@@ -24,7 +24,7 @@
     events: () => import('./pages/Events.svelte') as Module,
     market: () => import('./pages/Market.svelte') as Module,
     compare: () => import('./pages/Compare.svelte') as Module,
-    missing: () => import('./pages/Missing.svelte') as Module,
+    missing: () => import('./pages/NotFound.svelte') as Module,
   };
   const TABS = [
     ['run', 'Run', ''],
@@ -33,12 +33,12 @@
     ['events', 'Events', '/events'],
   ] as const;
 
-  // A report does not have all that happened.
+  // A static report does not include the event log.
   const tabs = TABS.filter(([name]) => saved === undefined || name !== 'events');
 
-  const run = $derived(address.parts[0] === 'runs' ? (address.parts[1] ?? null) : null);
+  const run = $derived(router.parts[0] === 'runs' ? (router.parts[1] ?? null) : null);
   const page = $derived.by(() => {
-    const [first, name, part, island] = address.parts;
+    const [first, name, part, island] = router.parts;
     if (first === undefined || (first === 'runs' && name === undefined)) return 'runs';
     if (first === 'compare' || first === 'market') return first;
     if (first !== 'runs') return 'missing';
@@ -47,7 +47,7 @@
     return part === 'energy' || part === 'events' ? part : 'missing';
   });
   const title = $derived([page === 'run' || page === 'runs' ? null : page, run, 'Heliotrope'].filter(Boolean).join(' · '));
-  /** A host may have one beside its runs. */
+  /** Whether this host also serves a market. */
   let hasMarket = $state(false);
   let main: HTMLElement;
   let seen = '';
@@ -64,17 +64,17 @@
     const watched = run;
     untrack(() => live.watch(watched));
   });
-  // Whoever reads with a keyboard or hears the page begins at its top after a change of page.
+  // After navigation, move focus to the top of the new page for keyboard and screen reader users.
   $effect(() => {
-    if (seen !== '' && seen !== address.path) main.focus({ preventScroll: true });
-    seen = address.path;
+    if (seen !== '' && seen !== router.path) main.focus({ preventScroll: true });
+    seen = router.path;
   });
 </script>
 
 <svelte:head><title>{title}</title></svelte:head>
-<svelte:window onpopstate={() => address.read()} onclick={(event) => address.follow(event)} />
+<svelte:window onpopstate={() => router.read()} onclick={(event) => router.follow(event)} />
 
-<a class="skip" href="#main">Skip to the content</a>
+<a class="skip" href="#main">Skip to content</a>
 <header>
   <div class="bar">
     <a class="home" href="/" aria-label="Heliotrope: all runs">
@@ -108,7 +108,7 @@
     {/if}
     <div class="end">
       <Connection />
-      <button type="button" class="quiet" onclick={() => theme.toggle()} aria-label={theme.shown === 'dark' ? 'Light page' : 'Dark page'}>
+      <button type="button" class="quiet" onclick={() => theme.toggle()} aria-label={theme.shown === 'dark' ? 'Switch to light theme' : 'Switch to dark theme'}>
         <Icon name="dark" />
       </button>
     </div>
@@ -120,9 +120,9 @@
   <SimulatedBanner />
   {#await PAGES[page]!() then module}
     {@const Shown = module.default as unknown as Page}
-    {#key `${page} ${run} ${address.parts[3]}`}<Shown run={run ?? ''} island={address.parts[3] ?? ''} />{/key}
+    {#key `${page} ${run} ${router.parts[3]}`}<Shown run={run ?? ''} island={router.parts[3] ?? ''} />{/key}
   {:catch}
-    <p role="alert">This page could not be loaded: the host does not answer. <a href={address.path} target="_self">Try again</a></p>
+    <p role="alert">This page could not be loaded: the host is not responding. <a href={router.path} target="_self">Try again</a></p>
   {/await}
 </main>
 
@@ -206,7 +206,7 @@
     padding: var(--s6) var(--s5) var(--s7);
     outline: none;
   }
-  /* Figures that may have changed since do not look as if they were of now. */
+  /* Dim values that may be stale. */
   .old :global([data-figure]) {
     color: var(--muted);
   }

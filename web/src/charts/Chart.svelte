@@ -3,12 +3,12 @@
   import { simulated } from '../data/simulated.svelte.ts';
   import Icon from '../design/Icon.svelte';
   import Scroll from '../design/Scroll.svelte';
-  import { type Column, csvOf, type Key, pictureOf, save } from './export.ts';
+  import { type Column, csvOf, type Key, pngOf, save } from './export.ts';
 
-  /** The frame of every chart: its title, what it says in words, its key, and the same as a table, as CSV and as a picture. */
+  /** The frame around every chart: title, text alternative, legend, table view, and CSV and PNG downloads. */
   const {
     title,
-    says,
+    description,
     keys = [],
     columns,
     heading,
@@ -17,14 +17,14 @@
     children,
   }: {
     title: string;
-    /** One sentence for whoever does not see the chart. */
-    says: string;
+    /** A one-sentence text alternative for screen readers. */
+    description: string;
     keys?: readonly Key[];
     columns: readonly Column[];
-    /** Instead of the title. */
+    /** Replaces the title. */
     heading?: Snippet;
     tools?: Snippet;
-    /** Words that belong to it, at its side. */
+    /** A side panel. */
     beside?: Snippet;
     children: Snippet;
   } = $props();
@@ -42,7 +42,7 @@
 
   async function picture() {
     const canvas = figure.querySelector('canvas');
-    if (canvas !== null) save(`${file}.png`, await pictureOf(canvas, title, keys, simulated.notices));
+    if (canvas !== null) save(`${file}.png`, await pngOf(canvas, title, keys, simulated.notices));
   }
 
   const shown = ({ values, format }: Column, i: number): string => {
@@ -65,7 +65,7 @@
   </figcaption>
   {#if tools !== undefined}<div class="controls">{@render tools()}</div>{/if}
   <div class:beside={beside !== undefined}>
-    <div role="img" aria-label={says}>{@render children()}</div>
+    <div role="img" aria-label={description}>{@render children()}</div>
     {@render beside?.()}
   </div>
   {#if keys.length > 0}
@@ -84,7 +84,7 @@
   {#if open}
     <Scroll label="{title}, as a table">
       <table>
-        <caption class="hidden-text">{title}{length > ROWS ? `: ${ROWS} of ${length} rows; CSV has all` : ''}</caption>
+        <caption class="hidden-text">{title}{length > ROWS ? `: ${ROWS} of ${length} rows; the CSV has all rows` : ''}</caption>
         <thead><tr>{#each columns as { name } (name)}<th class="number" scope="col">{name}</th>{/each}</tr></thead>
         <tbody>
           {#each rows as i (i)}

@@ -1,10 +1,10 @@
 <script lang="ts">
   import { live } from '../data/live.svelte.ts';
-  import { underTheSun } from '../data/sun.ts';
+  import { subsolarPoint } from '../data/sun.ts';
 
-  /** The earth from 180° west to 180° east, and where it is day now: training goes where the light is. */
+  /** A strip from 180° west to 180° east that shows where it is daytime now. */
   const minute = $derived(Math.floor(live.nowMs / 60_000));
-  const noon = $derived(underTheSun(minute * 60_000)[0]);
+  const noon = $derived(subsolarPoint(minute * 60_000)[0]);
   const STOPS = 36;
   const band = $derived(
     Array.from({ length: STOPS + 1 }, (_, i) => {
@@ -16,7 +16,7 @@
   const where = $derived(`${Math.abs(Math.round(noon))}° ${noon < 0 ? 'west' : 'east'}`);
 </script>
 
-<div role="img" aria-label="Daylight around the earth: it is noon at {where}" title="Daylight around the earth: noon is at {where}" style:background="linear-gradient(90deg, {band})">
+<div role="img" aria-label="Daylight by longitude: it is noon at {where}" title="Daylight by longitude: it is noon at {where}" style:background="linear-gradient(90deg, {band})">
   <i style:left="calc({(noon + 180) / 360} * (100% - 10px))"></i>
 </div>
 

@@ -4,7 +4,7 @@
   export interface Line {
     readonly name: string;
     readonly values: readonly (number | null)[];
-    /** A colour of the design. */
+    /** The name of a color in tokens.css. */
     readonly color: string;
     readonly shape?: Key['shape'];
   }
@@ -18,7 +18,7 @@
   import { ticks } from './ticks.ts';
   import { timeLabels, timeTicks } from './times.ts';
 
-  /** Lines over a common x; `over` hears the row below the pointer. Charts of one `group` point at the same x. */
+  /** A line chart with a shared x axis. `over` receives the hovered row. Charts in the same `group` share a cursor. */
   const {
     x,
     lines,
@@ -37,12 +37,12 @@
     height?: number;
     log?: boolean;
     fromZero?: boolean;
-    /** Of stretches of time: each value holds since the one before, or until the next. */
+    /** Draws a step chart: each value holds since the previous x, or until the next. */
     steps?: 'since' | 'until' | undefined;
-    /** Left out where x is time, in seconds since 1970. */
+    /** Omit when x is Unix time in seconds. */
     formatX?: ((value: number) => string) | undefined;
     formatY: (value: number) => string;
-    /** Of that time; the reader's where it is left out. */
+    /** The time zone of the x axis. Defaults to the browser's. */
     timeZone?: string | undefined;
     group?: string;
     over?: (row: number | null) => void;
@@ -95,7 +95,7 @@
           values: ({ scales }, splits) => {
             const labels = formatX === undefined ? timeLabels(splits, timeZone) : splits.map(formatX);
             const { min = 0, max = 1 } = scales.x!;
-            // One that would be cut at the edge is left out.
+            // Omit a label that would be clipped at the right edge.
             return labels.map((label, i) => {
               const roomPx = ((max! - splits[i]!) / (max! - min!)) * width + RIGHT_PX;
               return label !== null && 3.3 * label.length > roomPx ? null : label;
@@ -134,7 +134,7 @@
 
   const data = () => [x, ...lines.map(({ values }) => values)] as unknown as uPlot.AlignedData;
 
-  // Another look makes another chart; new numbers only go into it.
+  // A change of style recreates the chart; new data only updates it.
   $effect(() => {
     void [shape, theme.shown, formatX, formatY];
     if (width === 0) return;

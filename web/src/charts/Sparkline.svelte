@@ -1,5 +1,4 @@
 <script lang="ts">
-  /** A curve without axes, where only its shape matters. */
   const { values }: { values: readonly number[] } = $props();
   const [WIDTH, HEIGHT] = [120, 32];
 

@@ -1,28 +1,28 @@
 <script lang="ts">
   import type { Timeline } from '../../../src/report/api/history.ts';
   import { color, theme } from '../data/theme.svelte.ts';
-  import { secondsOf } from '../data/words.ts';
+  import { secondsOf } from '../data/text.ts';
   import Chart from './Chart.svelte';
   import { duration } from './curves.ts';
   import { timeLabels, timeTicks } from './times.ts';
 
   type Span = Timeline['islands'][number]['spans'][number];
 
-  /** What each island did and when, and when the model was merged. The busier, the higher its line. */
-  const { timeline, title = 'What the islands did' }: { timeline: Timeline; title?: string } = $props();
+  /** Each island's activity over time, with a tick for each merge. Busier activities have taller bars. */
+  const { timeline, title = 'Island activity' }: { timeline: Timeline; title?: string } = $props();
 
   const [LANE, TOP, BOTTOM] = [30, 26, 24];
-  const LOOK = {
-    train: { color: 'training', share: 1, name: 'trains' },
-    exchange: { color: 'ink', share: 0.55, name: 'exchanges' },
-    wait: { color: 'line-strong', share: 0.3, name: 'waits' },
+  const STYLES = {
+    train: { color: 'training', share: 1, name: 'training' },
+    exchange: { color: 'ink', share: 0.55, name: 'communicating' },
+    wait: { color: 'line-strong', share: 0.3, name: 'waiting' },
     away: { color: 'line-strong', share: 0.1, name: 'away' },
     gone: { color: 'problem', share: 0.1, name: 'gone' },
   } as const;
 
   let canvas: HTMLCanvasElement;
   let width = $state(0);
-  let said = $state('');
+  let hoverText = $state('');
   const left = $derived(Math.min(140, Math.max(70, width * 0.14)));
   const height = $derived(TOP + LANE * timeline.islands.length + BOTTOM);
   const spanS = $derived(Math.max(1e-3, timeline.toS - timeline.fromS));
@@ -30,7 +30,7 @@
 
   const seen = $derived(new Set(timeline.islands.flatMap(({ spans }) => spans.map(({ activity }) => activity))));
   const keys = $derived([
-    ...Object.entries(LOOK).flatMap(([activity, { color: c, name, share }]) =>
+    ...Object.entries(STYLES).flatMap(([activity, { color: c, name, share }]) =>
       seen.has(activity as Span['activity']) ? [{ name, color: c, shape: share > 0.2 ? ('area' as const) : ('line' as const) }] : [],
     ),
     ...(timeline.merges.length === 0 ? [] : [{ name: 'merge', color: 'ink' }]),
@@ -38,13 +38,13 @@
   const rows = $derived(timeline.islands.flatMap(({ island, spans }) => spans.map((span) => ({ island, ...span }))));
   const columns = $derived([
     { name: 'Island', values: rows.map(({ island }) => island) },
-    { name: 'Does', values: rows.map(({ activity }) => activity) },
+    { name: 'Activity', values: rows.map(({ activity }) => activity) },
     { name: 'From', values: rows.map(({ fromS }) => fromS), format: secondsOf },
     { name: 'Seconds', values: rows.map(({ fromS, toS }) => Number((toS - fromS).toFixed(3))) },
     { name: 'Reason', values: rows.map(({ reason }) => reason) },
   ]);
-  const says = $derived(
-    `${timeline.islands.length} islands over ${duration(spanS)}, and ${timeline.merges.length} merges. The table has every stretch of time.`,
+  const description = $derived(
+    `${timeline.islands.length} islands over ${duration(spanS)}, and ${timeline.merges.length} merges. The table lists every interval.`,
   );
 
   $effect(() => {
@@ -60,7 +60,7 @@
     context.scale(scale, scale);
     context.font = '12px "Hanken Grotesk", sans-serif';
     const [muted, ink, line] = [color('muted'), color('ink'), color('line')];
-    const colors = Object.fromEntries(Object.values(LOOK).map((look) => [look.color, color(look.color)]));
+    const colors = Object.fromEntries(Object.values(STYLES).map((look) => [look.color, color(look.color)]));
     drawHours(context, muted, line);
     context.textBaseline = 'middle';
     for (const [i, { island, spans }] of timeline.islands.entries()) {
@@ -70,11 +70,11 @@
       context.fillStyle = line;
       context.fillRect(left, base, width - left - 4, 1);
       for (const { activity, fromS, toS } of spans) {
-        const look = LOOK[activity];
+        const look = STYLES[activity];
         const [from, to] = [xOf(fromS), xOf(toS)];
-        const tall = Math.max(2, look.share * (LANE - 11));
+        const barHeight = Math.max(2, look.share * (LANE - 11));
         context.fillStyle = colors[look.color]!;
-        context.fillRect(from, base - tall, Math.max(0.6, to - from), tall);
+        context.fillRect(from, base - barHeight, Math.max(0.6, to - from), barHeight);
       }
     }
     context.fillStyle = ink;
@@ -97,10 +97,10 @@
     context.textAlign = 'left';
   }
 
-  function fit(context: CanvasRenderingContext2D, text: string, most: number): string {
-    if (context.measureText(text).width <= most) return text;
+  function fit(context: CanvasRenderingContext2D, text: string, maxWidth: number): string {
+    if (context.measureText(text).width <= maxWidth) return text;
     let end = text.length;
-    while (end > 1 && context.measureText(`${text.slice(0, end)}…`).width > most) end--;
+    while (end > 1 && context.measureText(`${text.slice(0, end)}…`).width > maxWidth) end--;
     return `${text.slice(0, end)}…`;
   }
 
@@ -109,18 +109,18 @@
     const atS = timeline.fromS + ((event.clientX - box.left - left) / (width - left - 4)) * spanS;
     const lane = timeline.islands[Math.floor((event.clientY - box.top - TOP) / LANE)];
     const span = lane?.spans.find(({ fromS, toS }) => fromS <= atS && atS <= toS);
-    if (lane === undefined || span === undefined) said = '';
+    if (lane === undefined || span === undefined) hoverText = '';
     else {
       const why = span.reason === null ? '' : `: ${span.reason}`;
-      said = `${lane.island} ${LOOK[span.activity].name} for ${duration(span.toS - span.fromS)}, from ${secondsOf(span.fromS)}${why}`;
+      hoverText = `${lane.island} ${STYLES[span.activity].name} for ${duration(span.toS - span.fromS)}, from ${secondsOf(span.fromS)}${why}`;
     }
   }
 </script>
 
-<Chart {title} {says} {keys} {columns}>
-  <p class="muted small" aria-hidden="true">{said || 'Point at a stretch of time to see what it was.'}</p>
+<Chart {title} {description} {keys} {columns}>
+  <p class="muted small" aria-hidden="true">{hoverText || 'Hover over a bar for details.'}</p>
   <div bind:clientWidth={width} style:height="{height}px">
-    <canvas bind:this={canvas} onpointermove={point} onpointerleave={() => (said = '')}></canvas>
+    <canvas bind:this={canvas} onpointermove={point} onpointerleave={() => (hoverText = '')}></canvas>
   </div>
 </Chart>
 

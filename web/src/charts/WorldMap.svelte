@@ -4,9 +4,9 @@
   import type { GeometryCollection, Topology } from 'topojson-specification';
   import world from 'world-atlas/land-110m.json';
   import type { Places } from '../../../src/report/api/islands.ts';
-  import { address } from '../data/address.svelte.ts';
+  import { router } from '../data/router.svelte.ts';
   import { live } from '../data/live.svelte.ts';
-  import { underTheSun } from '../data/sun.ts';
+  import { subsolarPoint } from '../data/sun.ts';
   import { color, theme } from '../data/theme.svelte.ts';
   import { integer } from './curves.ts';
   import Chart from './Chart.svelte';
@@ -14,9 +14,9 @@
 
   type Status = Places['status'][number] | 'finished';
 
-  /** Where the islands are, and where it is day and night now. Islands that lie too close become one mark with their number. */
-  const { places, run, over, again = false }: { places: Places; run: string; over: boolean; again?: boolean } = $props();
-  /** Whoever is gone when a run is over has done his part. */
+  /** A map of the islands with day and night shading. Nearby islands are clustered into one marker with a count. */
+  const { places, run, over, isReplay = false }: { places: Places; run: string; over: boolean; isReplay?: boolean } = $props();
+  /** Once the run has ended, all islands are shown as finished. */
   const status = $derived<readonly Status[]>(over ? places.status.map(() => 'finished') : places.status);
 
   interface Mark {
@@ -28,7 +28,7 @@
   const land = feature(world as unknown as Topology<{ land: GeometryCollection }>, 'land');
   const CELL = 26;
   const NAMED = 14;
-  const LOOK: Readonly<Record<Status, { name: string; color: string }>> = {
+  const STYLES: Readonly<Record<Status, { name: string; color: string }>> = {
     training: { name: 'training', color: 'training' },
     joining: { name: 'joining', color: 'ink' },
     away: { name: 'away', color: 'muted' },
@@ -39,15 +39,15 @@
   let canvas: HTMLCanvasElement;
   let width = $state(0);
   let marks: readonly Mark[] = [];
-  let said = $state('');
+  let hoverText = $state('');
   const height = $derived(Math.round(width * 0.47));
   const minute = $derived(Math.floor(places.atS / 60));
-  /** Simulated homes have days of their own. */
-  const isOtherTime = $derived(!over && !again && Math.abs(places.atS - live.nowMs / 1_000) > 3_600);
+  /** Simulated homes run on their own clock. */
+  const isOtherTime = $derived(!over && !isReplay && Math.abs(places.atS - live.nowMs / 1_000) > 3_600);
   const present = $derived([...new Set(status)]);
-  const counts = $derived(present.map((one) => `${status.filter((each) => each === one).length} ${LOOK[one].name}`));
-  const says = $derived(
-    `World map with day and night: ${counts.join(', ') || 'no island says where it is'}${places.elsewhere > 0 ? `; ${places.elsewhere} do not say where they are` : ''}.`,
+  const counts = $derived(present.map((one) => `${status.filter((each) => each === one).length} ${STYLES[one].name}`));
+  const description = $derived(
+    `World map with day and night: ${counts.join(', ') || 'no island shares its location'}${places.elsewhere > 0 ? `; ${places.elsewhere} without a location` : ''}.`,
   );
   const columns = $derived([
     { name: 'Island', values: places.island },
@@ -90,9 +90,9 @@
     context.beginPath();
     path(geoGraticule().step([30, 30])());
     context.stroke();
-    const [longitude, latitude] = underTheSun(minute * 60_000);
+    const [longitude, latitude] = subsolarPoint(minute * 60_000);
     const night: [number, number] = [longitude + 180, -latitude];
-    // Dusk has no edge: the sun sinks by 6° at a time until it is dark.
+    // Twilight is shaded in steps of 6° of solar elevation.
     for (const radius of [90, 84, 78]) fill(geoCircle().center(night).radius(radius)(), 'night', theme.shown === 'dark' ? 0.3 : 0.17);
     const noon = projection([longitude, latitude]);
     if (noon !== null) drawSun(context, noon);
@@ -127,8 +127,8 @@
     return [...cells.values()].map(({ x, y, islands }) => ({ x: x / islands.length, y: y / islands.length, islands }));
   }
 
-  /** The state that most of them are in. */
-  function lookOf({ islands }: Mark): Status {
+  /** The most common status in the cluster. */
+  function statusOf({ islands }: Mark): Status {
     const order: readonly Status[] = ['training', 'joining', 'away', 'gone', 'finished'];
     const number = (one: Status) => islands.filter((i) => status[i] === one).length;
     return order.toSorted((a, b) => number(b) - number(a))[0]!;
@@ -138,8 +138,8 @@
     context.textAlign = 'center';
     context.textBaseline = 'middle';
     for (const mark of marks) {
-      const look = lookOf(mark);
-      const full = LOOK[look].color === 'training';
+      const shown = statusOf(mark);
+      const full = STYLES[shown].color === 'training';
       const many = mark.islands.length;
       const radius = many === 1 ? 6 : Math.min(CELL / 2, 8 + 1.6 * Math.log2(many));
       context.beginPath();
@@ -147,12 +147,12 @@
       context.fillStyle = color(full ? 'training' : 'page');
       context.fill();
       context.lineWidth = 2;
-      context.strokeStyle = color(full ? 'page' : LOOK[look].color);
+      context.strokeStyle = color(full ? 'page' : STYLES[shown].color);
       context.stroke();
       context.fillStyle = color(full ? 'page' : 'ink');
       context.font = '600 11px "Hanken Grotesk", sans-serif';
       if (many > 1) context.fillText(many > 999 ? `${Math.round(many / 1000)}k` : String(many), mark.x, mark.y + 0.5);
-      else if (look === 'gone') context.fillText('×', mark.x, mark.y);
+      else if (shown === 'gone') context.fillText('×', mark.x, mark.y);
       if (many === 1 && marks.length <= NAMED) label(context, mark, places.island[mark.islands[0]!]!);
     }
   }
@@ -179,31 +179,31 @@
   function point(event: MouseEvent) {
     const mark = nearest(event);
     canvas.style.cursor = mark === undefined ? '' : 'pointer';
-    said =
+    hoverText =
       mark === undefined
         ? ''
         : mark.islands.length === 1
-          ? `${places.island[mark.islands[0]!]}: ${LOOK[status[mark.islands[0]!]!].name}`
+          ? `${places.island[mark.islands[0]!]}: ${STYLES[status[mark.islands[0]!]!].name}`
           : `${integer(mark.islands.length)} islands: ${mark.islands.slice(0, 4).map((i) => places.island[i]).join(', ')}${mark.islands.length > 4 ? ' …' : ''}`;
   }
 
   function open(event: MouseEvent) {
     const mark = nearest(event);
     if (mark?.islands.length === 1)
-      address.go(`/runs/${encodeURIComponent(run)}/islands/${encodeURIComponent(places.island[mark.islands[0]!]!)}`);
+      router.go(`/runs/${encodeURIComponent(run)}/islands/${encodeURIComponent(places.island[mark.islands[0]!]!)}`);
   }
 </script>
 
 <Chart
-  title={again ? 'Where it was day, and who trained' : over ? 'Who took part, and where it was day in the end' : 'Where it is day, and who trains'}
-  {says}
-  keys={[...present.map((one) => ({ ...LOOK[one], shape: 'mark' as const })), { name: 'noon', color: 'sun', shape: 'mark' }]}
+  title={isReplay ? 'Islands and daylight: replay' : over ? 'Islands and daylight at the end of the run' : 'Islands and daylight'}
+  {description}
+  keys={[...present.map((one) => ({ ...STYLES[one], shape: 'mark' as const })), { name: 'noon', color: 'sun', shape: 'mark' }]}
   {columns}
 >
   <div bind:clientWidth={width} style:height="{height}px">
-    <canvas bind:this={canvas} onpointermove={point} onpointerleave={() => (said = '')} onclick={open}></canvas>
+    <canvas bind:this={canvas} onpointermove={point} onpointerleave={() => (hoverText = '')} onclick={open}></canvas>
   </div>
-  <p class="muted small">{said || (isOtherTime ? `In the simulated homes it is ${momentOf(places.atS, 'UTC')} UTC.` : places.elsewhere > 0 ? `${integer(places.elsewhere)} islands do not say where they are.` : '\u00a0')}</p>
+  <p class="muted small">{hoverText || (isOtherTime ? `Simulated time: ${momentOf(places.atS, 'UTC')} UTC.` : places.elsewhere > 0 ? `Islands without a location: ${integer(places.elsewhere)}.` : '\u00a0')}</p>
 </Chart>
 
 <style>

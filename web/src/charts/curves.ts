@@ -9,69 +9,69 @@ import {
   watthours,
 } from '../../../src/util/format.ts';
 
-/** What a loss may be drawn against: all that a run spends. */
-export const EFFORTS = ['step', 'tokens', 'time', 'energy', 'carbon', 'cost'] as const;
-export type Effort = (typeof EFFORTS)[number];
+/** The x axes that a curve can be plotted against: the resources that a run consumes. */
+export const X_AXES = ['step', 'tokens', 'time', 'energy', 'carbon', 'cost'] as const;
+export type XAxis = (typeof X_AXES)[number];
 
-export interface EffortOf {
+export interface XAxisSpec {
   readonly name: string;
-  /** Below the axis. */
+  /** The axis label. */
   readonly label: string;
   readonly values: (curve: Curve) => readonly (number | null)[];
   readonly format: (value: number, curve: Curve) => string;
-  /** Why it may be missing. */
+  /** Shown when the run has no values for this axis. */
   readonly missing: string;
 }
 
 const plain = (value: number): string =>
   Math.abs(value) >= 10_000 ? compact(value) : String(Number(value.toPrecision(3)));
 
-/** What a run counts, at the beginning of a title. */
+/** The run's unit, capitalized for titles. */
 export const UNITS = { tokens: 'Tokens', examples: 'Examples' } as const;
 
-const effortsIn = (unit: Curve['unit']): Readonly<Record<Effort, EffortOf>> => ({
+const xAxesIn = (unit: Curve['unit']): Readonly<Record<XAxis, XAxisSpec>> => ({
   step: {
     name: 'Steps',
-    label: 'steps of each island',
+    label: 'steps per island',
     values: ({ step, tokens, steps }) => spread(step, tokens, steps),
     format: integer,
-    missing: 'Steps are counted from the first merge on.',
+    missing: 'Steps are available after the first merge.',
   },
   tokens: {
     name: UNITS[unit],
     label: unit,
     values: ({ tokens }) => tokens,
     format: short,
-    missing: 'Nothing was read yet.',
+    missing: 'No data has been processed yet.',
   },
-  time: { name: 'Time', label: 'time since the start', values: ({ wallS }) => wallS, format: shortTime, missing: '' },
+  time: { name: 'Time', label: 'elapsed time', values: ({ wallS }) => wallS, format: shortTime, missing: '' },
   energy: {
     name: 'Energy',
-    label: 'energy since the start',
+    label: 'cumulative energy',
     values: ({ energyWh }) => energyWh,
     format: watthours,
-    missing: 'Nobody measured or estimated the energy of this run over time.',
+    missing: 'This run has no energy data over time.',
   },
   carbon: {
     name: 'Carbon',
-    label: 'emissions since the start',
+    label: 'cumulative emissions',
     values: ({ gCO2e }) => gCO2e,
     format: gramsCO2e,
-    missing: 'Nobody knows the emissions of this run over time.',
+    missing: 'This run has no emissions data over time.',
   },
   cost: {
     name: 'Cost',
-    label: 'cost since the start',
+    label: 'cumulative cost',
     values: ({ cost }) => cost,
     format: (value, { currency }) => `${plain(value)} ${currency ?? ''}`.trim(),
-    missing: 'No island of this run says what its power costs.',
+    missing: 'No island in this run reports an electricity price.',
   },
 });
-const EFFORTS_IN = { tokens: effortsIn('tokens'), examples: effortsIn('examples') } as const;
-/** All that a run's loss can be drawn against, in its own words. */
-export const effortsOf = ({ unit }: Pick<Curve, 'unit'>): Readonly<Record<Effort, EffortOf>> => EFFORTS_IN[unit];
+const X_AXES_BY_UNIT = { tokens: xAxesIn('tokens'), examples: xAxesIn('examples') } as const;
+/** The x axes of a run, labelled with its unit (tokens or examples). */
+export const xAxesOf = ({ unit }: Pick<Curve, 'unit'>): Readonly<Record<XAxis, XAxisSpec>> => X_AXES_BY_UNIT[unit];
 
-/** On an axis: 20 k and not 20.0 k. */
+/** Formats an axis value: 20 k, not 20.0 k. */
 export function short(value: number): string {
   const [number, unit] = compact(value).split(' ');
   return unit === undefined ? number! : `${Number(number)} ${unit}`;
@@ -85,8 +85,11 @@ export function gramsCO2e(g: number): string {
   return plainGrams(g).replace(/(k?g|t)CO2e/, '$1 CO₂e');
 }
 
-/** Steps are counted when the model is merged: between two merges they grow as the tokens do. @param most at which the run ends */
-export function spread(step: readonly number[], tokens: readonly number[], most: number): readonly number[] {
+/**
+ * Interpolates step counts, which are recorded only at merges, in proportion to the tokens between two merges.
+ * @param maxSteps the step at which the run ends
+ */
+export function spread(step: readonly number[], tokens: readonly number[], maxSteps: number): readonly number[] {
   const even = [...step];
   let [from, round] = [0, 0];
   for (let i = 1; i < step.length; i++) {
@@ -97,10 +100,11 @@ export function spread(step: readonly number[], tokens: readonly number[], most:
     from = i;
     round = grown;
   }
-  // After the newest merge they go on as they did on the whole, and by no more than the merge before: tokens are told in lumps.
+  // After the latest merge, extrapolate at the average rate, capped at one merge interval because tokens are reported
+  // in bursts.
   const rate = tokens[from]! > 0 ? step[from]! / tokens[from]! : 0;
   for (let j = from + 1; j < step.length; j++)
-    even[j] = Math.min(most, step[from]! + Math.min(round, rate * (tokens[j]! - tokens[from]!)));
+    even[j] = Math.min(maxSteps, step[from]! + Math.min(round, rate * (tokens[j]! - tokens[from]!)));
   return even;
 }
 
@@ -112,15 +116,15 @@ export function shortTime(seconds: number): string {
     : `${Number((seconds / 86_400).toPrecision(3))} days`;
 }
 
-/** What the reader wants to see a curve against, if that is known of this run: steps, and time before the first merge counts them. */
-export function effortFor(curve: Curve, asked: string | null): Effort {
-  const efforts = effortsOf(curve);
-  const wanted = EFFORTS.filter((one) => one === asked);
-  return [...wanted, 'step' as const, 'time' as const].find((one) => isKnown(efforts[one].values(curve))) ?? 'step';
+/** The requested x axis if the run has values for it; otherwise steps, or time until the first merge records steps. */
+export function selectXAxis(curve: Curve, asked: string | null): XAxis {
+  const axes = xAxesOf(curve);
+  const wanted = X_AXES.filter((one) => one === asked);
+  return [...wanted, 'step' as const, 'time' as const].find((one) => canBeAxis(axes[one].values(curve))) ?? 'step';
 }
 
-/** Whether there is something to draw against: two different values at least. */
-export function isKnown(values: readonly (number | null)[]): boolean {
+/** Whether the values can serve as an axis: at least two must differ. */
+export function canBeAxis(values: readonly (number | null)[]): boolean {
   let first: number | undefined;
   for (const value of values) {
     if (value === null) continue;
@@ -130,14 +134,17 @@ export function isKnown(values: readonly (number | null)[]): boolean {
   return false;
 }
 
-/** The widest window of smoothing, as a share of the curve. */
-const WIDEST = 0.15;
+/** The widest smoothing window, as a fraction of the curve's length. */
+const MAX_WINDOW_SHARE = 0.15;
 
-/** Mean over a window around each value, twice, so that the curve has no corners and does not lag; `strength` from 0 (as it is) to 1. */
+/**
+ * Applies a centered moving average twice, so the curve has no corners and no lag. `strength` ranges from 0 (unchanged)
+ * to 1.
+ */
 export function smooth(values: readonly (number | null)[], strength: number): readonly (number | null)[] {
-  // A run that waited for its islands begins with rows without a value: they are no neighbours.
+  // A run that waited for islands starts with null rows, which must not count as neighbors.
   const known = values.filter((value) => value !== null);
-  const half = Math.round((strength * WIDEST * known.length) / 2);
+  const half = Math.round((strength * MAX_WINDOW_SHARE * known.length) / 2);
   if (half === 0) return values;
   const smoothed = windowMean(windowMean(known, half), half);
   let next = 0;
@@ -148,13 +155,13 @@ function windowMean(values: readonly number[], half: number): readonly number[] 
   const sums = new Float64Array(values.length + 1);
   for (const [i, value] of values.entries()) sums[i + 1] = sums[i]! + value;
   return values.map((_, i) => {
-    // As far to the one side as to the other: else the ends would lean.
+    // Keep the window symmetric, or the ends would be biased.
     const reach = Math.min(half, i, values.length - 1 - i);
     return (sums[i + reach + 1]! - sums[i - reach]!) / (2 * reach + 1);
   });
 }
 
-/** Rows of which the x is known, so that every column fits the others. */
+/** Indices of the rows that have an x value, so that all columns stay aligned. */
 export function rowsWith(x: readonly (number | null)[]): readonly number[] {
   return x.flatMap((value, i) => (value === null ? [] : [i]));
 }

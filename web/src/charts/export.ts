@@ -1,7 +1,7 @@
 import { csvRow } from '../../../src/util/csv.ts';
 import { color } from '../data/theme.svelte.ts';
 
-/** A column of a chart's table: what it shows, as numbers and words. */
+/** One column of a chart's table view and CSV export. */
 export interface Column {
   readonly name: string;
   readonly values: readonly (number | string | null)[];
@@ -11,11 +11,11 @@ export interface Column {
 export interface Key {
   readonly name: string;
   readonly color: string;
-  /** `glow`: a line above a pale area. */
+  /** `glow` is a line above a translucent area. */
   readonly shape?: 'line' | 'dots' | 'dashed' | 'area' | 'faint' | 'glow' | 'mark' | undefined;
 }
 
-/** @param notices of simulated runs; they fill a last column, so that they stay with every row that is copied */
+/** @param notices labels of simulated runs. They fill a last column, so that every copied row carries them. */
 export function csvOf(own: readonly Column[], notices: readonly string[] = []): string {
   const rows = Math.max(0, ...own.map(({ values }) => values.length));
   const label = { name: 'Simulated', values: Array<string>(rows).fill(notices.join(' ')) };
@@ -33,8 +33,8 @@ export function save(name: string, content: Blob): void {
   setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
 }
 
-/** The chart as a picture with its title and its key, at the resolution of the screen, at least twice. */
-export async function pictureOf(
+/** Renders the chart with its title and legend as a PNG, at the canvas's resolution. */
+export async function pngOf(
   canvas: HTMLCanvasElement,
   title: string,
   keys: readonly Key[],
@@ -69,7 +69,7 @@ export async function pictureOf(
   }
   context.drawImage(canvas, margin, top);
   return new Promise((resolve, reject) => {
-    picture.toBlob((blob) => (blob === null ? reject(new Error('The picture could not be made.')) : resolve(blob)));
+    picture.toBlob((blob) => (blob === null ? reject(new Error('The PNG could not be created.')) : resolve(blob)));
   });
 }
 

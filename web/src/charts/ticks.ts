@@ -1,4 +1,4 @@
-/** Round numbers in [low, high], about `count` of them; on a logarithmic axis that spans more than a factor of eight: 1, 2, 5, 10 … */
+/** About `count` round numbers in [low, high]. A log axis that spans more than a factor of 8 gets 1, 2, 5, 10 … */
 export function ticks(low: number, high: number, count: number, log = false): number[] {
   if (!(high > low)) return [low];
   if (log && low > 0 && high / low > 8) return decades(low, high, count);

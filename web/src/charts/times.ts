@@ -1,4 +1,4 @@
-/** The axis of time: by the reader's clock, or that of a home. */
+/** Ticks and labels for time axes, in the browser's time zone or a home's. */
 const [MINUTE, HOUR, DAY] = [60, 3_600, 86_400];
 const STEPS_S = [
   ...[1, 2, 5, 10, 15, 30],
@@ -22,29 +22,29 @@ function formatted(atS: number, kind: 'seconds' | 'clock' | 'day', timeZone: str
   return format.format(atS * 1_000);
 }
 
-/** By how much a clock there is ahead of UTC. */
-function aheadS(momentS: number, timeZone: string | undefined): number {
+/** The time zone's offset from UTC, in seconds. */
+function utcOffsetS(momentS: number, timeZone: string | undefined): number {
   const atS = Math.floor(momentS);
   if (timeZone === undefined) return -new Date(atS * 1_000).getTimezoneOffset() * MINUTE;
   const shown = new Date(atS * 1_000).toLocaleString('sv-SE', { timeZone });
   return Date.parse(`${shown.replace(' ', 'T')}Z`) / 1_000 - atS;
 }
 
-/** Whole minutes, hours or days of that clock, about `count` of them. */
+/** About `count` ticks on whole minutes, hours or days of the time zone. */
 export function timeTicks(fromS: number, toS: number, count: number, timeZone?: string): readonly number[] {
   const stepS = STEPS_S.find((step) => (toS - fromS) / step <= count) ?? STEPS_S.at(-1)!;
-  const ahead = aheadS(fromS, timeZone);
+  const ahead = utcOffsetS(fromS, timeZone);
   const ticks: number[] = [];
   for (let atS = Math.ceil((fromS + ahead) / stepS) * stepS - ahead; atS <= toS; atS += stepS) ticks.push(atS);
   return ticks;
 }
 
-/** As fine as the distance between ticks: a clock, with seconds if they differ in them, and the day at midnight. */
+/** Labels ticks with the time of day, with seconds if they are under a minute apart, and with the date at midnight. */
 export function timeLabels(ticks: readonly number[], timeZone?: string): readonly string[] {
   const stepS = (ticks[1] ?? 0) - (ticks[0] ?? 0);
   return ticks.map((atS) => {
     if (stepS > 0 && stepS < MINUTE) return formatted(atS, 'seconds', timeZone);
-    const isMidnight = (atS + aheadS(atS, timeZone)) % DAY === 0;
+    const isMidnight = (atS + utcOffsetS(atS, timeZone)) % DAY === 0;
     return formatted(atS, stepS >= DAY || isMidnight ? 'day' : 'clock', timeZone);
   });
 }

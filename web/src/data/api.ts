@@ -1,10 +1,12 @@
 import type { Problem } from '../../../src/report/api/access.ts';
 import type { RunCommand } from '../../../src/report/api/commands.ts';
-import { saved, savedAnswer } from './saved.ts';
+import { saved, savedResponse } from './saved.ts';
 
 export type { Problem };
 
-/** What the host refused, or that it did not answer: `title` says what was wrong, `remedy` what to do. */
+/**
+ * An API request was rejected or got no response. In `problem`, `title` says what was wrong and `remedy` what to do.
+ */
 export class ApiError extends Error {
   readonly problem: Problem;
   constructor(problem: Problem) {
@@ -13,24 +15,24 @@ export class ApiError extends Error {
   }
 }
 
-const DEADLINE_MS = 15_000;
+const TIMEOUT_MS = 15_000;
 
 /** @throws ApiError */
-async function ask(path: string, init: RequestInit = {}): Promise<Response> {
+async function request(path: string, init: RequestInit = {}): Promise<Response> {
   let response: Response;
   try {
-    response = await fetch(path, { ...init, signal: AbortSignal.timeout(DEADLINE_MS), credentials: 'same-origin' });
+    response = await fetch(path, { ...init, signal: AbortSignal.timeout(TIMEOUT_MS), credentials: 'same-origin' });
   } catch {
     throw new ApiError({
       type: 'about:blank',
-      title: 'The host does not answer',
+      title: 'The host is not responding',
       status: 0,
-      detail: 'It may have ended, or the connection is broken. This page asks again by itself.',
+      detail: 'The host may have stopped, or the connection was lost. This page retries automatically.',
       remedy: 'heliotrope dashboard',
     });
   }
   if (response.ok) return response;
-  if (response.status === 401 && refusedLink !== undefined) throw refusedLink;
+  if (response.status === 401 && signInError !== undefined) throw signInError;
   const text = await response.text();
   throw new ApiError(problemOf(text, response));
 }
@@ -40,56 +42,59 @@ function problemOf(text: string, { status, statusText }: Response): Problem {
     const problem = JSON.parse(text) as Problem;
     if (typeof problem.title === 'string') return problem;
   } catch {
-    // Not what the API writes: something stands between.
+    // Not a response from the API; probably from a proxy.
   }
   return { type: 'about:blank', title: `${status} ${statusText}`, status, detail: text.slice(0, 300) };
 }
 
-/** Why the link that this page was opened with does not sign in. */
-let refusedLink: ApiError | undefined;
+/** The error from the sign-in link that opened this page, if it was rejected. */
+let signInError: ApiError | undefined;
 
-/** Turns the code of a link that works once into a cookie. Whoever was signed in already still is; anybody else is told what was wrong with the link. */
+/**
+ * Exchanges the code of a one-time link for a session cookie. If that fails, an existing session stays valid; without
+ * one, later requests throw the link's error.
+ */
 export async function signIn(code: string): Promise<void> {
   try {
     await send('/v1/session', { code });
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    refusedLink = error;
+    signInError = error;
   }
 }
 
-/** A file that is text. @throws ApiError */
+/** Fetches a text file. @throws ApiError */
 export const getText = async (path: string): Promise<string> =>
-  saved === undefined ? (await ask(path)).text() : fromReport(saved, path);
+  saved === undefined ? (await request(path)).text() : fromReport(saved, path);
 
 /** @throws ApiError */
 export const get = async <T>(path: string, headers: Readonly<Record<string, string>> = {}): Promise<T> =>
-  saved === undefined ? ((await (await ask(path, { headers })).json()) as T) : fromReport<T>(saved, path);
+  saved === undefined ? ((await (await request(path, { headers })).json()) as T) : fromReport<T>(saved, path);
 
 /** @throws ApiError */
 function fromReport<T>(report: NonNullable<typeof saved>, path: string): T {
-  const answer = savedAnswer(report, path);
+  const answer = savedResponse(report, path);
   if (answer !== undefined) return answer as T;
   throw new ApiError({
     type: 'about:blank',
-    title: 'That is not in this report',
+    title: 'This page is not in this report',
     status: 404,
-    detail: 'The dashboard shows it, where the folder of the run is.',
+    detail: 'To see it, open the dashboard on the machine that has the run folder.',
     remedy: 'heliotrope dashboard',
   });
 }
 
-const changing = (path: string, body: object): Promise<Response> =>
-  ask(path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
+const post = (path: string, body: object): Promise<Response> =>
+  request(path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
 
 /** @throws ApiError */
-export const send = async (path: string, body: object): Promise<void> => void (await changing(path, body));
+export const send = async (path: string, body: object): Promise<void> => void (await post(path, body));
 
-/** Sends something, for an answer. @throws ApiError */
-export const sendFor = async <T>(path: string, body: object): Promise<T> =>
-  (await (await changing(path, body)).json()) as T;
+/** Sends a POST request and returns the JSON response. @throws ApiError */
+export const postJson = async <T>(path: string, body: object): Promise<T> =>
+  (await (await post(path, body)).json()) as T;
 
-/** /v1/runs/RUN/… with names as they may be written in an address. */
+/** Builds /v1/runs/RUN/… with URL-encoded segments. */
 export const runPath = (run: string, ...more: readonly string[]): string =>
   ['/v1/runs', ...[run, ...more].map(encodeURIComponent)].join('/');
 
@@ -101,5 +106,5 @@ export function queryOf(values: Readonly<Record<string, string | number | boolea
   return text === '' ? '' : `?${text}`;
 }
 
-/** Tells a run or an island what to do. @throws ApiError which says why that is not possible */
+/** Sends a command to a run or an island. @throws ApiError with the reason if it is rejected */
 export const command = (run: string, body: RunCommand): Promise<void> => send(runPath(run, 'commands'), body);

@@ -2,32 +2,32 @@ import type { Run, RunLine, Streamed } from '../../../src/report/api/runs.ts';
 import { queryOf } from './api.ts';
 import { saved } from './saved.ts';
 
-/** The host says something every four seconds at least. After this long without a word the page no longer calls itself live. */
+/** The host sends a heartbeat at least every 4 s. After this long without a message, the page is marked stale. */
 const STALE_AFTER_MS = 7_000;
-/** A connection that says nothing for so long is dead, though nobody has closed it. */
+/** After this long without a message, the connection is treated as dead even if it is still open. */
 const DEAD_AFTER_MS = 20_000;
 const RETRY_MS = [500, 1_000, 2_000, 4_000, 8_000];
 
 /**
- * What the host tells by itself, at most once a second. The connection comes back without help, also after the host was started anew; `returns` counts how often, so
- * that pages ask again for what they missed.
+ * Server-sent updates from the host, at most one per second. Reconnects with backoff, also after a host restart.
+ * `reconnects` counts reconnections, so that pages can refetch what they missed.
  */
 class Live {
   runs = $state.raw<readonly RunLine[]>();
   run = $state.raw<Run>();
   connected = $state(false);
-  /** The host answers, and tells nothing: nobody is signed in, or there is no such run. The page itself says which. */
+  /** The host rejected the stream: the user is not signed in, or the run does not exist. The page shows which. */
   refused = $state(false);
-  returns = $state(0);
-  heardMs = $state(0);
+  reconnects = $state(0);
+  lastMessageMs = $state(0);
   nowMs = $state(Date.now());
-  readonly silentS = $derived(Math.max(0, Math.round((this.nowMs - this.heardMs) / 1_000)));
+  readonly silentS = $derived(Math.max(0, Math.round((this.nowMs - this.lastMessageMs) / 1_000)));
   readonly state = $derived.by(() => {
     if (saved !== undefined) return 'saved';
     if (this.refused) return 'refused';
-    if (!this.connected) return this.heardMs === 0 && this.#tries === 0 ? 'connecting' : 'reconnecting';
-    if (this.heardMs === 0) return 'connecting';
-    return this.nowMs - this.heardMs > STALE_AFTER_MS ? 'stale' : 'live';
+    if (!this.connected) return this.lastMessageMs === 0 && this.#tries === 0 ? 'connecting' : 'reconnecting';
+    if (this.lastMessageMs === 0) return 'connecting';
+    return this.nowMs - this.lastMessageMs > STALE_AFTER_MS ? 'stale' : 'live';
   });
 
   #tries = $state(0);
@@ -36,11 +36,12 @@ class Live {
   #run: string | null = null;
   #openedMs = 0;
 
-  /** Keeps the page's time, by which it knows how old its figures are. @returns what ends it */
+  /** Starts the clock that detects stale data. @returns a function that stops it and closes the stream */
   start(): () => void {
     const clock = setInterval(() => {
       this.nowMs = Date.now();
-      if (this.connected && this.nowMs - Math.max(this.heardMs, this.#openedMs) > DEAD_AFTER_MS) this.#lost();
+      if (this.connected && this.nowMs - Math.max(this.lastMessageMs, this.#openedMs) > DEAD_AFTER_MS)
+        this.#reconnect();
     }, 1_000);
     return () => {
       clearInterval(clock);
@@ -49,7 +50,7 @@ class Live {
     };
   }
 
-  /** Listens to one run, or with null to the list of all. */
+  /** Subscribes to one run, or to the list of runs if `run` is null. */
   watch(run: string | null): void {
     if (saved !== undefined) return;
     this.#run = run;
@@ -64,35 +65,35 @@ class Live {
     const source = new EventSource(`/v1/events${queryOf({ run: this.#run })}`);
     this.#source = source;
     source.onopen = () => {
-      if (this.#tries > 0) this.returns++;
+      if (this.#tries > 0) this.reconnects++;
       this.#tries = 0;
       this.connected = true;
       this.refused = false;
       this.#openedMs = Date.now();
     };
-    source.onmessage = ({ data }) => this.#hear(JSON.parse(data) as Streamed);
-    source.addEventListener('beat', () => this.#heard());
+    source.onmessage = ({ data }) => this.#onMessage(JSON.parse(data) as Streamed);
+    source.addEventListener('beat', () => this.#markAlive());
     source.onerror = () => {
-      // A browser closes a stream that was answered with an error, and would try again where nobody answers.
+      // The browser closes an EventSource after an error response, but keeps it connecting after a network failure.
       this.refused = source.readyState === EventSource.CLOSED;
       if (this.refused) [this.run, this.runs] = [undefined, undefined];
-      this.#lost();
+      this.#reconnect();
     };
   }
 
-  #lost(): void {
+  #reconnect(): void {
     this.connected = false;
     this.#source?.close();
     this.#retry = setTimeout(() => this.#open(), RETRY_MS[Math.min(this.#tries++, RETRY_MS.length - 1)]!);
   }
 
-  #heard(): void {
-    this.heardMs = Date.now();
-    this.nowMs = this.heardMs;
+  #markAlive(): void {
+    this.lastMessageMs = Date.now();
+    this.nowMs = this.lastMessageMs;
   }
 
-  #hear(message: Streamed): void {
-    this.#heard();
+  #onMessage(message: Streamed): void {
+    this.#markAlive();
     if (message.kind === 'runs') this.runs = message.runs;
     else this.run = message.run;
   }

@@ -1,6 +1,6 @@
 import type { Places, Replay } from '../../../src/report/api/islands.ts';
 
-/** The map as it was at a moment; who had not come by then is left out. */
+/** The map at time `atS`. Islands that had not joined by then are omitted. */
 export function placesAt(places: Places, replay: Replay, atS: number): Places {
   const status = new Map<string, Places['status'][number]>();
   for (let i = 0; i < replay.atS.length && replay.atS[i]! <= atS; i++)

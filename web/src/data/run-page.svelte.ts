@@ -5,23 +5,26 @@ import { live } from './live.svelte.ts';
 import { Resource } from './resource.svelte.ts';
 import { simulated } from './simulated.svelte.ts';
 
-/** While a run is alive its curves are asked for this often. */
-const EVERY_MS = 5_000;
+/** The polling interval for the curves of an active run. */
+const POLL_MS = 5_000;
 
-/** The run that a page is about: asked once, then told by the host. `tick` changes when what is derived from it should be asked anew. */
+/**
+ * The run that a page shows: fetched once, then updated from the event stream. `tick` changes whenever dependent data
+ * should be refetched.
+ */
 export class RunPage {
-  readonly asked = new Resource<Run>();
+  readonly resource = new Resource<Run>();
   readonly #name: () => string;
   readonly run = $derived.by(() => {
-    const told = live.run;
-    const own = this.asked.data;
-    if (told === undefined || told.run !== (own?.run ?? this.#name())) return own;
-    // What is told to everybody lacks the invitation. While its host is away nothing can be done with a run.
-    return { ...told, invitation: own?.invitation ?? null, may: live.connected ? told.may : [] };
+    const streamed = live.run;
+    const own = this.resource.data;
+    if (streamed === undefined || streamed.run !== (own?.run ?? this.#name())) return own;
+    // Broadcast updates omit the invitation. No commands are available while the host is unreachable.
+    return { ...streamed, invitation: own?.invitation ?? null, may: live.connected ? streamed.may : [] };
   });
   readonly over = $derived(this.run !== undefined && isOver(this.run.state));
   readonly tick = $derived(
-    `${this.run === undefined || this.over ? 'once' : Math.floor(live.nowMs / EVERY_MS)} ${live.returns}`,
+    `${this.run === undefined || this.over ? 'once' : Math.floor(live.nowMs / POLL_MS)} ${live.reconnects}`,
   );
   readonly #state = $derived.by(() => (live.run?.run === this.#name() ? live.run.state : null));
 
@@ -29,19 +32,19 @@ export class RunPage {
     this.#name = name;
     simulated.follow(() => (this.run === undefined ? [] : [this.run]));
     $effect(() => {
-      // Another state allows other commands; after a silence everything may have changed.
-      void [live.returns, live.refused, this.#state];
-      this.again();
+      // Refetch when the state changes, since the allowed commands depend on it, and after a reconnection.
+      void [live.reconnects, live.refused, this.#state];
+      this.refresh();
     });
   }
 
-  again(): void {
-    this.asked.load(runPath(this.#name()));
+  refresh(): void {
+    this.resource.load(runPath(this.#name()));
   }
 }
 
-/** An answer that grows with the run: asked again with every tick. */
-export function following<T>(page: RunPage, path: () => string): Resource<T> {
+/** A resource that is refetched on every tick of the page. */
+export function polled<T>(page: RunPage, path: () => string): Resource<T> {
   const resource = new Resource<T>();
   $effect(() => {
     void page.tick;

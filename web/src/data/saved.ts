@@ -2,12 +2,12 @@ import type { IslandView } from '../../../src/report/api/islands.ts';
 import { type IslandsQuery, islandPage } from '../../../src/run/views/island-page.ts';
 import type { Saved } from '../../../src/run/views/write-report.ts';
 
-/** In a report the answers stand in the page itself: there is no host, and nothing changes any more. */
+/** A static report embeds the API responses in the page and has no host. */
 const text = document.getElementById('saved')?.textContent;
 export const saved = text === undefined || text === null ? undefined : (JSON.parse(text) as Saved);
 
-/** @returns undefined where the report has no such answer */
-export function savedAnswer({ answers }: Saved, path: string): unknown {
+/** @returns undefined if the report has no response for this path */
+export function savedResponse({ answers }: Saved, path: string): unknown {
   const { pathname, searchParams } = new URL(path, 'http://report');
   const answer = Object.hasOwn(answers, path) ? answers[path] : answers[pathname];
   if (!pathname.endsWith('/islands') || answer === undefined) return answer;

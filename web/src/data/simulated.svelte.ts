@@ -5,7 +5,7 @@ type Shown = Pick<RunLine, 'run' | 'simulation'>;
 /** The simulated runs on the current page. The banner, the figures and every chart download read their label here. */
 class Simulated {
   #shown = $state.raw<readonly Shown[]>([]);
-  /** With `run` where the page also shows other runs. */
+  /** `run` is set only if the page shows several runs. */
   readonly runs = $derived(
     this.#shown.flatMap(({ run, simulation }) =>
       simulation == null ? [] : [{ ...simulation, run: this.#shown.length > 1 ? run : null }],

@@ -1,4 +1,4 @@
-/** Light, dark, or as the system has it; charts are drawn anew when it changes. */
+/** The color theme: light, dark or the system's. Charts are redrawn when it changes. */
 const KEY = 'heliotrope.theme';
 const dark = matchMedia('(prefers-color-scheme: dark)');
 
@@ -21,7 +21,7 @@ class Theme {
       if (this.chosen === null) localStorage.removeItem(KEY);
       else localStorage.setItem(KEY, this.chosen);
     } catch {
-      // Without storage the choice lasts as long as the page.
+      // Without local storage, the choice lasts until the page is closed.
     }
     this.#apply();
   }
@@ -43,7 +43,7 @@ function remembered(): 'light' | 'dark' | null {
 
 export const theme = new Theme();
 
-/** A colour of the design as the canvas understands it. */
+/** Resolves a color from tokens.css to a value that a canvas accepts. */
 export function color(name: string): string {
   const probe = document.createElement('span');
   probe.style.color = `var(--${name})`;

@@ -1,5 +1,5 @@
 <script lang="ts" generics="T extends string">
-  /** One of a few, all in sight. */
+  /** A radio group shown as a row of tabs. */
   const {
     label,
     options,

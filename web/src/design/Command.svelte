@@ -1,15 +1,16 @@
 <script lang="ts">
-  import { asTyped } from '../data/typed.ts';
+  import { localCommand } from '../data/command-line.ts';
   import Icon from './Icon.svelte';
 
-  /** A command to be typed elsewhere, or a link to be sent: one click copies it. */
+  /** A command or link with a copy button. */
   const { text: plain }: { text: string } = $props();
-  const text = $derived(asTyped(plain));
+  const text = $derived(localCommand(plain));
   let copied = $state(false);
   let code: HTMLElement;
 
   async function copy() {
-    // A page that came unencrypted from another machine may not write there: then it is selected, to be copied by hand.
+    // The clipboard API is unavailable over plain HTTP from another machine. Select the text for manual copying
+    // instead.
     if (navigator.clipboard === undefined) return getSelection()?.selectAllChildren(code);
     await navigator.clipboard.writeText(text);
     copied = true;

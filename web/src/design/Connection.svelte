@@ -1,21 +1,21 @@
 <script lang="ts">
   import { live } from '../data/live.svelte.ts';
 
-  /** Whether what is shown is of now. */
-  const words = $derived(
+  /** The status of the live connection to the host. */
+  const label = $derived(
     {
       connecting: 'connecting',
       live: 'live',
-      saved: 'a report',
+      saved: 'static report',
       refused: 'not live',
       stale: `stale ${live.silentS} s`,
-      reconnecting: live.heardMs === 0 ? 'reconnecting' : `reconnecting, figures are ${live.silentS} s old`,
+      reconnecting: live.lastMessageMs === 0 ? 'reconnecting' : `reconnecting, data is ${live.silentS} s old`,
     }[live.state],
   );
 </script>
 
-<span class="chip {live.state}" title="Whether these figures are of now"><i></i><span>{words}</span></span>
-<span class="hidden-text" role="status">{live.state === 'stale' ? 'The host is silent: figures are old' : live.state === 'refused' ? 'not live' : live.state}</span>
+<span class="chip {live.state}" title="Connection to the host"><i></i><span>{label}</span></span>
+<span class="hidden-text" role="status">{live.state === 'stale' ? 'No updates from the host: the data is stale' : live.state === 'refused' ? 'not live' : live.state}</span>
 
 <style>
   .chip {

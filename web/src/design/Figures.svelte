@@ -1,8 +1,8 @@
 <script lang="ts">
   import type { Quality } from '../../../src/energy/figure.ts';
-  import Known from './Known.svelte';
+  import QualityBadge from './QualityBadge.svelte';
 
-  /** The few numbers that matter, beside each other, each with what it means. */
+  /** A row of key metrics, each with an optional note and data quality. */
   const {
     figures,
   }: {
@@ -16,7 +16,7 @@
       <dt>{name}</dt>
       <dd class="value" data-figure={name}>{value}</dd>
       {#if note !== undefined || quality !== undefined}
-        <dd class="note">{#if quality !== undefined}<Known {quality} />{/if}{note ?? ''}</dd>
+        <dd class="note">{#if quality !== undefined}<QualityBadge {quality} />{/if}{note ?? ''}</dd>
       {/if}
     </div>
   {/each}

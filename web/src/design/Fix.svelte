@@ -1,9 +1,9 @@
 <script lang="ts">
   import Command from './Command.svelte';
-  import Told from './Told.svelte';
+  import Message from './Message.svelte';
 
-  /** What helps: a command to be copied, or a sentence. */
+  /** A suggested fix: a command to copy, or a sentence. */
   const { text }: { text: string } = $props();
 </script>
 
-{#if /^(heliotrope|npm|npx) /.test(text)}<Command {text} />{:else}<p><Told {text} /></p>{/if}
+{#if /^(heliotrope|npm|npx) /.test(text)}<Command {text} />{:else}<p><Message {text} /></p>{/if}

@@ -1,7 +1,7 @@
 <script lang="ts">
   import type { Snippet } from 'svelte';
 
-  /** What may be wider than a telephone scrolls by itself, also for whoever has only a keyboard. */
+  /** A horizontally scrollable, keyboard-focusable region for content wider than a phone screen. */
   const { label, children }: { label: string; children: Snippet } = $props();
 </script>
 

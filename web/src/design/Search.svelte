@@ -1,22 +1,21 @@
 <script lang="ts">
-  import { address } from '../data/address.svelte.ts';
+  import { router } from '../data/router.svelte.ts';
   import Icon from './Icon.svelte';
 
-  /** What is looked for on a page. Its address remembers it, as `search`. */
+  /** A search field whose value is stored in the `search` query parameter. */
   const { label, hint }: { label: string; hint: string } = $props();
-  /** Whoever types on is not interrupted. */
-  const PAUSE_MS = 200;
+  const DEBOUNCE_MS = 200;
   let typing: ReturnType<typeof setTimeout>;
 
   function type(text: string) {
     clearTimeout(typing);
-    typing = setTimeout(() => address.set({ search: text }), PAUSE_MS);
+    typing = setTimeout(() => router.set({ search: text }), DEBOUNCE_MS);
   }
 </script>
 
 <label>
   <Icon name="search" /><span class="hidden-text">{label}</span>
-  <input class="field" type="search" placeholder={hint} value={address.query.get('search') ?? ''} oninput={({ currentTarget }) => type(currentTarget.value)} />
+  <input class="field" type="search" placeholder={hint} value={router.query.get('search') ?? ''} oninput={({ currentTarget }) => type(currentTarget.value)} />
 </label>
 
 <style>

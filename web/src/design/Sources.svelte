@@ -3,10 +3,10 @@
 
   export type BySource = RunEnergy['computeWh'];
   export const SOURCES = [
-    ['pv', 'sun', 'Sun'],
+    ['pv', 'sun', 'Solar'],
     ['battery', 'battery', 'Battery'],
     ['grid', 'grid', 'Grid'],
-    ['unallocated', 'unallocated', 'Source not known'],
+    ['unallocated', 'unallocated', 'Unknown source'],
   ] as const;
 </script>
 
@@ -14,7 +14,7 @@
   import { percent, watthours } from '../charts/curves.ts';
   import Icon from './Icon.svelte';
 
-  /** From where the energy came, as one bar; small without words. */
+  /** Energy by source as a stacked bar. `small` omits the legend. */
   const { wh, small = false }: { wh: BySource; small?: boolean } = $props();
   const total = $derived(wh.pv + wh.battery + wh.grid + wh.unallocated);
   const parts = $derived(SOURCES.filter(([key]) => wh[key] > 0));

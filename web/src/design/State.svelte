@@ -1,11 +1,11 @@
 <script lang="ts">
   import Icon from './Icon.svelte';
-  import { lookOf, wordsOf } from './states.ts';
+  import { styleOf, reasonText } from './states.ts';
 
   const { state, reason }: { state: string; reason?: string | undefined } = $props();
-  const look = $derived(lookOf(state));
-  /** What is finished needs none. */
-  const why = $derived(reason === undefined || state === 'finished' || reason.includes(state) ? null : wordsOf(reason));
+  const look = $derived(styleOf(state));
+  /** Omit the reason if the state is `finished` or the reason repeats the state. */
+  const why = $derived(reason === undefined || state === 'finished' || reason.includes(state) ? null : reasonText(reason));
 </script>
 
 <span class="state {look.tone}"

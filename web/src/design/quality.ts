@@ -1,8 +1,8 @@
 import type { Quality } from '../../../src/energy/figure.ts';
 
-/** How a figure is known, for whoever points at it. */
+/** Tooltips for the data quality levels. */
 export const QUALITY: Readonly<Record<Quality, string>> = {
   measured: 'read from a meter',
-  modelled: 'computed from what is known of the machine or the home',
-  assumed: 'from a usual value, as nobody measured it',
+  modelled: 'computed from a model of the machine or the home',
+  assumed: 'a typical default value, not a measurement',
 };

@@ -1,12 +1,15 @@
 import type { IconName } from './icons.ts';
 
-/** How a state looks: what works has the colour of training, what needs somebody that of a problem, and all that rests is grey. */
-export interface Look {
+/**
+ * The icon and color of a state: active states use the training color, failures the problem color, and idle states
+ * gray.
+ */
+export interface StateStyle {
   readonly icon: IconName;
   readonly tone: 'training' | 'battery' | 'problem' | 'muted' | 'ink';
 }
 
-const LOOKS: Readonly<Record<string, Look>> = {
+const STATE_STYLES: Readonly<Record<string, StateStyle>> = {
   preparing: { icon: 'waiting', tone: 'ink' },
   gathering: { icon: 'joining', tone: 'ink' },
   measuring: { icon: 'holding', tone: 'training' },
@@ -25,10 +28,10 @@ const LOOKS: Readonly<Record<string, Look>> = {
   banned: { icon: 'banned', tone: 'problem' },
 };
 
-export const lookOf = (state: string): Look => LOOKS[state] ?? { icon: 'info', tone: 'ink' };
+export const styleOf = (state: string): StateStyle => STATE_STYLES[state] ?? { icon: 'info', tone: 'ink' };
 
-/** States in which nothing changes any more by itself. */
+/** Whether a run is in a terminal state. */
 export const isOver = (state: string): boolean => ['finished', 'interrupted', 'failed'].includes(state);
 
 /** `waits-for-merge` → waits for merge */
-export const wordsOf = (reason: string): string => reason.replaceAll('-', ' ');
+export const reasonText = (reason: string): string => reason.replaceAll('-', ' ');

@@ -7,19 +7,19 @@
   import Figures from '../design/Figures.svelte';
   import Icon from '../design/Icon.svelte';
   import State from '../design/State.svelte';
-  import Told from '../design/Told.svelte';
-  import Trouble from '../design/Trouble.svelte';
-  import { type Engine, findEngine, whyNone } from './device.ts';
+  import Message from '../design/Message.svelte';
+  import ErrorAlert from '../design/ErrorAlert.svelte';
+  import { type Engine, findEngine, whyNoEngine } from './device.ts';
   import { PageIsland } from './island.svelte.ts';
-  import { browserKeeps, readJoinLink } from './link.ts';
-  import { askOffer, totalBytes } from './offer.ts';
+  import { browserStorage, readJoinLink } from './link.ts';
+  import { fetchOffer, totalBytes } from './offer.ts';
   import { placeOf } from './place.ts';
 
-  const WISHES = 'heliotrope.wishes';
-  const OFFER_MS = 10_000;
-  const EFFORT = [
-    { value: '0.35', name: 'Quiet' },
-    { value: '0.7', name: 'Normal' },
+  const SETTINGS_KEY = 'heliotrope.wishes';
+  const OFFER_POLL_MS = 10_000;
+  const DUTY_CYCLES = [
+    { value: '0.35', name: 'Low' },
+    { value: '0.7', name: 'Medium' },
     { value: '1', name: 'Full' },
   ] as const;
 
@@ -30,7 +30,7 @@
   let problem = $state.raw<Problem>();
   let wishes = $state<VisitorSettings>({
     ...{ isPaused: false, onBattery: false, inBackground: true, sunAt: null, dutyShare: 0.7 },
-    ...browserKeeps.read<VisitorSettings>(WISHES),
+    ...browserStorage.read<VisitorSettings>(SETTINGS_KEY),
     isPaused: false,
   });
   let isGuessed = $state(false);
@@ -38,33 +38,33 @@
   const news = $derived(island.news);
   const share = $derived(offer === undefined || !news || offer.tokens === 0 ? null : Math.min(1, news.mergedTokens / offer.tokens));
   const sentence = $derived.by(() => {
-    if (link === undefined) return 'This address names no run.';
+    if (link === undefined) return 'This link does not specify a run.';
     if (island.ended !== undefined)
-      return { left: 'You have left the run. Thank you.', finished: 'The run is finished. Thank you.', interrupted: 'The run was stopped.', failed: 'The run has failed.', error: 'This browser cannot go on.' }[island.ended.how];
-    if (!island.isRunning) return offer === undefined ? 'An invitation to train an AI model.' : offer.isOpen ? `Help to train “${offer.run}” with this browser.` : `You cannot join “${offer.run}” now.`;
-    if (news?.state === 'away') return news.why ?? 'Your browser rests.';
-    if (news === undefined || news.state === 'joining') return 'Getting the model and the first data.';
-    if (news.state === 'waiting') return 'Your browser is ready, and waits for the run to go on.';
-    return news.merges === 0 ? 'Your browser is training.' : `Your browser is training. Its work is in the model ${news.merges === 1 ? 'once' : `${integer(news.merges)} times`}.`;
+      return { left: 'You have left the run. Thank you.', finished: 'The run is finished. Thank you.', interrupted: 'The run was stopped.', failed: 'The run has failed.', error: 'Training in this browser stopped with an error.' }[island.ended.how];
+    if (!island.isRunning) return offer === undefined ? 'An invitation to train an AI model.' : offer.isOpen ? `Help train “${offer.run}” with this browser.` : `You cannot join “${offer.run}” now.`;
+    if (news?.state === 'away') return news.why ?? 'Training is paused.';
+    if (news === undefined || news.state === 'joining') return 'Downloading the model and the first training data.';
+    if (news.state === 'waiting') return 'Your browser is ready, and is waiting for the run to continue.';
+    return news.merges === 0 ? 'Your browser is training.' : `Your browser is training. It has contributed to ${news.merges === 1 ? '1 merge' : `${integer(news.merges)} merges`}.`;
   });
 
   $effect(() => {
     void findEngine().then((found) => {
       engine = found ?? null;
     });
-    const look = async (): Promise<void> => {
+    const poll = async (): Promise<void> => {
       if (link === undefined) return;
       try {
-        offer = await askOffer(link);
+        offer = await fetchOffer(link);
         problem = undefined;
       } catch (error) {
-        // While it trains, its own connection says more of a host that is away.
-        // A visitor has no host to start.
+        // While training, the island reports connection problems itself. Drop the advice to start the host, which a
+        // visitor cannot do.
         if (error instanceof ApiError && !island.isRunning) problem = { ...error.problem, ...(error.problem.status === 0 ? { remedy: undefined } : {}) };
       }
     };
-    void look();
-    const timer = setInterval(look, OFFER_MS);
+    void poll();
+    const timer = setInterval(poll, OFFER_POLL_MS);
     const leave = (): void => island.leave();
     addEventListener('pagehide', leave);
     return () => {
@@ -74,22 +74,22 @@
     };
   });
 
-  function wish(change: Partial<VisitorSettings>): void {
+  function updateSettings(change: Partial<VisitorSettings>): void {
     wishes = { ...wishes, ...change };
-    browserKeeps.write(WISHES, wishes);
-    island.wish($state.snapshot(wishes));
+    browserStorage.write(SETTINGS_KEY, wishes);
+    island.updateSettings($state.snapshot(wishes));
   }
   async function followSun(follow: boolean): Promise<void> {
-    if (!follow) return wish({ sunAt: null });
+    if (!follow) return updateSettings({ sunAt: null });
     const { place, guessed } = await placeOf();
     isGuessed = guessed;
-    wish({ sunAt: place });
+    updateSettings({ sunAt: place });
   }
   const start = (): void => {
     wishes = { ...wishes, isPaused: false };
     island.start(link!, engine!, $state.snapshot(wishes), offer!.version);
   };
-  /** The run will not need this browser again. */
+  /** The run has ended. */
   const isOver = $derived(island.ended !== undefined && ['finished', 'interrupted', 'failed'].includes(island.ended.how));
   const canStart = $derived(offer !== undefined && offer.isOpen && !offer.isPrivate && engine != null);
 </script>
@@ -104,9 +104,9 @@
 <div aria-live="polite"><h1>{sentence}</h1></div>
 
 {#if link === undefined}
-  <p>Ask the host for an invitation, and open the whole link.</p>
+  <p>Ask the run's owner for an invitation, and open the complete link.</p>
 {:else if problem !== undefined && !island.isRunning && !isOver}
-  <Trouble {problem} />
+  <ErrorAlert {problem} />
 {/if}
 
 {#if island.ended !== undefined && island.ended.what !== null}
@@ -118,47 +118,47 @@
     {#if island.isRunning}<State state={news.state} />{/if}
     <Figures
       figures={[
-        { name: 'Your share of the run', value: share === null ? '–' : percent(share), note: `${compact(news.mergedTokens)} ${offer?.unit ?? 'tokens'} are in the model` },
+        { name: 'Your share of the run', value: share === null ? '–' : percent(share), note: `${compact(news.mergedTokens)} ${offer?.unit ?? 'tokens'} merged into the model` },
         { name: 'Trained here', value: compact(news.tokens), note: `${offer?.unit ?? 'tokens'} in ${integer(news.steps)} steps` },
-        { name: 'Speed', value: news.tokensPerS === 0 ? '–' : compact(news.tokensPerS), note: `${offer?.unit ?? 'tokens'} a second, on ${engine?.name}` },
-        { name: 'Loss', value: news.loss === null ? '–' : news.loss.toFixed(3), note: 'lower is better' },
+        { name: 'Throughput', value: news.tokensPerS === 0 ? '–' : compact(news.tokensPerS), note: `${offer?.unit ?? 'tokens'} per second, on ${engine?.name}` },
+        { name: 'Training loss', value: news.loss === null ? '–' : news.loss.toFixed(3), note: 'lower is better' },
         { name: 'Sent and received', value: bytes(news.bytes) },
       ]}
     />
     {#if island.isRunning && news.fix !== null}<p class="muted">{news.fix}</p>{/if}
   {/if}
   {#if island.isRunning}<p class="buttons">
-    <button type="button" class="button" onclick={() => wish({ isPaused: !wishes.isPaused })}>
+    <button type="button" class="button" onclick={() => updateSettings({ isPaused: !wishes.isPaused })}>
       <Icon name={wishes.isPaused ? 'play' : 'pause'} />{wishes.isPaused ? 'Resume' : 'Pause'}
     </button>
     <button type="button" class="button" onclick={() => island.leave()}><Icon name="stop" />Leave the run</button>
   </p>{/if}
 {:else if link !== undefined && offer !== undefined}
   {#if !offer.isOpen}
-    <p><Told text={offer.why ?? ''} /></p>
+    <p><Message text={offer.why ?? ''} /></p>
   {:else if offer.isPrivate}
-    <p>The data of this run stay with their owners: each island trains on its own. On a computer with data, join with</p>
+    <p>This is a federated run: each participant trains on its own private data. On a computer that has your data, run:</p>
     <pre>heliotrope join '{location.href}' --data ./my-texts</pre>
   {:else}
     <dl class="terms">
       <div>
         <dt>What happens</dt>
-        <dd>This page trains a model of {compact(offer.parameters)} parameters, {offer.islands === 0 ? 'and is the first to come' : offer.islands === 1 ? 'together with one other island' : `together with ${integer(offer.islands)} other islands`}.</dd>
+        <dd>This page trains a model of {compact(offer.parameters)} parameters, {offer.islands === 0 ? 'as the first participant' : offer.islands === 1 ? 'together with one other island' : `together with ${integer(offer.islands)} other islands`}.</dd>
       </div>
       <div>
         <dt>What it uses</dt>
         <dd>
-          {#if engine === undefined}Looking at what this browser can do …{:else if engine === null}{whyNone()}{:else}{engine.name.charAt(0).toUpperCase() + engine.name.slice(1)}, as long as this page is open.
+          {#if engine === undefined}Checking this browser's capabilities …{:else if engine === null}{whyNoEngine()}{:else}{engine.name.charAt(0).toUpperCase() + engine.name.slice(1)}, as long as this page is open.
             {#if engine.note !== null}<span class="muted">{engine.note}</span>{/if}{/if}
         </dd>
       </div>
       <div>
         <dt>What it downloads</dt>
-        <dd>About {bytes(totalBytes(offer, engine?.downloadBytes ?? 0))} to begin. Later {bytes(offer.mergeBytes)} with each exchange, in both directions.</dd>
+        <dd>About {bytes(totalBytes(offer, engine?.downloadBytes ?? 0))} to start, then {bytes(offer.mergeBytes)} up and down for each merge.</dd>
       </div>
       <div>
         <dt>What leaves your device</dt>
-        <dd>Changes of the model, and how fast this browser is. Nothing of yours is read.</dd>
+        <dd>Model updates and this browser's training speed. None of your own data is read.</dd>
       </div>
     </dl>
   {/if}
@@ -166,14 +166,14 @@
 
 {#if link !== undefined && offer?.isOpen === true && !offer.isPrivate && engine != null && !isOver}
   <fieldset class="wishes">
-    <legend>When it may train</legend>
-    <label><input type="checkbox" checked={wishes.onBattery} onchange={({ currentTarget }) => wish({ onBattery: currentTarget.checked })} />also on battery</label>
-    <label><input type="checkbox" checked={wishes.inBackground} onchange={({ currentTarget }) => wish({ inBackground: currentTarget.checked })} />also while I look at other pages</label>
+    <legend>When to train</legend>
+    <label><input type="checkbox" checked={wishes.onBattery} onchange={({ currentTarget }) => updateSettings({ onBattery: currentTarget.checked })} />also on battery</label>
+    <label><input type="checkbox" checked={wishes.inBackground} onchange={({ currentTarget }) => updateSettings({ inBackground: currentTarget.checked })} />also while this tab is in the background</label>
     <label>
       <input type="checkbox" checked={wishes.sunAt !== null} onchange={({ currentTarget }) => followSun(currentTarget.checked)} />only while the sun is up here
-      {#if wishes.sunAt !== null && isGuessed}<span class="muted">(by your clock, as your place is not known)</span>{/if}
+      {#if wishes.sunAt !== null && isGuessed}<span class="muted">(estimated from your time zone, because your location is unknown)</span>{/if}
     </label>
-    <div class="effort"><span>How hard</span><Choice label="How hard it works" options={EFFORT} value={String(wishes.dutyShare) as '1'} choose={(value) => wish({ dutyShare: Number(value) })} /></div>
+    <div class="effort"><span>Compute usage</span><Choice label="Compute usage" options={DUTY_CYCLES} value={String(wishes.dutyShare) as '1'} choose={(value) => updateSettings({ dutyShare: Number(value) })} /></div>
   </fieldset>
   {#if !island.isRunning}
     <p class="buttons">
@@ -182,10 +182,10 @@
   {/if}
 {/if}
 
-{#if island.said.length > 0}
+{#if island.log.length > 0}
   <details>
-    <summary>What it says</summary>
-    <ol class="small">{#each island.said as line, i (i)}<li>{line}</li>{/each}</ol>
+    <summary>Log</summary>
+    <ol class="small">{#each island.log as line, i (i)}<li>{line}</li>{/each}</ol>
   </details>
 {/if}
 

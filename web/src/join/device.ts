@@ -1,14 +1,14 @@
 import type { DeviceNow } from '../../../src/island/browser/visitor-rules.ts';
 
-/** What this browser computes with. */
+/** The compute backend of this browser. */
 export interface Engine {
   readonly device: 'webgpu' | 'wasm';
   readonly threads: number;
-  /** For the visitor. */
+  /** Shown to the visitor. */
   readonly name: string;
-  /** What its engine's files have, packed. */
+  /** The compressed size of the backend's runtime files. */
   readonly downloadBytes: number;
-  /** Why it is slower than it might be, and what helps. */
+  /** Why the backend is slower than it could be, if it is. */
   readonly note: string | null;
 }
 
@@ -17,18 +17,20 @@ interface Adapter {
   readonly info?: { readonly isFallbackAdapter?: boolean; readonly vendor?: string; readonly architecture?: string };
 }
 
-/** Why there is no engine. Keys, hashes and files are for encrypted pages alone, and for this very machine. */
-export const whyNone = (): string =>
+/** Explains why no backend is available. Web Crypto and file storage need a secure context: HTTPS or localhost. */
+export const whyNoEngine = (): string =>
   isSecureContext
-    ? 'This browser cannot run WebAssembly. Use a current one.'
-    : 'The page came without encryption, and browsers let only encrypted pages train. Ask the host for an https:// link.';
+    ? 'This browser does not support WebAssembly. Use an up-to-date browser.'
+    : 'Training in a browser requires HTTPS, but this page was loaded over HTTP. Ask for an https:// link.';
 
-/** A graphics card where the browser lets pages use one, otherwise the processor: half of its threads, so that the device stays usable. */
+/**
+ * Selects WebGPU if available, otherwise WebAssembly on half of the CPU threads so that the device stays responsive.
+ */
 export async function findEngine(): Promise<Engine | undefined> {
   if (typeof WebAssembly === 'undefined' || typeof Worker === 'undefined' || !isSecureContext) return undefined;
   const { gpu } = navigator as { gpu?: { requestAdapter(): Promise<Adapter | null> } };
   const adapter = await gpu?.requestAdapter().catch(() => null);
-  // One in software computes slower than the processor does by itself.
+  // A software WebGPU adapter is slower than WebAssembly.
   const isReal =
     adapter &&
     !(adapter.isFallbackAdapter ?? adapter.info?.isFallbackAdapter ?? false) &&
@@ -39,7 +41,7 @@ export async function findEngine(): Promise<Engine | undefined> {
     return {
       device: 'webgpu',
       threads: 1,
-      name: model === '' ? 'your graphics card' : `your graphics card (${model})`,
+      name: model === '' ? 'your GPU' : `your GPU (${model})`,
       downloadBytes: 6_500_000,
       note: null,
     };
@@ -49,9 +51,9 @@ export async function findEngine(): Promise<Engine | undefined> {
   return {
     device: 'wasm',
     threads,
-    name: threads === 1 ? 'one core of your processor' : `${threads} of the ${cores} threads of your processor`,
+    name: threads === 1 ? 'one CPU core' : `${threads} of your ${cores} CPU threads`,
     downloadBytes: 3_500_000,
-    note: crossOriginIsolated ? null : 'This browser allows pages one thread only.',
+    note: crossOriginIsolated ? null : 'This browser limits the page to one thread.',
   };
 }
 
@@ -60,12 +62,12 @@ interface Battery extends EventTarget {
   readonly level: number;
 }
 
-/** Tells what the device says of itself, now and whenever it changes. @returns a function that ends it */
-export function watchDevice(tell: (now: DeviceNow) => void): () => void {
+/** Reports the power source and tab visibility, now and on every change. @returns a function that unsubscribes */
+export function watchDevice(onChange: (now: DeviceNow) => void): () => void {
   let battery: Battery | undefined;
-  const look = (): void =>
-    tell({
-      // A machine without a battery says that it charges one that is full.
+  const report = (): void =>
+    onChange({
+      // A machine without a battery reports a full battery that is charging.
       power: battery === undefined ? 'unknown' : battery.charging ? 'mains' : 'battery',
       isHidden: document.visibilityState === 'hidden',
     });
@@ -73,15 +75,15 @@ export function watchDevice(tell: (now: DeviceNow) => void): () => void {
   void getBattery?.call(navigator).then(
     (found) => {
       battery = found;
-      found.addEventListener('chargingchange', look);
-      look();
+      found.addEventListener('chargingchange', report);
+      report();
     },
     () => {},
   );
-  document.addEventListener('visibilitychange', look);
-  look();
+  document.addEventListener('visibilitychange', report);
+  report();
   return () => {
-    document.removeEventListener('visibilitychange', look);
-    battery?.removeEventListener('chargingchange', look);
+    document.removeEventListener('visibilitychange', report);
+    battery?.removeEventListener('chargingchange', report);
   };
 }

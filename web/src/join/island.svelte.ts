@@ -6,23 +6,25 @@ import type {
 } from '../../../src/island/browser/page-messages.ts';
 import type { DeviceNow, VisitorSettings } from '../../../src/island/browser/visitor-rules.ts';
 import { type Engine, watchDevice } from './device.ts';
-import { browserKeeps, type JoinLink } from './link.ts';
+import { browserStorage, type JoinLink } from './link.ts';
 
 export interface Ended {
-  /** `finished`, `interrupted` or `failed` as the run ended; `left` by the visitor; `error` where this island cannot go on. */
+  /**
+   * `finished`, `interrupted` or `failed`: the run's outcome. `left`: the visitor left. `error`: this island failed.
+   */
   readonly how: 'finished' | 'interrupted' | 'failed' | 'left' | 'error';
   readonly what: string | null;
   readonly remedy: string | null;
 }
 
-const NAME = 'heliotrope.name';
-/** How long a goodbye may take. */
-const LEAVE_MS = 3_000;
+const NAME_KEY = 'heliotrope.name';
+/** The timeout for leaving gracefully. */
+const LEAVE_TIMEOUT_MS = 3_000;
 
-/** The island of this page: what it is told, and what it says of itself. */
+/** Controls the island's Web Worker and exposes its status as reactive state. */
 export class PageIsland {
   news = $state.raw<BrowserIslandStatus | undefined>();
-  said = $state.raw<readonly string[]>([]);
+  log = $state.raw<readonly string[]>([]);
   ended = $state.raw<Ended | undefined>();
   isRunning = $state(false);
   #worker: Worker | undefined;
@@ -30,7 +32,7 @@ export class PageIsland {
   #isLeaving = false;
   readonly #unwatch = watchDevice((now) => {
     this.#now = now;
-    this.#tell({ kind: 'device', now });
+    this.#post({ kind: 'device', now });
   });
 
   start(link: JoinLink, engine: Engine, wishes: VisitorSettings, version: string): void {
@@ -42,9 +44,9 @@ export class PageIsland {
       type: 'module',
     });
     this.#worker = worker;
-    worker.addEventListener('message', ({ data }: MessageEvent<FromIsland>) => this.#hear(data));
+    worker.addEventListener('message', ({ data }: MessageEvent<FromIsland>) => this.#onMessage(data));
     worker.addEventListener('error', ({ message }) =>
-      this.#end({ how: 'error', what: message || 'The island could not begin.', remedy: 'Reload the page.' }),
+      this.#end({ how: 'error', what: message || 'The training worker could not start.', remedy: 'Reload the page.' }),
     );
     const { device, threads } = engine;
     const start: IslandStart = {
@@ -59,21 +61,21 @@ export class PageIsland {
       wishes,
       now: this.#now,
     };
-    this.#tell(start);
+    this.#post(start);
   }
 
-  wish(wishes: VisitorSettings): void {
-    this.#tell({ kind: 'wishes', wishes });
+  updateSettings(wishes: VisitorSettings): void {
+    this.#post({ kind: 'wishes', wishes });
   }
 
-  /** Says goodbye; who does not answer is ended. */
+  /** Asks the worker to leave the run, and terminates it after a timeout. */
   leave(): void {
     if (!this.isRunning || this.#isLeaving) return;
     this.#isLeaving = true;
-    this.#tell({ kind: 'leave' });
+    this.#post({ kind: 'leave' });
     const worker = this.#worker;
-    // By then the visitor may have begun anew.
-    setTimeout(() => this.#worker === worker && this.#end({ how: 'left', what: null, remedy: null }), LEAVE_MS);
+    // The visitor may have started a new worker in the meantime.
+    setTimeout(() => this.#worker === worker && this.#end({ how: 'left', what: null, remedy: null }), LEAVE_TIMEOUT_MS);
   }
 
   close(): void {
@@ -81,18 +83,18 @@ export class PageIsland {
     this.#unwatch();
   }
 
-  #tell(message: ToIsland): void {
-    // Wishes may be a proxy of the page's.
+  #post(message: ToIsland): void {
+    // The settings may be a Svelte state proxy, which postMessage cannot clone.
     this.#worker?.postMessage(JSON.parse(JSON.stringify(message)));
   }
 
-  #hear(message: FromIsland): void {
+  #onMessage(message: FromIsland): void {
     switch (message.kind) {
       case 'news':
         this.news = message.news;
         return;
       case 'said':
-        this.said = [...this.said, message.sentence].slice(-50);
+        this.log = [...this.log, message.sentence].slice(-50);
         return;
       case 'ended':
         return this.#end({ how: this.#isLeaving ? 'left' : message.ending, what: null, remedy: null });
@@ -109,11 +111,11 @@ export class PageIsland {
   }
 }
 
-/** The same whenever this browser comes back. */
+/** A random island name that is stable across visits. */
 function nameOfThisBrowser(): string {
-  const kept = browserKeeps.read<string>(NAME);
-  if (kept !== undefined && /^browser-[a-z0-9]{6}$/.test(kept)) return kept;
+  const stored = browserStorage.read<string>(NAME_KEY);
+  if (stored !== undefined && /^browser-[a-z0-9]{6}$/.test(stored)) return stored;
   const letters = Array.from(crypto.getRandomValues(new Uint8Array(6)), (byte) => (byte % 36).toString(36)).join('');
-  browserKeeps.write(NAME, `browser-${letters}`);
+  browserStorage.write(NAME_KEY, `browser-${letters}`);
   return `browser-${letters}`;
 }

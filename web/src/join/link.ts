@@ -1,35 +1,38 @@
-/** The invitation in the page's address: /join/RUN#fingerprint=…&invitation=…. What stands behind the # is sent to nobody but the host, and only when it is asked. */
+/**
+ * The invitation in the page's URL: /join/RUN#fingerprint=…&invitation=…. Browsers do not send the fragment with a
+ * request; the page passes the invitation only to the host.
+ */
 export interface JoinLink {
   readonly run: string;
   readonly invitation: string | null;
 }
 
-const KEPT = 'heliotrope.link';
+const LINK_KEY = 'heliotrope.link';
 
-/** That of the address, or the one that this browser came with last: whoever has put the page on his home screen opens it without. */
+/** Reads the link from the URL, or falls back to the last one used: a home screen shortcut opens /join without it. */
 export function readJoinLink(
   { pathname, hash }: Pick<Location, 'pathname' | 'hash'>,
-  kept: Kept = browserKeeps,
+  storage: BrowserStorage = browserStorage,
 ): JoinLink | undefined {
   const run = /^\/join\/([A-Za-z0-9][A-Za-z0-9._-]{0,95})\/?$/.exec(pathname)?.[1];
-  if (run === undefined) return kept.read<JoinLink>(KEPT);
-  const said = new URLSearchParams(hash.slice(1)).get('invitation');
-  if (said === null) {
-    const before = kept.read<JoinLink>(KEPT);
+  if (run === undefined) return storage.read<JoinLink>(LINK_KEY);
+  const invitation = new URLSearchParams(hash.slice(1)).get('invitation');
+  if (invitation === null) {
+    const before = storage.read<JoinLink>(LINK_KEY);
     return before?.run === run ? before : { run, invitation: null };
   }
-  const link = { run, invitation: said === 'none' ? null : said };
-  kept.write(KEPT, link);
+  const link = { run, invitation: invitation === 'none' ? null : invitation };
+  storage.write(LINK_KEY, link);
   return link;
 }
 
-/** What a browser remembers of a site; a private window may remember nothing. */
-export interface Kept {
+/** Persistent browser storage. A private window may store nothing. */
+export interface BrowserStorage {
   read<T>(name: string): T | undefined;
   write(name: string, value: unknown): void;
 }
 
-export const browserKeeps: Kept = {
+export const browserStorage: BrowserStorage = {
   read<T>(name: string): T | undefined {
     try {
       const text = localStorage.getItem(name);
@@ -42,7 +45,7 @@ export const browserKeeps: Kept = {
     try {
       localStorage.setItem(name, JSON.stringify(value));
     } catch {
-      // It is asked again next time.
+      // Storage is unavailable; the value is not remembered.
     }
   },
 };

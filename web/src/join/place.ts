@@ -3,9 +3,12 @@ interface Place {
   readonly longitudeDeg: number;
 }
 
-const ASK_MS = 20_000;
+const GEOLOCATION_TIMEOUT_MS = 20_000;
 
-/** Where this device is: it stays in this browser. Whoever does not tell is where his clock has noon at noon, halfway to the pole. */
+/**
+ * The device's location, which never leaves the browser. Without geolocation, the longitude is estimated from the time
+ * zone and the latitude is 40° north.
+ */
 export function placeOf(): Promise<{ readonly place: Place; readonly guessed: boolean }> {
   const longitudeDeg = Math.max(-180, Math.min(180, -new Date().getTimezoneOffset() / 4));
   const guess = { place: { latitudeDeg: 40, longitudeDeg }, guessed: true };
@@ -18,7 +21,7 @@ export function placeOf(): Promise<{ readonly place: Place; readonly guessed: bo
           guessed: false,
         }),
       () => resolve(guess),
-      { timeout: ASK_MS, maximumAge: Number.POSITIVE_INFINITY },
+      { timeout: GEOLOCATION_TIMEOUT_MS, maximumAge: Number.POSITIVE_INFINITY },
     );
   });
 }

@@ -2,16 +2,16 @@
   import type { Curve } from '../../../src/report/api/history.ts';
   import type { Run } from '../../../src/report/api/runs.ts';
   import Chart from '../charts/Chart.svelte';
-  import { bytes, compact, duration, EFFORTS, type Effort, effortsOf, gramsCO2e, integer, isKnown, watthours } from '../charts/curves.ts';
+  import { bytes, compact, duration, X_AXES, type XAxis, xAxesOf, gramsCO2e, integer, canBeAxis, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';
-  import { address } from '../data/address.svelte.ts';
+  import { router } from '../data/router.svelte.ts';
   import { ApiError, get, getText, type Problem, queryOf, runPath } from '../data/api.ts';
   import { simulated } from '../data/simulated.svelte.ts';
   import Choice from '../design/Choice.svelte';
   import Scroll from '../design/Scroll.svelte';
-  import Sentence from '../design/Sentence.svelte';
-  import Trouble from '../design/Trouble.svelte';
-  import { differences, effortAt, settingsOf } from './compare.ts';
+  import Headline from '../design/Headline.svelte';
+  import ErrorAlert from '../design/ErrorAlert.svelte';
+  import { differences, xAtLoss, settingsOf } from './compare.ts';
 
   interface Compared {
     readonly run: Run;
@@ -19,9 +19,9 @@
     readonly settings: ReadonlyMap<string, string>;
   }
 
-  const MOST = 5;
-  /** Told apart by colour and by dashes. */
-  const LOOKS = [
+  const MAX_RUNS = 5;
+  /** Runs are distinguished by color and line style. */
+  const LINE_STYLES = [
     { color: 'training', shape: 'line' },
     { color: 'ink', shape: 'dashed' },
     { color: 'other', shape: 'line' },
@@ -29,7 +29,7 @@
     { color: 'muted', shape: 'line' },
   ] as const;
 
-  const names = $derived((address.query.get('runs') ?? '').split(',').filter(Boolean).slice(0, MOST));
+  const names = $derived((router.query.get('runs') ?? '').split(',').filter(Boolean).slice(0, MAX_RUNS));
   let compared = $state.raw<readonly Compared[]>();
   let problem = $state<Problem>();
   simulated.follow(() => (compared ?? []).map(({ run }) => run));
@@ -56,86 +56,86 @@
     return { run, curve, settings: settingsOf(file) };
   }
 
-  /** In the words of the first: runs that count other things have little in common. */
-  const efforts = $derived(effortsOf(compared?.[0]?.curve ?? { unit: 'tokens' }));
+  /** Axis labels use the first run's unit; runs with different units are hardly comparable anyway. */
+  const axes = $derived(xAxesOf(compared?.[0]?.curve ?? { unit: 'tokens' }));
   const known = $derived(
-    Object.fromEntries(EFFORTS.map((effort) => [effort, (compared ?? []).every(({ curve }) => isKnown(efforts[effort].values(curve)))])),
+    Object.fromEntries(X_AXES.map((axis) => [axis, (compared ?? []).every(({ curve }) => canBeAxis(axes[axis].values(curve)))])),
   );
-  const against = $derived.by<Effort>(() => {
-    const asked = address.query.get('against') as Effort | null;
+  const against = $derived.by<XAxis>(() => {
+    const asked = router.query.get('against') as XAxis | null;
     return asked !== null && known[asked] === true ? asked : 'step';
   });
-  const effort = $derived(efforts[against]);
+  const axis = $derived(axes[against]);
 
-  /** Validation losses over one common x: the efforts of all runs, in order. */
+  /** Validation losses over a shared x axis: the sorted union of all runs' x values. */
   const drawn = $derived.by(() => {
     const points = (compared ?? []).map(({ curve }) => {
-      const efforts = effort.values(curve);
-      return curve.validationLoss.flatMap((loss, i) => (loss === null || efforts[i] == null ? [] : [[efforts[i]!, loss] as const]));
+      const xValues = axis.values(curve);
+      return curve.validationLoss.flatMap((loss, i) => (loss === null || xValues[i] == null ? [] : [[xValues[i]!, loss] as const]));
     });
     const x = [...new Set(points.flat().map(([value]) => value))].toSorted((a, b) => a - b);
     const lines: Line[] = points.map((of, i) => {
       const at = new Map(of);
-      return { name: compared![i]!.run.run, values: x.map((value) => at.get(value) ?? null), ...LOOKS[i % LOOKS.length]! };
+      return { name: compared![i]!.run.run, values: x.map((value) => at.get(value) ?? null), ...LINE_STYLES[i % LINE_STYLES.length]! };
     });
     return { x, lines };
   });
 
   const sentence = $derived.by(() => {
     const [a, b] = compared ?? [];
-    if (a === undefined || b === undefined) return 'Choose two runs or more.';
+    if (a === undefined || b === undefined) return 'Select at least two runs.';
     if (['energy', 'carbon', 'cost'].includes(against) && !a.run.simulation !== !b.run.simulation)
-      return `${(a.run.simulation ? a : b).run.run} is simulated, so its ${effort.name.toLowerCase()} cannot be compared with that of a real run.`;
+      return `${(a.run.simulation ? a : b).run.run} is simulated, so its ${axis.name.toLowerCase()} cannot be compared with that of a real run.`;
     const best = ({ curve }: Compared) => Math.min(...curve.validationLoss.filter((loss) => loss !== null));
     const loss = Math.max(best(a), best(b));
-    const [first, second] = [a, b].map(({ curve }) => effortAt(curve.validationLoss, effort.values(curve), loss));
+    const [first, second] = [a, b].map(({ curve }) => xAtLoss(curve.validationLoss, axis.values(curve), loss));
     if (!Number.isFinite(loss) || first == null || second == null || first === 0 || second === 0)
-      return `${a.run.run} and ${b.run.run} cannot be compared by ${effort.name.toLowerCase()} yet.`;
+      return `${a.run.run} and ${b.run.run} cannot be compared by ${axis.name.toLowerCase()} yet.`;
     const [better, other, share] = first <= second ? [a, b, first / second] : [b, a, second / first];
-    const word = { step: 'fewer steps', tokens: `fewer ${a.curve.unit}`, time: 'less time', energy: 'less energy', carbon: 'less carbon', cost: 'less money' }[against];
-    if (share > 0.995) return `${a.run.run} and ${b.run.run} took the same to reach a loss of ${loss.toFixed(3)}.`;
-    return `${better.run.run} reached a loss of ${loss.toFixed(3)} with ${Math.round(100 * (1 - share))} % ${word} than ${other.run.run}.`;
+    const word = { step: 'fewer steps', tokens: `fewer ${a.curve.unit}`, time: 'less time', energy: 'less energy', carbon: 'less carbon', cost: 'lower cost' }[against];
+    if (share > 0.995) return `${a.run.run} and ${b.run.run} reached a validation loss of ${loss.toFixed(3)} with about the same ${axis.name.toLowerCase()}.`;
+    return `${better.run.run} reached a validation loss of ${loss.toFixed(3)} with ${Math.round(100 * (1 - share))} % ${word} than ${other.run.run}.`;
   });
 
   const marked = (run: Run, value: string) => (run.simulation ? `${value} (simulated)` : value);
   const FIGURES: readonly [string, (run: Run) => string][] = [
-    ['Loss on held-out data', (run) => run.validationLoss?.toFixed(4) ?? '–'],
+    ['Validation loss', (run) => run.validationLoss?.toFixed(4) ?? '–'],
     ['Steps', (run) => integer(run.runStep)],
     ['Trained on', (run) => `${compact(run.tokens)} ${run.unit}`],
     ['Islands', (run) => integer(Object.values(run.islands).reduce((sum, number) => sum + number, 0))],
     ['Time', (run) => duration(run.wallS)],
-    ['Exchanged by each island', (run) => bytes(run.bytes.sentPerIsland)],
-    ['Energy', (run) => (run.energyWh === null ? 'not known' : marked(run, watthours(run.energyWh)))],
-    ['Emissions', (run) => (run.gCO2e === null ? 'not known' : marked(run, gramsCO2e(run.gCO2e)))],
+    ['Traffic per island', (run) => bytes(run.bytes.sentPerIsland)],
+    ['Energy', (run) => (run.energyWh === null ? 'unknown' : marked(run, watthours(run.energyWh)))],
+    ['Emissions', (run) => (run.gCO2e === null ? 'unknown' : marked(run, gramsCO2e(run.gCO2e)))],
   ];
   const settings = $derived(differences((compared ?? []).map((one) => one.settings)));
-  const formatX = $derived((value: number) => effort.format(value, compared![0]!.curve));
+  const formatX = $derived((value: number) => axis.format(value, compared![0]!.curve));
   const short = (value: number) => String(Number(value.toPrecision(4)));
 </script>
 
-{#if problem !== undefined}<Trouble main {problem} />{/if}
+{#if problem !== undefined}<ErrorAlert main {problem} />{/if}
 {#if compared !== undefined}
-  <Sentence text={sentence} />
+  <Headline text={sentence} />
   {#if compared.length > 1}
     <Chart
-      title="Loss on held-out data against {effort.name.toLowerCase()}"
-      says={sentence}
+      title="Validation loss vs. {axis.name.toLowerCase()}"
+      description={sentence}
       keys={drawn.lines}
-      columns={[{ name: effort.label, values: drawn.x, format: formatX }, ...drawn.lines.map(({ name, values }) => ({ name, values, format: short }))]}
+      columns={[{ name: axis.label, values: drawn.x, format: formatX }, ...drawn.lines.map(({ name, values }) => ({ name, values, format: short }))]}
     >
       {#snippet tools()}
         <Choice
-          label="Against what"
+          label="X axis"
           value={against}
-          options={EFFORTS.map((value) => ({ value, name: efforts[value].name, missing: known[value] ? undefined : 'Not known of every run here.' }))}
-          choose={(value) => address.set({ against: value === 'step' ? null : value })}
+          options={X_AXES.map((value) => ({ value, name: axes[value].name, missing: known[value] ? undefined : 'Not available for all selected runs.' }))}
+          choose={(value) => router.set({ against: value === 'step' ? null : value })}
         />
       {/snippet}
       <Lines x={drawn.x} lines={drawn.lines} height={340} {formatX} formatY={short} />
     </Chart>
     <section>
-      <h2>Beside each other</h2>
-      <Scroll label="Beside each other">
+      <h2>Summary</h2>
+      <Scroll label="Summary">
         <table>
           <thead><tr><td></td>{#each compared as { run } (run.run)}<th scope="col" class="number"><a href="/runs/{encodeURIComponent(run.run)}">{run.run}</a></th>{/each}</tr></thead>
           <tbody>
@@ -147,9 +147,9 @@
       </Scroll>
     </section>
     <section>
-      <h2>What their run files say differently</h2>
+      <h2>Run file differences</h2>
       {#if settings.length === 0}
-        <p class="muted">Nothing: all settings are the same.</p>
+        <p class="muted">All settings are identical.</p>
       {:else}
         <Scroll label="Settings">
           <table class="settings">
@@ -167,7 +167,7 @@
       {/if}
     </section>
   {:else}
-    <p><a href="/">All runs</a>: tick the ones to compare.</p>
+    <p><a href="/">All runs</a>: select the runs to compare.</p>
   {/if}
 {/if}
 
@@ -178,7 +178,7 @@
   code {
     overflow-wrap: anywhere;
   }
-  /* The name of a setting stands above its values, where it would be broken beside them. */
+  /* On narrow screens, put a setting's name above its values so that it does not wrap. */
   @media (max-width: 40rem) {
     .settings tr {
       display: grid;

@@ -4,29 +4,29 @@
   import { gramsCO2e, percent, watthours, watts } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';
   import { queryOf, runPath } from '../data/api.ts';
-  import { following, RunPage } from '../data/run-page.svelte.ts';
-  import { dateOf } from '../data/words.ts';
+  import { polled, RunPage } from '../data/run-page.svelte.ts';
+  import { dateOf } from '../data/text.ts';
   import Command from '../design/Command.svelte';
   import Sources from '../design/Sources.svelte';
-  import Sentence from '../design/Sentence.svelte';
-  import Trouble from '../design/Trouble.svelte';
+  import Headline from '../design/Headline.svelte';
+  import ErrorAlert from '../design/ErrorAlert.svelte';
   import Emissions from './energy/Emissions.svelte';
   import Ledger from './energy/Ledger.svelte';
 
   const { run: name }: { run: string } = $props();
   const page = new RunPage(() => name);
   const run = $derived(page.run);
-  const curve = following<EnergyCurve>(page, () => runPath(name, 'energy') + queryOf({ points: 300 }));
+  const curve = polled<EnergyCurve>(page, () => runPath(name, 'energy') + queryOf({ points: 300 }));
   const energy = $derived(run?.energy ?? null);
 
   const sentence = $derived.by(() => {
-    if (energy === null) return 'Nobody has written down the energy of this run.';
+    if (energy === null) return 'This run has no energy data.';
     const own = energy.computeWh.pv + energy.computeWh.battery;
     const [over, soFar] = run?.simulation
       ? ['The simulated machines used', 'So far, the simulated machines have used']
       : ['This run used', 'So far, this run has used'];
     const used = `${page.over ? over : soFar} ${watthours(energy.totalWh)}`;
-    if (energy.totalWh === 0) return 'It has not used any energy yet.';
+    if (energy.totalWh === 0) return 'This run has not used any energy yet.';
     if (energy.withBooks === 0) return `${used}. No island measures its energy, so this is an estimate.`;
     return `${used}, ${percent(own / energy.totalWh)} of it from solar panels and batteries.`;
   });
@@ -35,7 +35,7 @@
   const lines = $derived.by<readonly Line[]>(() => {
     const wh = curve.data?.wh;
     if (wh === undefined) return [];
-    /** Stretches of time are not equally long: only their mean power can be compared. */
+    /** Intervals differ in length, so plot mean power instead of energy. */
     const power = (...parts: readonly (readonly number[])[]) => {
       const watts = parts[0]!.map((_, i) => {
         const seconds = x[i + 1]! - x[i]!;
@@ -43,12 +43,12 @@
       });
       return [watts[0] ?? 0, ...watts];
     };
-    // The sun lies at the bottom: the highest sum is drawn first, and the others cover its lower part.
+    // Stacked areas with solar at the bottom: the highest sum is drawn first, and the others cover its lower part.
     return [
-      { name: 'Source not known', values: power(wh.sun, wh.battery, wh.grid, wh.unallocated), color: 'unknown', shape: 'area' as const, part: wh.unallocated },
+      { name: 'Unknown source', values: power(wh.sun, wh.battery, wh.grid, wh.unallocated), color: 'unknown', shape: 'area' as const, part: wh.unallocated },
       { name: 'Grid', values: power(wh.sun, wh.battery, wh.grid), color: 'grid', shape: 'area' as const, part: wh.grid },
       { name: 'Battery', values: power(wh.sun, wh.battery), color: 'battery', shape: 'area' as const, part: wh.battery },
-      { name: 'Sun', values: power(wh.sun), color: 'sun', shape: 'area' as const, part: wh.sun },
+      { name: 'Solar', values: power(wh.sun), color: 'sun', shape: 'area' as const, part: wh.sun },
     ].filter(({ part }) => part.some((value) => value > 0));
   });
   const columns = $derived(
@@ -56,32 +56,32 @@
       ? []
       : [
           { name: 'Until', values: curve.data.atS, format: dateOf },
-          { name: 'Sun, Wh', values: curve.data.wh.sun, format: watthours },
+          { name: 'Solar, Wh', values: curve.data.wh.sun, format: watthours },
           { name: 'Battery, Wh', values: curve.data.wh.battery, format: watthours },
           { name: 'Grid, Wh', values: curve.data.wh.grid, format: watthours },
-          { name: 'Not known, Wh', values: curve.data.wh.unallocated, format: watthours },
-          { name: 'By source, gCO2e', values: curve.data.attributionalG, format: gramsCO2e },
-          { name: 'Caused, gCO2e', values: curve.data.counterfactualG, format: gramsCO2e },
+          { name: 'Unknown source, Wh', values: curve.data.wh.unallocated, format: watthours },
+          { name: 'Attributional, gCO2e', values: curve.data.attributionalG, format: gramsCO2e },
+          { name: 'Counterfactual, gCO2e', values: curve.data.counterfactualG, format: gramsCO2e },
         ],
   );
 </script>
 
 {#if run === undefined}
-  {#if page.asked.problem !== undefined}<Trouble main problem={page.asked.problem} />{/if}
+  {#if page.resource.problem !== undefined}<ErrorAlert main problem={page.resource.problem} />{/if}
 {:else}
-  <Sentence text={sentence} />
+  <Headline text={sentence} />
   {#if energy === null}
-    <p>Runs that begin now keep books of it by themselves.</p>
+    <p>New runs record their energy automatically.</p>
   {:else}
-    <section aria-label="Sources"><Sources wh={energy.computeWh} /></section>
+    <section aria-label="Energy by source"><Sources wh={energy.computeWh} /></section>
     {#if energy.withBooks === 0}
       <div class="hint">
-        <p>With a meter, an island knows what it takes, and from where: Home Assistant, an inverter, a battery or the processor's own counter.</p>
+        <p>To measure an island's power and its source, connect a meter: Home Assistant, an inverter, a battery or the CPU's energy counter.</p>
         <Command text="heliotrope doctor" />
       </div>
     {/if}
     {#if lines.length > 0 && x.length > 1}
-      <Chart title="Power over time, by source" says="{watthours(energy.totalWh)} in all." keys={lines} {columns}>
+      <Chart title="Power over time, by source" description="{watthours(energy.totalWh)} in total." keys={lines} {columns}>
         <Lines {x} {lines} height={260} fromZero steps="since" formatY={watts} />
       </Chart>
     {/if}

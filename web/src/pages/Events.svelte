@@ -1,45 +1,45 @@
 <script lang="ts">
   import { untrack } from 'svelte';
   import type { Events, EventView } from '../../../src/report/api/history.ts';
-  import { address } from '../data/address.svelte.ts';
+  import { router } from '../data/router.svelte.ts';
   import { ApiError, get, type Problem, queryOf, runPath } from '../data/api.ts';
-  import { continued, joined } from '../data/event-log.ts';
-  import { following, RunPage } from '../data/run-page.svelte.ts';
-  import { asSentence, dateOf, secondsOf, utcOf } from '../data/words.ts';
+  import { withOlder, withNewest } from '../data/event-log.ts';
+  import { polled, RunPage } from '../data/run-page.svelte.ts';
+  import { asSentence, dateOf, secondsOf, utcOf } from '../data/text.ts';
   import Fix from '../design/Fix.svelte';
   import Icon from '../design/Icon.svelte';
   import Search from '../design/Search.svelte';
-  import Told from '../design/Told.svelte';
-  import Trouble from '../design/Trouble.svelte';
+  import Message from '../design/Message.svelte';
+  import ErrorAlert from '../design/ErrorAlert.svelte';
 
   const { run: name }: { run: string } = $props();
-  const MOST = 200;
+  const PAGE_SIZE = 200;
   const page = new RunPage(() => name);
-  const search = $derived(address.query.get('search') ?? '');
-  const island = $derived(address.query.get('island') ?? '');
-  const path = $derived(runPath(name, 'events') + queryOf({ search, island, most: MOST }));
-  const newest = following<Events>(page, () => path);
-  /** All that was read of what `of` asks for. */
+  const search = $derived(router.query.get('search') ?? '');
+  const island = $derived(router.query.get('island') ?? '');
+  const path = $derived(runPath(name, 'events') + queryOf({ search, island, most: PAGE_SIZE }));
+  const newest = polled<Events>(page, () => path);
+  /** All events loaded so far for the request path `of`. */
   let log = $state.raw<{ of: string; read: Events }>();
   let problem = $state.raw<Problem>();
 
   $effect(() => {
     const { data, of } = newest;
     if (data === undefined || of === undefined) return;
-    log = { of, read: joined(data, untrack(() => (log?.of === of ? log.read : undefined))) };
+    log = { of, read: withNewest(data, untrack(() => (log?.of === of ? log.read : undefined))) };
   });
 
   const events = $derived(log?.read.events ?? []);
   const isSerious = ({ level }: EventView) => level === 'problem' || level === 'attention';
   const serious = $derived(events.filter(isSerious).length);
-  const onlySerious = $derived(address.query.get('only') === 'attention');
+  const onlySerious = $derived(router.query.get('only') === 'attention');
   const shown = $derived(onlySerious ? events.filter(isSerious) : events);
 
-  async function goOn({ of, read }: NonNullable<typeof log>) {
+  async function loadOlder({ of, read }: NonNullable<typeof log>) {
     try {
       const older = await get<Events>(`${of}&before=${read.fromS}`);
-      // The newest may have come meanwhile, or another search.
-      if (log?.of === of && log.read.fromS === read.fromS) log = { of, read: continued(log.read, older) };
+      // A refresh or a new search may have replaced the log during the request.
+      if (log?.of === of && log.read.fromS === read.fromS) log = { of, read: withOlder(log.read, older) };
       problem = undefined;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
@@ -49,26 +49,25 @@
 </script>
 
 <h1>
-  {#if newest.data === undefined}What happened{:else if events.length === 0 && search === ''}Nothing has happened yet.{:else if serious === 0}Nothing here
-    needs your attention.{:else}{serious === 1 ? 'One event needs' : `${serious} events need`} a look.{/if}
+  {#if newest.data === undefined}Events{:else if events.length === 0 && search === ''}No events yet.{:else if serious === 0}No events need attention.{:else}{serious === 1 ? 'One event needs' : `${serious} events need`} attention.{/if}
 </h1>
 
 {#if newest.data !== undefined && events.length === 0 && search === '' && island === ''}
-  <p class="empty">Here will be who joins and leaves, what is merged, and what goes wrong, with what helps.</p>
+  <p class="empty">Islands joining and leaving, merges, and errors with suggested fixes will appear here.</p>
 {:else}
 <div class="controls">
   <Search label="Search events" hint="Search: island-2, merge, left …" />
   {#if serious > 0 || onlySerious}
-    <button type="button" class="button" aria-pressed={onlySerious} onclick={() => address.set({ only: onlySerious ? null : 'attention' })}>
-      <Icon name={onlySerious ? 'close' : 'attention'} />{onlySerious ? 'All events' : 'Only these'}
+    <button type="button" class="button" aria-pressed={onlySerious} onclick={() => router.set({ only: onlySerious ? null : 'attention' })}>
+      <Icon name={onlySerious ? 'close' : 'attention'} />{onlySerious ? 'All events' : 'Warnings and errors only'}
     </button>
   {/if}
-  {#if island !== ''}<button type="button" class="button" onclick={() => address.set({ island: null })}>Only {island}<Icon name="close" /></button>{/if}
+  {#if island !== ''}<button type="button" class="button" onclick={() => router.set({ island: null })}>Only {island}<Icon name="close" /></button>{/if}
 </div>
 {/if}
 
-{#if newest.problem !== undefined}<Trouble problem={newest.problem} />{/if}
-{#if newest.data !== undefined && events.length === 0 && search !== ''}<p class="muted">{log?.read.fromS === null ? 'No event' : 'None of the newest events'} has “{search}” in it.</p>{/if}
+{#if newest.problem !== undefined}<ErrorAlert problem={newest.problem} />{/if}
+{#if newest.data !== undefined && events.length === 0 && search !== ''}<p class="muted">{log?.read.fromS === null ? 'No event' : 'None of the newest events'} matches “{search}”.</p>{/if}
 <ol>
   {#each shown as event, i (`${event.atS} ${i} ${event.sentence}`)}
     <li class={event.level}>
@@ -76,16 +75,16 @@
       <time class="seconds" title={utcOf(event.atS)}>{secondsOf(event.atS)}</time>
       <span class="icon"><Icon name={event.level === 'info' ? 'unallocated' : event.level} /><span class="hidden-text">{event.level}</span></span>
       <div>
-        <p><Told text={asSentence(event.sentence, event.island)} /></p>
+        <p><Message text={asSentence(event.sentence, event.island)} /></p>
         {#if event.fix !== null}<Fix text={event.fix} />{/if}
       </div>
       {#if event.island !== null}<a class="small" href="/runs/{encodeURIComponent(name)}/islands/{encodeURIComponent(event.island)}">{event.island}</a>{/if}
     </li>
   {/each}
 </ol>
-{#if problem !== undefined}<Trouble {problem} />{/if}
+{#if problem !== undefined}<ErrorAlert {problem} />{/if}
 {#if log !== undefined && log.read.fromS !== null}
-  <button type="button" class="button" onclick={() => goOn(log!)}>Show older events</button>
+  <button type="button" class="button" onclick={() => loadOlder(log!)}>Show older events</button>
 {/if}
 
 <style>

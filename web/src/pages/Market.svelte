@@ -3,25 +3,25 @@
   import { formatCredits } from '../../../src/market/core/ledger/money.ts';
   import { flopPerTokenOf } from '../../../src/market/core/model/throughput.ts';
   import { integer } from '../charts/curves.ts';
-  import { ApiError, get, sendFor } from '../data/api.ts';
+  import { ApiError, get, postJson } from '../data/api.ts';
   import { live } from '../data/live.svelte.ts';
   import { Resource } from '../data/resource.svelte.ts';
-  import { clockOf } from '../data/words.ts';
+  import { clockOf } from '../data/text.ts';
   import Choice from '../design/Choice.svelte';
   import Command from '../design/Command.svelte';
-  import Sentence from '../design/Sentence.svelte';
-  import Trouble from '../design/Trouble.svelte';
+  import Headline from '../design/Headline.svelte';
+  import ErrorAlert from '../design/ErrorAlert.svelte';
   import Earn from './market/Earn.svelte';
 
-  /** What is offered, what the hours to come have, and, for its operator, what waits for him. */
+  /** The market page: offers, capacity over the next 24 hours, and the operator's pending decisions. */
   const SIZES = { '10000000': '10 M', '100000000': '100 M', '1000000000': '1 B' } as const;
   type Size = keyof typeof SIZES;
-  const AGAIN_MS = 5_000;
+  const POLL_MS = 5_000;
 
   const about = new Resource<MarketSummary>();
   const offers = new Resource<readonly OfferLine[]>();
   const windows = new Resource<Windows>();
-  let desk = $state.raw<OperatorQueue>();
+  let queue = $state.raw<OperatorQueue>();
   let refused = $state('');
   let size = $state<Size>('100000000');
 
@@ -31,21 +31,21 @@
       offers.load(`/v1/market/offers?flopPerToken=${flopPerTokenOf(Number(parameters))}`),
       windows.load('/v1/market/windows'),
     ]);
-    // Whoever only looks has no desk.
-    desk = await get<OperatorQueue>('/v1/market/operator/desk').catch(() => undefined);
+    // Only the operator may read this queue.
+    queue = await get<OperatorQueue>('/v1/market/operator/desk').catch(() => undefined);
   }
   $effect(() => {
-    void live.returns;
+    void live.reconnects;
     const parameters = size;
     void load(parameters);
-    const again = setInterval(() => void load(parameters), AGAIN_MS);
-    return () => clearInterval(again);
+    const timer = setInterval(() => void load(parameters), POLL_MS);
+    return () => clearInterval(timer);
   });
 
   async function decide(command: object) {
     refused = '';
     try {
-      await sendFor('/v1/market/operator/commands', { id: crypto.randomUUID(), command });
+      await postJson('/v1/market/operator/commands', { id: crypto.randomUUID(), command });
       await load(size);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
@@ -53,21 +53,24 @@
     }
   }
 
-  /** What a certificate of its own is known by stands only where the market was started. */
+  /**
+   * An HTTPS market may be self-signed. Its full URL then includes a certificate fingerprint that this page does not
+   * know.
+   */
   const address = location.protocol === 'https:' ? 'URL' : location.origin;
   const islands = (n: number): string => `${integer(n)} island${n === 1 ? '' : 's'}`;
   const price = (micro: number | null): string => (micro === null ? '–' : formatCredits(Math.ceil(micro)));
   const hours = $derived(windows.data?.hours ?? []);
-  const most = $derived(Math.max(1, ...hours.map((hour) => hour.islands)));
+  const maxIslands = $derived(Math.max(1, ...hours.map((hour) => hour.islands)));
 </script>
 
 {#if about.data === undefined}
-  {#if about.problem !== undefined}<Trouble main problem={about.problem} />{/if}
+  {#if about.problem !== undefined}<ErrorAlert main problem={about.problem} />{/if}
 {:else}
-  <Sentence text="{islands(about.data.islands.offered)} on offer, and {about.data.islands.rented === 0 ? 'none' : integer(about.data.islands.rented)} rented." />
+  <Headline text="{islands(about.data.islands.offered)} on offer, and {about.data.islands.rented === 0 ? 'none' : integer(about.data.islands.rented)} rented." />
   {#if (offers.data ?? []).length === 0}
     <section>
-      <h2>Offer the first one</h2>
+      <h2>Offer the first island</h2>
       <Command text="heliotrope provide --market {address}" />
     </section>
   {:else}
@@ -77,7 +80,7 @@
         <div class="small">
           Prices for a model of
           <Choice
-            label="Parameters of the model"
+            label="Model size in parameters"
             options={Object.entries(SIZES).map(([value, name]) => ({ value: value as Size, name }))}
             value={size}
             choose={(chosen) => (size = chosen)}
@@ -89,10 +92,10 @@
           <thead>
             <tr>
               <th scope="col">Name</th>
-              <th scope="col" class="number">Free</th>
+              <th scope="col" class="number">Available</th>
               <th scope="col" class="number">Credits/M tokens</th>
               <th scope="col" class="number">g CO₂e/kWh</th>
-              <th scope="col" class="number wide-only">Leases kept</th>
+              <th scope="col" class="number wide-only">Reliability</th>
             </tr>
           </thead>
           <tbody>
@@ -109,51 +112,51 @@
         </table>
     </section>
     <section>
-      <h2>The next 24 hours</h2>
-      <ol class="hours" aria-label="Free islands in each hour">
+      <h2>Availability over the next 24 hours</h2>
+      <ol class="hours" aria-label="Available islands per hour">
         {#each hours as hour (hour.fromS)}
-          {@const words = `${clockOf(hour.fromS)}: ${islands(hour.islands)} free, from ${price(hour.cheapestMicro)} credits an hour`}
-          <li title={words}>
-            <span class="hidden-text">{words}</span>
-            <div class="bar" style:height="{(100 * hour.islands) / most}%"></div>
+          {@const label = `${clockOf(hour.fromS)}: ${islands(hour.islands)} available, from ${price(hour.cheapestMicro)} credits per hour`}
+          <li title={label}>
+            <span class="hidden-text">{label}</span>
+            <div class="bar" style:height="{(100 * hour.islands) / maxIslands}%"></div>
           </li>
         {/each}
       </ol>
       <p class="ends small muted" aria-hidden="true">
-        <span>{hours[0] === undefined ? '' : clockOf(hours[0].fromS)}</span><span>up to {islands(most)} free</span>
+        <span>{hours[0] === undefined ? '' : clockOf(hours[0].fromS)}</span><span>up to {islands(maxIslands)} available</span>
         <span>{hours.length === 0 ? '' : clockOf(hours.at(-1)!.untilS)}</span>
       </p>
     </section>
   {/if}
   {#if offers.data !== undefined && offers.data.length > 0}<Earn islands={about.data.islands} offers={offers.data} />{/if}
-  {#if desk !== undefined}
+  {#if queue !== undefined}
     <section>
-      <h2>For you to decide</h2>
+      <h2>Pending payouts and disputes</h2>
       {#if refused !== ''}<p role="alert">{refused}</p>{/if}
-      {#if desk.payouts.length + desk.disputes.length === 0}<p class="muted">Nobody waits for you.</p>{/if}
+      {#if queue.payouts.length + queue.disputes.length === 0}<p class="muted">Nothing is pending.</p>{/if}
       <ul>
-        {#each desk.payouts as { id, amountMicro, to } (id)}
+        {#each queue.payouts as { id, amountMicro, to } (id)}
           <li class="decision">
             <span>{formatCredits(amountMicro)} credits to {to}</span>
-            <button type="button" onclick={() => decide({ kind: 'end-payout', payout: id, paid: true })}>I have sent it</button>
-            <button type="button" class="quiet" onclick={() => decide({ kind: 'end-payout', payout: id, paid: false })}>Refuse</button>
+            <button type="button" onclick={() => decide({ kind: 'end-payout', payout: id, paid: true })}>Mark as paid</button>
+            <button type="button" class="quiet" onclick={() => decide({ kind: 'end-payout', payout: id, paid: false })}>Reject</button>
           </li>
         {/each}
-        {#each desk.disputes as { id, coveredMicro, owedMicro, objection, answer } (id)}
+        {#each queue.disputes as { id, coveredMicro, owedMicro, objection, answer } (id)}
           <li class="decision">
             <span>
-              {formatCredits(coveredMicro + owedMicro)} credits. The tenant: {objection?.evidence ?? '–'}. The provider: {answer ?? 'no answer yet'}.
+              {formatCredits(coveredMicro + owedMicro)} credits disputed. Tenant's evidence: {objection?.evidence ?? '–'}. Provider's response: {answer ?? 'none yet'}.
             </span>
-            <button type="button" onclick={() => decide({ kind: 'decide', payment: id, paid: true })}>It is paid</button>
-            <button type="button" onclick={() => decide({ kind: 'decide', payment: id, paid: false })}>It is not</button>
+            <button type="button" onclick={() => decide({ kind: 'decide', payment: id, paid: true })}>Pay the provider</button>
+            <button type="button" onclick={() => decide({ kind: 'decide', payment: id, paid: false })}>Deny payment</button>
           </li>
         {/each}
       </ul>
     </section>
   {/if}
   <section>
-    <h2>Its books</h2>
-    <p>{integer(about.data.head.number)} records, each with the hash of all before it. Anybody can check them:</p>
+    <h2>Ledger</h2>
+    <p>{integer(about.data.head.number)} hash-chained records. Anyone can verify them:</p>
     <Command text="heliotrope ledger verify --market {address}" />
   </section>
 {/if}

@@ -5,17 +5,17 @@
   import Sparkline from '../charts/Sparkline.svelte';
   import { live } from '../data/live.svelte.ts';
   import { Resource } from '../data/resource.svelte.ts';
-  import { asSentence, dateOf, sentenceOfRuns, utcOf } from '../data/words.ts';
+  import { asSentence, dateOf, describeRuns, utcOf } from '../data/text.ts';
   import Command from '../design/Command.svelte';
   import Icon from '../design/Icon.svelte';
   import State from '../design/State.svelte';
-  import Sentence from '../design/Sentence.svelte';
-  import Trouble from '../design/Trouble.svelte';
+  import Headline from '../design/Headline.svelte';
+  import ErrorAlert from '../design/ErrorAlert.svelte';
   import { isOver } from '../design/states.ts';
 
   const asked = new Resource<readonly RunLine[]>();
   $effect(() => {
-    void live.returns;
+    void live.reconnects;
     asked.load('/v1/runs');
   });
   const runs = $derived(live.runs ?? asked.data);
@@ -29,21 +29,21 @@
 {#snippet mark({ simulation }: RunLine)}{#if simulation}<dd class="muted small">simulated</dd>{/if}{/snippet}
 
 {#if runs === undefined}
-  {#if asked.problem !== undefined}<Trouble main problem={asked.problem} />{/if}
+  {#if asked.problem !== undefined}<ErrorAlert main problem={asked.problem} />{/if}
 {:else if runs.length === 0}
   <div>
-    <Sentence text="No run yet. The first one takes a few minutes." />
-    <p class="lead">It trains a small model on six novels, across four islands on this machine. Start it in a terminal, and watch it here.</p>
+    <Headline text="No runs yet. The first one takes a few minutes." />
+    <p class="lead">The quickstart trains a small model on six novels, across four islands on this machine. Start it in a terminal, and watch it here.</p>
     <Command text="heliotrope quickstart" />
   </div>
-  <h2>Or begin with something of yours</h2>
+  <h2>Other ways to start</h2>
   <dl>
-    <div><dt>Your own text</dt><dd><Command text="heliotrope train run.yaml" /></dd></div>
-    <div><dt>Training that follows the sun, in simulated homes</dt><dd><Command text="heliotrope quickstart --sun" /></dd></div>
-    <div><dt>Runs are in another folder</dt><dd><Command text="heliotrope dashboard --runs FOLDER" /></dd></div>
+    <div><dt>Train on your own text</dt><dd><Command text="heliotrope train run.yaml" /></dd></div>
+    <div><dt>Train on solar power in simulated homes</dt><dd><Command text="heliotrope quickstart --sun" /></dd></div>
+    <div><dt>Show runs from another folder</dt><dd><Command text="heliotrope dashboard --runs FOLDER" /></dd></div>
   </dl>
 {:else}
-  <Sentence text={sentenceOfRuns(runs)} />
+  <Headline text={describeRuns(runs)} />
   <section>
   <div class="above">
     <h2>Runs</h2>
@@ -51,7 +51,7 @@
       {#if chosen.length > 1}
         <a class="button primary" href="/compare?runs={chosen.map(encodeURIComponent).join(',')}">Compare {chosen.length} runs</a>
       {:else}
-        <span class="muted small">Tick two or more to compare them</span>
+        <span class="muted small">Select two or more runs to compare</span>
       {/if}
     {/if}
   </div>

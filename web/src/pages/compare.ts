@@ -1,33 +1,39 @@
 import type { Curve } from '../../../src/report/api/history.ts';
 
-/** What a run had spent when its loss first was this low; between two measurements along the line. Null when it never was, or the effort is not known. */
-export function effortAt(
+/**
+ * The x value at which the loss first reached `loss`, interpolated linearly between evaluations. Null if it never did
+ * or x is unknown.
+ */
+export function xAtLoss(
   losses: Curve['validationLoss'],
-  efforts: readonly (number | null)[],
+  xValues: readonly (number | null)[],
   loss: number,
 ): number | null {
-  let before: readonly [loss: number, effort: number] | undefined;
+  let before: readonly [loss: number, x: number] | undefined;
   for (const [i, value] of losses.entries()) {
-    const effort = efforts[i];
-    if (value === null || effort === null || effort === undefined) continue;
+    const x = xValues[i];
+    if (value === null || x === null || x === undefined) continue;
     if (value <= loss) {
-      if (before === undefined) return effort;
+      if (before === undefined) return x;
       const [higher, earlier] = before;
-      return earlier + ((higher - loss) / (higher - value)) * (effort - earlier);
+      return earlier + ((higher - loss) / (higher - value)) * (x - earlier);
     }
-    before = [value, effort];
+    before = [value, x];
   }
   return null;
 }
 
-/** The settings of a run file by their path, as `training.steps`. It is YAML as this project writes it: one setting a line, indented by two. */
+/**
+ * Flattens a run file into dotted keys such as `stop.steps`. Handles only the YAML that Heliotrope writes: one setting
+ * per line, two-space indents.
+ */
 export function settingsOf(yaml: string): ReadonlyMap<string, string> {
   const settings = new Map<string, string>();
   const path: { indent: number; name: string }[] = [];
   for (const line of yaml.split('\n')) {
     const found = /^(\s*)(?:- )?([\w-]+):\s*(.*)$/.exec(line);
     if (found === null) {
-      // An item of a list, or a text over several lines: it belongs to the setting above.
+      // A list item or a continuation line belongs to the preceding setting.
       const name = path.map((part) => part.name).join('.');
       if (line.trim() !== '' && !line.startsWith('#'))
         settings.set(name, `${settings.get(name) ?? ''} ${line.trim()}`.trim());
@@ -41,7 +47,7 @@ export function settingsOf(yaml: string): ReadonlyMap<string, string> {
   return settings;
 }
 
-/** Settings that are not the same in all files. */
+/** The settings that differ between the files. */
 export function differences(
   files: readonly ReadonlyMap<string, string>[],
 ): readonly { name: string; values: readonly (string | null)[] }[] {

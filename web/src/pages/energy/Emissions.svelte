@@ -3,30 +3,30 @@
   import { qualityOfTotal } from '../../../../src/energy/figure.ts';
   import type { Run } from '../../../../src/report/api/runs.ts';
   import { gramsCO2e } from '../../charts/curves.ts';
-  import Known from '../../design/Known.svelte';
+  import QualityBadge from '../../design/QualityBadge.svelte';
 
-  /** Both ways of counting, and what grid power alone would have emitted: as bars on one scale. */
+  /** Attributional and counterfactual emissions and a grid-only baseline, as bars on one scale. */
   const { run, energy }: { run: Run; energy: RunEnergy } = $props();
   const bars = $derived([
-    { name: 'By source', detail: 'each watt-hour with the emissions of what made it', g: energy.attributionalG, look: 'ours' },
-    { name: 'Caused', detail: 'what would not have been emitted without this run', g: energy.counterfactualG, look: 'ours' },
+    { name: 'Attributional', detail: 'each watt-hour at the carbon intensity of its source', g: energy.attributionalG, look: 'ours' },
+    { name: 'Counterfactual', detail: 'emissions that would not have occurred without this run', g: energy.counterfactualG, look: 'ours' },
     { name: 'Grid only', detail: 'the same energy bought entirely from the grid, for comparison', g: run.alwaysOnG, look: 'usual' },
   ]);
-  const most = $derived(Math.max(...bars.map(({ g }) => g ?? 0), 1e-9));
+  const maxG = $derived(Math.max(...bars.map(({ g }) => g ?? 0), 1e-9));
 </script>
 
 <section>
-  <h2>Emissions, in two ways of counting</h2>
+  <h2>Emissions by accounting method</h2>
   <dl>
     {#each bars as { name, detail, g, look } (name)}
       <div>
         <dt><b>{name}</b> <span class="muted small">{detail}</span></dt>
-        <dd data-emissions={name}>{g === null ? 'not known' : gramsCO2e(g)}{#if g !== null}<Known quality={name === 'Grid only' ? 'modelled' : qualityOfTotal(energy.qualityWh)} />{/if}</dd>
-        {#if g !== null}<dd class="bar {look}" aria-hidden="true" style:width="{(100 * Math.max(0, g ?? 0)) / most}%"></dd>{/if}
+        <dd data-emissions={name}>{g === null ? 'unknown' : gramsCO2e(g)}{#if g !== null}<QualityBadge quality={name === 'Grid only' ? 'modelled' : qualityOfTotal(energy.qualityWh)} />{/if}</dd>
+        {#if g !== null}<dd class="bar {look}" aria-hidden="true" style:width="{(100 * Math.max(0, g ?? 0)) / maxG}%"></dd>{/if}
       </div>
     {/each}
   </dl>
-  <p class="muted small">The two are never added. The difference is what the run shifted: power that a home would have given away, or taken anyway.</p>
+  <p class="muted small">The two methods are alternatives; do not add them. They differ because training shifts energy that a home would otherwise have exported or used itself.</p>
 </section>
 
 <style>

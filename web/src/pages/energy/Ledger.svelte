@@ -3,16 +3,16 @@
   import { type Quality, qualityOfTotal } from '../../../../src/energy/figure.ts';
   import type { Run } from '../../../../src/report/api/runs.ts';
   import { gramsCO2e, watthours } from '../../charts/curves.ts';
-  import Known from '../../design/Known.svelte';
+  import QualityBadge from '../../design/QualityBadge.svelte';
 
-  /** All figures that are kept, each with how it is known. */
+  /** All recorded energy and emissions values, each with its data quality. */
   const { run, energy }: { run: Run; energy: RunEnergy } = $props();
 
   interface Entry {
     readonly name: string;
     readonly value: string | null;
     readonly quality: Quality;
-    /** Where it is not known: why. */
+    /** Why the value is unavailable. */
     readonly missing?: string;
   }
 
@@ -24,37 +24,37 @@
     const costs = energy.cost.filter(({ amount }) => amount !== 0);
     const used = (name: string, wh: number, quality: Quality, missing: string) => ({ name, value: wh === 0 ? null : watthours(wh), quality, missing });
     return [
-      used('Read from meters', qualityWh.measured, 'measured', 'no island has one'),
-      used('Computed from what is known of machines', qualityWh.modelled, 'modelled', 'nothing was'),
-      used('Taken from usual values', qualityWh.assumed, 'assumed', 'nothing was'),
-      used('Islands', parts.islandsWh, own, 'none has trained yet'),
-      used('Coordinator', parts.coordinatorWh, 'assumed', 'nothing was counted'),
-      used('Network', parts.networkWh, 'assumed', 'all of it stays on one machine'),
+      used('Metered energy', qualityWh.measured, 'measured', 'no island has a meter'),
+      used('Energy from hardware power models', qualityWh.modelled, 'modelled', 'none recorded'),
+      used('Energy from typical default values', qualityWh.assumed, 'assumed', 'none recorded'),
+      used('Energy used by islands', parts.islandsWh, own, 'no island has trained yet'),
+      used('Energy used by the coordinator', parts.coordinatorWh, 'assumed', 'none recorded'),
+      used('Energy used by the network', parts.networkWh, 'assumed', 'all traffic stayed on one machine'),
       {
-        name: `Emissions for a million ${run.unit} (SCI)`,
-        value: rate === null ? null : `${gramsCO2e(rate)}${embodiedG === null ? ', without making the machines' : ''}`,
+        name: `Emissions per million ${run.unit} (Software Carbon Intensity)`,
+        value: rate === null ? null : `${gramsCO2e(rate)}${embodiedG === null ? ', excluding embodied emissions' : ''}`,
         quality: own,
       },
-      { name: 'Making the machines, for the time that they trained', value: embodiedG === null ? null : gramsCO2e(embodiedG), quality: 'modelled', missing: 'no owner says what it emitted' },
-      { name: 'By contracts for green power', value: market.wh === 0 ? null : gramsCO2e(market.g), quality: 'modelled', missing: 'no owner names one' },
-      { name: 'Caused, with the intensity of the next power plant', value: marginal.extraImportWh === 0 ? null : gramsCO2e(marginal.g), quality: 'modelled', missing: 'no island has that signal' },
-      { name: 'Cost', value: costs.length === 0 ? null : costs.map(({ amount, currency }) => `${amount.toFixed(amount < 1 ? 4 : 2)} ${currency}`).join(', '), quality: 'modelled', missing: 'no island says what its power costs' },
+      { name: 'Embodied emissions, prorated by training time', value: embodiedG === null ? null : gramsCO2e(embodiedG), quality: 'modelled', missing: 'no island reports embodied emissions' },
+      { name: 'Market-based emissions (electricity contracts)', value: market.wh === 0 ? null : gramsCO2e(market.g), quality: 'modelled', missing: 'no island reports a contract' },
+      { name: 'Marginal emissions', value: marginal.extraImportWh === 0 ? null : gramsCO2e(marginal.g), quality: 'modelled', missing: 'no island reports a marginal carbon intensity' },
+      { name: 'Electricity cost', value: costs.length === 0 ? null : costs.map(({ amount, currency }) => `${amount.toFixed(amount < 1 ? 4 : 2)} ${currency}`).join(', '), quality: 'modelled', missing: 'no island reports an electricity price' },
     ];
   });
 </script>
 
 <section>
-  <h2>Every figure, and how it is known</h2>
+  <h2>Energy and emissions in detail</h2>
   <table>
-    <thead><tr><th scope="col">Figure</th><th scope="col" class="number">Value</th><th scope="col">Known</th></tr></thead>
+    <thead><tr><th scope="col">Quantity</th><th scope="col" class="number">Value</th><th scope="col">Data quality</th></tr></thead>
     <tbody>
       {#each rows as { name, value, quality, missing } (name)}
         <tr>
           <td>{name}</td>
           {#if value === null}
-            <td colspan="2" class="muted missing">not known{missing === undefined ? '' : `: ${missing}`}</td>
+            <td colspan="2" class="muted missing">not available{missing === undefined ? '' : `: ${missing}`}</td>
           {:else}
-            <td class="number value">{value}</td><td><Known {quality} /></td>
+            <td class="number value">{value}</td><td><QualityBadge {quality} /></td>
           {/if}
         </tr>
       {/each}

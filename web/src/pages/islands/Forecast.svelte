@@ -3,23 +3,23 @@
   import Chart from '../../charts/Chart.svelte';
   import { watthours } from '../../charts/curves.ts';
   import Lines from '../../charts/Lines.svelte';
-  import { dateOf } from '../../data/words.ts';
+  import { dateOf } from '../../data/text.ts';
 
-  /** The sun that the home expects to have for training, and the power that the run plans for it from the grid. */
+  /** The solar energy that the home expects to have for training, and the grid energy that the run plans to add. */
   const { forecast }: { forecast: NonNullable<IslandDetail['forecast']> } = $props();
   const x = $derived(forecast.sunWh.map((_, i) => forecast.startS + 3_600 * i));
   const total = $derived(forecast.sunWh.reduce((sum, wh) => sum + wh, 0));
   const lines = $derived([
-    { name: 'Sun and grid', values: forecast.sunWh.map((wh, i) => wh + (forecast.gridWh[i] ?? 0)), color: 'grid', shape: 'area' as const },
-    { name: 'Sun', values: forecast.sunWh, color: 'sun', shape: 'area' as const },
+    { name: 'Solar and grid', values: forecast.sunWh.map((wh, i) => wh + (forecast.gridWh[i] ?? 0)), color: 'grid', shape: 'area' as const },
+    { name: 'Solar', values: forecast.sunWh, color: 'sun', shape: 'area' as const },
   ]);
   const columns = $derived([
     { name: 'Hour', values: x, format: dateOf },
-    { name: 'Sun, Wh', values: forecast.sunWh },
+    { name: 'Solar, Wh', values: forecast.sunWh },
     { name: 'Grid, Wh', values: forecast.gridWh },
   ]);
 </script>
 
-<Chart title="What the run plans with" says="{watthours(total)} of its own sun in {x.length} hours." keys={lines} {columns}>
+<Chart title="Energy forecast for training" description="{watthours(total)} of solar energy expected over {x.length} hours." keys={lines} {columns}>
   <Lines {x} {lines} height={180} fromZero steps="until" formatY={watthours} />
 </Chart>

@@ -2,16 +2,16 @@
   import { untrack } from 'svelte';
   import type { ISLAND_SORTS, Islands, IslandView } from '../../../../src/report/api/islands.ts';
   import { compact, integer, UNITS, watthours } from '../../charts/curves.ts';
-  import { address } from '../../data/address.svelte.ts';
+  import { router } from '../../data/router.svelte.ts';
   import { ApiError, get, type Problem, queryOf, runPath } from '../../data/api.ts';
   import type { RunPage } from '../../data/run-page.svelte.ts';
-  import { speedOf } from '../../data/words.ts';
+  import { throughputOf } from '../../data/text.ts';
   import Search from '../../design/Search.svelte';
   import Sources from '../../design/Sources.svelte';
   import State from '../../design/State.svelte';
-  import Trouble from '../../design/Trouble.svelte';
+  import ErrorAlert from '../../design/ErrorAlert.svelte';
 
-  /** All islands, however many: only those in sight are asked for and drawn. */
+  /** A virtualized list of islands: only the visible rows are fetched and rendered. */
   const { run, page }: { run: string; page: RunPage } = $props();
 
   type Sort = (typeof ISLAND_SORTS)[number];
@@ -20,16 +20,16 @@
   const columns = $derived<readonly { name: string; sort: Sort }[]>([
     { name: 'Island', sort: 'island' },
     { name: 'State', sort: 'status' },
-    { name: `${UNITS[page.run?.unit ?? 'tokens']} a second`, sort: 'tokensPerS' },
+    { name: `${UNITS[page.run?.unit ?? 'tokens']} per second`, sort: 'tokensPerS' },
     { name: 'Share of the work', sort: 'tokens' },
     { name: 'Energy', sort: 'energy' },
   ]);
 
-  const search = $derived(address.query.get('search') ?? '');
-  const status = $derived(page.over ? '' : (address.query.get('status') ?? ''));
-  const sort = $derived((address.query.get('sort') ?? 'island') as Sort);
-  const descending = $derived(address.query.get('order') === 'down');
-  const asked = $derived(queryOf({ search, status, sort, descending: descending || null }));
+  const search = $derived(router.query.get('search') ?? '');
+  const status = $derived(page.over ? '' : (router.query.get('status') ?? ''));
+  const sort = $derived((router.query.get('sort') ?? 'island') as Sort);
+  const descending = $derived(router.query.get('order') === 'down');
+  const currentQuery = $derived(queryOf({ search, status, sort, descending: descending || null }));
 
   let wide = $state(true);
   let total = $state(0);
@@ -37,11 +37,11 @@
   let problem = $state<Problem>();
   let list = $state<HTMLElement>();
   let scrolled = $state(0);
-  let tall = $state(600);
+  let heightPx = $state(600);
 
   const row = $derived(wide ? 64 : 104);
   const first = $derived(Math.max(0, Math.floor(scrolled / row) - MARGIN));
-  const end = $derived(Math.min(total, Math.ceil((scrolled + tall) / row) + MARGIN));
+  const end = $derived(Math.min(total, Math.ceil((scrolled + heightPx) / row) + MARGIN));
   const shown = $derived(
     Array.from({ length: Math.max(0, end - first) }, (_, i) => {
       const at = first + i;
@@ -58,7 +58,7 @@
       const answer = await get<Islands>(
         `${runPath(run, 'islands')}${query}${separator}from=${chunk * CHUNK}&most=${CHUNK}`,
       );
-      if (query !== asked) return;
+      if (query !== currentQuery) return;
       total = answer.total;
       chunks = new Map(chunks).set(chunk, answer.islands);
       problem = undefined;
@@ -71,7 +71,7 @@
   let before = '';
   $effect(() => {
     void page.tick;
-    const query = asked;
+    const query = currentQuery;
     const [from, to] = [firstNeeded, lastNeeded];
     untrack(() => {
       if (query !== before) {
@@ -85,7 +85,7 @@
 
   function order(by: Sort) {
     const down = sort === by ? !descending : by !== 'island' && by !== 'status';
-    address.set({ sort: by === 'island' ? null : by, order: down ? 'down' : null });
+    router.set({ sort: by === 'island' ? null : by, order: down ? 'down' : null });
   }
 
   $effect(() => {
@@ -105,7 +105,7 @@
     {#if !page.over}
       <label>
         <span class="hidden-text">State</span>
-        <select class="field" value={status} onchange={({ currentTarget }) => address.set({ status: currentTarget.value })}>
+        <select class="field" value={status} onchange={({ currentTarget }) => router.set({ status: currentTarget.value })}>
           <option value="">All states</option>
           {#each ['training', 'joining', 'away', 'gone'] as one (one)}<option value={one}>{one}</option>{/each}
         </select>
@@ -113,7 +113,7 @@
     {/if}
     <span class="muted small" role="status">{integer(total)} {total === 1 ? 'island' : 'islands'}</span>
   </div>
-  {#if problem !== undefined}<Trouble {problem} />{/if}
+  {#if problem !== undefined}<ErrorAlert {problem} />{/if}
   <div role="table" aria-label="Islands" aria-rowcount={total + 1}>
     <div role="row" class="row top" aria-rowindex="1">
       {#each columns as { name, sort: by } (name)}
@@ -122,15 +122,15 @@
         </span>
       {/each}
     </div>
-    <!-- Half a row at its end shows that there are more. -->
-    <!-- svelte-ignore a11y_no_noninteractive_tabindex -- a list that scrolls is scrolled with the keyboard too -->
+    <!-- The list ends on half a row to show that it scrolls. -->
+    <!-- svelte-ignore a11y_no_noninteractive_tabindex -- keyboard users must be able to scroll the list -->
     <div
       role="rowgroup"
       class="list"
       tabindex="0"
-      aria-label="Islands, by row"
+      aria-label="Island rows"
       bind:this={list}
-      bind:clientHeight={tall}
+      bind:clientHeight={heightPx}
       onscroll={({ currentTarget }) => (scrolled = currentTarget.scrollTop)}
       style:height="{Math.min(total, wide ? 10.5 : 6.5) * row + 1}px"
     >
@@ -140,10 +140,10 @@
             {#if island !== undefined}
               <span role="cell" class="name">
                 <a href="/runs/{encodeURIComponent(run)}/islands/{encodeURIComponent(island.island)}">{island.island}</a>
-                <span class="muted small">{island.machine === null ? 'machine not known' : `${island.machine.device.toUpperCase()}, ${island.machine.host}${island.machine.relay === undefined ? '' : `, through ${island.machine.relay}`}`}</span>
+                <span class="muted small">{island.machine === null ? 'unknown hardware' : `${island.machine.device.toUpperCase()}, ${island.machine.host}${island.machine.relay === undefined ? '' : `, via relay ${island.machine.relay}`}`}</span>
               </span>
               <span role="cell" class="standing"><State state={island.standing.state} reason={island.standing.reason} /></span>
-              <span role="cell">{#if speedOf(island) !== null}{compact(speedOf(island)!)}{' '}<span class="unit">a second</span>{:else}<span class="empty">–</span>{/if}</span>
+              <span role="cell">{#if throughputOf(island) !== null}{compact(throughputOf(island)!)}{' '}<span class="unit">per second</span>{:else}<span class="empty">–</span>{/if}</span>
               <span role="cell">{(100 * island.share).toFixed(island.share < 0.1 ? 1 : 0)} %{' '}<span class="unit">of the work</span></span>
               <span role="cell" class="energy">{watthours(island.energy.totalWh)}<Sources wh={island.energy.computeWh} small /></span>
             {:else}

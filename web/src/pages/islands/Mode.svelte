@@ -2,18 +2,18 @@
   import type { IslandDetail } from '../../../../src/report/api/islands.ts';
   import { ApiError, command, type Problem } from '../../data/api.ts';
   import Choice from '../../design/Choice.svelte';
-  import Trouble from '../../design/Trouble.svelte';
+  import ErrorAlert from '../../design/ErrorAlert.svelte';
 
-  /** When a home lets its machine train, in the four words of its owner. */
+  /** Selects the energy mode, which decides when a home's machine may train. */
   type Mode = NonNullable<IslandDetail['mode']>;
   const { run, island, mode, may, changed }: { run: string; island: string; mode: Mode; may: boolean; changed: () => void } = $props();
   const MODES: readonly { value: Mode; name: string }[] = [
     { value: 'off', name: 'Never' },
-    { value: 'sun-only', name: 'With its sun' },
-    { value: 'sun-battery', name: 'With sun and battery' },
+    { value: 'sun-only', name: 'Solar only' },
+    { value: 'sun-battery', name: 'Solar and battery' },
     { value: 'always', name: 'Always' },
   ];
-  const missing = $derived(may ? undefined : 'Its owner decides that.');
+  const missing = $derived(may ? undefined : 'Only the owner of the island can change the mode.');
   let problem = $state.raw<Problem>();
 
   async function choose(value: Mode) {
@@ -29,11 +29,11 @@
 </script>
 
 <div>
-  <span class="muted">It trains</span>
-  <!-- What was refused is not chosen. -->
-  {#key problem}<Choice label="When it may train" value={mode} options={MODES.map((each) => ({ ...each, missing: each.value === mode ? undefined : missing }))} {choose} />{/key}
+  <span class="muted">Training mode</span>
+  <!-- Reset the selection if the change was rejected. -->
+  {#key problem}<Choice label="Training mode" value={mode} options={MODES.map((each) => ({ ...each, missing: each.value === mode ? undefined : missing }))} {choose} />{/key}
 </div>
-{#if problem !== undefined}<Trouble {problem} />{/if}
+{#if problem !== undefined}<ErrorAlert {problem} />{/if}
 
 <style>
   div {

@@ -7,7 +7,7 @@
   import { Resource } from '../../data/resource.svelte.ts';
   import Icon from '../../design/Icon.svelte';
 
-  /** The map of a run that is over, at the end or at any moment before: day and night pass, and islands light up as they train. */
+  /** The map of an ended run, with a slider that replays daylight and island status over time. */
   const { places, run }: { places: Places; run: string } = $props();
   const asked = new Resource<Replay>();
   $effect(() => {
@@ -15,9 +15,9 @@
   });
   const replay = $derived(asked.data !== undefined && asked.data.atS.length > 0 && asked.data.toS > asked.data.fromS ? asked.data : undefined);
 
-  /** How long the whole of it takes to watch. */
-  const WATCHED_MS = 40_000;
-  /** Of all of it; null until somebody looks at another moment than the end. */
+  /** The duration of a full replay. */
+  const REPLAY_MS = 40_000;
+  /** The playback position from 0 to 1; null until the user starts the replay or moves the slider. */
   let share = $state<number | null>(null);
   let playing = $state(false);
   const atS = $derived(replay === undefined || share === null ? places.atS : replay.fromS + share * (replay.toS - replay.fromS));
@@ -32,7 +32,7 @@
     if (!playing) return;
     let beforeMs = performance.now();
     let frame = requestAnimationFrame(function step(nowMs) {
-      share = Math.min(1, (share ?? 0) + Math.max(0, nowMs - beforeMs) / WATCHED_MS);
+      share = Math.min(1, (share ?? 0) + Math.max(0, nowMs - beforeMs) / REPLAY_MS);
       beforeMs = nowMs;
       if (share >= 1) playing = false;
       else frame = requestAnimationFrame(step);
@@ -41,16 +41,16 @@
   });
 </script>
 
-<WorldMap places={shown} {run} over={share === null} again={share !== null} />
+<WorldMap places={shown} {run} over={share === null} isReplay={share !== null} />
 {#if replay !== undefined}
   <div>
-    <button type="button" class="button" onclick={play}><Icon name={playing ? 'pause' : 'play'} />{playing ? 'Pause' : share === null || share >= 1 ? 'Watch it again' : 'Go on'}</button>
+    <button type="button" class="button" onclick={play}><Icon name={playing ? 'pause' : 'play'} />{playing ? 'Pause' : share === null || share >= 1 ? 'Replay' : 'Continue'}</button>
     <input
       type="range"
       min="0"
       max="1"
       step="any"
-      aria-label="Moment of the run"
+      aria-label="Replay position"
       aria-valuetext="{momentOf(atS, 'UTC')} UTC"
       value={share ?? 1}
       oninput={(event) => {

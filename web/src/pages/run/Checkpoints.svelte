@@ -3,26 +3,26 @@
   import { integer } from '../../charts/curves.ts';
   import { runPath } from '../../data/api.ts';
   import { saved } from '../../data/saved.ts';
-  import { dateOf, utcOf } from '../../data/words.ts';
+  import { dateOf, utcOf } from '../../data/text.ts';
   import Icon from '../../design/Icon.svelte';
   import Scroll from '../../design/Scroll.svelte';
 
-  /** The model as it was: to be read, and to be taken along. */
+  /** Text samples and downloads for each checkpoint. */
   const { run, checkpoints }: { run: string; checkpoints: readonly Checkpoint[] } = $props();
   const FORMATS = { hf: ['Hugging Face', 'for transformers, vLLM and PyTorch'], gguf: ['GGUF', 'for llama.cpp and Ollama'] } as const;
-  /** Books break their lines where their pages end; ours are wider. Paragraphs stay. */
-  const flowing = (text: string): string => text.replaceAll(/([^\n])\n(?!\n)/g, '$1 ').replaceAll(/ {2,}/g, ' ');
+  /** Unwraps hard line breaks learned from the training text, and keeps paragraph breaks. */
+  const unwrap = (text: string): string => text.replaceAll(/([^\n])\n(?!\n)/g, '$1 ').replaceAll(/ {2,}/g, ' ');
   const samples = $derived(checkpoints.filter(({ sample }) => sample !== null).toReversed());
 </script>
 
 {#if samples.length > 0}
   <section>
-    <h2>What the model writes{samples.length > 1 ? ', as it learns' : ''}</h2>
+    <h2>{samples.length > 1 ? 'Text samples during training' : 'Text sample'}</h2>
     <ol>
       {#each samples as { id, runStep, validationLoss, sample } (id)}
         <li>
           <div class="muted small">Step {integer(runStep)}{#if validationLoss !== null}<br />Loss {validationLoss.toFixed(3)}{/if}</div>
-          <blockquote><b>{sample!.prompt}</b>{flowing(sample!.text)}</blockquote>
+          <blockquote><b>{sample!.prompt}</b>{unwrap(sample!.text)}</blockquote>
         </li>
       {/each}
     </ol>
@@ -32,11 +32,11 @@
 <section>
   <h2>Checkpoints</h2>
   {#if checkpoints.length === 0}
-    <p class="muted">There is none yet. The first is written after a few merges.</p>
+    <p class="muted">No checkpoints yet. The first is written after a few merges.</p>
   {:else}
     <Scroll label="Checkpoints">
       <table>
-        <thead><tr><th scope="col">Step</th><th scope="col">Written</th><th scope="col">Loss</th>{#if saved === undefined}<th scope="col">Download</th>{/if}</tr></thead>
+        <thead><tr><th scope="col">Step</th><th scope="col">Saved</th><th scope="col">Validation loss</th>{#if saved === undefined}<th scope="col">Download</th>{/if}</tr></thead>
         <tbody>
           {#each checkpoints as { id, atS, runStep, validationLoss, formats } (id)}
             <tr>
@@ -50,7 +50,7 @@
                       <Icon name="download" />{FORMATS[format][0]}<span class="hidden-text">, step {runStep}</span>
                     </a>
                   {:else}
-                    <span class="muted small">not kept</span>
+                    <span class="muted small">not stored</span>
                   {/each}
                 </td>
               {/if}

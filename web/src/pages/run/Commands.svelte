@@ -1,15 +1,15 @@
 <script lang="ts">
   import type { Run } from '../../../../src/report/api/runs.ts';
-  import { address } from '../../data/address.svelte.ts';
+  import { router } from '../../data/router.svelte.ts';
   import { command } from '../../data/api.ts';
-  import Ask from '../../design/Ask.svelte';
+  import ConfirmButton from '../../design/ConfirmButton.svelte';
 
-  /** What whoever looks may do with the run now. */
+  /** Buttons for the run commands that the current user may issue. */
   const { run, changed }: { run: Run; changed: () => void } = $props();
 
   const act = (kind: 'resume' | 'pause' | 'stop' | 'remove') => async () => {
     await command(run.run, { kind });
-    if (kind === 'remove') address.go('/');
+    if (kind === 'remove') router.go('/');
     else changed();
   };
 </script>
@@ -17,34 +17,34 @@
 {#if run.may.length > 0}
   <div>
     {#if run.may.includes('resume')}
-      <Ask name="Resume" icon="play" question="Resume {run.run}?" consequence="Its islands go on from the last merge." act={act('resume')} />
+      <ConfirmButton name="Resume" icon="play" question="Resume {run.run}?" consequence="The islands continue from the last merge." act={act('resume')} />
     {/if}
     {#if run.may.includes('pause')}
-      <Ask
+      <ConfirmButton
         name="Pause"
         icon="pause"
         question="Pause {run.run}?"
-        consequence="Islands finish their step and wait. Nothing is lost, and they go on when you resume it."
+        consequence="Islands finish their current step and wait until you resume the run. No work is lost."
         act={act('pause')}
       />
     {/if}
     {#if run.may.includes('stop')}
-      <Ask
+      <ConfirmButton
         name="Stop"
         icon="stop"
         danger
-        question="Stop {run.run} for good?"
-        consequence="It merges what is there, and writes the model, a checkpoint and the report. Its islands leave."
+        question="Stop {run.run} permanently?"
+        consequence="The run merges pending updates and saves the model, a checkpoint and the report. The islands disconnect."
         act={act('stop')}
       />
     {/if}
     {#if run.may.includes('remove')}
-      <Ask
+      <ConfirmButton
         name="Remove"
         icon="remove"
         danger
         question="Delete {run.run}?"
-        consequence="Its folder goes, with the model, all checkpoints and its history. Nobody can bring it back."
+        consequence="This deletes the run folder, including the model, all checkpoints and the history. It cannot be undone."
         act={act('remove')}
       />
     {/if}

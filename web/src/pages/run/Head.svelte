@@ -1,17 +1,17 @@
 <script lang="ts">
   import type { Run } from '../../../../src/report/api/runs.ts';
   import { isEndless, stepText } from '../../../../src/protocol/run-file/endless.ts';
-  import { asSentence, clockOf, dateOf, utcOf } from '../../data/words.ts';
+  import { asSentence, clockOf, dateOf, utcOf } from '../../data/text.ts';
   import Fix from '../../design/Fix.svelte';
-  import Sentence from '../../design/Sentence.svelte';
+  import Headline from '../../design/Headline.svelte';
   import State from '../../design/State.svelte';
-  import Told from '../../design/Told.svelte';
+  import Message from '../../design/Message.svelte';
   import { isOver } from '../../design/states.ts';
   import Commands from './Commands.svelte';
   import Invite from './Invite.svelte';
   import Requests from './Requests.svelte';
 
-  /** How the run stands, in a sentence; what comes next, and what can be done. */
+  /** The run's status, progress and available commands. */
   const { run, changed }: { run: Run; changed: () => void } = $props();
   const over = $derived(isOver(run.state));
 </script>
@@ -21,7 +21,7 @@
     <State state={run.state} reason={over ? undefined : run.standing.reason} />
     {#if run.startedAtS !== null}<time class="muted small" title={utcOf(run.startedAtS)}>started {dateOf(run.startedAtS)}</time>{/if}
   </div>
-  <Sentence text={run.sentence} />
+  <Headline text={run.sentence} />
   {#if !over}
     {#if !isEndless(run.steps)}
       <div class="progress" role="progressbar" aria-label="Steps" aria-valuemin="0" aria-valuemax={run.steps} aria-valuenow={run.runStep}>
@@ -32,7 +32,7 @@
       {asSentence(stepText(run.runStep, run.steps)).replace(/\.$/, '')}{#if run.endsAtS !== null}, ends at about <time title={utcOf(run.endsAtS)}>{clockOf(run.endsAtS)}</time>{/if}
     </p>
   {/if}
-  {#if run.standing.next !== null && !run.sentence.includes(run.standing.next.what)}<p><Told text={asSentence(run.standing.next.what)} /></p>{/if}
+  {#if run.standing.next !== null && !run.sentence.includes(run.standing.next.what)}<p><Message text={asSentence(run.standing.next.what)} /></p>{/if}
   {#if run.standing.fix !== null}<Fix text={run.standing.fix} />{/if}
   {#if run.may.length > 0}
     <div class="buttons"><Commands {run} {changed} />{#if !over}<Invite {run} />{/if}</div>

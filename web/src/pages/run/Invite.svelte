@@ -1,12 +1,12 @@
 <script lang="ts">
   import type { Run } from '../../../../src/report/api/runs.ts';
-  import { ApiError, type Problem, runPath, sendFor } from '../../data/api.ts';
+  import { ApiError, type Problem, runPath, postJson } from '../../data/api.ts';
   import Command from '../../design/Command.svelte';
   import Icon from '../../design/Icon.svelte';
-  import Trouble from '../../design/Trouble.svelte';
-  import OnlyHere from './OnlyHere.svelte';
+  import ErrorAlert from '../../design/ErrorAlert.svelte';
+  import LocalhostNotice from './LocalhostNotice.svelte';
 
-  /** A link with which somebody else's machine joins the run. */
+  /** Shows or creates an invitation link for other machines. */
   const { run }: { run: Run } = $props();
   let made = $state<string>();
   let problem = $state<Problem>();
@@ -17,7 +17,7 @@
     open = true;
     if (link !== null) return;
     try {
-      made = (await sendFor<{ link: string }>(runPath(run.run, 'invitations'), {})).link;
+      made = (await postJson<{ link: string }>(runPath(run.run, 'invitations'), {})).link;
       problem = undefined;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
@@ -31,13 +31,13 @@
     <div>
       <p>Islands join with this link, in a browser or with <code>heliotrope join</code>:</p>
       <Command text={link} />
-      <OnlyHere {run} />
+      <LocalhostNotice {run} />
     </div>
   {:else}
     <button type="button" class="button" onclick={invite}><Icon name="joining" />Invite an island</button>
   {/if}
 {/if}
-{#if problem !== undefined}<Trouble {problem} />{/if}
+{#if problem !== undefined}<ErrorAlert {problem} />{/if}
 
 <style>
   p {

@@ -6,7 +6,7 @@
   import Scroll from '../../design/Scroll.svelte';
   import Sources, { type BySource } from '../../design/Sources.svelte';
 
-  /** What a run has of a market: bids as they come, leases with how long they last, and what each has cost. */
+  /** The run's bids and leases on a market, with their status and cost. */
   const { rental }: { rental: Rental } = $props();
   const { deployment, bids, leases } = $derived(rental);
   const spentMicro = $derived(leases.reduce((sum, { billedMicro }) => sum + billedMicro, 0));
@@ -17,7 +17,7 @@
 <section>
   <h2>Rented islands</h2>
   <p>
-    {formatCredits(spentMicro)} credits so far, and {formatCredits(deployment.availableMicro)} are set aside.
+    {formatCredits(spentMicro)} credits spent, {formatCredits(deployment.availableMicro)} remaining in escrow.
     {#if deployment.standing.next !== null}{deployment.standing.next.what}{within(deployment.standing.next.atS)}{/if}
   </p>
   <Scroll label="Rented islands">
@@ -48,7 +48,7 @@
         {#each bids as { id, name, perMTokensMicro, gPerKWh } (id)}
           <tr>
             <td>{name}</td>
-            <td>Bids {formatCredits(Math.ceil(perMTokensMicro))} credits for a million tokens.</td>
+            <td>Bids {formatCredits(Math.ceil(perMTokensMicro))} credits per million tokens.</td>
             <td class="number">–</td>
             <td class="number">–</td>
             <td class="number">–</td>

@@ -1,9 +1,9 @@
 <script lang="ts">
   import type { Run } from '../../../../src/report/api/runs.ts';
   import { ApiError, command, type Problem } from '../../data/api.ts';
-  import Trouble from '../../design/Trouble.svelte';
+  import ErrorAlert from '../../design/ErrorAlert.svelte';
 
-  /** Islands without an invitation that ask to join. */
+  /** Join requests from islands without an invitation. */
   const { run, changed }: { run: Run; changed: () => void } = $props();
   let problem = $state<Problem>();
 
@@ -20,22 +20,22 @@
 </script>
 
 {#if run.joinRequests.length > 0}
-  <section aria-label="Requests to join">
-    <h2>{run.joinRequests.length === 1 ? 'An island asks to join' : `${run.joinRequests.length} islands ask to join`}</h2>
+  <section aria-label="Join requests">
+    <h2>{run.joinRequests.length === 1 ? '1 join request' : `${run.joinRequests.length} join requests`}</h2>
     <ul>
       {#each run.joinRequests as { island, key, address } (key)}
         <li>
           <div><b>{island}</b> <span class="muted small">from {address} · key <code>{key.slice(0, 12)}</code></span></div>
           {#if run.may.includes('admit')}
             <span>
-              <button type="button" class="button" onclick={() => answer(island, key, false)}>Refuse<span class="hidden-text"> {island}</span></button>
+              <button type="button" class="button" onclick={() => answer(island, key, false)}>Reject<span class="hidden-text"> {island}</span></button>
               <button type="button" class="button primary" onclick={() => answer(island, key, true)}>Accept<span class="hidden-text"> {island}</span></button>
             </span>
           {/if}
         </li>
       {/each}
     </ul>
-    {#if problem !== undefined}<Trouble {problem} />{/if}
+    {#if problem !== undefined}<ErrorAlert {problem} />{/if}
   </section>
 {/if}
 

@@ -2,9 +2,9 @@
   import { ApiError, getText, type Problem, runPath } from '../../data/api.ts';
   import Command from '../../design/Command.svelte';
   import Icon from '../../design/Icon.svelte';
-  import Trouble from '../../design/Trouble.svelte';
+  import ErrorAlert from '../../design/ErrorAlert.svelte';
 
-  /** The file from which anybody can make the same run. */
+  /** The run file, which reproduces the run. */
   const { run, model, strategy }: { run: string; model: string; strategy: string } = $props();
   let text = $state<string>();
   let problem = $state.raw<Problem>();
@@ -26,7 +26,7 @@
   <p class="muted">{model}; strategy: {strategy}</p>
   <details ontoggle={({ currentTarget }) => currentTarget.open && text === undefined && read()}>
     <summary>Show all settings</summary>
-    {#if problem !== undefined}<Trouble {problem} />{/if}
+    {#if problem !== undefined}<ErrorAlert {problem} />{/if}
     {#if text !== undefined}<pre class="scroll">{text}</pre>{/if}
     <a class="quiet" href={path} download="{run}.yaml"><Icon name="download" />YAML</a>
     <Command text="heliotrope train {run}.yaml" />

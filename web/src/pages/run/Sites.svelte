@@ -3,51 +3,54 @@
   import { integer } from '../../charts/curves.ts';
   import Scroll from '../../design/Scroll.svelte';
 
-  /** How good the model is at each site, as it says: a mean hides whom the model does not serve. Those are first. */
+  /**
+   * Validation results reported by each federation site, worst first. The mean alone would hide sites where the model
+   * does poorly.
+   */
   const { run, sites }: { run: string; sites: readonly Site[] } = $props();
 
-  /** Less than one example in ten is not worth a word. */
-  const BEHIND = 0.1;
-  const MOST = 50;
-  const shown = $derived(sites.slice(0, MOST));
+  /** Accuracy gaps below 10 percentage points are not flagged. */
+  const MIN_ACCURACY_GAP = 0.1;
+  const MAX_ROWS = 50;
+  const shown = $derived(sites.slice(0, MAX_ROWS));
   const classes = $derived(sites.every(({ last }) => last.accuracy !== null));
   const examples = $derived(sites.reduce((sum, { last }) => sum + last.examples, 0));
   const mean = $derived(sites.reduce((sum, { last }) => sum + (last.accuracy ?? 0) * last.examples, 0) / examples);
   const percent = (share: number | null | undefined): string => (share == null ? '–' : `${(100 * share).toFixed(1)} %`);
   const loss = (value: number | undefined): string => value?.toFixed(3) ?? '–';
-  /** Of a few examples, one that is wrong is no sign: two standard errors are. */
+  /** With few examples a gap can be noise, so it must also exceed two standard errors. */
   const behind = ({ accuracy, examples }: Site['last']): number =>
-    accuracy === null ? 0 : mean - accuracy > Math.max(BEHIND, 2 * Math.sqrt((mean * (1 - mean)) / examples)) ? mean - accuracy : 0;
+    accuracy === null ? 0 : mean - accuracy > Math.max(MIN_ACCURACY_GAP, 2 * Math.sqrt((mean * (1 - mean)) / examples)) ? mean - accuracy : 0;
   const concern = ({ before, last }: Site): string =>
     before !== null && last.loss > before.loss
       ? 'worse than before the run'
       : behind(last) > 0
-        ? `${Math.round(100 * behind(last))} points behind the mean`
+        ? `${Math.round(100 * behind(last))} points below the mean`
         : '';
   const concerned = $derived(sites.filter((site) => concern(site) !== '').length);
 </script>
 
 <section>
-  <h2>How good it is at each site</h2>
+  <h2>Validation results by site</h2>
   <p>
     {#if concerned > 0}
-      <b>{integer(concerned)} of {integer(sites.length)} {concerned === 1 ? 'is' : 'are'} served worse.</b>
+      <b>{integer(concerned)} of {integer(sites.length)} sites {concerned === 1 ? 'has' : 'have'} worse results.</b>
     {/if}
-    Each site measures the model on examples of its own that it holds out. Other sites do not see this.
+    Each site evaluates the model on its own validation data. Other sites cannot see these results.
   </p>
-  <Scroll label="How good the model is at each site">
+  <Scroll label="Table of validation results by site">
     <table>
       <thead>
         <tr>
           <th scope="col">Site</th>
           <th scope="col" class="number">Examples</th>
           {#if classes}
-            <th scope="col" class="number">Right before</th>
-            <th scope="col" class="number">Right now</th>
+            <th scope="col" class="number">Accuracy before</th>
+            <th scope="col" class="number">Accuracy now</th>
           {/if}
           <th scope="col" class="number">Loss before</th>
           <th scope="col" class="number">Loss now</th>
-          <th scope="col"><span class="hidden-text">What stands out</span></th>
+          <th scope="col"><span class="hidden-text">Notes</span></th>
         </tr>
       </thead>
       <tbody>
@@ -68,7 +71,7 @@
       </tbody>
     </table>
   </Scroll>
-  {#if sites.length > MOST}<p class="muted small">The {MOST} that it serves worst, of {integer(sites.length)}.</p>{/if}
+  {#if sites.length > MAX_ROWS}<p class="muted small">Showing the {MAX_ROWS} worst of {integer(sites.length)} sites.</p>{/if}
 </section>
 
 <style>

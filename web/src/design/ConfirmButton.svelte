@@ -2,9 +2,9 @@
   import { ApiError, type Problem } from '../data/api.ts';
   import Icon from './Icon.svelte';
   import type { IconName } from './icons.ts';
-  import Trouble from './Trouble.svelte';
+  import ErrorAlert from './ErrorAlert.svelte';
 
-  /** A button that says what will happen before it does, and why it could not. */
+  /** A button with a confirmation dialog that states the consequence and shows any error. */
   const {
     name,
     icon,
@@ -45,7 +45,7 @@
 <dialog bind:this={dialog} aria-label={question}>
   <h2>{question}</h2>
   <p>{consequence}</p>
-  {#if problem !== undefined}<Trouble {problem} />{/if}
+  {#if problem !== undefined}<ErrorAlert {problem} />{/if}
   <div>
     <button type="button" class="button" onclick={() => dialog.close()}>Cancel</button>
     <button type="button" class="button" class:danger class:primary={!danger} disabled={busy} onclick={confirm}>

@@ -3,7 +3,7 @@
   import { simulated } from '../data/simulated.svelte.ts';
   import { QUALITY } from './quality.ts';
 
-  /** How well a figure is known: a full, a half and an empty disc. No figure of a simulated run counts as known. */
+  /** A data quality badge: a full disc for measured, half for modelled, empty for assumed or simulated. */
   const { quality }: { quality: Quality } = $props();
   const shown = $derived(simulated.any ? 'simulated' : quality);
 </script>

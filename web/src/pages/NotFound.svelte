@@ -1,8 +1,8 @@
 <script lang="ts">
-  import Sentence from '../design/Sentence.svelte';
+  import Headline from '../design/Headline.svelte';
 </script>
 
-<Sentence text="There is no page here." />
+<Headline text="Page not found." />
 <p><a href="/">All runs</a></p>
 
 <style>

@@ -2,9 +2,9 @@
   import type { Problem } from '../data/api.ts';
   import Fix from './Fix.svelte';
   import Icon from './Icon.svelte';
-  import Told from './Told.svelte';
+  import Message from './Message.svelte';
 
-  /** What did not work, why, and what helps. */
+  /** An API error: what failed, why, and the suggested fix. */
   const { problem, main = false }: { problem: Problem; main?: boolean } = $props();
 </script>
 
@@ -12,7 +12,7 @@
   <Icon name="problem" size={20} />
   <div>
     {#if main}<h1>{problem.title}</h1>{:else}<h2>{problem.title}</h2>{/if}
-    {#if problem.detail !== problem.title}<p><Told text={problem.detail} /></p>{/if}
+    {#if problem.detail !== problem.title}<p><Message text={problem.detail} /></p>{/if}
     {#if problem.remedy}<Fix text={problem.remedy} />{/if}
     {#if main && problem.status === 404}<p><a href="/">All runs</a></p>{/if}
     {#if problem.code}<p class="muted small">{problem.code}</p>{/if}

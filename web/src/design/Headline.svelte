@@ -1,5 +1,5 @@
 <script lang="ts">
-  /** The sentence that a page begins with. Names with hyphens stay whole, and a number keeps its unit. */
+  /** The page's headline. Prevents line breaks inside hyphenated names and between a number and its unit. */
   const { text }: { text: string } = $props();
   const parts = $derived(text.split(/(\S*\w-\w\S*|\d[\d.,]* (?:%|k?Wh|k?g|min|[hs])(?!\w)\S*)/));
 </script>

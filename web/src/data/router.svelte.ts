@@ -1,14 +1,14 @@
 import { saved } from './saved.ts';
 
-/** A report is one file: which page of it is seen stands behind its `#`. */
+/** A static report is a single file, so its route is stored in the URL fragment. */
 const here = (): URL =>
   saved === undefined
     ? new URL(location.href)
     : new URL(location.hash.startsWith('#/') ? location.hash.slice(1) : saved.start, 'http://report');
 const hrefOf = (to: string): string => (saved === undefined ? to : `#${to}`);
 
-/** Where the reader is: the path and the query of the page, as state. Every view has an address, so that it can be sent to somebody. */
-class Address {
+/** The router: the current path and query as reactive state. Every view has a URL that can be shared. */
+class Router {
   path = $state(here().pathname);
   query = $state.raw(here().searchParams);
 
@@ -20,7 +20,7 @@ class Address {
     scrollTo(0, 0);
   }
 
-  /** Changes parts of the query without a new entry in the history; null takes one away. */
+  /** Updates query parameters without adding a history entry. `null` removes a parameter. */
   set(changes: Readonly<Record<string, string | null>>): void {
     const query = new URLSearchParams(this.query);
     for (const [name, value] of Object.entries(changes)) {
@@ -33,17 +33,17 @@ class Address {
   }
 
   read(): void {
-    // To a place on the same page.
+    // An in-page anchor, not a route.
     if (saved !== undefined && /^#[^/]/.test(location.hash)) return;
     ({ pathname: this.path, searchParams: this.query } = here());
   }
 
-  /** Follows links within the page without loading it anew. */
+  /** Handles clicks on internal links without reloading the page. */
   follow(event: MouseEvent): void {
     const link = event.target instanceof Element ? event.target.closest('a') : null;
     if (link === null || link.origin !== location.origin || link.target !== '' || link.hasAttribute('download')) return;
     if (event.button !== 0 || event.metaKey || event.ctrlKey || event.shiftKey || event.defaultPrevented) return;
-    // Of a file on Windows, `link.pathname` would begin with the letter of its drive.
+    // For a file: URL on Windows, `link.pathname` would start with the drive letter.
     const to = new URL(link.getAttribute('href') ?? '', here());
     if (/^\/(v1|join)(\/|$)/.test(to.pathname)) return;
     if (to.pathname === this.path && to.hash !== '') return;
@@ -52,4 +52,4 @@ class Address {
   }
 }
 
-export const address = new Address();
+export const router = new Router();

@@ -2,18 +2,18 @@
   import type { Run } from '../../../../src/report/api/runs.ts';
   import { bytes } from '../../charts/curves.ts';
 
-  /** What an island sent, as long as it is beside what data-parallel training would have sent. */
+  /** Traffic per island, compared with data-parallel training. */
   const { run }: { run: Run } = $props();
   const { sentPerIsland: sent, dataParallelPerIsland: usual } = $derived(run.bytes);
   const fewer = $derived(sent > 0 ? usual / sent : 0);
 </script>
 
 <section>
-  <h2>Exchanged by each island</h2>
+  <h2>Traffic per island</h2>
   {#if sent === 0 || usual === 0}
-    <p class="muted">{run.merges > 0 ? 'Not known here: its host keeps count.' : run.nextMergeStep === null ? 'Nothing was merged.' : `Nothing yet: the first merge is at step ${run.nextMergeStep}.`}</p>
+    <p class="muted">{run.merges > 0 ? 'Not available here: only the host of the run records traffic.' : run.nextMergeStep === null ? 'No merges took place.' : `No traffic yet: the first merge is at step ${run.nextMergeStep}.`}</p>
   {:else}
-    <p>{fewer >= 1.5 ? `${Math.round(fewer)}× less than` : 'About as much as'} float32 gradients in every step.</p>
+    <p>{fewer >= 1.5 ? `${Math.round(fewer)}× less than` : 'About as much as'} exchanging float32 gradients at every step.</p>
     <dl>
       <div><dt>This run</dt><dd data-figure="sent">{bytes(sent)}</dd><dd class="bar ours" aria-hidden="true" style:width="max(3px, {(100 * sent) / Math.max(sent, usual)}%)"></dd></div>
       <div><dt>Data-parallel</dt><dd>{bytes(usual)}</dd><dd class="bar" aria-hidden="true" style:width="{(100 * usual) / Math.max(sent, usual)}%"></dd></div>

@@ -2,13 +2,13 @@
   import type { Run } from '../../../../src/report/api/runs.ts';
   import Command from '../../design/Command.svelte';
 
-  /** Why an invitation is of no use to others, and how it becomes one for them. */
+  /** Explains that a host bound to localhost cannot accept other machines, and how to restart it. */
   const { run }: { run: Run } = $props();
 </script>
 
 {#if run.onlyHere !== null}
   <div>
-    <p class="muted">Only this machine can use it: the host of this run listens to no other. To invite others, end it with Ctrl‑C, and start it again like this, with its other options:</p>
+    <p class="muted">This link works only on this machine, because the host listens on localhost. To invite others, stop the host with Ctrl‑C and restart it with this command, keeping your other options:</p>
     <Command text={run.onlyHere} />
   </div>
 {/if}

@@ -1,0 +1,32 @@
+import { describe, expect, it } from 'vitest';
+import type { IslandView } from '../../src/report/api/islands.ts';
+import type { RunLine } from '../../src/report/api/runs.ts';
+import { describeIsland, describeRuns } from '../../web/src/data/text.ts';
+
+const island = (state: string, reason: string) =>
+  describeIsland({ island: 'attic', standing: { state, reason }, share: 0.5, step: 1_200 } as IslandView);
+
+it('describes the state of an island in one sentence', () => {
+  expect(island('training', 'at-work')).toBe('attic is training, at step 1,200.');
+  expect(island('joining', 'new')).toBe('attic is joining.');
+  expect(island('holding', 'waits-for-merge')).toBe('attic is waiting for the next merge.');
+  expect(island('away', 'no-sun')).toBe('attic is paused: no sun.');
+  expect(island('gone', 'left')).toBe('attic has left.');
+  expect(island('gone', 'connection-lost')).toBe('attic has left: connection lost.');
+});
+
+describe('the list of runs', () => {
+  const run = (name: string, state: string) =>
+    ({ run: name, state, islands: { training: 1 }, runStep: 1_200, steps: 100_000, validationLoss: null }) as RunLine;
+
+  it('distinguishes runs that are training from runs that are waiting for islands', () => {
+    expect(describeRuns([run('a', 'gathering')])).toBe('a is waiting for islands.');
+    expect(describeRuns([run('a', 'gathering'), run('b', 'gathering')])).toMatch(/none is training yet/);
+    expect(describeRuns([run('a', 'training'), run('b', 'gathering')])).toMatch(/1 of them is training/);
+    expect(describeRuns([run('a', 'training'), run('b', 'training')])).toBe('2 runs are active.');
+  });
+
+  it('formats steps with thousands separators', () => {
+    expect(describeRuns([run('a', 'training')])).toBe('a is training on one island, at step 1,200 of 100,000.');
+  });
+});

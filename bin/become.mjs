@@ -2,11 +2,11 @@ import { spawn } from 'node:child_process';
 import { constants } from 'node:os';
 
 /**
- * Runs a script on another Node in this process's place: it ends as that one ends, and there is nobody in between who would pass signals on that
- * a service manager or a terminal has sent to both.
+ * Replaces this process with another Node executable (execve). With no parent process in between, a signal that a
+ * service manager or terminal sends to the process group arrives only once.
  *
- * Where a process cannot be replaced (Windows, Node before 22.15) there are two. Signals are passed on, as they may have been sent to this one alone;
- * the program takes two in quick succession for one (`stopSignal` in src/cli/common/context.ts).
+ * Without execve (Windows, Node before 22.15), spawns a child and forwards signals and the exit status. The CLI treats
+ * two signals in quick succession as one (`stopSignal` in src/cli/common/context.ts).
  *
  * @param {string} node the executable
  * @param {readonly string[]} args its arguments
@@ -14,7 +14,7 @@ import { constants } from 'node:os';
  */
 export function become(node, args, env) {
   if (process.platform !== 'win32' && typeof process.execve === 'function') {
-    // That it is an experimental feature is no news to whoever starts Heliotrope.
+    // Suppress the warning that execve is experimental.
     process.removeAllListeners('warning');
     process.execve(node, [node, ...args], env);
   }
@@ -29,7 +29,7 @@ export function become(node, args, env) {
     if (signal === null) process.exit(code ?? 1);
     for (const each of signals) process.removeAllListeners(each);
     process.kill(process.pid, signal);
-    // Of a signal that does not end this process.
+    // Reached only if the signal did not terminate this process.
     process.exit(128 + (constants.signals[signal] ?? 1));
   });
 }

@@ -28,6 +28,6 @@ await installOnnxRuntime({ retry: false }).catch((error) => process.stderr.write
 
 become(findNode(), ['--disable-warning=ExperimentalWarning', entry, ...process.argv.slice(2)], {
   ...process.env,
-  // A run is several processes, each of which would compile the same files.
+  // A run starts several processes, which would otherwise each compile the same files.
   NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE ?? path.join(CACHE_FOLDER, 'node'),
 });

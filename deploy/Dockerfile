@@ -14,9 +14,10 @@ RUN npm pack --loglevel=error \
 
 FROM node:24-bookworm-slim
 COPY --from=build /opt/heliotrope /opt/heliotrope
-# For `docker exec`: the same command as outside.
+# Makes the `heliotrope` command available to `docker exec`.
 RUN ln -s /opt/heliotrope/bin/heliotrope.mjs /usr/local/bin/heliotrope
-# Nobody is root in here. By number, so that Kubernetes sees it (runAsNonRoot); what is kept belongs to that user, and so do volumes that begin as a copy of it.
+# Run as a non-root user. The UID is numeric so that Kubernetes can verify runAsNonRoot. New volumes inherit the
+# ownership of these folders.
 RUN groupadd --gid 10001 heliotrope \
   && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /data --shell /usr/sbin/nologin heliotrope \
   && install --directory --mode 0700 --owner 10001 --group 10001 /data /data/runs /data/state
@@ -25,7 +26,7 @@ WORKDIR /data
 ENV HELIOTROPE_HOME=/data/state HELIOTROPE_RUNS=/data/runs
 VOLUME ["/data/runs", "/data/state"]
 EXPOSE 7420
-# Node is process 1: SIGTERM reaches it and nobody else, and hands the run over.
+# Node is PID 1 and receives SIGTERM directly. It saves the run so that the next container can continue it.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["node", "--disable-warning=ExperimentalWarning", "/opt/heliotrope/dist/cli/main.js"]
 # Health check for the coordinator. Islands open no port: start them with --no-healthcheck.

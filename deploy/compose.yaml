@@ -1,6 +1,6 @@
-# A coordinator on PostgreSQL, and one island beside it: docker compose -f deploy/compose.yaml up
+# A coordinator with PostgreSQL, and an optional island (profile `island`): docker compose -f deploy/compose.yaml up
 # Put a run file at deploy/run.yaml and its data at deploy/data first, both readable by user 10001.
-# An invitation for other islands: docker compose -f deploy/compose.yaml exec coordinator heliotrope invite RUN
+# Invite other islands: docker compose -f deploy/compose.yaml exec coordinator heliotrope invite RUN
 x-hardened: &hardened
   build: { context: .., dockerfile: deploy/Dockerfile }
   user: "10001:10001"
@@ -36,7 +36,7 @@ services:
     depends_on: { database: { condition: service_healthy } }
     ulimits: { nofile: 65536, core: 0 }
     mem_limit: ${COORDINATOR_MEMORY:-4g}
-    # SIGTERM hands the run over: the next container goes on with it, and islands stay.
+    # On SIGTERM the coordinator saves the run. The next container continues it, and the islands reconnect.
     stop_signal: SIGTERM
     stop_grace_period: 60s
   island:

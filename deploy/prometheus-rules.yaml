@@ -6,12 +6,12 @@ groups:
         expr: heliotrope_phase{phase="paused"} == 1
         for: 30m
         annotations:
-          summary: 'Nobody trains {{ $labels.run }}. `heliotrope status {{ $labels.run }}` says why.'
+          summary: 'Run {{ $labels.run }} has been paused for 30 minutes. See `heliotrope status {{ $labels.run }}` for the reason.'
       - alert: HeliotropeRunFailed
         expr: heliotrope_runs{state="failed"} > 0
         annotations:
-          summary: 'A run has failed. `heliotrope run list` says which.'
+          summary: 'A run has failed. Find it with `heliotrope run list`.'
       - alert: HeliotropeFault
         expr: increase(heliotrope_faults_total[15m]) > 0
         annotations:
-          summary: 'An internal error in {{ $labels.run }}: its log says where. It is worth a report.'
+          summary: 'Internal error in run {{ $labels.run }}. See the log for details, and please report it as a bug.'

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/homes.schema.json
-# Five homes around the globe, on the longest day of the north. Each is an island that trains when its sun or battery says so:
+# Five simulated solar homes around the world at the June solstice. Each trains when it has solar or battery power:
 #   heliotrope train examples/quickstart-sun.yaml --homes examples/homes.yaml --speed 1440x
 from: 2026-06-20T20:00Z
 homes:

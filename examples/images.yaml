@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# Three islands learn to read digits; each has a third of the images.
+# Trains a CNN to classify handwritten digits on three islands, each with a third of the images.
 name: digits
 model: { architecture: cnn, stages: [16, 32] }
 data: { images: ../data/digits/images.idx.gz, labels: ../data/digits/labels.idx.gz }

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# Teaches the quickstart's model another author with low-rank adapters alone. Train the quickstart first.
+# Fine-tunes the quickstart's model on Moby-Dick with LoRA. Run the quickstart first.
 name: melville
 model: { architecture: llama, base: ../runs/quickstart, lora: { rank: 8, alpha: 16 } }
 data: ../data/moby-dick/moby-dick.txt

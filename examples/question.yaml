@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# Three sites answer a question about their tables together, and nobody sees the numbers of one.
+# Federated analytics: three sites compute joint statistics of their tables without revealing any one site's values.
 # Host: heliotrope serve question.yaml   Each site: heliotrope join LINK --name north --data iris.csv
 name: petals
 question:

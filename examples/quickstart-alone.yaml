@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# Beside the quickstart: one island, the same steps, the whole text, no outer optimizer.
+# Single-island baseline for the quickstart: the same number of steps, all of the data, no outer optimizer.
 name: quickstart-alone
 data: ../data/austen/*.txt
 tokenizer: { vocabularySize: 1024 }

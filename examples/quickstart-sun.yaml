@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# What `npm run quickstart -- --sun` trains: the quickstart's model, in the homes of homes.yaml.
+# The run file of `npm run quickstart -- --sun`: the quickstart's model, trained in the simulated homes of homes.yaml.
 name: quickstart-sun
 data: ../data/austen/*.txt
 tokenizer: { vocabularySize: 1024 }

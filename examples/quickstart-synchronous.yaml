@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# Beside the quickstart: the batches of its four islands together in every step, as an all-reduce would do it.
+# Data-parallel baseline for the quickstart: one island with four times the batch size, equivalent to an all-reduce.
 name: quickstart-synchronous
 data: ../data/austen/*.txt
 tokenizer: { vocabularySize: 1024 }

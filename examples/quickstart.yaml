@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# What `npm run quickstart` trains. How the islands learn together is left to the default rule:
-# docs/design/decisions.md; why this model: docs/design/decisions.md
+# The run file of `npm run quickstart`: a small Llama trained on six novels across four islands.
+# The optimizers and the merge schedule use the defaults, which docs/design/decisions.md explains.
 name: quickstart
 data: ../data/austen/*.txt
 tokenizer: { vocabularySize: 1024 }

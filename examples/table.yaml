@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# Two islands learn one classifier from a table; each has half of the rows.
+# Trains an MLP classifier on a CSV table on two islands, each with half of the rows.
 name: irises
 model: { architecture: mlp, hidden: [16, 16] }
 data: { table: ../data/iris/iris.csv, target: species, heldOut: 0.2 }

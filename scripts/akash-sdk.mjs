@@ -23,8 +23,8 @@ export const findAkashSdk = () => (existsSync(entry) ? entry : undefined);
 if (import.meta.main ?? process.argv[1] === import.meta.filename) {
   if (findAkashSdk() === undefined) {
     mkdirSync(folder, { recursive: true });
-    const words = ['install', '--prefix', '.', '--ignore-scripts', '--no-audit', '--no-fund', `${NAME}@${VERSION}`];
-    spawnSync('npm', words, { cwd: folder, stdio: 'inherit', shell: process.platform === 'win32' });
+    const args = ['install', '--prefix', '.', '--ignore-scripts', '--no-audit', '--no-fund', `${NAME}@${VERSION}`];
+    spawnSync('npm', args, { cwd: folder, stdio: 'inherit', shell: process.platform === 'win32' });
   }
   const found = findAkashSdk();
   process.stdout.write(`${found === undefined ? `npm could not install ${NAME}.` : `${NAME}: ${found}`}\n`);

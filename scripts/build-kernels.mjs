@@ -1,4 +1,7 @@
-/** `npm run kernels`: compiles the AssemblyScript in kernels/ into the sources of the rooms; with --check only compares. */
+/**
+ * `npm run kernels`: compiles the AssemblyScript in kernels/ to WebAssembly and embeds it in modules under src/. With
+ * --check, only verifies that those modules are current.
+ */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -28,6 +31,6 @@ for (const [source, target] of Object.entries(TARGETS)) {
   const text = `/** Compiled from ${source} by \`npm run kernels\`. */\nexport const KERNELS_BASE64 = [\n${lines.join(',\n')},\n].join('');\n`;
   if (!process.argv.includes('--check')) writeFileSync(path.join(root, target), text);
   else if (readFileSync(path.join(root, target), 'utf8') !== text)
-    fail(`${target} is not what ${source} compiles to: run \`npm run kernels\`.\n`);
+    fail(`${target} is out of date with ${source}: run \`npm run kernels\`.\n`);
 }
 rmSync(scratch, { recursive: true });

@@ -1,5 +1,6 @@
 /**
- * Builds the dashboard (`web/`) into `dist/web`, when it is missing or older than its sources. In an installed package it is always there.
+ * Builds the dashboard (`web/`) into `dist/web` if the build is missing or older than its sources. An installed package
+ * ships with the build.
  *
  * Usage: node scripts/build-web.mjs [--force]
  */
@@ -8,10 +9,10 @@ import path from 'node:path';
 
 const root = path.resolve(import.meta.dirname, '..');
 const folder = path.join(root, 'dist/web');
-/** What the bundle is made of, besides `web/`. */
+/** The bundle's inputs. A change to any of them triggers a rebuild. */
 const SOURCES = [
   ...['web', 'src/util/format.ts', 'src/run/views/island-page.ts', 'package-lock.json'],
-  // Of an island in a browser.
+  // Used by the browser island.
   ...[
     'src/island',
     'src/ml',
@@ -22,10 +23,10 @@ const SOURCES = [
     'src/util/remote-calls.ts',
   ],
 ];
-/** Whoever builds it for longer has died. */
-const MOST_MS = 120_000;
+/** A build older than this is assumed to have crashed. */
+const BUILD_TIMEOUT_MS = 120_000;
 
-/** The newest change below a path, ms. */
+/** The latest modification time under a path, in ms. */
 function changedMs(name) {
   const file = path.join(root, name);
   const stat = statSync(file);
@@ -34,7 +35,7 @@ function changedMs(name) {
   return Math.max(stat.mtimeMs, ...entries.map((entry) => changedMs(path.join(name, entry))));
 }
 
-/** Whether what is built is of these sources, or there are none to build it from. */
+/** Whether the build is up to date. Always true without sources, as in an installed package. */
 export function isWebCurrent() {
   const built = path.join(folder, 'report.html');
   if (!existsSync(path.join(root, 'web/vite.config.ts'))) return true;
@@ -45,7 +46,7 @@ export function isWebCurrent() {
 export async function buildWeb({ force = false } = {}) {
   if (!force && isWebCurrent()) return;
   const building = `${folder}.building`;
-  if (existsSync(building) && Date.now() - statSync(building).mtimeMs < MOST_MS) return finished(building);
+  if (existsSync(building) && Date.now() - statSync(building).mtimeMs < BUILD_TIMEOUT_MS) return finished(building);
   mkdirSync(building, { recursive: true });
   try {
     const { build } = await import('vite');
@@ -55,7 +56,7 @@ export async function buildWeb({ force = false } = {}) {
       build: { outDir: building, emptyOutDir: true },
     });
     await buildReport(build, building);
-    // Whoever opens a page meanwhile has the old one whole, or the new one.
+    // Swap in the finished build, so that a page never loads a partial one.
     rmSync(folder, { recursive: true, force: true });
     renameSync(building, folder);
   } finally {
@@ -63,14 +64,14 @@ export async function buildWeb({ force = false } = {}) {
   }
 }
 
-/** The same pages in one file, which each run fills with its own answers (`src/run/views/write-report.ts`). */
+/** Builds the same pages as a single HTML file, in which each run embeds its data (`src/run/views/write-report.ts`). */
 async function buildReport(build, folder) {
-  const apart = `${folder}/report`;
+  const outDir = `${folder}/report`;
   await build({
     configFile: path.join(root, 'web/vite.config.ts'),
     logLevel: 'error',
     build: {
-      outDir: apart,
+      outDir,
       emptyOutDir: true,
       copyPublicDir: false,
       cssCodeSplit: false,
@@ -78,8 +79,8 @@ async function buildReport(build, folder) {
       rollupOptions: { input: path.join(root, 'web/index.html'), output: { codeSplitting: false } },
     },
   });
-  const read = (name) => readFileSync(path.join(apart, name), 'utf8');
-  const assets = readdirSync(path.join(apart, 'assets')).map((name) => `assets/${name}`);
+  const read = (name) => readFileSync(path.join(outDir, name), 'utf8');
+  const assets = readdirSync(path.join(outDir, 'assets')).map((name) => `assets/${name}`);
   const [script, style] = ['.js', '.css'].map((kind) => read(assets.find((name) => name.endsWith(kind))));
   const page = read('index.html')
     .replace(/<link rel="(?:icon|stylesheet)"[^>]*>/g, '')
@@ -90,12 +91,12 @@ async function buildReport(build, folder) {
       () => `<!--saved--><script type="module">${script.replaceAll('</script', '<\\/script')}</script></body>`,
     );
   writeFileSync(path.join(folder, 'report.html'), page);
-  rmSync(apart, { recursive: true });
+  rmSync(outDir, { recursive: true });
 }
 
-/** Another process builds it. */
+/** Waits for another process to finish its build. */
 async function finished(building) {
-  const untilMs = Date.now() + MOST_MS;
+  const untilMs = Date.now() + BUILD_TIMEOUT_MS;
   while (existsSync(building) && Date.now() < untilMs) await new Promise((resolve) => setTimeout(resolve, 200));
 }
 

@@ -8,7 +8,7 @@ import { cruise } from 'dependency-cruiser';
 import config, { ALLOWED_IMPORTS } from '../.dependency-cruiser.mjs';
 
 /**
- * The two sibling folders in which the paths of an import part. The files directly in a folder count as one more
+ * The two sibling folders at which the paths of an import diverge. The files directly in a folder count as one more
  * subfolder, `*`.
  *
  * @type {(from: string, to: string) => string[]}

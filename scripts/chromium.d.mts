@@ -1,2 +1,2 @@
-/** Path of an installed Chromium or Chrome; HELIOTROPE_CHROMIUM names another. */
+/** The path of an installed Chromium or Chrome. HELIOTROPE_CHROMIUM overrides it. */
 export function findChromium(): string | undefined;

@@ -1,7 +1,7 @@
 /**
- * Chromium for the browser tests: finds it, and installs Debian's where it is missing and that is allowed.
+ * Finds Chromium for the browser tests, and installs Debian's package if it is missing (requires root).
  *
- * Usage: node scripts/chromium.mjs     exit status 0 when there is one, 1 when there is none and none could be installed
+ * Usage: node scripts/chromium.mjs     exit status 0 if it is available, otherwise 1
  */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
@@ -14,7 +14,7 @@ const PLACES = [
 ];
 const NAMES = ['chromium', 'chromium-browser', 'google-chrome', 'google-chrome-stable'];
 
-/** Path of an installed Chromium or Chrome; HELIOTROPE_CHROMIUM names another. */
+/** The path of an installed Chromium or Chrome. HELIOTROPE_CHROMIUM overrides it. */
 export function findChromium() {
   const onPath = (process.env.PATH ?? '')
     .split(path.delimiter)
@@ -29,7 +29,7 @@ if (import.meta.main ?? process.argv[1] === import.meta.filename) {
   const found = findChromium();
   process.stdout.write(
     found === undefined
-      ? 'No Chromium: the browser tests are skipped. Install one, or name it in HELIOTROPE_CHROMIUM.\n'
+      ? 'No Chromium: the browser tests are skipped. Install it, or set HELIOTROPE_CHROMIUM to its path.\n'
       : `Chromium: ${found}\n`,
   );
   process.exitCode = found === undefined ? 1 : 0;

@@ -1,6 +1,8 @@
 import { spawnSync } from 'node:child_process';
 
-/** Installs a package of Debian's archive where that is allowed: on Linux, as root. What it cannot install stays missing. */
+/**
+ * Installs a Debian package when running as root on Linux. Does not throw on failure; callers check for the program.
+ */
 export function installPackage(name, purpose) {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) return;
   process.stdout.write(`Installing ${name} for ${purpose} …\n`);

@@ -1,6 +1,6 @@
 /**
  * Desktops for test/real/idle.test.ts: GNOME's Wayland compositor (mutter) with a D-Bus daemon, and an X server (Xvfb)
- * with xprintidle. Installs Debian's packages where they are missing and that is allowed.
+ * with xprintidle. Installs Debian's packages if they are missing (requires root).
  *
  * Usage: node scripts/desktops.mjs     exit status 0 when all are installed
  */

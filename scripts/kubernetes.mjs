@@ -1,8 +1,9 @@
 /**
- * What the test of deploy/kubernetes needs: kustomize (alone, or in kubectl), which renders the manifests, and kubernetes-validate with the schemas of Kubernetes. What is
- * missing is installed into `.heliotrope/`: kustomize from conda-forge where there is micromamba, the schemas from PyPI.
+ * Tools for testing deploy/kubernetes: kustomize (standalone or in kubectl) renders the manifests, and
+ * kubernetes-validate checks them against the Kubernetes schemas. Missing tools are installed into `.heliotrope/`:
+ * kustomize from conda-forge if micromamba is available, the validator from PyPI.
  *
- * Usage: node scripts/kubernetes.mjs     exit status 0 when both are there
+ * Usage: node scripts/kubernetes.mjs     exit status 0 if both are available
  */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
@@ -13,10 +14,13 @@ const SCHEMAS = 'kubernetes-validate==1.37.0';
 const folder = path.resolve(import.meta.dirname, '../.heliotrope');
 const own = condaProgram('kustomize');
 const validator = path.join(folder, 'python', 'bin', 'kubernetes-validate');
-/** With its Python named: the script itself names one by its path, and folders are moved. */
+/** Call the interpreter explicitly: the script's shebang has an absolute path, which breaks if the folder moves. */
 const validate = [path.join(folder, 'python', 'bin', 'python'), validator];
 
-/** @returns {{render: readonly string[], validate: readonly string[]} | undefined} the command that renders a folder, and the one that looks at the result */
+/**
+ * @returns {{render: readonly string[], validate: readonly string[]} | undefined} the commands that render a folder and
+ * validate the result
+ */
 export function findKubernetesTools() {
   const candidates = [
     [own, 'build'],
@@ -34,7 +38,7 @@ if (import.meta.main ?? process.argv[1] === import.meta.filename) {
   const found = findKubernetesTools();
   process.stdout.write(
     found === undefined
-      ? 'No kustomize, or no kubernetes-validate: the manifests of deploy/kubernetes are not checked.\n'
+      ? 'kustomize or kubernetes-validate is missing: the manifests of deploy/kubernetes are not checked.\n'
       : `Kubernetes: ${found.render.join(' ')}, ${found.validate.join(' ')}\n`,
   );
   process.exitCode = found === undefined ? 1 : 0;

@@ -1,8 +1,8 @@
 /**
- * Servers for the tests of meters: finds mosquitto (MQTT) and upsd with its dummy driver (Network UPS Tools), and installs Debian's where they are
- * missing and that is allowed.
+ * Finds the servers for the meter tests: mosquitto (MQTT) and upsd with its dummy driver (Network UPS Tools). Installs
+ * Debian's packages if they are missing (requires root).
  *
- * Usage: node scripts/meter-servers.mjs     exit status 0 when both are here, 1 when one is missing and could not be installed
+ * Usage: node scripts/meter-servers.mjs     exit status 0 if both are available, otherwise 1
  */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
@@ -14,9 +14,10 @@ const program = (name, where) => where.map((folder) => path.join(folder, name)).
 
 export const findMosquitto = () => program('mosquitto', folders);
 
-/** `upsd`, and the driver that plays a UPS from a file. */
+/** `upsd`, and the driver that simulates a UPS from a file. */
 export function findNut() {
-  // Debian's /usr/sbin/upsd is a script that starts nothing until /etc/nut says so; the program itself is beside its drivers.
+  // Debian's /usr/sbin/upsd is a wrapper that does nothing until /etc/nut is configured. The binary is next to the
+  // drivers.
   const upsd = program('upsd', [...drivers, ...folders]);
   const driver = program('dummy-ups', drivers);
   return upsd === undefined || driver === undefined ? undefined : { upsd, driver };

@@ -1,5 +1,6 @@
 /**
- * Packs Heliotrope with all that it needs, Node included, into one file for machines of this kind that reach no registry, and says its SHA-256.
+ * Packs Heliotrope and all its dependencies, including Node, into one archive for offline machines of this platform,
+ * and prints its SHA-256.
  *
  * Usage: npm run offline [FOLDER]
  */

@@ -1,4 +1,4 @@
-/** `heliotrope dashboard` for a folder of runs, and a browser that is signed in: for tests, measurements and pictures of its pages. */
+/** Starts `heliotrope dashboard` on a runs folder and a signed-in browser, for tests, benchmarks and screenshots. */
 import { spawn } from 'node:child_process';
 import path from 'node:path';
 import { chromium } from 'playwright-core';
@@ -24,20 +24,20 @@ export async function openDashboard(runs) {
   return {
     origin,
     browser,
-    /** An answer of the API. */
+    /** Fetches JSON from the API. */
     async ask(at) {
       const response = await fetch(`${origin}${at}`, { headers: { cookie: `${name}=${value}` } });
       if (!response.ok) throw new Error(`${at}: ${response.status} ${await response.text()}`);
       return response.json();
     },
-    /** A window of its own, as Playwright's options say. */
+    /** Opens a page in a new browser context with these Playwright options. */
     async open(options = {}) {
       const context = await browser.newContext(options);
       await context.addCookies([{ name, value, url: origin }]);
       return context.newPage();
     },
     endHost: () => host.end(),
-    /** At the same address, as after a crash. */
+    /** Restarts the host on the same port, as after a crash. */
     async startHost() {
       host = await start(runs, Number(new URL(origin).port));
     },
@@ -59,7 +59,7 @@ async function start(runs, port) {
       const found = /https?:\/\/\S+/.exec(String(text));
       if (found !== null) resolve(found[0]);
     });
-    ended.then((code) => reject(new Error(`heliotrope dashboard ended with ${code}.`)));
+    ended.then((code) => reject(new Error(`heliotrope dashboard exited with status ${code}.`)));
   });
   return {
     link,

@@ -1,13 +1,13 @@
 /**
- * PostgreSQL for the tests of the store: finds it, and installs Debian's where it is missing and that is allowed.
+ * Finds PostgreSQL for the store tests, and installs Debian's package if it is missing (requires root).
  *
- * Usage: node scripts/postgres.mjs     exit status 0 when there is one, 1 when there is none and none could be installed
+ * Usage: node scripts/postgres.mjs     exit status 0 if it is available, otherwise 1
  */
 import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { installPackage } from './debian.mjs';
 
-/** Folder of `initdb` and `postgres`; HELIOTROPE_POSTGRES names another. */
+/** The folder that contains `initdb` and `postgres`. HELIOTROPE_POSTGRES overrides it. */
 export function findPostgres() {
   const debian = '/usr/lib/postgresql';
   const versions = existsSync(debian) ? readdirSync(debian).toSorted((a, b) => Number(b) - Number(a)) : [];
@@ -24,7 +24,7 @@ if (import.meta.main ?? process.argv[1] === import.meta.filename) {
   const found = findPostgres();
   process.stdout.write(
     found === undefined
-      ? 'No PostgreSQL: its tests are skipped. Install it, or name its programs’ folder in HELIOTROPE_POSTGRES.\n'
+      ? 'No PostgreSQL: its tests are skipped. Install it, or set HELIOTROPE_POSTGRES to its bin folder.\n'
       : `PostgreSQL: ${found}\n`,
   );
   process.exitCode = found === undefined ? 1 : 0;

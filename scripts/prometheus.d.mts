@@ -1,2 +1,2 @@
-/** The program; undefined where there is none. */
+/** The path of the executable, or undefined if it is not installed. */
 export function findPrometheus(): string | undefined;

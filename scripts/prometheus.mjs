@@ -1,13 +1,13 @@
 /**
- * Prometheus for the test of what it is given to read: finds it, and installs Debian's where it is missing and that is allowed.
+ * Finds Prometheus for the metrics test, and installs Debian's package if it is missing (requires root).
  *
- * Usage: node scripts/prometheus.mjs     exit status 0 when there is one, 1 when there is none and none could be installed
+ * Usage: node scripts/prometheus.mjs     exit status 0 if it is available, otherwise 1
  */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { installPackage } from './debian.mjs';
 
-/** The program; HELIOTROPE_PROMETHEUS names another. */
+/** The path of the executable. HELIOTROPE_PROMETHEUS overrides it. */
 export function findPrometheus() {
   const folders = (process.env.PATH ?? '').split(path.delimiter);
   return [process.env.HELIOTROPE_PROMETHEUS, ...folders.map((folder) => path.join(folder, 'prometheus'))].find(
@@ -20,7 +20,7 @@ if (import.meta.main ?? process.argv[1] === import.meta.filename) {
   const found = findPrometheus();
   process.stdout.write(
     found === undefined
-      ? 'No Prometheus: its test is skipped. Install it, or name it in HELIOTROPE_PROMETHEUS.\n'
+      ? 'No Prometheus: its test is skipped. Install it, or set HELIOTROPE_PROMETHEUS to its path.\n'
       : `Prometheus: ${found}\n`,
   );
   process.exitCode = found === undefined ? 1 : 0;

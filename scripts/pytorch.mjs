@@ -1,6 +1,6 @@
 /**
- * Installs PyTorch and what trains with it from PyPI into `.heliotrope/python`: for PyTorch islands on this machine, their tests, `npm run bench engine`, and
- * as an independent reader of the models that are saved here. It takes some gigabytes.
+ * Installs PyTorch and related training libraries from PyPI into `.heliotrope/python` (several GB). They are used by
+ * local PyTorch islands, their tests, `npm run bench engine`, and as an independent reader of exported models.
  */
 import { preparePython } from './python.mjs';
 

@@ -1,5 +1,6 @@
 /**
- * Pictures of every page of the dashboard, from the runs that are there: light and dark, desktop and phone; and of a folder without a run.
+ * Takes screenshots of the dashboard's pages in light and dark themes at desktop and phone sizes, for the existing runs
+ * and for an empty runs folder.
  *
  * Usage: npm run screenshots -- [--runs FOLDER] [--run NAME] [--only PAGE] [--out FOLDER]
  */

@@ -1,6 +1,6 @@
 /**
- * Runs a script of this project on Node 24, installing what is missing first. Any Node from 20 on can run this
- * file: the `node` package of npm brings the right one (docs/design/decisions.md).
+ * Runs a project script on Node 24, after installing missing dependencies. This file runs on Node 20 or later; the npm
+ * package `node` provides Node 24 (docs/design/decisions.md).
  *
  * Usage: node scripts/with-node24.mjs SCRIPT [ARGUMENT…]
  */
@@ -15,13 +15,13 @@ const root = path.resolve(import.meta.dirname ?? path.dirname(new URL(import.met
 const modules = path.join(root, 'node_modules');
 const stamp = path.join(modules, '.heliotrope-installed');
 
-/** Dependencies are installed when there are none, or when the lock file is another than the one they came from. */
+/** Installs the dependencies if they are missing or the lock file has changed. */
 function install() {
   const lock = createHash('sha256')
     .update(readFileSync(path.join(root, 'package-lock.json')))
     .digest('hex');
   if (existsSync(stamp) && readFileSync(stamp, 'utf8') === lock) return;
-  process.stderr.write('Installing what is missing (once, about a minute) …\n');
+  process.stderr.write('Installing dependencies (once, about a minute) …\n');
   const npm = process.platform === 'win32' ? 'npm.cmd' : 'npm';
   const { status } = spawnSync(npm, ['ci', '--no-audit', '--no-fund', '--loglevel', 'error'], {
     cwd: root,
@@ -38,29 +38,29 @@ function install() {
   writeFileSync(stamp, lock);
 }
 
-/** The Node of the `node` package; this one where it is new enough and that one is not there. */
+/** The executable from the `node` package, or the current one if the package is missing and this Node is new enough. */
 function node24() {
   const packaged = path.join(modules, 'node', 'bin', process.platform === 'win32' ? 'node.exe' : 'node');
   if (existsSync(packaged)) return packaged;
   if (Number(process.versions.node.split('.')[0]) >= 24) return process.execPath;
   process.stderr.write(
-    'error: Node 24 is needed and the package `node` did not bring it. Delete node_modules and run this again.\n',
+    'error: Node 24 is required, but the `node` package did not install it. Delete node_modules and run this again.\n',
   );
   process.exit(1);
 }
 
-/** Commands that have pages, of which the sources may be newer. Whatever becomes of them, a run is trained. */
+/** Commands that serve the dashboard, which is rebuilt first if it is stale. A failed build does not stop them. */
 const WITH_PAGES = ['quickstart', 'train', 'serve', 'dashboard'];
 
 function buildPages(node) {
   const [script, ...rest] = process.argv.slice(2);
   if (!script?.endsWith('cli/main.ts') || !rest.some((word) => WITH_PAGES.includes(word)) || isWebCurrent()) return;
-  process.stderr.write("Building the dashboard's pages (once, some seconds) …\n");
+  process.stderr.write('Building the dashboard (once, a few seconds) …\n');
   const { status } = spawnSync(node, [path.join(root, 'scripts/build-web.mjs')], {
     cwd: root,
     stdio: ['ignore', 2, 2],
   });
-  if (status !== 0) process.stderr.write('The pages could not be built; everything else works.\n');
+  if (status !== 0) process.stderr.write('The dashboard could not be built. Continuing without it.\n');
 }
 
 install();
@@ -68,7 +68,7 @@ const node = node24();
 buildPages(node);
 become(node, ['--disable-warning=ExperimentalWarning', ...process.argv.slice(2)], {
   ...process.env,
-  // A run is several processes, each of which would compile the same TypeScript: half of the time that it takes to start.
+  // A run starts several processes. Without a cache, each spends half its startup time compiling the same TypeScript.
   NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE ?? path.join(modules, '.cache', 'node'),
   PATH: `${path.join(modules, '.bin')}${path.delimiter}${process.env.PATH}`,
 });

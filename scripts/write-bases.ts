@@ -1,4 +1,4 @@
-/** Measures the tiny bases of test/fixtures/bases and writes the table of them in test/fixtures/bases.md. */
+/** Evaluates the tiny base models in test/fixtures/bases and writes the results table in test/fixtures/bases.md. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { BASE_NAMES, expectedOf, measureBase } from '../test/ml/models/bases.ts';

@@ -22,7 +22,7 @@ import { findPostgres } from './postgres.mjs';
 
 /** Long enough to be interrupted in the middle. */
 const INTERRUPTED_STEPS = 300;
-/** Large, and made anew from the rest. */
+/** Omitted from the fixture: large, and regenerated from the other files. */
 const LEFT_OUT = ['**/report.html', '**/trace.json', '**/*-shm', '**/latest'];
 /** Preloaded, so that no fixture holds the name of the machine. */
 const RENAME_HOST = `import os from 'node:os'; import m from 'node:module'; os.hostname = () => 'fixture'; m.syncBuiltinESMExports();`;

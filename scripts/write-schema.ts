@@ -1,4 +1,7 @@
-/** Writes schema/*.schema.json from the declarations of the files that users write; with `--check` only says whether they are current. */
+/**
+ * Generates schema/*.schema.json from the Zod schemas of user-written files. With `--check`, only verifies that they
+ * are current.
+ */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
@@ -15,7 +18,7 @@ const SCHEMAS = {
   'homes.schema.json': { title: 'Heliotrope homes file', schema: homesSchema, reused: 'inline' },
   'islands.schema.json': { title: 'Heliotrope islands file', schema: islandsSchema, reused: 'inline' },
   'world.schema.json': { title: 'Heliotrope world file', schema: worldSchema, reused: 'inline' },
-  // A term stands in sums, products and alternatives of five sources: it is written once.
+  // Use references: the term schema recurs in the sums, products and alternatives of five source types.
   'meter-template.schema.json': { title: 'Heliotrope meter template', schema: templateSchema, reused: 'ref' },
 } as const;
 

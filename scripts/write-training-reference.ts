@@ -1,11 +1,14 @@
-/** Writes test/fixtures/training-reference.json: what this engine computes in small runs, which the PyTorch islands' tests compare themselves with. */
+/**
+ * Writes test/fixtures/training-reference.json: this engine's results on small runs, which the PyTorch island's tests
+ * use as a reference.
+ */
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { ownTextReference } from '../test/island/own-text-reference.ts';
 import { trainingReference } from '../test/island/training-reference.ts';
 
 const { runs, ...common } = await trainingReference();
-// A line for each run, so that a change can be read.
+// One line per run, for readable diffs.
 const lines = runs.map((run) => `  ${JSON.stringify(run)}`).join(',\n');
 const head = JSON.stringify({ ...common, ownText: ownTextReference() });
 const file = path.resolve(import.meta.dirname, '../test/fixtures/training-reference.json');

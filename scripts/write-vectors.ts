@@ -1,6 +1,7 @@
 /**
- * Writes src/protocol/vectors/: what an island in another language is tested against. With `--check` only says whether the files are current; with `--session` also
- * records the sessions anew, of an island at a real coordinator.
+ * Writes src/protocol/vectors/, the test vectors for islands implemented in other languages. With `--check`, only
+ * verifies that they are current. With `--session`, also re-records the sessions between an island and a real
+ * coordinator.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

@@ -14,9 +14,9 @@ spec:
       labels: { app.kubernetes.io/name: heliotrope, app.kubernetes.io/component: coordinator }
     spec:
       automountServiceAccountToken: false
-      # No variable of a Service shall look like a setting.
+      # Service environment variables could be mistaken for Heliotrope settings.
       enableServiceLinks: false
-      # SIGTERM hands its runs over; islands train on meanwhile.
+      # Time to hand over runs after SIGTERM. Islands keep training in the meantime.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -28,7 +28,7 @@ spec:
         - name: coordinator
           image: heliotrope
           args: [serve, --host, 0.0.0.0, --port, "7420", --data-root, /data/texts, --log, json]
-          # HELIOTROPE_ANNOUNCE: the address in invitations, which the service has outside of the cluster.
+          # Sets HELIOTROPE_ANNOUNCE, the Service's external address, which invitations contain.
           envFrom: [{ configMapRef: { name: coordinator } }]
           ports: [{ name: heliotrope, containerPort: 7420 }]
           startupProbe:
@@ -59,5 +59,6 @@ spec:
       volumes:
         - { name: state, emptyDir: {} }
         - { name: tmp, emptyDir: { sizeLimit: 2Gi } }
-        # What runs may read. Data that a run names by URL need no volume; for files, put a claim here that all pods can mount.
+        # Training data. To use files, replace this with a claim that all pods can mount. Data given by URL needs no
+        # volume.
         - { name: texts, emptyDir: {} }

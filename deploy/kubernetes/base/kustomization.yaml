@@ -1,4 +1,5 @@
-# A host of runs; `one` and `several` say where it keeps them. The image: docker build -f deploy/Dockerfile -t heliotrope .
+# The base for a host. The overlays `one` and `several` add storage.
+# Build the image: docker build -f deploy/Dockerfile -t heliotrope .
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [coordinator.yaml, service.yaml]

@@ -1,15 +1,15 @@
-# For islands and for browsers.
+# The public endpoint for islands and browsers.
 apiVersion: v1
 kind: Service
 metadata: { name: coordinator }
 spec:
   type: LoadBalancer
-  # Limits on strangers count by address: it has to be the island's own.
+  # Preserve client IP addresses: unauthenticated clients are rate-limited per address.
   externalTrafficPolicy: Local
   selector: { app.kubernetes.io/name: heliotrope, app.kubernetes.io/component: coordinator }
   ports: [{ name: heliotrope, port: 7420, targetPort: heliotrope }]
 ---
-# Names for single pods.
+# A headless Service that gives each pod a DNS name.
 apiVersion: v1
 kind: Service
 metadata: { name: coordinators }

@@ -4,12 +4,14 @@ metadata:
   name: islands
   labels: { app.kubernetes.io/name: heliotrope, app.kubernetes.io/component: island }
 spec:
-  # So many islands.
+  # The number of islands.
   completions: 4
   parallelism: 4
   completionMode: Indexed
-  # One that fails begins again in its pod, with its key and its name, after up to five minutes. The others train on, however often.
-  # In a new pod, as when its node is emptied, it is a new island: a name belongs to the key that first had it, so none is given here.
+  # A failed island restarts in its pod with the same key and name, after a backoff of up to five minutes. The high
+  # limit keeps the Job, and so the other islands, running.
+  # In a new pod (after a node drain, for example) the island has a new key. A name is bound to the first key that used
+  # it, so no name is set here.
   backoffLimit: 1000000
   template:
     metadata:
@@ -17,7 +19,7 @@ spec:
     spec:
       restartPolicy: OnFailure
       automountServiceAccountToken: false
-      # No variable of a Service shall look like a setting.
+      # Service environment variables could be mistaken for Heliotrope settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:

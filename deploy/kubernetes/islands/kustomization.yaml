@@ -1,5 +1,5 @@
-# PyTorch islands on processors: kubectl apply -k deploy/kubernetes/islands
-# The image: docker build -f deploy/Dockerfile.torch -t heliotrope-island .
+# PyTorch islands on CPUs: kubectl apply -k deploy/kubernetes/islands
+# Build the image: docker build -f deploy/Dockerfile.torch -t heliotrope-island .
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [islands.yaml]

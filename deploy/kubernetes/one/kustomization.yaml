@@ -1,4 +1,4 @@
-# One coordinator, with SQLite and files on a volume of its own: kubectl apply -k deploy/kubernetes/one
+# One coordinator, with SQLite and files on a persistent volume: kubectl apply -k deploy/kubernetes/one
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../base]

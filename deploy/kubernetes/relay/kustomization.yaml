@@ -1,5 +1,6 @@
-# Beside the islands of a region, where the run's host is far away: kubectl apply -k deploy/kubernetes/relay
-# Its own link, with which they join: kubectl logs relay-0. It ends with its run, and so should this: kubectl delete -k deploy/kubernetes/relay
+# A relay for the islands of a region that is far from the run's host: kubectl apply -k deploy/kubernetes/relay
+# Islands join with the link that the relay prints: kubectl logs relay-0
+# The relay exits when its run ends. Then remove it: kubectl delete -k deploy/kubernetes/relay
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [relay.yaml]

@@ -6,7 +6,7 @@ metadata:
 spec:
   serviceName: relay
   replicas: 1
-  # One that never was ready, as with a wrong link, is replaced as well.
+  # Lets an update replace a pod that never became ready, for example because of a wrong link.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app.kubernetes.io/name: heliotrope, app.kubernetes.io/component: relay }
@@ -15,7 +15,7 @@ spec:
       labels: { app.kubernetes.io/name: heliotrope, app.kubernetes.io/component: relay }
     spec:
       automountServiceAccountToken: false
-      # No variable of a Service shall look like a setting.
+      # Service environment variables could be mistaken for Heliotrope settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -27,7 +27,7 @@ spec:
       containers:
         - name: relay
           image: heliotrope
-          # The service's name: islands of other clusters need an address from outside.
+          # --announce is the Service's name. For islands in other clusters, use an external address.
           args: [relay, --host, 0.0.0.0, --port, "7421", --announce, "relay:7421", --name, kubernetes]
           env:
             - name: HELIOTROPE_INVITATION
@@ -42,7 +42,7 @@ spec:
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
-          # While the run's host does not answer it, islands find no relay here, and go on with the host itself.
+          # While the run's host is unreachable the relay is not ready, and islands fall back to the host.
           readinessProbe:
             httpGet: { path: /readyz, port: heliotrope, scheme: HTTPS }
             periodSeconds: 5
@@ -59,7 +59,7 @@ spec:
             - { name: tmp, mountPath: /tmp }
       volumes:
         - { name: tmp, emptyDir: {} }
-  # Its key, its certificate, and the run's data for its islands.
+  # Stores the relay's key, its certificate and its cache of the run's data.
   volumeClaimTemplates:
     - metadata: { name: state }
       spec:

@@ -1,4 +1,4 @@
-# Nodes are emptied one after the other: the others take its runs in between.
+# Drain one coordinator at a time, so that the others can take over its runs.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: { name: coordinator }

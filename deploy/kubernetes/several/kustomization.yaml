@@ -1,4 +1,5 @@
-# Three coordinators that share PostgreSQL and S3; a run whose host is gone goes on at another: kubectl apply -k deploy/kubernetes/several
+# Three coordinators that share PostgreSQL and S3. If one fails, its runs fail over to another.
+# kubectl apply -k deploy/kubernetes/several
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../base, disruption.yaml]
@@ -13,11 +14,11 @@ configMapGenerator:
 patches:
   - target: { kind: StatefulSet, name: coordinator }
     patch: |
-      # PGPASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY
+      # The secret must set PGPASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY
       - op: add
         path: /spec/template/spec/containers/0/envFrom/-
         value: { secretRef: { name: heliotrope-stores } }
-      # A host's folder is a copy of what is in the stores.
+      # The local run folder is only a cache of PostgreSQL and S3.
       - op: add
         path: /spec/template/spec/volumes/-
         value: { name: runs, emptyDir: {} }

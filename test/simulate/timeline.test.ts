@@ -14,3 +14,14 @@ it('runs events in time order, and simultaneous ones in scheduling order', () =>
   expect(happened).toHaveLength(500);
   expect(happened).toEqual(happened.toSorted((a, b) => a.atMs - b.atMs || a.planned - b.planned));
 });
+
+it('runs simultaneous events by rank, and never ahead of earlier events', () => {
+  const timeline = new Timeline();
+  const order: string[] = [];
+  timeline.at(5, () => order.push('rank 2'), undefined, 2);
+  timeline.at(6, () => order.push('later'), undefined, -1);
+  timeline.at(5, () => order.push('rank 1'), undefined, 1);
+  timeline.at(5, () => order.push('default'));
+  while (timeline.next());
+  expect(order).toEqual(['default', 'rank 1', 'rank 2', 'later']);
+});

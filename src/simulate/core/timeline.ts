@@ -1,4 +1,4 @@
-/** The discrete-event queue and virtual clock. Simultaneous events run in the order in which they were scheduled. */
+/** The discrete-event queue and virtual clock. Simultaneous events run by rank, then in scheduling order. */
 export class Timeline {
   readonly #events = new Heap<Planned>();
   readonly #startMs: number;
@@ -21,9 +21,13 @@ export class Timeline {
     return this.#startMs + this.#nowMs;
   }
 
-  /** Schedules an event. @param ready a computation that must finish before the event runs */
-  at(atMs: number, happen: () => void, ready?: Promise<unknown>): void {
-    this.#events.add(Math.max(atMs, this.#nowMs), { happen, ready });
+  /**
+   * Schedules an event.
+   * @param ready a computation that must finish before the event runs
+   * @param rank among simultaneous events, the lowest runs first
+   */
+  at(atMs: number, happen: () => void, ready?: Promise<unknown>, rank = 0): void {
+    this.#events.add(Math.max(atMs, this.#nowMs), { happen, ready }, rank);
   }
 
   /** The computation that the next event waits for, if any. */
@@ -48,7 +52,7 @@ interface Planned {
   readonly ready: Promise<unknown> | undefined;
 }
 
-/** A binary min-heap by due time. Ties keep insertion order, which makes simulations deterministic. */
+/** A binary min-heap by due time and rank. Ties keep insertion order, which makes simulations deterministic. */
 export class Heap<Item> {
   readonly #entries: Entry<Item>[] = [];
   #added = 0;
@@ -57,9 +61,9 @@ export class Heap<Item> {
     return this.#entries[0];
   }
 
-  add(due: number, item: Item): void {
+  add(due: number, item: Item, rank = 0): void {
     const entries = this.#entries;
-    const entry = { due, order: this.#added++, item };
+    const entry = { due, rank, order: this.#added++, item };
     let index = entries.length;
     for (let parent = (index - 1) >> 1; index > 0 && isBefore(entry, entries[parent]!); parent = (index - 1) >> 1) {
       entries[index] = entries[parent]!;
@@ -85,12 +89,13 @@ export class Heap<Item> {
 
 interface Entry<Item> {
   readonly due: number;
+  readonly rank: number;
   readonly order: number;
   readonly item: Item;
 }
 
 const isBefore = (a: Entry<unknown>, b: Entry<unknown>): boolean =>
-  a.due < b.due || (a.due === b.due && a.order < b.order);
+  a.due < b.due || (a.due === b.due && (a.rank - b.rank || a.order - b.order) < 0);
 
 /** Wraps a promise for a timeline event, which waits for `ready` and then reads `result` synchronously. */
 export function computed<T>(promise: Promise<T>): { readonly ready: Promise<void>; readonly result: T } {

@@ -37,6 +37,9 @@ import type { RelayDriver } from './relay-driver.ts';
 
 const RUN = 'simulated';
 
+/** The global tensors. Benchmarks supply their own implementation. */
+export type GlobalModel = Pick<Learning, 'newest' | 'keep' | 'merge' | 'settle'>;
+
 export interface CoordinatorParts {
   readonly settings: RunSettings;
   readonly fragments: readonly Fragment[];
@@ -45,7 +48,7 @@ export interface CoordinatorParts {
   readonly tickMs: number;
   /** Time from the last update to the merged fragment. */
   readonly mergeMs: number;
-  readonly learning: Learning | undefined;
+  readonly learning: GlobalModel | undefined;
   readonly onMeasured: ((point: CurvePoint) => void) | undefined;
   readonly onRecord: ((record: RunRecord) => void) | undefined;
 }
@@ -66,6 +69,7 @@ export class CoordinatorDriver implements Upstream {
   /** By member; a fragment counts for its share of the model. */
   readonly #mergedTokens = new Map<string, number>();
   #state: RunState;
+  #isTicking = false;
   #deadlineMs = Number.POSITIVE_INFINITY;
   /** End of the merge in progress. Later messages wait for it. */
   #mergesUntilMs = 0;
@@ -121,9 +125,10 @@ export class CoordinatorDriver implements Upstream {
     this.dispatch({ kind: 'relay-came', relay: { name, key: name, invitation: '' } });
   }
 
-  /** Starts the periodic tick. */
+  /** Starts ticking, periodically and at merge deadlines. Without this call, the caller dispatches the ticks. */
   start(): void {
     const { timeline, tickMs } = this.#parts;
+    this.#isTicking = true;
     this.#tick();
     timeline.at(timeline.nowMs + tickMs, () => this.start());
   }
@@ -179,6 +184,7 @@ export class CoordinatorDriver implements Upstream {
     const { state, effects } = transition(settings, this.#state, event, timeline.nowMs);
     this.#state = state;
     for (const effect of effects) this.#perform(effect);
+    if (!this.#isTicking) return;
     const nextMs = deadlineMs(settings, this.#state);
     if (nextMs === undefined || nextMs === this.#deadlineMs) return;
     this.#deadlineMs = nextMs;

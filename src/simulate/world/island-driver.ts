@@ -9,8 +9,7 @@ import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { type CoordinatorMessage, NO_PROGRESS } from '../../protocol/messages.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { uniform } from '../core/random.ts';
-import type { Timeline } from '../core/timeline.ts';
-import { computed } from '../core/timeline.ts';
+import { computed, type Timeline } from '../core/timeline.ts';
 import type { Learner } from '../learning/learner.ts';
 import type { Learning } from '../learning/learning.ts';
 import type { Connection } from '../network/connection.ts';
@@ -42,6 +41,9 @@ const NO_COSTS: ExchangeCosts = { packMs: 0, openMs: 0, takeMs: 0 };
 
 type Evaluate = CoordinatorMessage & { readonly kind: 'evaluate' };
 
+/** An island's tensors. Benchmarks supply their own implementation. */
+export type LocalModel = Pick<Learner, 'newest' | 'assign' | 'step' | 'perform' | 'open' | 'handIn'>;
+
 export interface IslandParts {
   readonly described: SimulatedIsland;
   readonly connection: Connection;
@@ -49,12 +51,14 @@ export interface IslandParts {
   readonly timeline: Timeline;
   readonly fragments: readonly Fragment[];
   readonly tokensPerStep: number;
-  readonly learning: Learning | undefined;
+  readonly learning: (Pick<Learning, 'measure'> & { learner(name: string): LocalModel }) | undefined;
   readonly home: IslandHome | undefined;
   /** Interval between progress reports. */
   readonly reportMs: number;
   /** Called when an upload starts. */
   readonly handsIn?: () => void;
+  /** The timeline rank of its steps. */
+  readonly rank?: number;
 }
 
 /** Drives the real island state machine: simulates its connection, home, failures and step times. */
@@ -66,7 +70,7 @@ export class IslandDriver implements Member {
   #uploads: readonly SimulatedUpload[] = [];
   readonly #parts: IslandParts;
   readonly #inbox = new Inbox<Sent>((sent) => this.#afterStep(this.connection.unlessBroken(() => this.#handle(sent))));
-  #learner: Learner | undefined;
+  #learner: LocalModel | undefined;
   #state: IslandState = newIsland;
   #failures = 0;
   /** True from a failure until the restart. */
@@ -128,7 +132,17 @@ export class IslandDriver implements Member {
     const { timeline, home } = this.#parts;
     home!.live(timeline.dateMs, this.#computedMsUntilNow);
     const { rest } = home!;
-    if (hasPauseChanged(rest, this.#state.rest)) this.#afterStep(() => this.#dispatch({ kind: 'ruled', rest }));
+    if (hasPauseChanged(rest, this.#state.rest)) this.dispatchAfterStep({ kind: 'ruled', rest });
+  }
+
+  /** Applies an event at the end of the current step, or immediately if there is none. */
+  dispatchAfterStep(event: IslandEvent): void {
+    this.#afterStep(() => this.dispatch(event));
+  }
+
+  /** Whether its owner's policy has paused the island. */
+  get isPaused(): boolean {
+    return this.#state.rest !== null;
   }
 
   get sending(): SimulatedUpload | undefined {
@@ -181,8 +195,8 @@ export class IslandDriver implements Member {
   #connect(): void {
     this.#accountTime();
     this.#isDown = false;
-    this.#dispatch({ kind: 'connected' });
-    for (const message of this.#parts.upstream.greeting) this.#dispatch({ kind: 'told', message });
+    this.dispatch({ kind: 'connected' });
+    for (const message of this.#parts.upstream.greeting) this.dispatch({ kind: 'told', message });
   }
 
   /** Schedules the next failure; intervals are exponentially distributed. */
@@ -225,7 +239,7 @@ export class IslandDriver implements Member {
     this.connection.break();
     this.#inbox.clear();
     this.#uploads = [];
-    this.#dispatch({ kind: 'lost' });
+    this.dispatch({ kind: 'lost' });
     this.#afterWork(RECONNECT_MS, () => this.#connect());
   }
 
@@ -234,7 +248,7 @@ export class IslandDriver implements Member {
       case 'message': {
         const { message } = sent;
         if (message.kind === 'pull') this.#exchanging.set(message.fragment, message.direct ?? 0);
-        this.#dispatch({ kind: 'told', message });
+        this.dispatch({ kind: 'told', message });
         if (message.kind === 'start') this.#pausedFor = undefined;
         if (message.kind === 'standing' && message.reason === 'thin-downlink') this.#pausedFor = message.reason;
         return;
@@ -242,23 +256,23 @@ export class IslandDriver implements Member {
       case 'welcome':
         this.#learner?.assign(sent.shard);
         if (sent.message.job.outer.topology === 'butterfly') this.#listen();
-        this.#dispatch({ kind: 'told', message: sent.message });
-        return this.#dispatch({ kind: 'received', content: { kind: 'preparation' } });
+        this.dispatch({ kind: 'told', message: sent.message });
+        return this.dispatch({ kind: 'received', content: { kind: 'preparation' } });
       case 'whole':
         for (const { place, content, parameters } of sent.fragments) {
-          this.#dispatch({ kind: 'told', message: place });
+          this.dispatch({ kind: 'told', message: place });
           if (parameters !== undefined && isWanted(this.#state, content))
             this.#learner!.newest[content.fragment] = parameters;
-          this.#dispatch({ kind: 'received', content });
+          this.dispatch({ kind: 'received', content });
         }
         return;
       case 'merged': {
         const { place, content, parameters } = sent;
-        this.#dispatch({ kind: 'told', message: place });
-        this.#dispatch({ kind: 'received', content });
+        this.dispatch({ kind: 'told', message: place });
+        this.dispatch({ kind: 'received', content });
         const take = (): void => {
           if (parameters !== undefined) this.#learner!.open(content, parameters, isNewerVersion(this.#state, content));
-          this.#dispatch({ kind: 'opened', content });
+          this.dispatch({ kind: 'opened', content });
         };
         return this.#afterWork(this.#exchange.openMs, () => this.#afterStep(take));
       }
@@ -284,7 +298,8 @@ export class IslandDriver implements Member {
     else callback();
   }
 
-  #dispatch(event: IslandEvent): void {
+  /** Applies an event immediately, even during a step. */
+  dispatch(event: IslandEvent): void {
     this.#accountTime();
     const { state, effects } = transitionIsland(this.#state, event);
     this.#state = state;
@@ -306,7 +321,7 @@ export class IslandDriver implements Member {
         );
       }
       case 'prepare':
-        return this.#dispatch({ kind: 'prepared', restored: null, clocks: null, place: this.#state.place });
+        return this.dispatch({ kind: 'prepared', restored: null, clocks: null, place: this.#state.place });
       case 'send': {
         const { message } = effect;
         if (message.kind === 'standing') {
@@ -386,9 +401,10 @@ export class IslandDriver implements Member {
 
   #wakeAt(atMs: number): void {
     const plan = ++this.#plan;
-    this.#parts.timeline.at(atMs, () => {
+    const wake = (): void => {
       if (plan === this.#plan) this.#wake();
-    });
+    };
+    this.#parts.timeline.at(atMs, wake, undefined, this.#parts.rank);
   }
 
   #wake(): void {
@@ -424,7 +440,7 @@ export class IslandDriver implements Member {
     this.#computedMs += this.#stepMs;
     this.#lastStepMs = timeline.nowMs;
     if (timeline.nowMs - this.#reportedMs >= reportMs) this.#reportProgress();
-    this.#dispatch({ kind: 'stepped', tokens, stepMs: this.#stepMs });
+    this.dispatch({ kind: 'stepped', tokens, stepMs: this.#stepMs });
   }
 
   #reportProgress(): void {

@@ -5,22 +5,15 @@ import { deadlineMs } from '../../src/coordinator/core/merging.ts';
 import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
-import { fragmentCursorOf, isAwaited } from '../../src/coordinator/core/schedule.ts';
+import { isAwaited } from '../../src/coordinator/core/schedule.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { isOver, runStepOf } from '../../src/coordinator/core/state.ts';
-import { fallbackCodecs } from '../../src/coordinator/features/slow-links/adaptive-compression.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import type { CommittedMerge, History, LoggedEvent } from '../../src/coordinator/store/run-store.ts';
 import { recordOf } from '../../src/coordinator/store/run-store.ts';
 import { isNewerVersion } from '../../src/island/core/rounds.ts';
-import {
-  type IslandEffect,
-  type IslandEvent,
-  type IslandState,
-  newIsland,
-  type Welcome,
-} from '../../src/island/core/state.ts';
+import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../src/island/core/state.ts';
 import { activity, isWanted } from '../../src/island/core/state-machine.ts';
 import { maySleep } from '../../src/island/features/energy/pause.ts';
 import { transitionIsland } from '../../src/island/features/table.ts';
@@ -28,9 +21,9 @@ import { STRATEGIES } from '../../src/outer/strategies.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 import { type IslandMessage, NO_PROGRESS } from '../../src/protocol/messages.ts';
-import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { explainedStatus } from '../../src/protocol/status.ts';
-import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
+import { Timeline } from '../../src/simulate/core/timeline.ts';
+import { placeMessage, simulatedHandshake, simulatedWelcome } from '../../src/simulate/world/messages.ts';
 import type { Random } from '../../src/util/random.ts';
 import type { Claim, Known, Lie } from './liars.ts';
 import { IslandNumbers, type Numbers, PART_TOKENS } from './numbers.ts';
@@ -40,6 +33,9 @@ import { checkTallies } from './tallies.ts';
  * A deterministic simulation of the coordinator's and islands' state machines, with separate clocks, links that delay
  * and break, and processes that crash and restart, all driven by one seed. It counts each step, to detect any that is
  * merged twice.
+ *
+ * The event queue and the messages are the simulator's. The drivers are separate: these add a store, an effect queue,
+ * leases and polling, so that a fault can strike between any two of their actions.
  */
 export interface WorldOptions {
   readonly settings: RunSettings;
@@ -134,9 +130,10 @@ interface Work {
 /** The run shape that is passed to strategies. */
 export const SHAPE = { islands: 3, steps: 50, inner: 'adamw' } as const;
 const TOKENS = 100;
+/** Announced in the handshake only; leases expire by `settings.leaseMs`. */
+const LEASE_S = 10;
 /** The probability that a relay fails to deliver its sum. */
 const LOST_SUMS = 0.05;
-const RUN = 'world';
 
 export const settingsFor = (
   change: Partial<RunSettings['outer']> = {},
@@ -178,8 +175,8 @@ export class World {
   upgrades = 0;
   readonly #chances: Chances;
   #leases: Leases;
-  #mail: { atMs: number; order: number; deliver: () => void }[] = [];
-  #order = 0;
+  /** Messages in flight. */
+  readonly #timeline = new Timeline();
   #lastArrivalMs = new Map<string, number>();
   /** Each island's connection as the coordinator knows it; a crash may go unnoticed for a while. */
   #accepted = new Map<string, number>();
@@ -239,7 +236,7 @@ export class World {
   run(limitMs = 3_600_000): this {
     for (; this.end === undefined && this.nowMs < limitMs; this.nowMs += 10) {
       this.#coordinate();
-      this.#deliver();
+      this.#timeline.runUntil(this.nowMs);
       for (const island of this.islands) this.#live(island);
     }
     return this;
@@ -459,8 +456,8 @@ export class World {
   #sendMerged(island: string, fragment: number, encoded: EncodedFragment | undefined, decision: Decision): void {
     const { state } = decision;
     const { version, runStep } = state.fragments[fragment]!;
-    const place = fragmentCursorOf(this.options.settings, state, fragment, island);
-    this.#down(island, decision, { kind: 'told', message: { kind: 'place', ...place } });
+    const place = placeMessage(this.options.settings, state, fragment, island);
+    this.#down(island, decision, { kind: 'told', message: place });
     const { form, codec } = encoded ?? { form: 'parameters', codec: 'f32' };
     const content = { kind: 'merged', fragment, version, runStep, form, codec } as const;
     this.#down(island, decision, { kind: 'received', content }, (to) => {
@@ -482,23 +479,9 @@ export class World {
 
   #sendState(effect: Effect & { kind: 'send-state' }, decision: Decision): void {
     const { island, fragments } = effect;
-    const { settings } = this.options;
-    const down = (event: IslandEvent): void => this.#down(island, decision, event);
-    const job = { outer: { ...settings.outer, strategy: 'fedavg' }, model: {} } as unknown as Job;
-    const welcome: Welcome = {
-      kind: 'welcome',
-      run: RUN,
-      job,
-      manifest: { tensors: [], ...fallbackCodecs(settings) },
-      hostKey: '',
-      data: { kind: 'private' },
-      shard: { index: 0, count: 1 },
-      restore: null,
-      beginnings: [],
-      fragments: [...fragments],
-    };
-    down({ kind: 'told', message: welcome });
-    down({ kind: 'received', content: { kind: 'preparation' } });
+    const welcome = simulatedWelcome(this.options.settings, [], fragments);
+    this.#down(island, decision, { kind: 'told', message: welcome });
+    this.#down(island, decision, { kind: 'received', content: { kind: 'preparation' } });
     this.#sendWhole(effect, decision);
   }
 
@@ -508,8 +491,8 @@ export class World {
   ): void {
     for (const fragment of fragments) {
       const { version, runStep } = state.fragments[fragment]!;
-      const place = fragmentCursorOf(this.options.settings, state, fragment, island);
-      this.#down(island, decision, { kind: 'told', message: { kind: 'place', ...place } });
+      const place = placeMessage(this.options.settings, state, fragment, island);
+      this.#down(island, decision, { kind: 'told', message: place });
       // The latest version, since all earlier effects are done.
       const whole = this.#numbers?.aggregation.array('parameters', fragment).slice();
       const content = { kind: 'global', fragment, version, runStep } as const;
@@ -521,17 +504,13 @@ export class World {
 
   // The network: what is sent on one connection arrives in order, after delays, or not at all.
 
-  #post(connection: string, deliver: () => void, sendMs = 0): void {
+  /** @param connection null for an event that is not ordered behind any other */
+  #post(connection: string | null, deliver: () => void, sendMs = 0): void {
     const delayMs = 5 + this.options.random.uniform() * 200;
-    const atMs = Math.max(this.nowMs + delayMs, this.#lastArrivalMs.get(connection) ?? 0) + sendMs;
-    this.#lastArrivalMs.set(connection, atMs);
-    this.#mail.push({ atMs, order: this.#order++, deliver });
-  }
-
-  #deliver(): void {
-    const due = this.#mail.filter((m) => m.atMs <= this.nowMs).toSorted((a, b) => a.atMs - b.atMs || a.order - b.order);
-    this.#mail = this.#mail.filter((m) => m.atMs > this.nowMs);
-    for (const { deliver } of due) deliver();
+    const lastMs = connection === null ? 0 : (this.#lastArrivalMs.get(connection) ?? 0);
+    const atMs = Math.max(this.nowMs + delayMs, lastMs) + sendMs;
+    if (connection !== null) this.#lastArrivalMs.set(connection, atMs);
+    this.#timeline.at(atMs, deliver);
   }
 
   /** @param first runs in the island's session before its state machine gets the event */
@@ -563,7 +542,7 @@ export class World {
     if (!island.connected) return;
     // Messages can overtake an upload between its frames.
     this.#post(`${name} ${sendMs > 0 ? 'update' : 'up'} ${connection}`, deliver, sendMs);
-    if (island.lie?.repeats === true || this.#chance('duplicate')) this.#post(`${name} again ${this.#order}`, deliver);
+    if (island.lie?.repeats === true || this.#chance('duplicate')) this.#post(null, deliver);
   }
 
   /** Delivers only if the connection is still open. */
@@ -617,10 +596,7 @@ export class World {
 
   #connected(island: SimIsland): void {
     this.#tell(island, { kind: 'connected' });
-    const versions = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
-    this.#tell(island, { kind: 'told', message: { kind: 'challenge', ...versions, nonce: 'world', run: RUN } });
-    const admitted = { protocol: PROTOCOL_VERSION, capabilities: [], run: RUN, leaseS: 10 };
-    this.#tell(island, { kind: 'told', message: { kind: 'admitted', ...admitted } });
+    for (const message of simulatedHandshake(LEASE_S)) this.#tell(island, { kind: 'told', message });
   }
 
   #tell(island: SimIsland, event: IslandEvent): void {
@@ -649,7 +625,7 @@ export class World {
       case 'prepare': {
         const waiting: (() => void)[] = [];
         island.waiting = waiting;
-        return this.#post(`${name} prepares ${this.#order}`, () => {
+        return this.#post(null, () => {
           if (island.waiting !== waiting) return;
           island.numbers?.prepare();
           island.waiting = undefined;

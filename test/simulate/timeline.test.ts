@@ -25,3 +25,15 @@ it('runs simultaneous events by rank, and never ahead of earlier events', () => 
   while (timeline.next());
   expect(order).toEqual(['default', 'rank 1', 'rank 2', 'later']);
 });
+
+it('runs up to and including a given time, also events scheduled on the way', () => {
+  const timeline = new Timeline();
+  const times: number[] = [];
+  const repeat = (): void => {
+    times.push(timeline.nowMs);
+    timeline.at(timeline.nowMs + 5, repeat);
+  };
+  timeline.at(0, repeat);
+  timeline.runUntil(10);
+  expect(times).toEqual([0, 5, 10]);
+});

@@ -45,6 +45,11 @@ export class Timeline {
     first.item.happen();
     return true;
   }
+
+  /** Runs all events that are due by `untilMs`, without waiting for computations. */
+  runUntil(untilMs: number): void {
+    while ((this.#events.first?.due ?? Number.POSITIVE_INFINITY) <= untilMs) this.next();
+  }
 }
 
 interface Planned {

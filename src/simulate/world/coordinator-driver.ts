@@ -5,20 +5,17 @@ import { deadlineMs } from '../../coordinator/core/merging.ts';
 import { initialState } from '../../coordinator/core/phases.ts';
 import { timedOutPulls } from '../../coordinator/core/pull.ts';
 import { canUpload, islandOf } from '../../coordinator/core/roster.ts';
-import { fragmentCursorOf, isAwaited } from '../../coordinator/core/schedule.ts';
-import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
-import { isOver, runStepOf } from '../../coordinator/core/state.ts';
-import { bandwidthChanged, fallbackCodecs } from '../../coordinator/features/slow-links/adaptive-compression.ts';
+import { isAwaited } from '../../coordinator/core/schedule.ts';
+import { isOver, type RunSettings, type RunState, runStepOf } from '../../coordinator/core/state.ts';
+import { bandwidthChanged } from '../../coordinator/features/slow-links/adaptive-compression.ts';
 import { detectsSlowDownlinks, downlinkEvents } from '../../coordinator/features/slow-links/slow-downlinks.ts';
 import { transition } from '../../coordinator/state-machine.ts';
-import type { FragmentCursor, InboundMessage, Merged } from '../../island/core/state.ts';
+import type { InboundMessage, Merged } from '../../island/core/state.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
-import { type Fragment, manifestOf } from '../../outer/fragments/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { mergedCodec, sendsWhole } from '../../outer/settings.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import type { Timeline } from '../core/timeline.ts';
 import type { Learning } from '../learning/learning.ts';
 import type { SimulatedAllGather } from './all-gather.ts';
@@ -33,9 +30,8 @@ import {
   type Upstream,
   WELCOME_BYTES,
 } from './member.ts';
+import { placeMessage, simulatedHandshake, simulatedWelcome } from './messages.ts';
 import type { RelayDriver } from './relay-driver.ts';
-
-const RUN = 'simulated';
 
 /** The global tensors. Benchmarks supply their own implementation. */
 export type GlobalModel = Pick<Learning, 'newest' | 'keep' | 'merge' | 'settle'>;
@@ -87,12 +83,7 @@ export class CoordinatorDriver implements Upstream {
         state: () => this.#state,
         dispatch: (event) => this.dispatch(event),
       });
-    const versions = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
-    const admitted = { protocol: PROTOCOL_VERSION, run: RUN, leaseS: parts.settings.leaseMs / 1_000 };
-    this.greeting = [
-      { kind: 'challenge', ...versions, nonce: RUN, run: RUN },
-      { kind: 'admitted', ...admitted, capabilities: [] },
-    ];
+    this.greeting = simulatedHandshake(settings.leaseMs / 1_000);
   }
 
   get isOver(): boolean {
@@ -282,12 +273,8 @@ export class CoordinatorDriver implements Upstream {
   #welcome(effect: Effect & { readonly kind: 'send-state' }): void {
     const { island, fragments, state } = effect;
     const { settings } = this.#parts;
-    const job = { outer: { ...settings.outer, strategy: 'auto' }, model: {} } as unknown as Job;
-    const manifest = { ...manifestOf(this.#parts.fragments), ...fallbackCodecs(settings) };
-    const welcome = { kind: 'welcome', run: RUN, job, manifest, hostKey: '', data: { kind: 'private' } } as const;
-    const rest = { shard: { index: 0, count: 1 }, restore: null, fragments: [...fragments], beginnings: [] };
     const shard = islandOf(state.islands, island)!.shard % settings.expectedIslands;
-    const message = { ...welcome, ...rest };
+    const message = simulatedWelcome(settings, this.#parts.fragments, fragments);
     this.#send(this.#members.get(island)!, WELCOME_BYTES, { kind: 'welcome', message, shard });
     this.#show(effect);
   }
@@ -305,7 +292,7 @@ export class CoordinatorDriver implements Upstream {
     const fragments = indexes.map((fragment) => {
       const { version, runStep } = state.fragments[fragment]!;
       const content = { kind: 'global', fragment, version, runStep } as const;
-      const place = this.#placeOf(fragment, member, state);
+      const place = placeMessage(this.#parts.settings, state, fragment, member.name);
       return { place, content, parameters: this.#parts.learning?.newest(fragment) };
     });
     const bytes = indexes.reduce((sum, fragment) => sum + 4 * this.#parts.fragments[fragment]!.elements, 0);
@@ -323,7 +310,7 @@ export class CoordinatorDriver implements Upstream {
     const gathering = this.#butterfly?.gather(receivers, mostBytes);
     for (const name of receivers) {
       const member = this.#members.get(name)!;
-      const place = this.#placeOf(fragment, member);
+      const place = placeMessage(this.#parts.settings, this.#state, fragment, name);
       const content: Merged = { ...place, kind: 'merged', runStep, form, codec };
       const payload = `merged-${fragment} ${place.version}`;
       const bytes = mostBytes + UPDATE_OVERHEAD_BYTES.down;
@@ -342,9 +329,5 @@ export class CoordinatorDriver implements Upstream {
     timeline.at(this.#mergesUntilMs, () => {
       if (departures === this.#departures.get(member.name)) send();
     });
-  }
-
-  #placeOf(fragment: number, member: Member, state = this.#state): FragmentCursor {
-    return { kind: 'place', ...fragmentCursorOf(this.#parts.settings, state, fragment, member.name) };
   }
 }

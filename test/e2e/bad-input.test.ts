@@ -27,7 +27,7 @@ const text = (name: string, content: string): string => {
   return path.join(folder, name);
 };
 
-describe('bad input ends with one clear message and leaves nothing half-written', { timeout: 120_000 }, () => {
+describe('bad input fails with one clear message and leaves no partial output', { timeout: 120_000 }, () => {
   const words = 'A sentence about a house, a garden and a walk to the sea. '.repeat(40);
   it.each<[string, () => string, number, RegExp]>([
     ['a run file that is not there', () => path.join(folder, 'none.yaml'), 2, /HELIO-1001.*none\.yaml does not exist/],
@@ -116,7 +116,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     expect(existsSync(path.join(folder, 'runs')) ? readdirSync(path.join(folder, 'runs')) : []).toEqual(before);
   });
 
-  it('a port that is in use', async () => {
+  it('reports a port that is in use', async () => {
     const blocker = createServer();
     await new Promise<void>((resolve) => blocker.listen(0, '127.0.0.1', resolve));
     const { port } = blocker.address() as { port: number };
@@ -130,7 +130,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     blocker.close();
   });
 
-  it('a coordinator that is not there', async () => {
+  it('reports an unreachable coordinator', async () => {
     const outcome = await run(['join', 'http://127.0.0.1:9/join', '--patience', '0'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([
       3,
@@ -138,7 +138,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     ]);
   });
 
-  it('an address that is none', async () => {
+  it('rejects an invalid invitation link', async () => {
     const outcome = await run(['join', 'nonsense'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([
       2,
@@ -146,14 +146,14 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     ]);
   });
 
-  it('a misspelt command, as JSON too', async () => {
+  it('suggests a command for a typo, and reports errors as JSON with --json', async () => {
     const outcome = await run(['trian'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([2, expect.stringContaining('train')]);
     const json = await run(['sample', 'nothing', '--json'], folder);
     expect([json.status, JSON.parse(json.stdout)]).toEqual([2, expect.objectContaining({ code: 'HELIO-1005' })]);
   });
 
-  /** Runs `work` on a small file system of its own. */
+  /** Runs `work` on a small, dedicated tmpfs. */
   const onDisk = async (options: string, work: (disk: string) => Promise<void>): Promise<void> => {
     const disk = scratch();
     expect(spawnSync('mount', ['-t', 'tmpfs', '-o', options, 'tmpfs', disk]).status).toBe(0);
@@ -164,14 +164,14 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     }
   };
 
-  it.skipIf(asRoot)('a folder without permission', async () => {
+  it.skipIf(asRoot)('reports a folder without write permission', async () => {
     const locked = scratch();
     chmodSync(locked, 0o555);
     const outcome = await run(['train', tinyRun(folder, 'locked'), '--runs', path.join(locked, 'runs')], folder);
     expect([outcome.status, outcome.stderr]).toEqual([4, expect.stringMatching(/HELIO-3003.*create the run folder/s)]);
   });
 
-  it.skipIf(!mayMount)('a disk that may only be read', async () => {
+  it.skipIf(!mayMount)('reports a read-only disk', async () => {
     await onDisk('ro', async (disk) => {
       const outcome = await run(['train', tinyRun(folder, 'locked'), '--runs', path.join(disk, 'runs')], folder);
       expect([outcome.status, outcome.stderr]).toEqual([
@@ -181,7 +181,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     });
   });
 
-  it.skipIf(!mayMount)('a full disk', async () => {
+  it.skipIf(!mayMount)('reports a full disk and leaves no partial files', async () => {
     await onDisk('size=500k', async (disk) => {
       const file = tinyRun(folder, 'full', { model: LEARNING.model, islands: 1, stop: { steps: 20 } });
       const outcome = await run(['train', file, '--runs', path.join(disk, 'runs')], folder);
@@ -194,7 +194,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     });
   });
 
-  it.skipIf(!mayMount)('a disk that fills up while a run trains, which goes on once there is space again', async () => {
+  it.skipIf(!mayMount)('stops when the disk fills up during training, and resumes once space is freed', async () => {
     await onDisk('size=32m', async (disk) => {
       const place = ['--runs', path.join(disk, 'runs')];
       const settings = { islands: 1, stop: { steps: 100_000 }, checkpoints: { everyMerges: 1 } };
@@ -205,7 +205,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
       };
       await expect.poll(lines, { timeout: 60_000 }).toBeGreaterThan(2);
       const filler = path.join(disk, 'filler');
-      // Whatever gets free meanwhile is filled as well.
+      // Also fill any space that is freed in the meantime.
       const fill = setInterval(() => spawnSync('sh', ['-c', `cat /dev/zero >> ${filler}`]), 20);
       const outcome = await training.done;
       clearInterval(fill);
@@ -235,7 +235,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     });
     interface Newest {
       readonly id: string;
-      /** File of each part. */
+      /** Returns the file path of a checkpoint part. */
       readonly blob: (part: string) => string;
     }
     const newestOf = (made: string): Newest => {
@@ -290,7 +290,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
       expect([outcome.status, outcome.stderr]).toEqual([1, expect.stringMatching(message)]);
     });
 
-    it('of an island, truncated', async () => {
+    it('reports a truncated island checkpoint', async () => {
       const copy = damaged((made, { id }) =>
         truncateSync(path.join(made, 'islands/island-1', `checkpoint-${id}.safetensors`), 100),
       );
@@ -300,7 +300,7 @@ describe('bad input ends with one clear message and leaves nothing half-written'
     });
   });
 
-  it('a model of an unknown architecture', async () => {
+  it('rejects a model with an unknown architecture', async () => {
     const copy = scratch();
     mkdirSync(path.join(copy, 'model'));
     writeFileSync(path.join(copy, 'model/config.json'), '{"model_type": "bert"}');

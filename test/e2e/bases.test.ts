@@ -13,7 +13,7 @@ const folder = scratch();
 const novel = path.join(folder, 'emma.txt');
 writeFileSync(novel, readFileSync(path.join(ROOT, 'data/austen/emma.txt'), 'utf8').slice(0, 30_000));
 const VOCABULARY = 272;
-/** As many as a byte-level tokenizer has: the vocabulary is padded by fifteen. */
+/** Token count of a byte-level tokenizer. The model's vocabulary has 15 more entries as padding. */
 const TOKENS = 257;
 
 const train = async (name: string, content: object): Promise<Summary> => {
@@ -27,7 +27,7 @@ const train = async (name: string, content: object): Promise<Summary> => {
 const config = (run: string) =>
   JSON.parse(readFileSync(path.join(folder, 'runs', run, 'config.json'), 'utf8')) as Record<string, unknown>;
 
-/** A base as transformers saved it, but for more tokens, and a tokenizer beside it. */
+/** Creates a base model from a transformers fixture, with a larger vocabulary and a tokenizer. */
 function makeBase(name: string): void {
   const { model } = loadWeights(folderOf(name));
   const grown = { ...(model as LanguageConfig), vocabularySize: VOCABULARY };
@@ -40,10 +40,10 @@ describe.each([
   ['qwen3-biases', { num_hidden_layers: 2, head_dim: 8, attention_bias: true, num_key_value_heads: 1 }],
   ['mistral-window', { sliding_window: 5, tie_word_embeddings: true }],
   ['gpt2-unscaled', { scale_attn_weights: false }],
-])('two islands go on with the base %s', { timeout: 240_000 }, (name, kept) => {
+])('two islands fine-tune the base model %s', { timeout: 240_000 }, (name, kept) => {
   beforeAll(() => makeBase(name));
 
-  it('whole: at the context of the run file, with a vocabulary beyond the tokenizer, and saved as what it is', async () => {
+  it("full fine-tuning uses the run's context length and a padded vocabulary, and preserves the architecture", async () => {
     const inner = { optimizer: 'adamw', rate: 0.01, warmUpSteps: 2 };
     const summary = await train(`${name}-whole`, { model: { base: name }, context: 4, inner });
     expect(summary.validationLoss.after!).toBeLessThan(summary.validationLoss.before! - 0.2);
@@ -55,7 +55,7 @@ describe.each([
     expect(measured.loss).toBeCloseTo(summary.validationLoss.after!, 4);
   });
 
-  it('adapters alone: the base is sent to islands, and goes into the model that is saved', async () => {
+  it('LoRA sends the base model to the islands and merges the adapters into the saved model', async () => {
     const inner = { optimizer: 'adamw', rate: 0.02, warmUpSteps: 2 };
     const summary = await train(`${name}-lora`, { model: { base: name, lora: { rank: 2 } }, context: 4, inner });
     expect(summary.trainedParameters).toBeLessThan(summary.parameters / 2);
@@ -64,28 +64,28 @@ describe.each([
   });
 });
 
-describe('a base that no run trained', { timeout: 240_000 }, () => {
-  it('is measured on the text that is named, and has none of its own', async () => {
+describe('evaluating an external base model', { timeout: 240_000 }, () => {
+  it('requires --data and evaluates on that text', async () => {
     makeBase('llama');
     const { stdout } = await run(['eval', './llama', '--data', novel, '--tokens', '512', '--json'], folder);
-    // With random weights, about that of an even guess.
+    // Random weights give about the loss of a uniform distribution.
     expect(Math.abs((JSON.parse(stdout) as { loss: number }).loss - Math.log(VOCABULARY))).toBeLessThan(0.5);
     const { status, stderr } = await run(['eval', './llama'], folder);
     expect([status, stderr]).toEqual([2, expect.stringMatching(/is not the folder of a run.*--data other\.txt/s)]);
   });
 
-  it('tells the bits of a character of what the loss counts: completions, and no prompts', async () => {
+  it('computes bits per character over completions only, excluding prompts', async () => {
     makeBase('llama');
     const asked = path.join(folder, 'asked.jsonl');
     writeFileSync(asked, `${JSON.stringify({ prompt: 'abcdefgh', completion: 'xyz' })}\n`.repeat(50));
     const { stdout } = await run(['eval', './llama', '--data', asked, '--json'], folder);
     const { loss, bitsPerCharacter } = JSON.parse(stdout) as Record<'loss' | 'bitsPerCharacter', number>;
-    // A token a letter, and one that ends the text.
+    // One token per letter, plus the end-of-text token.
     expect(bitsPerCharacter).toBeCloseTo((loss / Math.LN2) * (4 / 3), 6);
   });
 });
 
-describe('a context that the base has not', { timeout: 240_000 }, () => {
+describe('rejects a context length that the base model does not support', { timeout: 240_000 }, () => {
   it.each([
     ['gpt2-unscaled', 17, /context is 17, but the base model supports only 16 positions.*16 or less/s],
     [

@@ -9,7 +9,7 @@ import { findChromium } from '../../scripts/chromium.mjs';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import { start as startCommand } from './command.ts';
 
-/** A browser that has nothing but a link trains beside an island of Node, and the run goes on when its tab is closed. */
+/** A browser joins by link and trains next to a Node island. The run continues when the tab is closed. */
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-browser-island-'));
 const processes: ChildProcess[] = [];
@@ -35,7 +35,7 @@ const start = (...args: readonly string[]): ChildProcess => {
   return child;
 };
 
-/** Lines of `serve --jsonl`, as they come. */
+/** Collects the output lines of `serve --jsonl` as they arrive. */
 class Lines {
   readonly #lines: ServeLine[] = [];
   readonly #waiting = new Set<() => void>();
@@ -74,11 +74,11 @@ const figure = async (page: Page, name: string): Promise<string> =>
   (await page.locator(`[data-figure="${name}"]`).textContent()) ?? '';
 
 describe.skipIf(findChromium() === undefined)('a browser with an invitation', () => {
-  it('trains beside an island of Node; its work is merged, and the run goes on without it', async () => {
+  it('trains next to a Node island, has its updates merged, and can leave without stopping the run', async () => {
     const words = Array.from({ length: 30_000 }, (_, i) => ['sun', 'wind', 'rain', 'night'][(i * 7) % 4]).join(' ');
     writeFileSync(path.join(home, 'words.txt'), words);
     const run = { data: './words.txt', model: { layers: 1, width: 32, heads: 2 }, context: 16, batch: 4, islands: 2 };
-    // It ends when the test has seen enough, and not before.
+    // The step limit is never reached: the test stops the run.
     writeFileSync(path.join(home, 'seen.yaml'), JSON.stringify({ ...run, stop: { steps: 100_000 } }));
     const serve = start('serve', 'seen.yaml', '--port', '0', '--jsonl');
     const lines = new Lines(serve);
@@ -98,10 +98,10 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
         ['node', 'browser'].every((who) => record.contributions.some(({ island }) => island.startsWith(who))),
     );
     await page.getByText(/It has contributed to/).waitFor();
-    // The page asks for the whole of the run every few seconds.
+    // The page polls the run's totals every few seconds.
     await expect.poll(() => figure(page, 'Your share of the run'), { timeout: 60_000 }).toMatch(/%$/);
 
-    // Paused by its visitor it is away, and nobody waits for it.
+    // When the user pauses, the island becomes `away` and merges do not wait for it.
     await page.getByRole('button', { name: 'Pause' }).click();
     await lines.record(
       (record) => record.kind === 'island' && record.island.startsWith('browser') && record.status === 'away',
@@ -123,7 +123,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     expect(summary.validationLoss.after!).toBeLessThan(summary.validationLoss.before! - 1);
   }, 600_000);
 
-  it('is told what is wrong with a link that was cut short', async () => {
+  it('shows an error for a truncated link', async () => {
     const page = await browser.newPage();
     writeFileSync(path.join(home, 'words2.txt'), 'one two three four five six seven '.repeat(800));
     const run = { data: './words2.txt', model: { layers: 1, width: 16, heads: 1 }, context: 16, batch: 2, islands: 1 };

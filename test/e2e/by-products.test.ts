@@ -11,7 +11,7 @@ homes:
     policy: { mode: always }
 `;
 
-it('a run in simulated homes is labelled, and succeeds although no by-product can be written', {
+it('a run in simulated homes is labeled as simulated, and succeeds even if its reports cannot be written', {
   timeout: 240_000,
 }, async () => {
   const cwd = scratch();
@@ -19,7 +19,7 @@ it('a run in simulated homes is labelled, and succeeds although no by-product ca
   const tiny = { islands: 1, stop: { steps: 10 }, evaluation: { tokens: 256 }, sample: { tokens: 1 } };
   const running = start(['train', tinyRun(cwd, 'blocked', tiny), '--homes', 'homes.yaml'], cwd);
   await running.said('parameters, folder');
-  // A folder in a file's place stops even root from writing it.
+  // A directory at the file's path makes the write fail even for root.
   const inRun = (file: string): string => path.join(cwd, 'runs/blocked', file);
   for (const file of ['report.html', 'README.md', 'trace.json']) mkdirSync(inRun(file));
   const { status, stdout, stderr } = await running.done;

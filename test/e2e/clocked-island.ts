@@ -1,8 +1,8 @@
 /**
- * The real CLI, with its site's clock in the hands of the test that forked it.
+ * Runs the real CLI with a site clock that the parent test controls.
  *
- * The clock starts at SITE_CLOCK_MS and stands still. Each message sets it to a later time; the island then polls its
- * meters and evcc over HTTP, decides, and replies with its decision. The connection to the host keeps real time.
+ * The clock is frozen at SITE_CLOCK_MS. Each IPC message advances it; the island then polls its meters and evcc over
+ * HTTP, decides, and replies with the decision. The connection to the host uses real time.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { Evcc } from '../../src/energy/sources/evcc.ts';
@@ -12,7 +12,7 @@ import { MeterSet } from '../../src/meters/meter-set.ts';
 let nowMs = Number(process.env.SITE_CLOCK_MS);
 Date.now = () => nowMs;
 
-// Only the meters see the test's time on the monotonic clock, by which their readings age.
+// Only the meters get the fake time from the monotonic clock, which they use to compute the age of readings.
 const inMeterSet = new AsyncLocalStorage<true>();
 const realNow = performance.now.bind(performance);
 performance.now = () => (inMeterSet.getStore() ? nowMs : realNow());
@@ -35,7 +35,8 @@ Evcc.prototype.poll = function () {
   evcc = this;
   return pollEvcc.call(this);
 };
-// In real time the meters are polled many times between two steps of this clock, so no decision may come before the poll.
+// In real time, the meters would be polled many times per step of this clock, so suppress decisions until the poll
+// ends.
 const { tick } = Governor.prototype;
 Governor.prototype.tick = function () {
   if (governor === undefined) process.send!('ready');

@@ -1,6 +1,6 @@
 /**
- * A process that runs CLI commands one after another, so that each does not pay for starting Node and loading the
- * program. Its argument is the CLI's `main` file; `command.ts` decides which commands come here.
+ * A worker process that runs CLI commands sequentially, to avoid the startup cost of Node and the program for each one.
+ * Its argument is the CLI's `main` file. `command.ts` decides which commands run here.
  */
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -53,7 +53,7 @@ async function train(runFile: string): Promise<Outcome> {
   return { status: Math.max(...statuses), stdout: JSON.stringify(summary ?? null), stderr: output.stderr };
 }
 
-// Some commands listen for signals until their process ends.
+// Some commands never remove their signal listeners.
 process.setMaxListeners(0);
 process.on('disconnect', () => process.exit());
 process.on('message', async (request: CommandRequest) => {

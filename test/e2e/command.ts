@@ -5,7 +5,7 @@ import path from 'node:path';
 import type { Saved } from '../../src/run/views/write-report.ts';
 import type { CommandRequest, Task } from './command-server.ts';
 
-/** Runs the real command in processes of its own, as a user would. */
+/** Helpers that run the real CLI in child processes, as a user would. */
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');
 export const SOURCE_CLI = path.join(ROOT, 'src/cli/main.ts');
@@ -22,15 +22,15 @@ export interface Outcome {
 export interface Running {
   readonly child: ChildProcess;
   readonly done: Promise<Outcome>;
-  /** What it has written to stderr so far. */
+  /** Returns the stderr output so far. */
   stderr(): string;
-  /** Resolves once stderr holds the text. @throws Error with all of it where that takes minutes */
+  /** Resolves once stderr contains the text. @throws Error with the full stderr output on timeout */
   said(text: string | RegExp): Promise<void>;
 }
 
-const PATIENCE_MS = 180_000;
+const TIMEOUT_MS = 180_000;
 
-/** A test that fails leaves nothing behind that trains beside the next one. */
+/** Killed on exit, so that a failed test leaves no training process that slows down later tests. */
 const running = new Set<ChildProcess>();
 process.once('exit', () => {
   for (const child of running) child.kill('SIGKILL');
@@ -64,7 +64,7 @@ export function start(args: readonly string[], cwd: string, env: NodeJS.ProcessE
   const done = new Promise<Outcome>((resolve) => child.once('close', (status) => resolve({ status, stdout, stderr })));
   const said = (text: string | RegExp): Promise<void> =>
     new Promise((resolve, reject) => {
-      const tired = setTimeout(() => reject(new Error(`has not said ${text}, but:\n${stderr}`)), PATIENCE_MS);
+      const tired = setTimeout(() => reject(new Error(`has not said ${text}, but:\n${stderr}`)), TIMEOUT_MS);
       const listen = (): void => {
         if (typeof text === 'string' ? stderr.includes(text) : text.test(stderr)) {
           listeners.delete(listen);
@@ -82,7 +82,7 @@ export function start(args: readonly string[], cwd: string, env: NodeJS.ProcessE
   return { child, done, said, stderr: () => stderr };
 }
 
-/** Commands that end by themselves and do not rely on the end of their process to release a port, a lock or a child. */
+/** Commands that terminate on their own and do not rely on process exit to release a port, a lock or a child. */
 const SHORT_COMMAND =
   /^(status|runs|run|sample|export|receipts|invite|admit|token|pause|resume|drain|plan|simulate|predict|ledger|deploy|meters|completion|site (audit|approve|revoke)|market (?!serve|order|provide))/;
 
@@ -107,7 +107,7 @@ function inServer(task: Task, cwd: string, env: NodeJS.ProcessEnv): Promise<Outc
   });
 }
 
-/** Runs a command to its end: a short one in a process that is reused, any other in its own. */
+/** Runs a command to completion: short commands in a reused process, others in a new one. */
 export function run(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}): Promise<Outcome> {
   // Other variables may be read when the program loads.
   const isShort = SHORT_COMMAND.test(args.join(' ')) && Object.keys(env).every((name) => name === 'HELIOTROPE_HOME');
@@ -122,7 +122,7 @@ export const trainInOneProcess = (runFile: string, cwd: string): Promise<Outcome
 
 export const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-e2e-'));
 
-/** What a run's `report.html` shows, by the paths that a dashboard would ask a host. */
+/** Returns the data embedded in a run's `report.html`, keyed by the API paths that the dashboard requests. */
 export function reportIn(folder: string): Readonly<Record<string, unknown>> {
   const [, saved] = /id="saved">(.*?)<\/script>/s.exec(readFileSync(path.join(folder, 'report.html'), 'utf8'))!;
   return (JSON.parse(saved!) as Saved).answers;
@@ -171,7 +171,9 @@ export function tinyRun(folder: string, name: string, more: Readonly<Record<stri
   return file;
 }
 
-/** Process ids whose command line holds all of the texts; from /proc where there is one, as a bare machine may lack `ps`. */
+/**
+ * Returns the PIDs whose command line contains all `texts`. Uses /proc if available, because minimal systems lack `ps`.
+ */
 export function processesWith(...texts: readonly string[]): readonly number[] {
   const matching = commandLines().filter(([, line]) => texts.every((text) => line.includes(text)));
   return matching.map(([pid]) => pid);
@@ -187,7 +189,7 @@ function commandLines(): readonly (readonly [pid: number, line: string])[] {
     try {
       return [[Number(entry), readFileSync(`/proc/${entry}/cmdline`, 'utf8').replaceAll('\0', ' ')] as const];
     } catch {
-      // It ended while we looked.
+      // The process exited during the scan.
       return [];
     }
   });

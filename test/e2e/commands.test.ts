@@ -5,10 +5,10 @@ import type { Finding } from '../../src/cli/doctor/finding.ts';
 import type { Plan } from '../../src/run/estimate/dry-run.ts';
 import { ROOT, run, scratch, tinyRun } from './command.ts';
 
-describe('commands beside training', { timeout: 120_000 }, () => {
+describe('auxiliary commands', { timeout: 120_000 }, () => {
   const folder = scratch();
 
-  it('train --dry-run says what would happen, and makes nothing', async () => {
+  it('train --dry-run prints the plan and creates no run', async () => {
     const file = tinyRun(folder, 'plan', {
       model: { architecture: 'gpt2', layers: 2, width: 64, heads: 4 },
       tokenizer: { vocabularySize: 512 },
@@ -22,7 +22,7 @@ describe('commands beside training', { timeout: 120_000 }, () => {
       islands: 9,
       parameters: 136_960,
       merges: 11,
-      // A quarter of a byte a number and a scale for each 256, up and down.
+      // 0.25 bytes per parameter plus one scale per 256 parameters, for both upload and download.
       bytesPerMerge: 2 * (136_960 / 4 + (4 * 136_960) / 256),
       bytesPerIslandDataParallel: 8 * 136_960 * 105,
     });
@@ -35,7 +35,7 @@ describe('commands beside training', { timeout: 120_000 }, () => {
     expect((await run(['train', file, '--dry-run'], folder)).stdout).toContain('warning: ');
   });
 
-  it('doctor finds the CPU provider and measures it', async () => {
+  it('doctor finds the CPU execution provider and measures its throughput', async () => {
     const { status, stdout } = await run(['doctor', '--json'], folder);
     const { findings } = JSON.parse(stdout) as { findings: readonly Finding[] };
     expect(findings.find((f) => f.name === 'ONNX Runtime')?.found).toContain('cpu');
@@ -63,12 +63,12 @@ describe('commands beside training', { timeout: 120_000 }, () => {
     expect((await run(['completion', 'tcsh'], folder)).status).toBe(2);
   });
 
-  it('the installed binary finds its Node and its version', () => {
+  it('the installed binary finds Node and prints its version', () => {
     const { stdout, status } = spawnSync(path.join(ROOT, 'bin/heliotrope.mjs'), ['--version'], { encoding: 'utf8' });
     expect([status, stdout.trim()]).toEqual([0, expect.stringMatching(/^\d+\.\d+\.\d+$/)]);
   });
 
-  it('runs in an empty folder says how to begin', async () => {
+  it('runs suggests how to start when the folder is empty', async () => {
     expect((await run(['runs'], scratch())).stdout).toContain('heliotrope train RUN.yaml');
     expect((await run(['runs', 'list'], scratch())).stdout).toContain('heliotrope train RUN.yaml');
   });

@@ -8,7 +8,7 @@ import { IS_SOAK } from '../soak.ts';
 import { LEARNING, run, scratch, tinyRun } from './command.ts';
 
 describe('train --dry-run', { timeout: 240_000 }, () => {
-  it('fits merges and validations into stop.minutes, beside the steps', () => {
+  it('counts merge and validation time toward stop.minutes', () => {
     const timeOf = (steps: number): number => 0.1 * steps + 0.5 * Math.ceil(steps / 5);
     expect(plannedSteps({ steps: ENDLESS_STEPS, minutes: 2 }, 512, timeOf)).toBe(600);
     expect(plannedSteps({ steps: ENDLESS_STEPS }, 512, timeOf)).toBe(18_000);
@@ -22,7 +22,7 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
     [{ steps: 100, tokens: 5_121 }, 11],
     [{ steps: ENDLESS_STEPS, tokens: 1e9, minutes: 2 }, 120],
     [{ steps: ENDLESS_STEPS, tokens: 5_120_000 }, 10_000],
-  ])('plans for the rule that ends the run first: %o', (stop, steps) => {
+  ])('plans for the stop condition that is reached first: %o', (stop, steps) => {
     expect(plannedSteps(stop, 512, (taken) => taken)).toBe(steps);
   });
 
@@ -35,7 +35,7 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
     ...(IS_SOAK
       ? [['a model whose exchange needs most', { model: { layers: 2, width: 384, heads: 4 }, batch: 1 }, 4096]]
       : []),
-  ])('tells the memory of an island within 10 %: %s', async (_, more, vocabularySize) => {
+  ])('estimates island memory within 10 %: %s', async (_, more, vocabularySize) => {
     const folder = scratch();
     const file = tinyRun(folder, 'memory', {
       ...LEARNING,
@@ -54,10 +54,10 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
     const most = Math.max(...had.islandDetails.map(({ peakMemoryBytes }) => peakMemoryBytes));
     expect(told.memoryPerIslandBytes / most).toBeGreaterThan(0.9);
     expect(told.memoryPerIslandBytes / most).toBeLessThan(1.1);
-    // Of a small coordinator the peak is when its garbage collector comes.
+    // The peak memory of a small coordinator depends on garbage collection timing, hence the wider bounds.
     expect(told.coordinatorMemoryBytes / had.coordinatorMemoryBytes!).toBeGreaterThan(0.7);
     expect(told.coordinatorMemoryBytes / had.coordinatorMemoryBytes!).toBeLessThan(1.4);
-    // What it was tried out in is gone, and no run was made before the real one.
+    // The dry run removed its temporary folder and created no run.
     expect(readdirSync(path.join(folder, 'home')).filter((name) => name.startsWith('rehearsal'))).toEqual([]);
     expect(existsSync(path.join(folder, 'runs/memory-1'))).toBe(false);
   });

@@ -7,11 +7,11 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 import { takePart } from '../run/model-upload/scripted-island.ts';
 import { type Running, reportIn, run, scratch, start } from './command.ts';
 
-/** Not as JSON.stringify writes them: they have to come out byte for byte. */
+/** Formatted differently from JSON.stringify, to check that these files are preserved byte for byte. */
 const CONFIG = '{ "model_type" : "mystery",\r\n  "tie_word_embeddings": true }';
 const TOKENIZER = Buffer.from([0x7b, 0x20, 0xff, 0x7d]);
 
-/** A folder in Hugging Face layout of a model that nobody here knows, in two files. */
+/** Writes a model of an unknown architecture in Hugging Face layout, in two shards. */
 function writeModel(folder: string): void {
   mkdirSync(folder);
   const embedding = { shape: [2, 2], data: Float32Array.of(2, 4, 6, 8) };
@@ -35,11 +35,11 @@ const invitationOf = async (serve: Running): Promise<string> => {
   return /HELIOTROPE_INVITATION='([^']+)'/.exec(serve.stderr())![1]!;
 };
 
-/** Exact in singles, and never the same twice. */
+/** Exact in float32, and gives a different value on every iteration. */
 const half = (value: number): number => value / 2 + 1;
 const eightTimes = (value: number): number => Array.from({ length: 8 }).reduce<number>((x) => half(x), value);
 
-it('a model that only PyTorch knows is trained through a coordinator that is killed, and comes out as it came', {
+it('an external PyTorch model trains across a coordinator crash and is exported in its original layout', {
   timeout: 170_000,
 }, async () => {
   const folder = scratch();
@@ -80,7 +80,7 @@ checkpoints: { everyMerges: 2 }\n`,
   expect(reportIn(runFolder)['/v1/runs/ours']).toMatchObject({ hasPerplexity: false, trainingLoss: 2.5 });
   const texts = ['README.md', 'events.log'].map((name) => readFileSync(path.join(runFolder, name), 'utf8'));
   for (const text of texts) expect(text).not.toMatch(/NaN|[Pp]erplexity|undefined/);
-  // In each of the two processes once.
+  // Once for each of the two processes.
   expect(texts[1]!.match(/not validated/g)).toHaveLength(2);
 
   const out = path.join(folder, 'out');
@@ -94,7 +94,7 @@ checkpoints: { everyMerges: 2 }\n`,
     ['model.embed.weight', [2, 2]],
     ['model.layers.0.mix.weight', [3]],
   ]);
-  // Eight rounds, none of them lost and none of them twice.
+  // Exactly eight rounds were applied: none lost, none duplicated.
   expect([...model.read('model.embed.weight')]).toEqual([2, 4, 6, 8].map(eightTimes));
   expect([...model.read('model.layers.0.mix.weight')]).toEqual([-2, 0, 2].map(eightTimes));
   model.close();
@@ -115,7 +115,9 @@ checkpoints: { everyMerges: 2 }\n`,
   }
 });
 
-it('a run without weights says what it waits for', { timeout: 60_000 }, async () => {
+it('a run without weights reports that it waits for the first island to upload the model', {
+  timeout: 60_000,
+}, async () => {
   const folder = scratch();
   writeFileSync(path.join(folder, 'open.yaml'), 'model: { architecture: external }\n');
   const serve = start(['serve', 'open.yaml', '--port', '0'], folder);

@@ -8,8 +8,8 @@ import { run, SOURCE_CLI, scratch, start, tinyRun } from './command.ts';
 
 const LAZY = pathToFileURL(path.join(import.meta.dirname, 'lazy-trainer.ts')).href;
 
-/** Everybody is a process of his own; one of the providers has changed his program. */
-it('an island that trains one step of four is found out and not paid, and the books add up', async () => {
+/** Each participant is a separate process. One provider runs a modified program. */
+it('an island that skips three of four steps is detected and not paid, and the ledger balances', async () => {
   const folder = scratch();
   const at = (who: string) => ({ HELIOTROPE_HOME: path.join(folder, who) });
   const books = ['--runs', path.join(folder, 'market')];
@@ -40,13 +40,13 @@ it('an island that trains one step of four is found out and not paid, and the bo
     readonly checks: Findings;
   };
 
-  // What was merged of it before is handed in, and not paid.
+  // Work that was merged before the detection is billed but not paid out.
   await expect.poll(async () => (await mineOf('lazy')).payments.length, { timeout: 20_000 }).toBeGreaterThan(0);
   const [honest, lazy] = [await mineOf('honest'), await mineOf('lazy')];
   const findings = Object.values(checks.islands);
   expect(findings.find(({ island }) => island.startsWith('honest'))).toMatchObject({ refuted: null });
   expect(findings.find(({ island }) => island.startsWith('lazy'))?.refuted).toMatch(/steps gives a different result/);
-  // Its lease was closed for it, with the evidence; what it handed in is held until the dispute is over.
+  // The lease was closed with the evidence attached. Its payments are held until the dispute is resolved.
   expect(lazy.leases[0]!.standing.reason).toBe('false-work');
   expect(lazy.funds.availableMicro).toBe(0);
   for (const { objection } of lazy.payments)

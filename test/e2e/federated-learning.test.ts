@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
 import { run, scratch, start, trainInOneProcess } from './command.ts';
 
-describe('sites that do not agree', { timeout: 120_000 }, () => {
+describe('federated learning with heterogeneous sites', { timeout: 120_000 }, () => {
   const records = (label: (x: number, y: number) => boolean): string => {
     const rows = Array.from({ length: 200 }, (_, i) => {
       const [x, y] = [((i * 37) % 100) / 50 - 1, ((i * 61) % 100) / 50 - 1];
@@ -13,7 +13,7 @@ describe('sites that do not agree', { timeout: 120_000 }, () => {
     return ['x,y,name', ...rows, ''].join('\n');
   };
 
-  it('learn together, and each gets a model with a last layer of its own', async () => {
+  it('trains shared layers together and a personalized last layer for each site', async () => {
     const folder = scratch();
     const file = {
       model: { architecture: 'mlp', hidden: [16], personal: 'head' },
@@ -32,7 +32,7 @@ describe('sites that do not agree', { timeout: 120_000 }, () => {
     const sites = ['east', 'west'].map((name) => {
       const own = path.join(folder, name);
       mkdirSync(own);
-      // Both see the same, and call it by opposite names.
+      // Both sites have the same features but opposite labels.
       writeFileSync(
         path.join(own, 'records.csv'),
         records((x, y) => x * y > 0 === (name === 'west')),
@@ -43,7 +43,7 @@ describe('sites that do not agree', { timeout: 120_000 }, () => {
     expect(status, stderr).toBe(0);
     const { accuracy, parameters, trainedParameters } = JSON.parse(stdout) as Summary;
     expect(accuracy!.after).toBeGreaterThan(0.9);
-    // Two numbers to 16 units with their biases; the layer from there to two classes stays.
+    // Only the hidden layer (2 inputs, 16 units, biases) is shared. The output layer for 2 classes stays local.
     expect([parameters, trainedParameters]).toEqual([3 * 16 + 2 * 17, 3 * 16]);
 
     const said = await Promise.all(sites.map(({ done }) => done));
@@ -55,12 +55,12 @@ describe('sites that do not agree', { timeout: 120_000 }, () => {
     ]);
     expect((JSON.parse(measured!.stdout) as { accuracy: number }).accuracy).toBeGreaterThan(0.9);
     expect(exported!.status, exported!.stderr).toBe(0);
-    // The host's is not whole, and nobody is told that it is.
+    // The host's model is incomplete, and both the CLI and the model card say so.
     expect([hosts!.status, hosts!.stderr]).toEqual([2, expect.stringMatching(/last layer of opposite is untrained/)]);
     expect(readFileSync(path.join(folder, 'runs/opposite/README.md'), 'utf8')).toMatch(/last layer is untrained/);
   });
 
-  it('correct their steps by control variates that nobody sends, under masks', async () => {
+  it('trains with control variates that are never transmitted, under secure aggregation', async () => {
     const folder = scratch();
     writeFileSync(
       path.join(folder, 'records.csv'),

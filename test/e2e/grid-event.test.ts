@@ -4,7 +4,7 @@ import { afterEach, expect, it } from 'vitest';
 import { adrEvent, localVtn } from '../services/vtn.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
-/** A grid operator's event, as the home's island, its owner and the coordinator see it. */
+/** A grid operator's demand-response event, as seen by the island, its owner and the coordinator. */
 
 interface Status {
   readonly mergedTokens: number;
@@ -21,7 +21,7 @@ afterEach(async () => {
 });
 const soon = { timeout: 30_000, interval: 300 };
 
-it('an unannounced event stops it, nothing is lost, and it holds while the operator is silent; another dims it', {
+it('an unannounced event stops training without loss and persists while the VTN is down; another event limits power', {
   timeout: 180_000,
 }, async () => {
   const folder = scratch();
@@ -80,7 +80,7 @@ gridOperator:
   expect(standing.reason).toBe('grid-signal');
   await expect.poll(async () => (await status()).mergedTokens, soon).toBe(tokens);
 
-  // While the operator cannot be reached, what is known of it holds.
+  // While the operator is unreachable, the last known event stays in force.
   vtn.instead = { status: 503, body: '' };
   await home.said('the grid operator is unavailable: The grid operator’s VTN at');
   expect((await attic()).tokens).toBe(tokens);
@@ -90,7 +90,7 @@ gridOperator:
       /^home: away · grid-signal\n.*allows 0 W until.*\n {2}no signal from the grid operator: .* returned HTTP 503/,
     );
 
-  // It takes the event back.
+  // The operator cancels the event.
   vtn.events = [];
   vtn.instead = undefined;
   await home.said('the grid operator is reachable again');

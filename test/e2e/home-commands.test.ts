@@ -4,7 +4,7 @@ import { afterEach, expect, it } from 'vitest';
 import type { IslandDetail } from '../../src/report/api/islands.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
-/** What an owner types in a home: `provide --mode`, `status` without a run; and what he does not feel. */
+/** Commands for a home's owner (`provide --mode`, `status` without a run), and the priority of training threads. */
 
 const ends: (() => unknown)[] = [];
 afterEach(async () => {
@@ -12,7 +12,7 @@ afterEach(async () => {
 });
 const soon = { timeout: 30_000, interval: 300 };
 
-/** Niceness of each thread that has computed for a second and more: proc(5), fields 14 and 19. */
+/** Returns the niceness of each thread with at least 1 s of CPU time. See proc(5), fields 14 and 19. */
 const busyThreads = (pid: number): readonly number[] =>
   readdirSync(`/proc/${pid}/task`).flatMap((thread) => {
     const fields = readFileSync(`/proc/${pid}/task/${thread}/stat`, 'utf8')
@@ -21,7 +21,7 @@ const busyThreads = (pid: number): readonly number[] =>
     return Number(fields[11]) >= 100 ? [Number(fields[16])] : [];
   });
 
-it('follows its owner’s mode at once, says where it stands, and computes at the lowest priority', {
+it('applies a mode change immediately, reports its status, and trains at the lowest priority', {
   timeout: 180_000,
 }, async () => {
   const folder = scratch();
@@ -51,7 +51,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
   expect((await run(['provide', ...flags, '--mode', 'always'], folder)).status).toBe(0);
   const site = path.join(folder, 'home/site/site.yaml');
   const written = readFileSync(site, 'utf8');
-  // Whoever else uses this machine, the owner wants it to train.
+  // Force training, regardless of other load on this machine.
   await run(['resume', '--for', '1h'], folder);
 
   const serving = start(
@@ -86,7 +86,7 @@ it('follows its owner’s mode at once, says where it stands, and computes at th
     expect(new Set(busyThreads(home.child.pid!))).toEqual(new Set([19]));
   }
 
-  // Its run's page steers it, as its home is on the host's machine.
+  // The run's dashboard can control the island, because the home is on the host's machine.
   const { port } = new URL(link.exec(serving.stderr())![1]!);
   const ofRun = `http://127.0.0.1:${port}/v1/runs/moods`;
   const headers = {

@@ -22,7 +22,7 @@ const STEP_MINUTES = 5;
 /** The policy waits a minute before it starts and tolerates 15 Wh of import before it stops. It is never early. */
 const MAX_DELAY_MINUTES = 15;
 const IDLE_W = 40;
-const PATIENTLY = { timeout: 120_000, interval: 50 };
+const LONG_POLL = { timeout: 120_000, interval: 50 };
 
 const hostFolder = scratch();
 let host: Running;
@@ -104,9 +104,9 @@ for (const home of HOMES)
       }
       if (!hasSwitched) continue;
       switchMinutes.push(minute);
-      if (powerW > 0) await expect.poll(tokens, PATIENTLY).toBeGreaterThan(tokensAtRest);
+      if (powerW > 0) await expect.poll(tokens, LONG_POLL).toBeGreaterThan(tokensAtRest);
       else {
-        await expect.poll(atHost, PATIENTLY).toMatchObject({ status: 'away' });
+        await expect.poll(atHost, LONG_POLL).toMatchObject({ status: 'away' });
         tokensAtRest = await tokens();
       }
     }

@@ -11,7 +11,7 @@ import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
-/** An island in a home: its owner's rules, and what the host sees of them. */
+/** An island in a home: the owner's policy, and its effects as seen by the host. */
 
 interface Status {
   readonly phase: string;
@@ -37,15 +37,15 @@ const siteFile = (folder: string, more: string): string => {
   return file;
 };
 
-/** Every record of energy below a folder. */
-const booksIn = (folder: string): readonly EnergyInterval[] =>
+/** Reads all energy log records under a folder. */
+const energyLogIn = (folder: string): readonly EnergyInterval[] =>
   readdirSync(folder, { recursive: true, encoding: 'utf8' })
     .filter((file) => /energy[/\\][\d-]+\.jsonl$/.test(file))
     .flatMap((file) => readFileSync(path.join(folder, file), 'utf8').trim().split('\n'))
     .map((line) => readInterval(line, 'here'));
 
 describe('an island in a home', { timeout: 180_000 }, () => {
-  it('ends at once when it is stopped, also while it waits for meters that do not answer', async () => {
+  it('exits promptly when stopped, even while waiting for unresponsive meters', async () => {
     const folder = scratch();
     const asked = Promise.withResolvers<void>();
     const silent = createServer(() => asked.resolve()).listen(0, '127.0.0.1');
@@ -61,7 +61,7 @@ describe('an island in a home', { timeout: 180_000 }, () => {
     silent.close();
   });
 
-  it('is paused and resumed by its owner; the host sees it away, and the run goes on', async () => {
+  it('is paused and resumed by its owner, is shown as away, and does not block the run', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'policy: { mode: always }\n');
     const file = tinyRun(folder, 'sunny', { islands: 2, stop: { steps: 5_000 }, outer: { quorum: 1 } });
@@ -106,14 +106,14 @@ describe('an island in a home', { timeout: 180_000 }, () => {
       .toBeGreaterThan(later.tokens);
     for (const each of [home, lab, serving]) each.child.kill('SIGINT');
     await Promise.all([home.done, lab.done, serving.done]);
-    // It has kept its books: 200 W while it trained, by site.yaml, and nothing while it was paused.
-    const { totalWh, fromMs, toMs, quality } = reportOf(booksIn(path.join(folder, 'home')));
+    // The energy log has 200 W (from site.yaml) during training and nothing during the pause.
+    const { totalWh, fromMs, toMs, quality } = reportOf(energyLogIn(path.join(folder, 'home')));
     expect(totalWh).toBeGreaterThan(0);
     expect(totalWh).toBeLessThan((200 * (toMs - fromMs)) / 3_600_000);
     expect(quality).toBe('assumed');
   });
 
-  it('a run says what its home used, as the home’s own books say, also when its process was killed on the way', async () => {
+  it("reports the same energy in the run as in the home's energy log, even after the island is killed", async () => {
     const folder = scratch();
     const site = siteFile(
       folder,
@@ -143,13 +143,13 @@ policy: { mode: always }
     const trained = (await attic()).tokens;
     const home = join('attic', ['--site', site]);
     await expect.poll(async () => (await attic()).tokens, { timeout: 60_000, interval: 500 }).toBeGreaterThan(trained);
-    // Until something is let out to the host, its work counts by its CPU seconds.
+    // Until the island shares energy data with the host, its energy is estimated from CPU time.
     expect((await attic()).energy).toMatchObject({ coveredS: 0, qualityWh: { measured: 0, modelled: 0 } });
-    // The owner leaves in good order, and comes again: what he let out stays.
+    // The owner shuts down cleanly and restarts. The energy that was already reported is kept.
     home.child.kill('SIGINT');
     await home.done;
-    const { energy: letOut } = await attic();
-    expect(letOut.coveredS).toBeGreaterThan(0);
+    const { energy: reported } = await attic();
+    expect(reported.coveredS).toBeGreaterThan(0);
     const shown = await run(['status', 'counted'], folder);
     expect(shown.stdout).toMatch(/\n {2}\S+ k?Wh, \S+ gCO2e by source, \S+ gCO2e counterfactual \(.*assumed/);
     expect(shown.stdout).toMatch(/\n +\S+ k?Wh in [\d.]+ m?s: .*(sun|unallocated|grid)/);
@@ -165,7 +165,7 @@ policy: { mode: always }
     const summary = JSON.parse(of('summary.json')) as Summary;
     const energy = summary.energy!;
     const share = summary.islandDetails.find(({ island }) => island === 'attic')!.energy!;
-    // What the host counts is what the home’s own files say, to the last digit.
+    // The host's totals equal those in the home's files exactly.
     const accounts = readdirSync(path.join(folder, 'home/site/energy/runs'));
     expect(accounts).toEqual([expect.stringMatching(/^counted-[0-9a-f]{8}-attic\.json$/)]);
     const { totals } = JSON.parse(
@@ -181,16 +181,16 @@ policy: { mode: always }
     expect(share.totalWh - share.estimatedWh).toBeCloseTo(drawnWh(totals), 9);
     for (const source of ['pv', 'battery', 'grid'] as const)
       expect(share.computeWh[source]).toBe(totals.computeWh[source]);
-    // And those are the records of the time in which it took part: all that trained anything is in them.
-    const records = booksIn(path.join(folder, 'home'));
+    // The totals cover the period of participation, including every record with trained tokens.
+    const records = energyLogIn(path.join(folder, 'home'));
     const trainedIn = reportOf(records.filter((record) => record.tokens! > 0));
     expect(totals.tokens).toBe(reportOf(records).tokens);
     expect(totals.tokens).toBeGreaterThan(0);
     expect(drawnWh(totals)).toBeGreaterThanOrEqual(trainedIn.totalWh - 1e-9);
     expect(drawnWh(totals)).toBeLessThanOrEqual(reportOf(records).totalWh + 1e-9);
-    // 150 W by site.yaml.
+    // site.yaml specifies 150 W.
     expect(drawnWh(totals)).toBeCloseTo((150 * totals.coveredS) / 3600, 6);
-    // Sums of the run: laboratory, coordinator, and what the killed process took with it, are estimated.
+    // Run totals: energy is estimated for the lab island, the coordinator, and the data lost with the killed process.
     expect(energy).toMatchObject({ islands: 2, withBooks: 1, withEmbodied: 1 });
     expect(energy.estimatedWh).toBeGreaterThan(0);
     expect(energy.parts.coordinatorWh).toBeGreaterThan(0);
@@ -199,13 +199,13 @@ policy: { mode: always }
     expect(summary.energyMethod).toMatch(
       /^self-reported energy logs of 1 of 2 islands; the remaining .*CPU seconds × 10 W/,
     );
-    // metrics.jsonl, the report and the model card say the same.
-    const handedIn = of('metrics.jsonl')
+    // metrics.jsonl, the report and the model card agree.
+    const metrics = of('metrics.jsonl')
       .trim()
       .split('\n')
       .map((line) => JSON.parse(line) as LiveRecord);
-    expect(handedIn.findLast((record) => record.kind === 'energy')).toMatchObject({ island: 'attic', totals });
-    expect(handedIn.filter((record) => record.kind === 'energy-refused')).toEqual([]);
+    expect(metrics.findLast((record) => record.kind === 'energy')).toMatchObject({ island: 'attic', totals });
+    expect(metrics.filter((record) => record.kind === 'energy-refused')).toEqual([]);
     expect(of('README.md')).toContain('counterfactual (caused by training)');
     expect(of('README.md')).toContain('of embodied emissions for 1 of 2 machines');
     expect(parse(of('README.md').split('---\n')[1]!)).toMatchObject({
@@ -213,7 +213,7 @@ policy: { mode: always }
     });
   });
 
-  it('obeys a signal from outside, and loses nothing', async () => {
+  it('obeys an external power limit signal without losing work', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'signals: { port: 0 }\npolicy: { mode: always }\n');
     const file = tinyRun(folder, 'dimmed', { islands: 1, stop: { steps: 5_000 } });
@@ -250,7 +250,7 @@ policy: { mode: always }
     await expect.poll(async () => (await status()).status, { timeout: 15_000, interval: 300 }).toBe('away');
     const { tokens, standing } = await status();
     expect(standing.reason).toBe('grid-signal');
-    // Everything that it trained is merged: the run has its tokens, and it takes no step more.
+    // All trained tokens are merged, and the island takes no further step.
     await expect
       .poll(
         async () =>
@@ -265,7 +265,7 @@ policy: { mode: always }
     await Promise.all([home.done, serving.done]);
   });
 
-  it('keeps to what the run plans: off a grid that will be cleaner, and back at its owner’s word', async () => {
+  it("follows the run's schedule: waits for a cleaner grid unless the owner resumes it", async () => {
     const folder = scratch();
     const startMs = Math.floor(Date.now() / 3_600_000) * 3_600_000;
     const rows = Array.from({ length: 48 }, (_, hour) => {
@@ -303,7 +303,7 @@ policy: { mode: always }
     );
     const attic = async (): Promise<Status['islands'][number]> =>
       (JSON.parse((await run(['status', 'planned', '--json'], folder)).stdout) as Status).islands[0]!;
-    // It trains until it is known how fast it is; then the plan is made.
+    // The island trains until its throughput is known. Then the schedule is computed.
     await home.said("The run's schedule defers training to");
     await expect.poll(async () => (await attic()).status, { timeout: 20_000, interval: 300 }).toBe('away');
     const { standing, tokens } = await attic();
@@ -317,7 +317,7 @@ policy: { mode: always }
     await Promise.all([home.done, serving.done]);
   });
 
-  it('stops when its month’s data are used, and stays so after a restart', async () => {
+  it('stops at its monthly data cap and stays stopped after a restart', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'policy: { mode: always, monthlyDataGB: 0.0001 }\n');
     const file = tinyRun(folder, 'metered', { islands: 1, stop: { steps: 5_000 } });
@@ -354,7 +354,7 @@ policy: { mode: always }
     await Promise.all([again.done, serving.done]);
   });
 
-  it('a plan without a goal is refused', async () => {
+  it('rejects an energy plan without a token target', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'aimless', { energy: { plan: { deadline: '2030-01-01T00:00:00Z' } } });
     const outcome = await run(['serve', file, '--port', '0'], folder);
@@ -364,7 +364,7 @@ policy: { mode: always }
     expect([refused.status, refused.stderr]).toEqual([2, expect.stringContaining('energy.plan.deadline')]);
   });
 
-  it('a site file that is wrong is told with its line before anything is connected', async () => {
+  it('reports an invalid site file with its line number before connecting', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'solar:\n  arrays: [{ peakW: 8, tiltDeg: 30, azimuthDeg: 180 }]\n');
     const outcome = await run(['join', 'http://127.0.0.1:9/join', '--site', site], folder);
@@ -377,7 +377,7 @@ policy: { mode: always }
     [['pause', '--for', '2h', '--until', '18:00'], 'Use only one of them'],
     [['pause', '--until', 'tomorrow'], 'Use HH:MM, such as 18:00'],
     [['drain', '--for', '60d'], 'longer than 31 days'],
-  ])('%j says what is wrong', async (args, message) => {
+  ])('rejects %j with a clear message', async (args, message) => {
     const outcome = await run(args, scratch());
     expect([outcome.status, outcome.stderr]).toEqual([2, expect.stringContaining(message)]);
   });

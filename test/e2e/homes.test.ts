@@ -7,7 +7,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { readHomeIntervals, readHomeRecords } from '../../src/run/folder/stored-homes.ts';
 import { reportIn, run, scratch, tinyRun } from './command.ts';
 
-/** Two homes on opposite sides of the globe: real training that goes where the sun is. */
+/** Two homes on opposite sides of the globe, with real training that follows the sun. */
 const HOMES = `from: 2026-03-20T12:00Z
 homes:
   - name: east
@@ -22,7 +22,7 @@ homes:
     cloudiness: 0
 `;
 
-it('train --homes: only the sunny home trains, the roles change, and the report has their day', {
+it('train --homes trains only in the sunny home, alternates between homes, and reports their daily curves', {
   timeout: 240_000,
 }, async () => {
   const folder = scratch();
@@ -37,7 +37,7 @@ it('train --homes: only the sunny home trains, the roles change, and the report 
     const used = ({ computeWh: { pv, battery, grid } }: (typeof records)[number]): number => pv + battery + grid;
     expect(records.some((r) => used(r) > 0)).toBe(true);
     for (const record of records) {
-      // Local solar time, 6 hours ahead of and behind UTC: it trains between six and six, up to a cloud's patience.
+      // Local solar time is UTC±6. A home trains from 06:00 to 18:00, plus the grace period for clouds.
       const hour = (new Date(record.fromMs).getUTCHours() + (i === 0 ? 6 : 18)) % 24;
       if (hour < 5 || hour > 19) expect([i, hour, used(record)]).toEqual([i, hour, 0]);
     }
@@ -48,11 +48,11 @@ it('train --homes: only the sunny home trains, the roles change, and the report 
       seen[i]!.reduce((sum, record) => sum + of(record), 0);
     const books = reportOf(intervals);
     expect(books.totalWh).toBeGreaterThan(100);
-    // What was trained stands in the records of the time in which it was; the host may not have heard of the last step.
+    // Tokens are logged in the interval in which they were trained. The host may not have received the last step.
     const heard = summary.islandDetails.find(({ island }) => island === name)!.tokens;
     expect(heard).toBeGreaterThan(0);
     expect(books.tokens).toBeGreaterThanOrEqual(heard);
-    // The books and the day curve are two views of the same watt-hours.
+    // The energy log and the daily curve account for the same energy.
     expect(books.computeWh.pv).toBeCloseTo(
       total((r) => r.computeWh.pv),
       3,

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest';
 import type { RunLine } from '../../src/report/api/runs.ts';
 import { ROOT, run, scratch, start } from './command.ts';
 
-it('a host of many runs is killed: what was under way goes on; each run is steered alone', {
+it('a multi-run host resumes active runs after a crash and controls each run independently', {
   timeout: 300_000,
 }, async () => {
   const folder = scratch();
@@ -30,7 +30,7 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   const greedy = await run(['run', 'submit', 'greedy.yaml'], folder);
   expect([greedy.status, greedy.stderr]).toEqual([2, expect.stringMatching(/HELIO-1007.*\/etc\/passwd.*--data-root/s)]);
 
-  // Whoever has corrected his file submits it again under the same name.
+  // A corrected run file can be resubmitted under the same name.
   const wrong = path.join(folder, 'wrong.yaml');
   writeFileSync(wrong, readFileSync(file, 'utf8').replace('target: species', 'target: colour'));
   const refused = await run(['run', 'submit', wrong, '--name', 'corrected'], folder);

@@ -13,7 +13,8 @@ import { type Hosted, hosted } from '../coordinator/hosted.ts';
 import { run, scratch } from './command.ts';
 
 /**
- * A host whose run names files of its islands' disks. Each canary is a pipe: whoever opens it waits for ever, and the test with him.
+ * A malicious host whose run file refers to files on the islands' disks. Each canary is a FIFO: opening it blocks
+ * forever, which makes the test time out.
  */
 
 let host: Hosted | undefined;
@@ -34,7 +35,7 @@ const table: Preparation = {
   outputs: 2,
 };
 
-describe('a joiner that gave no --data, and a run file that is hostile', { timeout: 60_000 }, () => {
+describe('an island that joins without --data, given a malicious run file', { timeout: 60_000 }, () => {
   it.each<[string, (canary: string) => object, Preparation]>([
     ['text by an absolute path', (canary) => ({ data: canary }), text],
     ['text by a glob', (canary) => ({ data: `${path.dirname(canary)}/c*.txt` }), text],
@@ -71,8 +72,8 @@ describe('a joiner that gave no --data, and a run file that is hostile', { timeo
   );
 });
 
-describe('a host whose words move the cursor', { timeout: 60_000 }, () => {
-  it('is read as text', async () => {
+describe('a host that sends terminal escape sequences', { timeout: 60_000 }, () => {
+  it('has its control characters stripped from the output', async () => {
     const folder = scratch();
     const nasty = 'no\u001b[2J\u0007 entry';
     const sockets = new WebSocketServer({ port: 0, host: '127.0.0.1' });

@@ -16,7 +16,7 @@ import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 import { type S3Server, startS3 } from '../services/s3.ts';
 import { ROOT, type Running, scratch, start } from './command.ts';
 
-/** Hosts in processes of their own, that have nothing in common but a database and a blob store. */
+/** Hosts in separate processes that share only a database and a blob store. */
 
 const RUN = `
 data: { table: ${ROOT}/data/iris/iris.csv, target: species }
@@ -32,7 +32,7 @@ let database: PostgresServer;
 let blobs: S3Server;
 let proxy: CuttableProxy;
 
-/** A host, and what it says of its runs. */
+/** A host process and a client for its run API. */
 class Host {
   readonly process: Running;
   readonly runsFolder: string;
@@ -60,14 +60,14 @@ class Host {
     return askHost(undefined, this.#context, 'POST', `/v1/runs/${run}/commands`, { kind });
   }
 
-  /** What is asked about a run is answered by whoever has it. */
+  /** The host that owns the run answers the request. */
   async step(run: string): Promise<number> {
     return (await askHost<{ readonly runStep: number }>(undefined, this.#context, 'GET', `/v1/runs/${run}`)).runStep;
   }
 
   async reaches(run: string, step: number): Promise<void> {
     let last: unknown;
-    for (const untilMs = Date.now() + PATIENCE_MS; Date.now() < untilMs; await sleep(200)) {
+    for (const untilMs = Date.now() + TIMEOUT_MS; Date.now() < untilMs; await sleep(200)) {
       last = await this.step(run).catch((error: unknown) => error);
       if (typeof last === 'number' && last >= step) return;
     }
@@ -76,10 +76,10 @@ class Host {
     );
   }
 }
-const PATIENCE_MS = 90_000;
+const TIMEOUT_MS = 90_000;
 const hosts: Host[] = [];
 
-/** An island that trains in this process until the test is over. It comes by another host than the one that has its run. */
+/** Runs an island in this process until the test ends. It connects through a host that does not own its run. */
 async function join(link: string, name: string): Promise<void> {
   const { addresses, run, invitation } = readLink(link);
   void runIsland({
@@ -105,7 +105,7 @@ async function join(link: string, name: string): Promise<void> {
   });
 }
 
-describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout: 400_000 }, () => {
+describe.skipIf(findPostgres() === undefined)('hosts that share a database', { timeout: 400_000 }, () => {
   beforeAll(async () => {
     [database, blobs] = await Promise.all([startPostgres() as Promise<PostgresServer>, startS3()]);
     proxy = await CuttableProxy.open(Number(new URL(database.url).port));
@@ -118,7 +118,7 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
     await blobs.stop();
   });
 
-  it('go on with the runs of one that is killed, one that stands still, and one that loses its database', async () => {
+  it('take over the runs of a host that is killed, frozen, or cut off from the database', async () => {
     const { port } = new URL(database.url);
     const [killed, frozen, cut] = [
       new Host('killed', port),
@@ -128,11 +128,11 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
     const left = new Host('left', port);
     hosts.push(killed, frozen, cut, left);
     await Promise.all(hosts.map((host) => host.process.said('hosting the runs')));
-    // Each knows of the others with its next look: their addresses are in its links.
+    // The hosts discover each other at the next poll, and then include each other's addresses in invitation links.
     await sleep(2_000);
     const lost = [killed, frozen, cut].map((host, i) => ({ host, run: `run-${i}` }));
     for (const { host, run } of lost) await join((await host.submit(run)).invitation, run);
-    // Asked of a host that has none of them.
+    // Query a host that owns none of the runs.
     await Promise.all(lost.map(({ run }) => left.reaches(run, 30)));
     expect((await left.runs()).map(({ run }) => run).toSorted()).toEqual(['run-0', 'run-1', 'run-2']);
     const asked = await start(['status', 'run-0', '--runs', path.join(folder, 'left')], folder).done;
@@ -147,7 +147,7 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
 
     frozen.process.child.kill('SIGCONT');
     proxy.mend();
-    // Each either finds another's name at the run, or sees first that the others have the database and it has not.
+    // Each host either finds that its run has a new owner, or first detects that only it has lost the database.
     await frozen.process.said(/run-1 (was taken over by process \d+|is left to other hosts)/);
     await cut.process.said(/run-2 (was taken over by process \d+|is left to other hosts)/);
     const before = await Promise.all(lost.map(({ run }) => frozen.step(run)));
@@ -156,14 +156,14 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
     for (const { run } of lost) {
       await left.command(run, 'stop');
       const own = path.join(folder, 'left', run);
-      // A line of it may be half written.
-      const books = await vi.waitFor(() => checkBooks(own, 1), { timeout: PATIENCE_MS, interval: 200 });
+      // The last line may be partially written.
+      const books = await vi.waitFor(() => checkBooks(own, 1), { timeout: TIMEOUT_MS, interval: 200 });
       expect(books).toMatchObject({ wrongVersions: 0, doubledRounds: 0 });
       expect(books.merges).toBeGreaterThan(12);
       expect(readFileSync(path.join(own, 'run.yaml'), 'utf8')).toContain(path.join(ROOT, 'data/iris/iris.csv'));
     }
 
-    // Who had them has what became of them: commands read the folder.
+    // The previous owners receive the results, because CLI commands read the local folder.
     for (const [host, run] of [
       [frozen, 'run-1'],
       [cut, 'run-2'],
@@ -175,14 +175,14 @@ describe.skipIf(findPostgres() === undefined)('hosts of one database', { timeout
       expect(evaluated.stdout).toContain('"loss"');
     }
 
-    // One that is removed is removed from all.
+    // Removing a run removes it from all hosts.
     await left.command('run-1', 'remove');
     await expect(frozen.command('run-1', 'resume')).rejects.toThrow('run-1');
     await frozen.process.said('run-1 was removed on another host, so its local folder was deleted');
     expect(existsSync(path.join(frozen.runsFolder, 'run-1'))).toBe(false);
     expect(existsSync(path.join(cut.runsFolder, 'run-2'))).toBe(true);
 
-    // As a newer version does.
+    // Simulate a schema upgrade by a newer version.
     const session = await PostgresSession.open(database.url, 'newer', 5_000, () => {});
     await session.query("UPDATE helio_meta SET value = '99' WHERE name = 'schema'", [], 5_000);
     await session.close();

@@ -56,7 +56,7 @@ describe('a run on a streamed data set', { timeout: 400_000 }, () => {
   it('keeps within its cache, and gives the same bits after a Hub outage and a resume', async () => {
     const [straight, broken] = [scratch(), scratch()];
     let peakBytes = 0;
-    // Each download is a moment at which the cache is about to grow.
+    // Sample the size at each download, just before the cache grows.
     hub.intercept = () => {
       peakBytes = Math.max(peakBytes, dataBytes(straight));
       return false;

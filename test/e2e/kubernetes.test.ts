@@ -10,7 +10,7 @@ import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
 import type { Served } from '../../src/run/network/addresses.ts';
 import { ROOT, scratch, start } from './command.ts';
 
-/** The manifests of deploy/kubernetes, without a cluster: Kubernetes would take them, and what they start is there. */
+/** Checks deploy/kubernetes without a cluster: the manifests match the Kubernetes schemas, and their commands work. */
 
 const FOLDER = path.join(ROOT, 'deploy/kubernetes');
 const OVERLAYS = readdirSync(FOLDER, { withFileTypes: true }).flatMap((entry) =>
@@ -53,30 +53,30 @@ const manifestsOf = (overlay: string): readonly Manifest[] =>
 const containerOf = (overlay: string): Container =>
   manifestsOf(overlay).flatMap(({ spec }) => spec?.template?.spec.containers ?? [])[0]!;
 
-/** Of what a schema knows nothing. */
+/** Constraints that schema validation does not cover. */
 describe('the manifest of', () => {
   const specIn = (file: string) => parseAllDocuments(readFileSync(path.join(FOLDER, file), 'utf8'))[0]!.toJS().spec;
 
-  it('islands has no limit by index, which Kubernetes refuses where containers are started again', () => {
+  it('islands omits backoffLimitPerIndex, which Kubernetes rejects with restartPolicy OnFailure', () => {
     const { backoffLimitPerIndex, template } = specIn('islands/islands.yaml');
     expect([backoffLimitPerIndex, template.spec.restartPolicy]).toEqual([undefined, 'OnFailure']);
   });
 
-  it('islands gives them no names: in a new pod they have a new key, to which an old name does not belong', () => {
+  it('islands sets no --name, because a new pod has a new key and cannot reuse the old name', () => {
     const { volumes, containers } = specIn('islands/islands.yaml').template.spec;
     expect(volumes).toContainEqual({ name: 'state', emptyDir: {} });
     expect(containers[0].args).not.toContain('--name');
   });
 
   it.each(['base/coordinator.yaml', 'relay/relay.yaml'])(
-    '%s lets a pod be replaced that never was ready, as with a wrong address',
+    '%s allows replacing a pod that never became ready, for example because of a wrong address',
     (file) => {
       expect(specIn(file).podManagementPolicy).toBe('Parallel');
     },
   );
 });
 
-/** What a kubelet is answered. */
+/** Sends the probes as a kubelet would and returns the status codes. */
 const answersOf = (port: string, probes: readonly Probe[]): Promise<readonly unknown[]> =>
   Promise.all(
     probes.map(({ httpGet }) => {
@@ -90,7 +90,7 @@ const answersOf = (port: string, probes: readonly Probe[]): Promise<readonly unk
   );
 
 describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () => {
-  it.each(OVERLAYS)('%s are ones that Kubernetes takes', (overlay) => {
+  it.each(OVERLAYS)('of %s pass Kubernetes schema validation', (overlay) => {
     const { status, output } = validated(rendered(overlay));
     expect([status, output]).toEqual([0, expect.stringContaining('passed')]);
   });
@@ -98,17 +98,17 @@ describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () =>
   it.each([
     ['a number that is a word', /completions: 4/, 'completions: four', /completions/],
     ['a field that there is not', /parallelism:/, 'paralelism:', /paralelism/],
-  ])('with %s are refused', (_, right, wrong, message) => {
+  ])('fail validation with %s', (_, right, wrong, message) => {
     const manifests = rendered('islands');
     expect(manifests).toMatch(right);
     const { status, output } = validated(manifests.replace(right, wrong));
     expect([status === 0, output]).toEqual([false, expect.stringMatching(message)]);
   });
 
-  it('start a coordinator that answers their probes', async () => {
+  it('start a coordinator that passes its probes', async () => {
     const { args, readinessProbe, livenessProbe } = containerOf('one');
     const folder = scratch();
-    // Where a container has the port for itself, and a volume with texts.
+    // Replace the container's fixed port and data volume with local equivalents.
     const here = args.map((arg) => ({ '7420': '0', '/data/texts': folder })[arg] ?? arg);
     const { data } = manifestsOf('one').find(({ kind }) => kind === 'ConfigMap')!;
     const coordinator = start(here, folder, data);
@@ -119,7 +119,7 @@ describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () =>
     expect((await coordinator.done).status).toBe(0);
   });
 
-  it('start a relay that lives, and takes islands once the host of the run answers', async () => {
+  it("start a relay that is live, but not ready until the run's host responds", async () => {
     const { args, readinessProbe, livenessProbe } = containerOf('relay');
     const invitation = await signInvitation(
       { run: 'far', role: 'island', id: 'one', expiresAt: 2e9, uses: 1 },
@@ -138,10 +138,10 @@ describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () =>
     await relay.done;
   });
 
-  it.each(['islands', 'islands-gpu'])('start %s with options that they have', (overlay) => {
+  it.each(['islands', 'islands-gpu'])('start %s with valid options', (overlay) => {
     const { args } = containerOf(overlay);
     const env = { ...process.env, PYTHONPATH: path.join(ROOT, 'python/src') };
-    // Of all that it is given, it knows everything but this.
+    // The added option must be the only unrecognized one.
     const asked = ['-m', 'heliotrope', ...args, '--no-such-option'];
     const { stderr } = spawnSync(tools!.validate[0]!, asked, { encoding: 'utf8', env });
     expect(stderr).toMatch(/unrecognized arguments: --no-such-option$/m);

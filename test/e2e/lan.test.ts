@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest';
 import { type FoundRun, findRuns } from '../../src/net/lan/discovery.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
-/** A run on its local network. It listens on a second loopback address, which Linux has, so that it counts as one of a network. */
+/** A run on a LAN. The host listens on a second loopback address (Linux only), which counts as a network address. */
 
 const HOST = '127.0.0.2';
 const serve = (folder: string, name: string, ...more: readonly string[]): Running =>
@@ -21,7 +21,7 @@ async function codeOf(serving: Running): Promise<{ readonly code: string; readon
 }
 
 describe.skipIf(process.platform !== 'linux')('on a local network', { timeout: 120_000 }, () => {
-  it('a code is the whole invitation, encrypted as the host is; a wrong one is told, and counted', async () => {
+  it('a join code suffices to connect over TLS, and wrong codes are reported and counted', async () => {
     const folder = scratch();
     const serving = serve(folder, 'coded', '--tls', 'self-signed');
     const { code, at } = await codeOf(serving);
@@ -33,7 +33,7 @@ describe.skipIf(process.platform !== 'linux')('on a local network', { timeout: 1
       0,
       expect.stringContaining('the run is over for this island: finished'),
     ]);
-    // Its owner is told what it did, and where that is signed.
+    // The island prints a summary of its work and the path of the signed receipts.
     expect(attic.stderr).toMatch(/trained \d+ steps on [\d,]+ tokens, in \d+ s of compute time/);
     const [, receipts, file] = /signed ([\d,]+) receipts? for this work: (\S+)/.exec(attic.stderr)!;
     expect(readFileSync(file!, 'utf8').trim().split('\n')).toHaveLength(Number(receipts));
@@ -42,7 +42,7 @@ describe.skipIf(process.platform !== 'linux')('on a local network', { timeout: 1
     );
   });
 
-  it('a code is in no log', async () => {
+  it('the join code is never logged', async () => {
     const folder = scratch();
     const serving = serve(folder, 'logged', '--log', 'json');
     await serving.said('"event":"serving"');
@@ -53,7 +53,7 @@ describe.skipIf(process.platform !== 'linux')('on a local network', { timeout: 1
     ]);
   });
 
-  it('a run announces its name and address, and neither its code nor an invitation', async (context) => {
+  it('a run announces its name and address, but not its code or an invitation', async (context) => {
     const folder = scratch();
     const heard: Buffer[] = [];
     const ear = createSocket({ type: 'udp4', reuseAddr: true }).on('message', (packet) => heard.push(packet));

@@ -1,8 +1,8 @@
 import { LocalTrainer } from '../../src/island/trainer/local-trainer.ts';
 
 /**
- * A provider who has changed his program (`NODE_OPTIONS=--import`): of four steps his islands train one, and say that they trained all of them. Everything else they do as
- * honest ones do, and sign it.
+ * Simulates a cheating provider (load with `NODE_OPTIONS=--import`). Its islands compute one step in four but report
+ * all four. They otherwise follow the protocol, including signatures.
  */
 const train = LocalTrainer.prototype.step;
 const before = new WeakMap<LocalTrainer, { steps: number; result: Awaited<ReturnType<typeof train>> }>();

@@ -8,7 +8,7 @@ import { answersOf, httpDevice } from '../services/http-device.ts';
 import { run, tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
 
-/** A home where the sun is high now, and a meter at its grid. */
+/** Site file of a home where it is now solar noon, with a grid meter. */
 const sunnySite = (meter: string): string => `name: cellar
 location: { latitudeDeg: 0, longitudeDeg: ${15 * (12 - new Date().getUTCHours())}, timeZone: UTC }
 solar: { arrays: [{ peakW: 8000, tiltDeg: 10, azimuthDeg: 180 }] }
@@ -16,7 +16,7 @@ meters: [{ template: homewizard-p1, host: "${meter}" }]
 policy: { mode: sun, startDelayS: 0, stopDelayS: 0, minOnMinutes: 0, minOffMinutes: 0, importToleranceWh: 0 }
 `;
 
-it('a home whose sun goes says so, one that is killed is replaced, and both are paid for all that was merged of them', async () => {
+it('a home that loses solar power withdraws, a killed one is replaced, and both are paid for all merged work', async () => {
   const { folder, homeOf, mine, provide, operate, fund, train } = await openedMarket(['--silence', '15s']);
   const power = { total_power_import_kwh: 1, total_power_export_kwh: 1, active_power_w: -3_000 };
   const meter = await httpDevice((asked) => answersOf({ '/api/v1/data': power })(asked));
@@ -44,7 +44,7 @@ it('a home whose sun goes says so, one that is killed is replaced, and both are 
   await expect.poll(async () => (await leaseOf('cellar'))?.standing.reason, within).toBe('reclaimed');
   barn.child.kill('SIGKILL');
   await expect.poll(async () => (await leaseOf('barn'))?.standing.reason, within).toBe('provider-silent');
-  // Its island had more to hand in. Whoever comes back is paid for it.
+  // The island has receipts that were not yet billed. The provider is paid for them when it returns.
   const lease = (await leaseOf('barn'))!;
   const own = accountIn(path.join(homeOf('barn'), 'leases'));
   expect(own).toBeGreaterThan(lease.tokens);
@@ -55,10 +55,10 @@ it('a home whose sun goes says so, one that is killed is replaced, and both are 
   const { stdout } = await tenant.done;
   const { rented, tokens } = JSON.parse(stdout) as Trained;
 
-  // The market and the host's signatures say the same, and every credit is where it belongs.
+  // The market agrees with the host's signed receipts, and all balances are correct.
   const receipts = JSON.parse((await run(['receipts', 'lossy', '--json'], folder)).stdout) as readonly Receipt[];
   expect(rented.tokens).toBe(tokensIn(receipts));
-  // What was trained since the last merge is in no receipt: at most two rounds of one island.
+  // No receipt covers work since the last merge, which is at most two rounds of one island.
   expect(tokens - rented.tokens).toBeLessThan(2 * 3 * 10 * 256);
   const homes = await Promise.all(['attic', 'barn', 'cellar'].map(mine));
   const due = sumOf(homes.map(({ funds, payments }) => funds.availableMicro + sumOf(payments.map(pendingMicro))));
@@ -66,7 +66,7 @@ it('a home whose sun goes says so, one that is killed is replaced, and both are 
   expect((await operate('ledger', 'verify', '--operator')).stdout).toContain('the balances sum to 0');
 }, 300_000);
 
-/** Tokens of which an island has the signature of its run's host. */
+/** Returns the tokens for which an island holds receipts signed by the host. */
 function accountIn(folder: string): number {
   const file = readdirSync(folder, { recursive: true, encoding: 'utf8' }).find((name) =>
     name.endsWith('receipts.jsonl'),
@@ -84,6 +84,6 @@ function tokensIn(receipts: readonly Receipt[]): number {
   return merged.of([...new Set(receipts.map(({ key }) => key))]);
 }
 
-/** Of work that its tenant may still object to. */
+/** The amount that the tenant can still dispute. */
 const pendingMicro = ({ coveredMicro, standing }: ParticipantView['payments'][number]): number =>
   standing.state === 'pending' ? coveredMicro : 0;

@@ -3,7 +3,7 @@ import type { StatementLine } from '../../src/market/core/ledger/statement.ts';
 import { tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
 
-it('rents islands of three homes, trains on them, and pays each for what was merged', async () => {
+it('rents islands from three homes, trains on them, and pays each for its merged work', async () => {
   const { folder, market, ask, mine, provide, operate, fund, train } = await openedMarket();
   const homes = ['attic', 'barn', 'cellar'];
   const providers = await Promise.all(
@@ -17,7 +17,7 @@ it('rents islands of three homes, trains on them, and pays each for what was mer
   expect(rented.leases.length).toBe(3);
   expect(rented.tokens).toBe(tokens);
 
-  // What each home was paid is what its lease cost, and the tenant has the rest.
+  // Each home was paid the cost of its lease, and the tenant keeps the remainder.
   let paid = 0;
   for (const home of homes) {
     const lines = await ask<readonly StatementLine[]>(home, 'ledger', 'statement');
@@ -28,7 +28,7 @@ it('rents islands of three homes, trains on them, and pays each for what was mer
     paid += leases[0]!.billedMicro;
   }
   expect(rented.billedMicro).toBe(paid);
-  // And what its islands used stands in its receipt, as the run has it.
+  // The energy figures in the lease receipts match those of the run.
   const receipts = await Promise.all(homes.map(async (home) => (await mine(home)).leases[0]!));
   expect(sumOf(receipts.map(({ energy }) => energy!.gCO2e))).toBeCloseTo(
     sumOf(islandDetails.map(({ energy }) => energy!.attributionalG)),

@@ -36,7 +36,7 @@ describe('heliotrope meters', () => {
   });
   afterAll(() => device.stop());
 
-  it('list has a line for each template, and an object of them all', async () => {
+  it('list prints one line per template, or one JSON object with --json', async () => {
     const { status, stdout } = await meters('list');
     expect(status).toBe(0);
     expect(stdout).toMatch(/^machine .*\n(?:[\w-]+ +(?:http|modbus|mqtt|home-assistant|nut) .*\n){14,}Try one/);
@@ -44,7 +44,7 @@ describe('heliotrope meters', () => {
     expect(templates).toContainEqual(expect.objectContaining({ name: 'shelly-pro-3em', source: 'http' }));
   });
 
-  it('check shows each value of a file of one’s own with unit and quality, and doubts a sign', async () => {
+  it('check shows each value of a custom template with unit and quality, and flags a suspicious sign', async () => {
     const { status, stdout } = await meters('check', './own.yaml', '--host', device.host, '--set', 'token=@token');
     expect(stdout).toMatch(/pv-power +4,200 W {3}measured\n/);
     expect(stdout).toMatch(/grid-power +3,600 W {3}measured\n/);
@@ -74,7 +74,7 @@ describe('heliotrope meters', () => {
     });
   });
 
-  it('panels that give at night are wrong, where it is night at their home', async () => {
+  it('check flags PV power during local night as wrong', async () => {
     const elevation = (longitudeDeg: number): number =>
       90 - sunPosition({ latitudeDeg: 0, longitudeDeg, altitudeM: 0 }, Date.now()).zenithDeg;
     const [noon, midnight] = [0, 90, 180, -90]
@@ -86,7 +86,7 @@ describe('heliotrope meters', () => {
     expect(await check(noon!)).toMatchObject({ status: 0, stdout: /doubtful: the sun is at/ });
   });
 
-  it('exit statuses are those of other commands', async () => {
+  it('uses the same exit codes as other commands', async () => {
     expect(await meters('check', 'own.yaml', '--host', device.host, '--set', 'token=wrong')).toMatchObject({
       status: 4,
       stdout: /HELIO-6104 .*returned HTTP 403/,
@@ -107,7 +107,7 @@ describe('heliotrope meters', () => {
     });
   });
 
-  it('the machine itself says something, with how it knows', async () => {
+  it("check machine reports this machine's power and how it was determined", async () => {
     const { status, stdout } = await meters('check', 'machine');
     expect(status).toBe(0);
     expect(stdout).toMatch(/compute-power +[\d.]+ W {3}(measured|modelled|assumed): ./);

@@ -21,8 +21,8 @@ const write = (name: string, content: object): string => {
   return file;
 };
 
-describe('models of other kinds', () => {
-  it('a table: islands learn one classifier from CSV, and eval measures it again', async () => {
+describe('other model types', () => {
+  it('trains a classifier on a CSV table, and eval reproduces its metrics', async () => {
     const summary = await train(path.join(ROOT, 'examples/table.yaml'));
     expect((await run(['receipts', 'irises'], folder)).stdout).toMatch(/^island-1 +20 merges +[\d,]+ examples {2}last/);
     expect(summary.accuracy!.after!).toBeGreaterThan(0.9);
@@ -39,7 +39,7 @@ describe('models of other kinds', () => {
     const iris = path.join(ROOT, 'data/iris/iris.csv');
     const all = JSON.parse((await run(['eval', 'irises', '--data', iris, '--json'], folder)).stdout);
     expect(all).toMatchObject({ tokens: 150, accuracy: expect.closeTo(0.97, 1) });
-    // Several tables are of different people: each has a line of its own.
+    // Multiple tables may come from different sites, so each gets its own output line.
     const [header, ...flowers] = readFileSync(iris, 'utf8').trimEnd().split('\n');
     writeFileSync(path.join(folder, 'few.csv'), [header, ...flowers.slice(0, 30)].join('\n'));
     const each = await run(['eval', 'irises', '--data', iris, '--data', 'few.csv'], folder);
@@ -50,7 +50,7 @@ describe('models of other kinds', () => {
     expect(report).toMatchObject({ accuracy: summary.accuracy!.after, hasPerplexity: false });
   });
 
-  it('images: islands learn a convolutional network from IDX files', async () => {
+  it('trains a convolutional network on IDX images', async () => {
     const summary = await train(path.join(ROOT, 'examples/images.yaml'));
     expect(summary.accuracy!.before!).toBeLessThan(0.3);
     expect(summary.accuracy!.after!).toBeGreaterThan(0.9);
@@ -58,7 +58,7 @@ describe('models of other kinds', () => {
     expect(stdout).toMatch(/nats per example · 9\d\.\d\d % accuracy/);
   });
 
-  it('images: a perceptron reads them too', async () => {
+  it('trains an MLP on images', async () => {
     const digits = path.join(ROOT, 'data/digits');
     const file = write('flat', {
       model: { architecture: 'mlp', hidden: [32] },
@@ -71,7 +71,7 @@ describe('models of other kinds', () => {
     expect((await train(file)).accuracy!.after!).toBeGreaterThan(0.8);
   });
 
-  it('a regression: the error falls, and is called by its name', async () => {
+  it('trains a regression and reports its mean squared error', async () => {
     const rows = Array.from({ length: 200 }, (_, i) => {
       const [x, z] = [((i * 37) % 100) / 50 - 1, ((i * 61) % 100) / 50 - 1];
       return `${x},${z},${(3 * x - 2 * z + 1).toFixed(4)}`;
@@ -90,7 +90,7 @@ describe('models of other kinds', () => {
     expect((await run(['eval', 'plane'], folder)).stdout).toMatch(/^mean squared error 0\.0\d+ .*R² 0\.99/);
   });
 
-  it('a table of forty rows, of which one batch is held out: it is measured for all islands', async () => {
+  it('validates on a 40-row table whose held-out set is a single batch', async () => {
     const rows = Array.from({ length: 40 }, (_, i) => `${i},${i < 20 ? 'low' : 'high'}`);
     writeFileSync(path.join(folder, 'few.csv'), `x,label\n${rows.join('\n')}\n`);
     const { validationLoss } = await train(
@@ -105,7 +105,7 @@ describe('models of other kinds', () => {
     expect(validationLoss.after!).toBeLessThan(validationLoss.before!);
   });
 
-  it('a regression of several targets, whatever their units: all are learned alike, and predicted in their own', async () => {
+  it('learns regression targets of very different scales equally well and predicts in the original units', async () => {
     const rows = Array.from({ length: 200 }, (_, i) => {
       const [x, z] = [((i * 37) % 100) / 50 - 1, ((i * 61) % 100) / 50 - 1];
       return [x, z, 3 * x - 2 * z + 2, 1e5 * (3 * x - 2 * z + 2), 1e-4 * (x + z)];
@@ -121,18 +121,18 @@ describe('models of other kinds', () => {
         stop: { steps: 200 },
       }),
     );
-    // All three count alike; in their own units the large one is nearly all of the error.
+    // The training loss weights all three targets equally. In original units, the largest one dominates the error.
     expect(validationLoss.after!).toBeLessThan(0.02);
     const { loss, r2 } = JSON.parse((await run(['eval', 'units', '--json'], folder)).stdout) as Record<string, number>;
     expect(r2).toBeGreaterThan(0.98);
     expect(loss).toBeGreaterThan(1e5);
     const card = readFileSync(path.join(folder, 'runs/units/README.md'), 'utf8');
     expect(card).toContain('mean squared error / variance of the target');
-    // That library cannot load a perceptron.
+    // transformers cannot load an MLP.
     expect(card).not.toContain('library_name: transformers');
   });
 
-  it('prompts and completions, padded, in micro-batches with dropout and recomputation: the same bits each time', async () => {
+  it('trains bit-reproducibly on padded prompt/completion pairs with micro-batches, dropout and recomputation', async () => {
     const lines = Array.from({ length: 300 }, (_, i) =>
       JSON.stringify({ prompt: `What comes after ${i}?`, completion: ` After ${i} comes ${i + 1}.` }),
     );
@@ -159,13 +159,13 @@ describe('models of other kinds', () => {
   });
 });
 
-describe('from a base to adapters to other programs', () => {
+describe('base model, adapters and export', () => {
   let base: Summary;
   beforeAll(async () => {
     base = await train(tinyRun(folder, 'base', { ...LEARNING, stop: { steps: 60 }, islands: 2 }));
   });
 
-  it('adapters of a base that was trained here learn another text; the base stays as it is', async () => {
+  it('LoRA adapters learn a new text and leave the base model unchanged', async () => {
     const before = readFileSync(path.join(folder, 'runs/base/model.safetensors'));
     const whale = path.join(folder, 'moby-dick.txt');
     writeFileSync(whale, readFileSync(path.join(ROOT, 'data/moby-dick/moby-dick.txt'), 'utf8').slice(0, 200_000));
@@ -186,13 +186,13 @@ describe('from a base to adapters to other programs', () => {
     expect(summary.trainedParameters).toBeLessThan(summary.parameters / 5);
     expect(summary.bytesPerIslandDataParallel).toBe(8 * summary.trainedParameters * 60);
     expect(readFileSync(path.join(folder, 'runs/base/model.safetensors'))).toEqual(before);
-    // What is saved beside the adapters has them folded in, and measures the same.
+    // The saved full model has the adapters merged in and gives the same loss.
     const { stdout } = await run(['eval', 'adapted', '--json', '--tokens', '8192'], folder);
     expect((JSON.parse(stdout) as { loss: number }).loss).toBeCloseTo(summary.validationLoss.after!, 2);
     expect(base.parameters).toBe(summary.parameters - summary.trainedParameters);
   });
 
-  it('sample streams, and the same seed says the same', async () => {
+  it('sample streams its output and is deterministic for a given seed', async () => {
     const sample = (...more: readonly string[]) =>
       run(
         ['sample', 'base', '--prompt', 'It is', '--tokens', '30', '--top-k', '20', '--top-p', '0.9', ...more],
@@ -205,7 +205,7 @@ describe('from a base to adapters to other programs', () => {
     expect(other.stdout).not.toBe(a.stdout);
   });
 
-  it('export to ONNX: ONNX Runtime computes the logits that greedy sampling follows', async () => {
+  it('export to ONNX: greedy decoding in ONNX Runtime matches sample', async () => {
     const out = path.join(folder, 'base.onnx');
     expect((await run(['export', 'base', '--format', 'onnx', '--out', out], folder)).status).toBe(0);
     const { model } = loadWeights(path.join(folder, 'runs/base'));
@@ -242,7 +242,7 @@ describe('from a base to adapters to other programs', () => {
     expect(tensorInfos).toHaveLength(2 * 9 + 2);
   });
 
-  it('export to transformers writes a folder that is complete', async () => {
+  it('export to transformers writes a complete model folder', async () => {
     const out = path.join(folder, 'for-transformers');
     await run(['export', 'base', '--format', 'transformers', '--out', out], folder);
     for (const file of [
@@ -256,7 +256,7 @@ describe('from a base to adapters to other programs', () => {
     expect(loadWeights(out)).toEqual(loadWeights(path.join(folder, 'runs/base')));
   });
 
-  it('export to PEFT is for runs with adapters', async () => {
+  it('export to PEFT requires a run with adapters', async () => {
     const refused = await run(['export', 'base', '--format', 'peft'], folder);
     expect([refused.status, refused.stderr]).toEqual([
       2,
@@ -287,7 +287,7 @@ describe('from a base to adapters to other programs', () => {
   });
 });
 
-describe('models that cannot be', () => {
+describe('invalid model configurations', () => {
   const refused = async (content: object, ...more: readonly string[]) => {
     const { status, stderr } = await run(['train', write('refused', content), ...more], folder);
     return [status, stderr] as const;
@@ -344,7 +344,7 @@ describe('models that cannot be', () => {
     expect([was, stderr]).toEqual([status, expect.stringMatching(message)]);
   });
 
-  it('a device that is not here', async () => {
+  it('rejects an unavailable device', async () => {
     const [status, stderr] = await refused({ data: novel }, '--device', 'coreml');
     expect([status, stderr]).toEqual([
       2,
@@ -352,7 +352,7 @@ describe('models that cannot be', () => {
     ]);
   });
 
-  it('a number that is none, in the middle of a table', async () => {
+  it('reports a non-numeric value in a table with its line number', async () => {
     const table = readFileSync(iris.table, 'utf8').split('\n');
     table[77] = table[77]!.replace(/^[^,]+/, 'long');
     writeFileSync(path.join(folder, 'nan.csv'), table.join('\n'));
@@ -363,7 +363,7 @@ describe('models that cannot be', () => {
     ]);
   });
 
-  it('a base with a tensor too few names it, and leaves no run behind', async () => {
+  it('names the tensor missing from a base model and creates no run', async () => {
     const broken = path.join(folder, 'broken-base');
     cpSync(path.join(ROOT, 'test/fixtures/transformers-llama'), broken, { recursive: true });
     const config = JSON.parse(readFileSync(path.join(broken, 'config.json'), 'utf8')) as Record<string, unknown>;

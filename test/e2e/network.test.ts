@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, describe, expect, it } from 'vitest';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
-/** Ways to a coordinator: encrypted, over IPv6, by a second address, through a proxy; and invitations with a term. */
+/** Connecting to a coordinator: TLS, IPv6, fallback addresses, proxies, and invitations with limits. */
 
 const tiny = (folder: string, name: string, steps = 20): string =>
   tinyRun(folder, name, { islands: 1, stop: { steps } });
@@ -25,9 +25,9 @@ interface Listed {
 }
 
 describe('over the network', { timeout: 120_000 }, () => {
-  it('an island comes encrypted, over IPv6, by the second address when the first does not answer', async () => {
+  it('an island connects with TLS over IPv6, using the second address when the first is unreachable', async () => {
     const folder = scratch();
-    // Nobody listens on port 9 (discard).
+    // Nothing listens on port 9 (discard).
     const args = ['--host', '::1', '--port', '0', '--tls', 'self-signed', '--announce', '[::1]:9', '--json'];
     const serving = start(['serve', tiny(folder, 'six'), ...args], folder);
     const link = await invited(serving);
@@ -45,7 +45,7 @@ describe('over the network', { timeout: 120_000 }, () => {
     expect((await serving.done).status).toBe(0);
   });
 
-  it('a run that goes on encrypted, and was not, says that links of before are worth nothing', async () => {
+  it('resuming a plaintext run with TLS warns that earlier links no longer work', async () => {
     const folder = scratch();
     const first = start(['serve', tiny(folder, 'plain'), '--port', '0'], folder);
     await invited(first);
@@ -59,7 +59,7 @@ describe('over the network', { timeout: 120_000 }, () => {
 
   let proxy: Server | undefined;
   afterAll(() => proxy?.close());
-  it('an island comes through the proxy that its environment names', async () => {
+  it('an island connects through the proxy set in its environment', async () => {
     const folder = scratch();
     const asked: string[] = [];
     proxy = createServer().on('connect', (request, client) => {
@@ -76,12 +76,12 @@ describe('over the network', { timeout: 120_000 }, () => {
     const link = await invited(serving);
     const HTTP_PROXY = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
     const attic = await join(link, folder, { HTTP_PROXY, http_proxy: HTTP_PROXY, NO_PROXY: '', no_proxy: '' }).done;
-    // Its data come the same way.
+    // Data downloads use the proxy too.
     expect([attic.status, new Set(asked)]).toEqual([0, new Set([new URL(link).host])]);
     await serving.done;
   });
 
-  it('an invitation lets in as many, and as long, as it says', async () => {
+  it('an invitation enforces its use limit and expiry', async () => {
     const folder = scratch();
     const serving = start(['serve', tiny(folder, 'asked', 100_000), '--port', '0', '--islands', '2'], folder);
     await invited(serving);
@@ -99,7 +99,7 @@ describe('over the network', { timeout: 120_000 }, () => {
     await attic.said('connected and ready');
     const second = await run(['join', once, '--name', 'lab', '--state', path.join(folder, 'lab')], folder);
     expect([second.status, second.stderr]).toEqual([4, expect.stringContaining('is used up: its limit was 1')]);
-    // What nobody came with is there to be taken back as well; what has expired is of no interest.
+    // Unused invitations are listed so that they can be revoked. Expired ones are not listed.
     const listed = JSON.parse((await run(['invite', 'asked', '--list', '--json'], folder)).stdout) as Listed[];
     expect(listed.map(({ uses, islands }) => [uses, islands]).toSorted()).toEqual([
       [1, 1],
@@ -112,7 +112,7 @@ describe('over the network', { timeout: 120_000 }, () => {
     const other = await run(['invite', 'nowhere'], folder);
     expect([other.status, other.stderr]).toEqual([2, expect.stringContaining('There is no run nowhere')]);
 
-    // Ctrl-C on the host is no end for those who came from elsewhere; `run stop` is.
+    // Ctrl-C on the host leaves remote islands running. `run stop` ends them.
     serving.child.kill('SIGINT');
     const interrupted = await serving.done;
     expect([interrupted.status, interrupted.stderr]).toEqual([130, expect.stringContaining('serve --resume asked')]);

@@ -8,7 +8,7 @@ import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { type Outcome, type Running, run, scratch, start } from './command.ts';
 
-/** A market in a process of its own. Whoever takes part has a home of his own, and they share nothing but the market. */
+/** Starts a market process. Each participant has its own HELIOTROPE_HOME and shares nothing but the market. */
 export async function openedMarket(words: readonly string[] = []) {
   const folder = scratch();
   const runs = ['--runs', path.join(folder, 'market')];
@@ -24,12 +24,12 @@ export async function openedMarket(words: readonly string[] = []) {
     expect([status, stderr]).toEqual([0, expect.any(String)]);
     return JSON.parse(stdout) as T;
   };
-  /** What `heliotrope market status` has: asked without a process of its own, as tests look again and again. */
+  /** Equivalent to `heliotrope market status`, but in-process because tests poll it. */
   const mine = async (who: string): Promise<ParticipantView> => {
     mkdirSync(homeOf(who), { recursive: true });
     return (await MarketClient.open(url, await loadOrCreateIdentity(path.join(homeOf(who), 'market.key')))).mine();
   };
-  /** Resolves once the machine of a home is offered. It waits for work for ever; its islands leave when it is gone. */
+  /** Starts a provider and resolves once its machine is offered. It runs until killed; its islands then exit too. */
   const provide = async (who: string, ...asked: readonly string[]): Promise<Running> => {
     const provider = start(['provide', '--market', url, '--threads', '1', ...asked], folder, at(who));
     onTestFinished(() => void provider.child.kill('SIGKILL'));
@@ -46,10 +46,10 @@ export async function openedMarket(words: readonly string[] = []) {
   return { folder, homeOf, market, ask, mine, provide, operate, fund, train };
 }
 
-/** Of a home that trains whenever it is asked to. */
+/** `provide` options for a home that always trains on request. */
 export const ALWAYS = ['--yes', '--roof', 'none', '--lat', '48', '--lon', '8', '--mode', 'always'];
 
-/** What `train --on market --json` prints. */
+/** Output of `train --on market --json`. */
 export interface Trained {
   readonly tokens: number;
   readonly rented: RentalSummary;

@@ -6,16 +6,16 @@ import type { Summary } from '../../src/report/summary.ts';
 import { readSecret } from '../run/folder/secrets.ts';
 import { run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
 
-/** What whoever runs a coordinator for weeks does with it. */
+/** Operating a long-running coordinator. */
 
 const summaryIn = (folder: string, name: string): Summary =>
   JSON.parse(readFileSync(path.join(folder, 'runs', name, 'summary.json'), 'utf8')) as Summary;
 const linkIn = (stderr: string): string => /heliotrope join '(http:[^']+)'/.exec(stderr)![1]!;
 
 describe('a coordinator as a service', { timeout: 300_000 }, () => {
-  it('goes on with the islands that it is told, and says what it does not take from a changed file', async () => {
+  it('applies --islands on resume, and warns about run file changes that it ignores', async () => {
     const folder = scratch();
-    /** What it says until it waits for islands. */
+    /** Returns the stderr of a `serve` that is stopped once it waits for islands. */
     const waits = async (...args: readonly string[]): Promise<string> => {
       const serving = start(['serve', ...args, '--port', '0'], folder);
       await serving.said(/waiting for \d islands?/);
@@ -27,7 +27,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     const said = await waits(changed, '--continue', '--islands', '3');
     expect(said).toContain('waiting for 3 islands');
     expect(said).toContain('differs from the resumed run in batch; the run keeps its stored settings');
-    // Its data are cut into as many parts as before.
+    // The number of data shards is unchanged.
     expect(await waits('--resume', 'fewer')).toContain('waiting for 4 islands');
   });
 
@@ -35,7 +35,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     ['nope', 'HELIO-3004'],
     ['.', 'HELIO-3004'],
     ['notes.md', 'HELIO-3001'],
-  ])('a file that is none is said to be so, whatever the command: %s', async (file, code) => {
+  ])('reports a missing or invalid input file: %s', async (file, code) => {
     const folder = scratch();
     writeFileSync(path.join(folder, 'notes.md'), '# Notes');
     expect(await run(['site', 'audit', file], folder)).toMatchObject({
@@ -44,7 +44,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     });
   });
 
-  it('takes its options from a file and the environment, hands over, and goes on; islands stay', async () => {
+  it('reads options from a file and the environment, and restarts without losing its islands', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'service', {
       islands: 1,
@@ -74,7 +74,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     first.child.kill('SIGTERM');
     const ended = await first.done;
     expect([ended.status, ended.stderr]).toEqual([0, expect.stringContaining('stopped; resume the run')]);
-    // It has left its state behind, so that the next one, which may be another version, replays nothing.
+    // It wrote a checkpoint on shutdown, so its successor, which may be another version, has no events to replay.
     const database = new DatabaseSync(path.join(folder, 'runs/service/run.sqlite'), { readOnly: true });
     const left = database
       .prepare(
@@ -138,7 +138,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     expect(summaryIn(folder, 'late')).toMatchObject({ status: 'finished', validationLoss });
   });
 
-  it('is killed, and another that stands by goes on at its address', async () => {
+  it('fails over to a standby at the same address when killed', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'standby', { islands: 1, stop: { steps: 400 } });
     const first = start(['serve', file, '--port', '0', '--no-lan'], folder);
@@ -159,7 +159,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     ['a file that is not YAML', 'a: [', {}, /serve\.yaml is not YAML/],
     ['a store of no known kind', 'store: mysql://x', {}, /--store mysql:\/\/x is not a database URL/],
     ['a database that does not answer', 'store: postgres://x@127.0.0.1:9/x', {}, /HELIO-3006.*127\.0\.0\.1:9/s],
-  ])('says what is wrong with %s', async (_, config, env, message) => {
+  ])('reports %s', async (_, config, env, message) => {
     const folder = scratch();
     writeFileSync(path.join(folder, 'serve.yaml'), config);
     const file = tinyRun(folder, 'bad', { islands: 1 });
@@ -167,16 +167,16 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     expect([outcome.status === 0, outcome.stderr]).toEqual([false, expect.stringMatching(message)]);
   });
 
-  it('asks its host who may join without an invitation', async () => {
+  it('lets the operator admit or decline islands that have no invitation', async () => {
     const folder = scratch();
     const serving = start(
       ['serve', tinyRun(folder, 'asked', { islands: 1, stop: { steps: 20 } }), '--port', '0'],
       folder,
     );
     await serving.said(/heliotrope join '/);
-    const door = linkIn(serving.stderr()).replace(/#.*/, '');
+    const bareLink = linkIn(serving.stderr()).replace(/#.*/, '');
     const [attic, thief] = ['attic', 'thief'].map((name) =>
-      start(['join', door, '--name', name, '--threads', '1', '--state', path.join(folder, name)], folder),
+      start(['join', bareLink, '--name', name, '--threads', '1', '--state', path.join(folder, name)], folder),
     );
     await attic!.said('Waiting for the host to approve attic');
     await thief!.said('Waiting for the host to approve');
@@ -196,8 +196,8 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
   });
 });
 
-describe('a run that moves', { timeout: 300_000 }, () => {
-  it('is exported whole and goes on elsewhere; a damaged file is said to be one, and leaves nothing', async () => {
+describe('moving a run', { timeout: 300_000 }, () => {
+  it('exports a run and resumes it elsewhere, and rejects a corrupt archive without leaving files', async () => {
     const [here, there] = [scratch(), scratch()];
     const training = start(['train', tinyRun(here, 'moving', { islands: 1, stop: { steps: 500 } })], here);
     await training.said(/step +[5-9]\d/);
@@ -210,7 +210,7 @@ describe('a run that moves', { timeout: 300_000 }, () => {
     const own = path.join(there, 'own.tar.gz');
     expect((await run(['runs', 'export', 'moving', '--with-keys', '--out', own], here)).status).toBe(0);
     rmSync(path.join(here, 'runs'), { recursive: true });
-    // Whoever has the keys has the account as his own; whoever has none has that of the host before.
+    // The receipts verify both with the keys (same host identity) and without them (signed by the previous host).
     for (const args of [[own, '--with-keys'], [file]]) {
       expect((await run(['runs', 'import', ...args], there)).stdout).toContain('train --resume moving');
       expect((await run(['receipts', 'moving'], there)).stdout).toBe(account);

@@ -5,7 +5,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { httpDevice } from '../services/http-device.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
-/** What an owner meets: the grid fails and comes back; the first uplink fails, and the second carries on. */
+/** Outages at a home: the grid fails and recovers; the primary uplink fails over to the secondary. */
 
 interface Island {
   readonly island: string;
@@ -44,8 +44,8 @@ async function served(
 
 const soon = { timeout: 40_000, interval: 300 };
 
-describe('an outage of the grid', { timeout: 180_000 }, () => {
-  it('keeps the battery for the home: it hands in, is away, and trains again when grid and battery are back', async () => {
+describe('a grid outage', { timeout: 180_000 }, () => {
+  it('reserves the battery for the home: the island uploads its work, pauses, and resumes once grid and battery recover', async () => {
     const folder = scratch();
     const home = { gridW: 0, batteryW: 700, percent: 80, mains: 'on' };
     const device = await httpDevice(() => ({ body: home }));
@@ -79,7 +79,7 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
       folder,
     );
     ends.push(() => island.child.kill('SIGKILL'));
-    // From the battery, until what 10 h without the grid need.
+    // The island trains on battery power down to the reserve for a 10 h outage.
     await island.said(/training: Using the battery at 80 %; training stops at 42 %\./);
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(0);
 
@@ -95,13 +95,13 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
       standing: unknown;
     };
     expect(shown.standing).toMatchObject({ state: 'away', reason: 'grid-outage' });
-    // All that it had trained is merged, once.
+    // All trained tokens are merged exactly once.
     await expect.poll(async () => (await status()).mergedTokens, soon).toBe(dark.tokens);
 
-    // The grid is back, and the outage has cost the battery what the next would need.
+    // The grid is back, but the battery is below the reserve for the next outage.
     Object.assign(home, { mains: 'on', batteryW: 0, percent: 40 });
     await island.said(/not training: .* battery at 40 % of 60 %/);
-    // It sleeps without a connection: the coordinator knows what it said last, and does not count it as gone.
+    // The island sleeps disconnected. The coordinator keeps its last status and does not mark it as gone.
     await expect.poll(async () => (await attic()).asleepSinceS, soon).toBeGreaterThan(Date.now() / 1000 - 300);
     expect(await attic()).toMatchObject({ status: 'away', tokens: dark.tokens });
     expect((await run(['status', 'outage'], folder)).stdout).toMatch(
@@ -118,12 +118,12 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
   });
 });
 
-describe('an uplink that fails', { timeout: 180_000 }, () => {
-  it('is seen by the coordinator, the second carries on, and no token is lost or counted twice', async () => {
+describe('an uplink failure', { timeout: 180_000 }, () => {
+  it('is detected by the coordinator and fails over to the second uplink, with no token lost or counted twice', async () => {
     const folder = scratch();
     const { serving, link, status } = await served(folder, 'uplinks');
     const port = Number(new URL(link).port);
-    // A router in front of the host: each uplink comes from an address of its own.
+    // A TCP proxy in front of the host distinguishes the uplinks by source address.
     const open = new Map<Socket, string>();
     const down = new Set<string>();
     const router = createServer((socket) => {
@@ -169,7 +169,7 @@ describe('an uplink that fails', { timeout: 180_000 }, () => {
     const attic = async (): Promise<Island> => (await status()).islands[0]!;
     await serving.said('attic is ready');
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(0);
-    // Its data come over connections of their own, by the same uplink.
+    // Data downloads use separate connections over the same uplink.
     expect([...new Set(open.values())]).toEqual(['127.0.0.2']);
 
     cut('127.0.0.2');
@@ -179,14 +179,14 @@ describe('an uplink that fails', { timeout: 180_000 }, () => {
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(before);
     expect((await attic()).status).toBe('training');
 
-    // Both are lost: it goes on looking, and the coordinator keeps its place.
+    // Both uplinks are down. The island keeps retrying, and the coordinator keeps its slot.
     cut('127.0.0.3');
     await expect.poll(async () => (await attic()).status, soon).toBe('gone');
     expect((await attic()).standing.reason).toBe('connection-lost');
     down.clear();
     const lost = (await attic()).tokens;
     await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(lost);
-    // The owner pauses it: then all that it ever trained is merged, each token once.
+    // After the owner pauses the island, every token that it trained is merged exactly once.
     await run(['pause'], folder);
     await expect.poll(async () => (await attic()).status, soon).toBe('away');
     await expect.poll(async () => (await status()).mergedTokens - (await attic()).tokens, soon).toBe(0);

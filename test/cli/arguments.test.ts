@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { collectAddress, collectOrigin, linkCap, rate } from '../../src/cli/common/arguments.ts';
 
-it('what a host announces is an address, and no link', () => {
+it('an announced address is a host and optional port, not a URL', () => {
   expect(collectAddress('b.example', ['a.example:443'])).toEqual(['a.example:443', 'b.example']);
   for (const good of ['192.168.1.20:7420', '[2001:db8::1]:7420', 'my-host'])
     expect(collectAddress(good, [])).toEqual([good]);
@@ -9,13 +9,13 @@ it('what a host announces is an address, and no link', () => {
     expect(() => collectAddress(bad, []), bad).toThrow('my.name.example:7420');
 });
 
-it('the site of a page has a scheme and no path: browsers send nothing else', () => {
+it('an origin needs a scheme and no path, as browsers send it', () => {
   expect(collectOrigin('https://a.example:8443', undefined)).toEqual(['https://a.example:8443']);
   for (const bad of ['a.example', 'https://a.example/', 'https://a.example/page', ''])
     expect(() => collectOrigin(bad, undefined), bad).toThrow('without a path');
 });
 
-it('the cap of a link says bits, and is enough for something to arrive', () => {
+it('a bandwidth cap must be in bits and above a minimum', () => {
   const read = ['5mbit', '5Mbit/s', '5 Mbitps', '800kbit', '1.5Gbit/s'].map(linkCap);
   expect(read).toEqual([5e6, 5e6, 5e6, 8e5, 1.5e9]);
   expect(() => linkCap('5mb')).toThrow('Write 5Mbit/s; or, if you mean bytes, 40Mbit/s');
@@ -24,7 +24,7 @@ it('the cap of a link says bits, and is enough for something to arrive', () => {
   for (const low of ['0', '0Mbit/s', '49kbit']) expect(() => linkCap(low), low).toThrow('50kbit/s or more');
 });
 
-it('the rate of a link is read as its cap is, and may be lower', () => {
+it('a link bandwidth is parsed like a cap, but may be lower', () => {
   expect(['50kbit/s', '5mbit', '1Gbit/s', '10kbit/s'].map(rate)).toEqual([0.05, 5, 1_000, 0.01]);
   expect(() => rate('5MB/s')).toThrow('40Mbit/s');
   for (const bad of ['0', '0Mbit/s']) expect(() => rate(bad), bad).toThrow('greater than zero');

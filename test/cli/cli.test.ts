@@ -11,7 +11,7 @@ import { ERROR_CODES } from '../../src/util/errors.ts';
 import { bytes, compact, duration, gramsCO2e, percent, watthours } from '../../src/util/format.ts';
 
 describe('run file', () => {
-  it('needs one line, and makes every other choice', () => {
+  it('needs only one line and has defaults for everything else', () => {
     const job = resolveJob(parseRunFile('data: texts/*.txt', 'my.yaml'), 'my');
     expect(job).toMatchObject({
       name: 'my',
@@ -26,7 +26,7 @@ describe('run file', () => {
     [100, 0.03],
     [1600, 0.015],
     [1_000_000, 0.004],
-  ])('takes a lower rate for a longer run: %s steps at %s', (steps, rate) => {
+  ])('lowers the learning rate for longer runs: %s steps at %s', (steps, rate) => {
     const { inner } = resolveJob(parseRunFile(`data: a\nstop: { steps: ${steps} }`, 'f'), 'f');
     expect(inner.rate).toBe(rate);
     const inFourBits = resolveJob(
@@ -36,7 +36,7 @@ describe('run file', () => {
     expect(inFourBits.inner.adamRate).toBeCloseTo(0.8 * rate, 12);
   });
 
-  it('takes a higher rate where islands are averaged after every step', () => {
+  it('raises the learning rate for data-parallel training', () => {
     const file = 'data: a\nstop: { steps: 1600 }\nouter: { strategy: data-parallel }';
     expect(resolveJob(parseRunFile(file, 'f'), 'f').inner.rate).toBe(0.03);
   });
@@ -45,7 +45,7 @@ describe('run file', () => {
     [6, 3],
     [40, 20],
     [400, 20],
-  ])('warms up for half of a short run at most: of %s steps %s', (steps, warmUpSteps) => {
+  ])('limits warm-up to half of a short run: %s steps, %s of warm-up', (steps, warmUpSteps) => {
     const { inner } = resolveJob(
       parseRunFile(`data: a\nouter: { strategy: muloco }\nstop: { steps: ${steps} }`, 'f'),
       'f',
@@ -58,7 +58,7 @@ describe('run file', () => {
     ['adamw', '', 0.0005],
     ['muon', ', lora: { rank: 4 }', 0.005],
     ['adamw', ', lora: { rank: 4 }', 0.002],
-  ])('takes a rate for a base that it does not unlearn: %s%s', (optimizer, lora, rate) => {
+  ])('uses a low learning rate for fine-tuning: %s%s', (optimizer, lora, rate) => {
     const file = `data: a\nmodel: { base: b${lora} }\ninner: { optimizer: ${optimizer} }`;
     expect(resolveJob(parseRunFile(file, 'f'), 'f').inner.rate).toBe(rate);
     expect(resolveJob(parseRunFile(file.replace(' }\ninner: {', ' }\ninner: { rate: 0.5,'), 'f'), 'f').inner.rate).toBe(
@@ -66,7 +66,7 @@ describe('run file', () => {
     );
   });
 
-  it('goes on with a base by AdamW, and the more carefully the wider it is', () => {
+  it('fine-tunes with AdamW, at a lower learning rate for wider models', () => {
     const innerOf = (model: string, width?: number) =>
       resolveJob(parseRunFile(`data: a\nmodel: { base: b${model} }`, 'f'), 'f', { baseWidth: width }).inner;
     expect(innerOf('')).toMatchObject({ optimizer: 'adamw', rate: 0.0005 });
@@ -75,12 +75,12 @@ describe('run file', () => {
     expect(innerOf(', lora: { rank: 4 }', 4096)).toMatchObject({ optimizer: 'muon', rate: 0.005 });
   });
 
-  it('lets the file override what the strategy says', () => {
+  it('lets the file override the strategy defaults', () => {
     const job = resolveJob(parseRunFile('data: a\nouter: { strategy: fedavg, innerSteps: 7 }', 'f'), 'f');
     expect(job.outer).toMatchObject({ rate: 1, momentum: 0, innerSteps: 7 });
   });
 
-  it('is the same after it was resolved, written and read again', () => {
+  it('survives a JSON round trip after resolution', () => {
     const job = resolveJob(
       parseRunFile('data: { paths: [a, b], heldOut: 0.2 }\ntokenizer: { path: t.json }', 'f'),
       'f',
@@ -93,14 +93,14 @@ describe('run file', () => {
     expect(resolveJob(parseRunFile(readFileSync(file, 'utf8'), file), name).name).toBe(name);
   });
 
-  it('knows how far two words are apart', () => {
+  it('computes the edit distance between two words', () => {
     expect([editDistance('inerSteps', 'innerSteps'), editDistance('', 'abc'), editDistance('same', 'same')]).toEqual([
       1, 3, 0,
     ]);
   });
 });
 
-describe('the command', () => {
+describe('the CLI', () => {
   const program = buildProgram(() => {});
 
   it('has help with an example for every command, and --json', () => {
@@ -114,14 +114,14 @@ describe('the command', () => {
     }
   });
 
-  it('is called in every sentence as the reader has to type it, whatever it is to do', () => {
+  it('has exactly the commands listed in COMMANDS', () => {
     const names = program.commands.map((command) => command.name());
     expect(names.toSorted()).toEqual([...COMMANDS].toSorted());
   });
 });
 
 describe('errors', () => {
-  it('are all in docs/reference/errors.md, with the exit status that they lead to', () => {
+  it('are all listed in docs/reference/errors.md with their exit codes', () => {
     const page = readFileSync(path.resolve(import.meta.dirname, '../../docs/reference/errors.md'), 'utf8');
     const documented = [...page.matchAll(/^- (HELIO-\d+) \((\d)\): \w/gm)].map(([, code, status]) => [
       code,
@@ -131,7 +131,7 @@ describe('errors', () => {
   });
 });
 
-describe('numbers for people', () => {
+describe('formatted numbers', () => {
   it('are short and carry units', () => {
     expect([bytes(999), bytes(1000), bytes(123_456_789), bytes(999_600)]).toEqual([
       '999 B',
@@ -194,6 +194,6 @@ it.each([
   [126_730, '127 kWh', '127 kgCO2e'],
   [-3_510, '-3.51 kWh', '-3.51 kgCO2e'],
   [4e9, '4 GWh', '4000 tCO2e'],
-])('energy and carbon are told in a unit that can be read: %s', (value, wh, g) => {
+])('energy and emissions are formatted with a suitable unit: %s', (value, wh, g) => {
   expect([watthours(value), gramsCO2e(value)]).toEqual([wh, g]);
 });

@@ -5,7 +5,7 @@ import { Command } from 'commander';
 import { describe, expect, it } from 'vitest';
 import { configure } from '../../src/cli/common/config.ts';
 
-/** Options as `serve` has them, after the command line, a file and the environment were read. */
+/** Returns the options of `serve` after combining the command line, a config file and the environment. */
 function optionsOf(
   argv: readonly string[],
   yaml: string,
@@ -25,15 +25,15 @@ function optionsOf(
   return command.opts();
 }
 
-describe('options of a service', () => {
-  it('come from the command line, then the environment, then the file, then what is usual', () => {
+describe('service options', () => {
+  it('have the precedence: command line, environment, config file, default', () => {
     expect(optionsOf([], '{}').port).toBe(7420);
     expect(optionsOf([], 'port: 1').port).toBe(1);
     expect(optionsOf([], 'port: 1', { HELIOTROPE_PORT: '2' }).port).toBe(2);
     expect(optionsOf(['--port', '3'], 'port: 1', { HELIOTROPE_PORT: '2' }).port).toBe(3);
   });
 
-  it('may be switched on and off, also those that begin with no', () => {
+  it('accept true and false for flags, including --no-* flags', () => {
     expect(optionsOf([], '{}')).toMatchObject({ lan: true });
     expect(optionsOf([], 'no-lan: true\ncontinue: true')).toMatchObject({ lan: false, continue: true });
     expect(optionsOf([], 'no-lan: false\ncontinue: false')).toMatchObject({ lan: true, continue: false });
@@ -41,7 +41,7 @@ describe('options of a service', () => {
     expect(() => optionsOf([], 'continue: perhaps')).toThrow(/continue is "perhaps".*true or false/);
   });
 
-  it('that may be repeated are lists', () => {
+  it('accept lists for repeatable options', () => {
     expect(optionsOf([], 'announce: [a, b]').announce).toEqual(['a', 'b']);
     expect(optionsOf(['--announce', 'c'], 'announce: [a, b]').announce).toEqual(['c']);
   });

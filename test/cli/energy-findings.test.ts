@@ -30,7 +30,7 @@ const findings = async (yaml: string | undefined, nowMs = Date.now()) => {
   return (name: string) => found.find((each) => each.name === name);
 };
 
-it('without a home it says what the machine has, and finds no fault', async () => {
+it("without a site file, reports the machine's power source and no fault", async () => {
   const of = await findings(undefined);
   expect([of('CPU power'), of('Site file')]).toEqual([
     { name: 'CPU power', ok: true, found: expect.stringContaining('modelled from CPU load') },
@@ -38,7 +38,7 @@ it('without a home it says what the machine has, and finds no fault', async () =
   ]);
 });
 
-it('a clock before the software itself is wrong', async () => {
+it('flags a clock that is earlier than the build date', async () => {
   const of = await findings(undefined, Date.parse('1970-01-02T00:00:00Z'));
   expect(of('Clock')).toMatchObject({
     ok: false,
@@ -47,12 +47,12 @@ it('a clock before the software itself is wrong', async () => {
   });
 });
 
-it('a site file that is wrong is told with its line', async () => {
+it('reports an invalid site file with its line number', async () => {
   const of = await findings('location: { latitudeDeg: 48, longitudeDeg: 7.85 }\npolicy: { mode: green }\n');
   expect(of('Site file')).toMatchObject({ ok: false, found: expect.stringContaining('site.yaml:2:') });
 });
 
-it('counters that root alone may read: the command that changes it', () => {
+it('suggests a command to fix RAPL counters that only root can read', () => {
   const zone = path.join(folder, 'sys/class/powercap/intel-rapl:0');
   mkdirSync(zone, { recursive: true });
   for (const [name, text] of [
@@ -62,7 +62,7 @@ it('counters that root alone may read: the command that changes it', () => {
   ] as const)
     writeFileSync(path.join(zone, name), text);
   expect(raplFinding(folder)).toEqual({ found: 'measured by RAPL: package-0' });
-  // Root reads everything: there a folder in its place cannot be read.
+  // Root can read any file, so the rest applies only to other users.
   if (process.getuid?.() === 0) return;
   chmodSync(path.join(zone, 'energy_uj'), 0);
   expect(raplFinding(folder)).toEqual({
@@ -71,7 +71,7 @@ it('counters that root alone may read: the command that changes it', () => {
   });
 });
 
-it('every device and service of the site: who answers, and what to do where nobody does', async () => {
+it('checks every device and service of the site, and suggests a fix for unreachable ones', async () => {
   const evcc = await httpDevice(({ path: asked }) =>
     asked === '/api/state'
       ? { body: { grid: { power: -400 }, pvPower: 900, loadpoints: [] } }
@@ -103,7 +103,7 @@ gridOperator: { kind: openadr-3, baseUrl: "${vtn.baseUrl}", program: ${program},
   expect(wrong('Grid operator')).toMatchObject({ ok: false, found: expect.stringContaining('has no program Summer') });
 });
 
-it('an absent battery is no fault; a value whose lack stops training is one, and an unknown mode is named', async () => {
+it('accepts an absent battery, flags a missing value that would stop training, and names an unknown mode', async () => {
   const state: Record<string, unknown> = {
     grid: { power: -400 },
     pvPower: 900,

@@ -51,7 +51,7 @@ function idx(shape: readonly number[], value: (index: number) => number): Buffer
 }
 
 describe('init on text', () => {
-  it('names exactly the text files, whatever their names are', async () => {
+  it('lists exactly the text files, including those with unusual names', async () => {
     const names = ['a b.txt', 'notes [draft].txt', '{a,b}.md', 'what?*.TXT', '#1: "é"\n.txt', '-x/\u2028.txt'];
     const folder = folderWith({
       ...Object.fromEntries(names.map((name, index) => [name, passage(index)])),
@@ -118,7 +118,7 @@ describe('init on tables and images', () => {
     expect(printed).toMatch(/"species" \(classification\)\. That is a guess.*not used.*c\.csv/s);
   });
 
-  it('makes a regression of a column of quantities, also in Parquet', async () => {
+  it('chooses regression for a numeric column, also in Parquet', async () => {
     const column = (name: string, scale: number) => ({
       name,
       data: Array.from({ length: 40 }, (_, row) => row * scale),
@@ -136,7 +136,7 @@ describe('init on tables and images', () => {
     expect([names, job.data]).toMatchObject([['a.csv.gz'], { target: ['species'] }]);
   });
 
-  it('takes the largest data of a mixed folder, or the kind that is asked for', async () => {
+  it('picks the largest data set in a mixed folder, or the requested kind', async () => {
     const mixed = () => {
       const folder = folderWith({ 'iris.csv': IRIS, 'notes.txt': passage(0, 2_000) });
       cpSync(path.join(DATA, 'digits'), folder, { recursive: true });
@@ -147,7 +147,7 @@ describe('init on tables and images', () => {
     expect((await initIn(mixed(), { kind: 'text' })).names).toEqual(['notes.txt']);
   });
 
-  it('pairs images with their labels, and uses a perceptron where sides are odd', async () => {
+  it('pairs images with their labels, and uses an MLP for odd image sizes', async () => {
     const { job, names } = await initIn(
       folderWith({
         'train-images-idx3-ubyte': idx([30, 5, 5], (index) => index % 251),

@@ -7,7 +7,7 @@ import { linkFinding } from '../../src/cli/doctor/link-finding.ts';
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-link-'));
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-it('doctor says how much a connection carries over a long line, and what changes that', () => {
+it('doctor reports the TCP throughput limit on a high-latency link, and how to raise it', () => {
   const file = path.join(folder, 'tcp_wmem');
   writeFileSync(file, '4096\t16384\t4194304\n');
   expect(linkFinding(file)).toMatchObject([

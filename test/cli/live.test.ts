@@ -19,9 +19,9 @@ const recordsOf = (islands: number): readonly LiveRecord[] => {
   ];
 };
 
-/** The display is in the coordinator's own process. */
+/** The display runs in the coordinator's process, so it must stay cheap. */
 describe('the live display of a run with many islands', () => {
-  it('looks at no more of what it knows with each record', () => {
+  it('does work per record that barely grows with the number of islands', () => {
     const readsOf = (islands: number): number => {
       const watched = new Watched();
       const view = recordsOf(islands).reduce((before, record) => fold(watched.of(before), record), emptyView(100));
@@ -31,7 +31,7 @@ describe('the live display of a run with many islands', () => {
     expect(readsOf(2_000)).toBeLessThan(1.6 * readsOf(100));
   });
 
-  it('counts an island that leaves, and comes back, once', () => {
+  it('counts an island once when it leaves and rejoins', () => {
     const change = (status: 'gone' | 'training', i: number): LiveRecord => ({
       ...{ kind: 'island', island: island(i), status, reason: 'a test', atS: 3 },
     });
@@ -41,7 +41,7 @@ describe('the live display of a run with many islands', () => {
     expect(view.training).toEqual({ islands: 3, steps: 30 });
   });
 
-  it('has rows for some of them, and says how many more there are', () => {
+  it('shows a limited number of rows and counts the remaining islands', () => {
     let written = '';
     const out = new Writable({
       write: (text, _, done) => {

@@ -58,7 +58,7 @@ it.each([
   ['22:00-06:00', '23:00', 0, 7],
   ['09:00-12:00', '10:00', 0, 2],
   ['09:00-12:00', '13:00', 20, 23],
-])('the hours %s at %s', (hours, now, from, until) => {
+])('resolves the hours %s at %s', (hours, now, from, until) => {
   const nowMs = new Date(`2026-06-01T${now}:00`).getTime();
   const { fromS, untilS } = hoursOf(hours, nowMs);
   expect([(fromS - nowMs / 1000) / 3_600, (untilS - nowMs / 1000) / 3_600]).toEqual([from, until]);
@@ -85,7 +85,7 @@ it('a run requires enough memory for its model and enough throughput for its dea
     memoryGB: 11,
     tokensPerS: 1_000,
   });
-  // Half of it is trained, and two islands of its own are at work.
+  // Half of the run is done, and two non-rented islands are training.
   expect(needsOf(job(plan), 2, 1e9, { done: 0.5, others: 2 }, nowMs).tokensPerS).toBe(250);
   // An SDL cannot lower the memory requirement below the model's need.
   const machines = { islands: 1, memoryGB: 2 };

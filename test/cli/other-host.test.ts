@@ -10,7 +10,7 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
 import { hostFolder, writeHostAddress } from '../../src/run/network/host-address.ts';
 
-/** A host of this folder that has no run in it, and answers for those of others. */
+/** A mock host that has no local runs and gives a fixed response for runs on other hosts. */
 async function hostThatSays(code: number, answer: object) {
   const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-other-'));
   const asked: string[] = [];
@@ -34,7 +34,7 @@ async function hostThatSays(code: number, answer: object) {
   return { asked, context: { json: false, runs, environment: {} } };
 }
 
-it('invites islands to a run of another host, which makes the link', async () => {
+it('invites islands to a run on another host, which creates the link', async () => {
   const terms = { run: 'x-0123abcd', role: 'island', id: 'abc', uses: 5, expiresAt: 2_000_000_000 } as const;
   const invitation = await signInvitation(terms, await newIdentity());
   const link = writeLink({ addresses: ['b:1'], run: 'x', secure: false, fingerprint: undefined, invitation });
@@ -45,18 +45,18 @@ it('invites islands to a run of another host, which makes the link', async () =>
   expect(asked).toEqual(['POST /v1/runs/x/invitations {"uses":5,"expiresS":3600}']);
 });
 
-it('says who keeps the invitations of a run of another host', async () => {
+it('explains that the invitations of a remote run are listed on its own host', async () => {
   const { context } = await hostThatSays(200, {});
   await expect(invite('x', { role: 'island', uses: 1, list: true }, context)).rejects.toThrow(/runs on another host/);
 });
 
-it('says of a run whose host has died that another takes it, and not that there is none', async () => {
+it('reports that a run is failing over, instead of reporting it as missing', async () => {
   const detail = 'The run x has no host at this moment: another one takes it within seconds.';
   const { context } = await hostThatSays(503, { code: 'HELIO-3005', detail, remedy: 'Ask again then.' });
   await expect(status('x', context)).rejects.toThrow(detail);
 });
 
-it('says that there is no run where no host has one of that name', async () => {
+it('reports a missing run if no host has it', async () => {
   const { context } = await hostThatSays(404, { code: 'HELIO-1005', detail: 'There is no run x.' });
   await expect(status('x', context)).rejects.toThrow(/There is no run x \(looked in/);
 });

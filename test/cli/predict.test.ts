@@ -23,7 +23,7 @@ afterAll(() => rmSync(scratch, { recursive: true, force: true }));
 
 type Files = Parameters<typeof folderWith>[1];
 
-/** The folder that a run leaves, with random weights in place of trained ones. */
+/** Creates a run folder with random instead of trained weights. */
 async function runOf(runFile: object, files: Files) {
   const [data, folder] = [folderWith(scratch, files), folderWith(scratch, {})];
   const prepared = await prepareRun(resolveRunFile(JSON.stringify(runFile), 'run.yaml', data), data);
@@ -65,7 +65,7 @@ const CLASSIFIER = { model: { architecture: 'mlp', hidden: [8] }, data: { table:
 const people = await runOf(CLASSIFIER, PEOPLE);
 
 describe('predict on a table', () => {
-  it('has the loss and accuracy of eval, over several batches', async () => {
+  it('matches the loss and accuracy of eval, over several batches', async () => {
     const file = fileWith(table('age,city,outcome', person, 300));
     const { rows } = await predicted(people.folder, file);
     const { loss, accuracy } = await evaluated(people.folder, file);
@@ -85,12 +85,12 @@ describe('predict on a table', () => {
     expect(stderr).toContain('No prediction for 2 empty rows');
   });
 
-  it('has the probabilities of the exported ONNX model', async () => {
+  it('matches the probabilities of the exported ONNX model', async () => {
     await captured((context) => exportModel(people.folder, { format: 'onnx', type: 'f32' }, context));
     const { InferenceSession, Tensor } = onnxRuntime();
     const session = await InferenceSession.create(path.join(people.folder, 'model.onnx'));
     const { scaling } = JSON.parse(readFileSync(path.join(people.folder, 'preparation.json'), 'utf8'));
-    // age, then Lima and Oslo
+    // Features: age, then the one-hot cities Lima and Oslo.
     const scaled = Float32Array.from([58, 0, 1], (value, i) => (value - scaling.mean[i]) / scaling.deviation[i]);
     const { outputs } = await session.run({ input: new Tensor('float32', scaled, [1, 3]) });
     const [ill, well] = outputs!.data as Float32Array;
@@ -98,7 +98,7 @@ describe('predict on a table', () => {
     expect(Number(rows[0]!.probability_ill)).toBeCloseTo(1 / (1 + Math.exp(well! - ill!)), 6);
   });
 
-  it("predicts several numbers in their own units, with eval's error", async () => {
+  it("predicts several targets in their original units, and matches eval's error", async () => {
     const homes = table('area,price,rent', (i) => `${30 + ((i * 13) % 90)},${200_000 + 900 * i},${-5_000 - 30 * i}`);
     const { folder, data } = await runOf(
       { model: { architecture: 'mlp', task: 'regression' }, data: { table: 'homes.csv', target: ['price', 'rent'] } },
@@ -114,7 +114,7 @@ describe('predict on a table', () => {
     });
   });
 
-  it('keeps every row and column, and reports values that are missing, unknown or far away', async () => {
+  it('keeps every row and column, and reports missing, unknown and out-of-range values', async () => {
     const file = fileWith('id,age,city,warning\n007,58,Rome,a\n=1+1,,Oslo,b\n-3,5800,Lima,c\n"x,""y",31,Lima,d\n');
     const { rows, stderr } = await predicted(people.folder, file);
     expect(rows.map(({ id, warning, warning_2 }) => [id, warning, warning_2])).toEqual([
@@ -169,9 +169,12 @@ describe('predict on a table', () => {
 });
 
 describe('a CSV cell', () => {
-  it.each(['=1+1', '+A1', '-2+3', '@SUM(A1)', ' =1', '＝1', "-1+cmd|' /C calc'!A0"])('%s is no formula', (text) => {
-    expect(csvCell(text)).toBe(`'${text}`);
-  });
+  it.each(['=1+1', '+A1', '-2+3', '@SUM(A1)', ' =1', '＝1', '%s is escaped so that it is not a formula'])(
+    '%s is no formula',
+    (text) => {
+      expect(csvCell(text)).toBe(`'${text}`);
+    },
+  );
 
   it.each([-1.5e-9, '-3', '-.5', '+4', '-1,5', '-1 234.5', '-12%', '-$5.00', '-', 'a=b'])('%s is unchanged', (cell) => {
     expect(parse(csvCell(cell))).toEqual([[String(cell)]]);
@@ -182,7 +185,7 @@ describe('predict on images', () => {
   const seeds = Array.from({ length: 12 }, (_, i) => i);
   const PETS = Object.fromEntries(seeds.map((i) => [`pets/${i % 3 ? 'dog' : 'cat'}/${i}.png`, grayPng(pattern(i, 8))]));
 
-  it("has eval's loss on the test split, resizes, and keeps the row of a damaged file", async () => {
+  it("matches eval's loss on the test split, resizes images, and keeps the row of a corrupt file", async () => {
     const { folder, prepared } = await runOf(
       { model: { architecture: 'cnn', stages: [8] }, data: { images: 'pets', size: 4, heldOut: 0.25 } },
       PETS,
@@ -211,7 +214,7 @@ describe('predict on images', () => {
     expect(mean(losses)).toBeCloseTo((await evaluated(folder, splits)).loss, 5);
   });
 
-  it('gives a PNG file the prediction of its IDX twin, with a run that stored no image format', async () => {
+  it('predicts the same for a PNG file and its IDX equivalent, for a run that stored no image format', async () => {
     const files = {
       'images.idx': idx(
         [12, 8, 8],
@@ -236,7 +239,7 @@ describe('predict on images', () => {
     await expect(predicted(folder, fileWith('a,b\n1,2\n'))).rejects.toThrow(/trained on images/);
   });
 
-  it("is not trained by a host on links that leave the host's data folders", async () => {
+  it('a host rejects images with symlinks that point outside its data folders', async () => {
     const root = folderWith(scratch, PETS);
     const submission = { name: 'pets', file: '{ model: { architecture: cnn }, data: { images: pets } }' };
     symlinkSync(path.join(root, 'pets/cat/0.png'), path.join(root, 'pets/cat/inside.png'));

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { listenAddress, tlsChoice } from '../../src/api/host-options.ts';
 
-it('what others can reach is encrypted, unless the host says otherwise or brings a certificate', () => {
+it('non-loopback addresses use self-signed TLS, unless TLS is disabled or a certificate is given', () => {
   expect(tlsChoice({ host: '0.0.0.0' })).toBe('self-signed');
   expect(tlsChoice({ host: '192.168.1.2' })).toBe('self-signed');
   expect(tlsChoice({ host: '127.0.0.1' })).toBeUndefined();
@@ -11,7 +11,7 @@ it('what others can reach is encrypted, unless the host says otherwise or brings
   expect(tlsChoice({ host: '0.0.0.0', tlsCert: 'cert.pem' })).toBeUndefined();
 });
 
-it('a run that goes on listens where it did, as its islands look for it there', () => {
+it('a resumed run listens at its previous address, where its islands reconnect', () => {
   const served = (secure: boolean) => ({ listens: { host: '0.0.0.0', port: 9_001 }, secure });
   expect(listenAddress({}, undefined)).toMatchObject({ host: '127.0.0.1', port: 7_420 });
   expect(listenAddress({}, served(true))).toMatchObject({ host: '0.0.0.0', port: 9_001, tls: 'self-signed' });

@@ -26,7 +26,7 @@ async function run(...args: string[]): Promise<{ readonly status: number; readon
   return { status, output };
 }
 
-describe('answers of provide', () => {
+describe('answers to provide', () => {
   it('reads a separator as thousands in W and Wh, and as a decimal point in kW and kWh', () => {
     expect(['8,000 W', '8.000Wp', '8,125 kW', '8,000'].map((text) => parsePower('', text))).toEqual([
       8000, 8000, 8125, 8000,
@@ -109,7 +109,7 @@ describe('other commands', () => {
     expect(output).toContain('evcc at 127.0.0.1:1 cannot be reached');
   });
 
-  it('does not call a folder without secrets the secrets of a run', async () => {
+  it('reports that a folder has no run secrets', async () => {
     writeFileSync(path.join(scratch, 'run.yaml'), 'name: project\n');
     expect(await run('runs', 'secrets', scratch)).toEqual({ status: 2, output: expect.stringContaining('no secrets') });
   });

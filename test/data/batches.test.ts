@@ -27,7 +27,7 @@ describe('permutation', () => {
     );
   });
 
-  it('is another for another seed, and has no order left', () => {
+  it('depends on the seed and is well shuffled', () => {
     const at = (seed: number) => Array.from({ length: 1000 }, (_, i) => permutation(1000, seed, 3)(i));
     const order = at(1);
     expect(order).not.toEqual(at(2));
@@ -40,7 +40,7 @@ describe('permutation', () => {
     expect(displaced).toBeLessThan(390);
   });
 
-  it('reaches any place of a huge set at once', () => {
+  it('supports random access into a huge range', () => {
     const at = permutation(2 ** 40, 5);
     const seen = Array.from({ length: 100 }, (_, i) => at(2 ** 39 + i));
     expect(new Set(seen).size).toBe(100);
@@ -49,7 +49,7 @@ describe('permutation', () => {
 });
 
 describe('chapters', () => {
-  it('visit every number once, for any count, stretch and seed', () => {
+  it('visit every number once, for any count, block size and seed', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 3_000 }),
@@ -64,7 +64,7 @@ describe('chapters', () => {
     );
   });
 
-  it('need sixteen stretches at a time, drawn from everywhere; a short sequence is shuffled as a whole', () => {
+  it('use 16 widely spread blocks at a time, and shuffle a short sequence fully', () => {
     const at = blockShuffle(100_000, 100, 7);
     for (const chapter of [0, 1, 40]) {
       const places = Array.from({ length: 1_600 }, (_, i) => at(1_600 * chapter + i));
@@ -78,7 +78,7 @@ describe('chapters', () => {
 });
 
 describe('batches', () => {
-  it('visits every window of an epoch once, and shuffles anew in the next', () => {
+  it('visits every window once per epoch, and reshuffles for the next', () => {
     const source = batchesOf(stream, 3, 10, 1);
     const starts = (from: number, to: number): number[] =>
       Array.from({ length: to - from }, (_, i) => source(from + i)).flatMap((b) =>
@@ -99,25 +99,25 @@ describe('batches', () => {
     expect(batchesOf(stream, 2, 16, 6)(3)).not.toEqual(forwards(3));
   });
 
-  it('has the next token as the target of each, and all count', () => {
+  it('uses the next token as each target, with weight 1', () => {
     const { input, targets, weights, count } = batchesOf(stream, 2, 16, 5)(0);
     expect([...targets]).toEqual([...(input as BigInt64Array)].map((t) => t + 1n));
     expect([...weights]).toEqual(Array(32).fill(1));
     expect(count).toBe(32);
   });
 
-  it('works on the shortest stream there may be', () => {
+  it('works on the shortest possible stream', () => {
     const { input } = batchesOf(streamOf(numbers.subarray(0, 11)), 2, 10, 1)(7);
     expect([...input.subarray(0, 10)]).toEqual([...numbers.subarray(0, 10)].map(BigInt));
   });
 
-  it('evaluates windows that are spread over the whole text; rows that fill up do not count', () => {
+  it('evaluates windows spread over the whole text, and ignores padding rows', () => {
     const batches = [...evaluationBatches(stream, 2, 10, 50)];
     expect(batches.flatMap((b) => [Number(b.input[0]), Number(b.input[10])])).toEqual([0, 190, 390, 590, 790, 0]);
     expect(batches.map((b) => b.count)).toEqual([20, 20, 10]);
   });
 
-  it('reads held-out windows only when they are asked for', () => {
+  it('reads held-out windows lazily', () => {
     let reads = 0;
     const counted = {
       length: 1_000_000_000,
@@ -136,7 +136,7 @@ describe('batches', () => {
     expect([reads, batches.at(1_250_000)]).toEqual([8, undefined]);
   });
 
-  it('leaves out what comes before the answer to a prompt', () => {
+  it('masks prompt tokens out of the loss', () => {
     const tokens = streamOf(Uint32Array.of(5, MASKED + 6, MASKED + 7, 8, 9));
     const { input, targets, weights, count } = evaluationBatches(tokens, 1, 4, 4).at(0)!;
     expect([...input]).toEqual([5n, 6n, 7n, 8n]);
@@ -145,7 +145,7 @@ describe('batches', () => {
     expect(count).toBe(2);
   });
 
-  it('pads a document to the context, cuts a longer one, and never mixes two', () => {
+  it('pads or truncates each document to the context length, and never mixes two', () => {
     const tokens = streamOf(Uint32Array.of(1, 2, 99, 3, 4, 5, 6, 7, 8, 99));
     const source = documentBatchesOf(tokens, Float64Array.of(0, 3), 2, 4, 1);
     const rows = [0, 1].map((row) => [...source(0).input.subarray(row * 4, row * 4 + 4)].map(Number));
@@ -157,8 +157,8 @@ describe('batches', () => {
   });
 });
 
-describe('tokens in files', () => {
-  it.each([2, 4] as const)('come back as they were, with %i bytes each', (bytesPerToken) => {
+describe('token files', () => {
+  it.each([2, 4] as const)('round-trip with %i bytes per token', (bytesPerToken) => {
     const tokens = Uint32Array.of(0, 5, MASKED + 5, 32_767, MASKED + 32_767, 1);
     const file = path.join(folder, `tokens-${bytesPerToken}.bin`);
     writeFileSync(file, encodeTokens(tokens, bytesPerToken));
@@ -169,7 +169,7 @@ describe('tokens in files', () => {
     expect(() => new TokenFile(file, 7, bytesPerToken)).toThrow(/bytes instead of \d+/);
   });
 
-  it('are made once for a text that is larger than memory, with progress, and used again', () => {
+  it('are written once for a text above the memory limit, with progress reports, and reused', () => {
     const texts = Array.from({ length: 50 }, (_, i) => `Document ${i} says: ${'to be or not to be. '.repeat(i)}`);
     writeFileSync(path.join(folder, 'large.jsonl'), texts.map((text) => JSON.stringify({ text })).join('\n'));
     const tokenizer = loadTokenizer(JSON.stringify(trainBpe(texts, 270)), 'test');
@@ -191,7 +191,7 @@ describe('tokens in files', () => {
     expect([shares.length, statSync(path.join(cache, 'tokens.bin')).mtimeMs]).toEqual([0, made]);
     open('b');
     expect(shares.length).toBeGreaterThan(0);
-    // Tokenizing that breaks off leaves nothing that could be taken for whole: the next time it is done again.
+    // Interrupted tokenization leaves no file that looks complete, so the next attempt starts over.
     const breaking = {
       ...passages,
       *documents() {

@@ -168,7 +168,7 @@ describe.each([
   });
 });
 
-it('a template that prints tool arguments as they are gets them as a string of JSON', () => {
+it('a template that prints tool arguments directly receives them as a JSON string', () => {
   const template = FULL.replace('c.function.arguments | tojson', 'c.function.arguments.strip()');
   expect(trained(calling(CALL), template)).toBe(CALLED);
 });
@@ -224,7 +224,7 @@ it('the named side of a preference pair is read with its prompt', () => {
   expect(documentOf(line, 'a:1', 'chosen')!.conversation).toEqual(chat(user('Hi'), assistant('Ho')));
 });
 
-it('what is dropped or guessed is reported once, with counts', () => {
+it('dropped and guessed values are reported once, with counts', () => {
   const report = new ReadingReport();
   const records = [
     {

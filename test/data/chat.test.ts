@@ -9,7 +9,7 @@ import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { FIXTURES } from '../ml/models/reference.ts';
 
-/** What `apply_chat_template` of transformers gives, with its mask of the assistant's tokens: see make_tokenizer_reference.py. */
+/** Output of `apply_chat_template` in transformers, with its assistant token mask. See make_tokenizer_reference.py. */
 interface Chat {
   readonly messages: readonly Message[];
   readonly documents: readonly { readonly ids: readonly number[]; readonly mask: readonly number[] }[];
@@ -33,7 +33,7 @@ const HELLO: Conversation = {
 };
 
 describe.each(chats)('conversations in the template of %s', (name, list) => {
-  it('have the ids and the assistant’s tokens that transformers gives', () => {
+  it('have the same token ids and assistant mask as in transformers', () => {
     const encode = chatEncoder(load(name).tokenizer);
     for (const { messages, documents } of list) {
       const ours = encode({ messages }, 'test').map((tokens) => ({
@@ -45,7 +45,7 @@ describe.each(chats)('conversations in the template of %s', (name, list) => {
   });
 });
 
-it('a question is asked with what stands before an answer that the model has learned from', () => {
+it('a question is encoded with the prefix that precedes answers in training', () => {
   const asked = chats.flatMap(([name, list]) => {
     const { tokenizer } = load(name);
     return list.flatMap(({ messages, documents }) => {
@@ -60,7 +60,7 @@ it('a question is asked with what stands before an answer that the model has lea
 });
 
 describe('an answer ends', () => {
-  it.each(chats)('with the token that %s learns to end a turn with', (name, list) => {
+  it.each(chats)('with the end-of-turn token that %s is trained on', (name, list) => {
     const { tokenizer } = load(name);
     const ends = list.flatMap(({ documents }) =>
       documents.map(({ ids, mask }) => ids[mask.lastIndexOf(1)]!).filter((id) => tokenizer.isSpecial(id)),
@@ -68,7 +68,7 @@ describe('an answer ends', () => {
     expect(ends).toContain(turnEndOf(tokenizer));
   });
 
-  it('also where a text ends with another, as in a base that was not made for conversations', () => {
+  it('with the end-of-turn token even if the end-of-text token differs, as in a non-chat base model', () => {
     const { tokenizerJson, beside } = load('qwen');
     const template = load('qwen').tokenizer.chatTemplate;
     const config = JSON.stringify({ eos_token: '<|endoftext|>', chat_template: template });
@@ -77,7 +77,7 @@ describe('an answer ends', () => {
     expect(base.tokenOf(turnEndOf(base)!)).toBe('<|im_end|>');
   });
 
-  it('with any token that the generation config names, too', () => {
+  it('with any EOS token in the generation config', () => {
     const stops = (eos: unknown) =>
       loadTokenizer(load('qwen').tokenizerJson, 'test', {
         beside: {
@@ -97,7 +97,7 @@ describe('an answer ends', () => {
 describe('conversations in JSON Lines', () => {
   const { tokenizer } = load('qwen');
 
-  it('are documents of their own, of which only the assistant’s turns count', () => {
+  it('are separate documents in which only assistant turns count toward the loss', () => {
     const lines = [
       JSON.stringify(HELLO),
       JSON.stringify({ text: 'plain' }),
@@ -112,7 +112,7 @@ describe('conversations in JSON Lines', () => {
     expect(stream.slice(documents[2])).toEqual(first);
   });
 
-  it('may stand in a field that the run names', () => {
+  it('can be read from a configured field', () => {
     const line = JSON.stringify({ talk: HELLO.messages });
     expect(documentOf(line, 'x:1', 'talk')!.conversation).toEqual(HELLO);
     expect(() => documentOf(line, 'x:1', undefined)).toThrow(/x:1 has no "text".*nor "messages"; it has "talk"/);
@@ -129,29 +129,29 @@ describe('conversations in JSON Lines', () => {
 });
 
 describe('a chat template', () => {
-  it('is asked for where there is none', () => {
+  it('is required for conversations', () => {
     expect(() => chatEncoder(load('gpt2').tokenizer)(HELLO, 'x:7')).toThrow(/x:7 is a conversation.*no chat_template/);
   });
 
-  it('says itself what it does not take, and the line is named', () => {
+  it('reports its own exceptions with the line number', () => {
     const { tokenizer } = load('llama2');
     const messages = [...HELLO.messages].reverse();
     expect(() => chatEncoder(tokenizer)({ messages }, 'x:7')).toThrow(/applied to x:7: .*must alternate/);
   });
 
-  it('that takes no question alone says so', () => {
+  it('that rejects a lone user message gives a clear error', () => {
     const strict = templated("{{ raise_exception('a system prompt is needed') }}");
     expect(() => questionOf(strict, 'Hello?')).toThrow(
       /to a single user message: a system prompt is needed\. Run the command without/,
     );
   });
 
-  it('that cannot be read is refused', () => {
+  it('that cannot be parsed is rejected', () => {
     expect(() => chatEncoder(templated('{% for %}'))(HELLO, 'x')).toThrow(/chat_template cannot be read/);
     expect(() => chatEncoder(templated('x'.repeat(2 ** 18 + 1)))(HELLO, 'x')).toThrow(/more than 262144 characters/);
   });
 
-  it('gets its tools, and the same date on every day', () => {
+  it('receives the tools and a fixed date', () => {
     const encode = chatEncoder(
       templated(
         "{{ strftime_now('%d %B %Y') }}{{ tools[0].name }}{% for m in messages %}{% generation %}{{ m.content }}{% endgeneration %}{% endfor %}",
@@ -162,7 +162,7 @@ describe('a chat template', () => {
     expect(tokenizer.decode(ids!.map(idOf))).toBe('26 July 2024clockHello?Hello.');
   });
 
-  it('that makes endlessly much of a conversation is stopped', () => {
+  it('that produces unbounded output is stopped', () => {
     const endless = "{% for a in range(100000) %}{{ 'abcdefghij' * 1000 }}{% endfor %}";
     expect(() => chatEncoder(templated(endless))(HELLO, 'x:7')).toThrow(/applied to x:7/);
   });

@@ -9,7 +9,7 @@ const layout = {
   ],
   targets: [{ name: 'outcome', kind: 'category' as const, values: ['ill', 'well'] }],
 };
-/** Of the run's own table: crp is 50 ± 30 mg/L. */
+/** Statistics of the run's own table: crp is 50 ± 30 mg/L. */
 const scaling = { mean: [50, 0.5, 0.5], deviation: [30, 0.5, 0.5] };
 const rowsWith = (unit: number) =>
   Array.from({ length: 20 }, (_, i) => ({ crp: unit * (20 + 3 * i), smoker: i % 2 ? 'yes' : 'no', outcome: 'ill' }));
@@ -18,12 +18,12 @@ it.each([
   ['the run’s unit', 1, false],
   ['a smaller unit', 0.1, true],
   ['a larger unit', 1000, true],
-])('numbers in %s are %s times as large: %s', (_, unit, isFar) => {
+])('a column in %s (factor %s) is flagged as out of range: %s', (_, unit, isFar) => {
   const [crp] = reportColumns(rowsWith(unit), layout, scaling);
   expect(crp!.apart! > 5).toBe(isFar);
 });
 
-it('tells all that is wrong at once: missing columns and values, and names that nobody knows', () => {
+it('reports all problems at once: missing columns, missing values and unknown categories', () => {
   const rows = [
     { crp: '12', smoker: 'no' },
     { crp: '', smoker: 'sometimes' },
@@ -33,7 +33,7 @@ it('tells all that is wrong at once: missing columns and values, and names that 
   expect(outcome!.isThere).toBe(false);
 });
 
-it('a column that a site lacks is told as that, and not as a missing value', () => {
+it('reports a missing column as such, not as a missing value', () => {
   expect(() => toExamples([{ crp: 1, outcome: 'ill' }], layout, 'r.csv')).toThrow(
     /has no column smoker, which the run reads/,
   );

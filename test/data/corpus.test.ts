@@ -24,7 +24,7 @@ describe('reading a corpus', () => {
     expect(read('[ab].txt')).toEqual(['first', 'second']);
   });
 
-  it('reads one document a line from JSON Lines, and prompts apart from what follows them', () => {
+  it('reads one document per line from JSON Lines, and separates prompts from completions', () => {
     file('c.jsonl', '{"text": "one"}\n\n{"prompt": "two?", "completion": "yes", "id": 7}');
     expect([...openDocuments(['c.jsonl'], folder).documents()]).toEqual([
       { source: path.join(folder, 'c.jsonl:1'), text: 'one' },
@@ -32,7 +32,7 @@ describe('reading a corpus', () => {
     ]);
   });
 
-  it('reads a long text piece by piece, and says that it goes on', () => {
+  it('reads a long text in pieces, marked as continued', () => {
     const line = `${'é'.repeat(50)}\n`;
     const long = line.repeat(30_000);
     file('long.txt', long);
@@ -108,14 +108,14 @@ describe('reading a corpus', () => {
   });
 });
 
-describe('the field that is the text', () => {
+describe('the text field', () => {
   const lines = [
     { content: 'one', text: 'not this' },
     { content: null },
     { content: '', text: 'x' },
     { content: 'two' },
   ];
-  it('is the one that the run names; where it is null there is no document', () => {
+  it('is the one configured for the run, and a null value gives no document', () => {
     const place = path.join(folder, file('fields.jsonl', lines.map((line) => JSON.stringify(line)).join('\n')));
     expect(texts(openWhole([place], 'content'))).toEqual(['one', '', 'two']);
     expect(() => texts(openWhole([place], 'body'))).toThrow(/fields\.jsonl:1 has no "body".*Correct data\.field/);
@@ -143,7 +143,7 @@ describe('splitting and sharding', () => {
     );
   });
 
-  it('holds out the end of each of few files, and loses nothing', () => {
+  it('holds out the end of each file if there are few files, and loses nothing', () => {
     fc.assert(
       fc.property(fc.array(text, { minLength: 1, maxLength: 4 }), (contents) => {
         const { corpus, all } = corpusOf(contents);
@@ -155,7 +155,7 @@ describe('splitting and sharding', () => {
     );
   });
 
-  it('holds out whole files where there are many', () => {
+  it('holds out whole files if there are many', () => {
     const { corpus } = corpusOf(Array.from({ length: 40 }, (_, i) => `text ${i}`));
     expect(texts(corpus.validation)).toEqual(['xtext 9', 'xtext 19', 'xtext 29', 'xtext 39']);
     expect(texts(corpus.training)).toHaveLength(36);
@@ -172,14 +172,14 @@ describe('splitting and sharding', () => {
     expect(Math.min(...shards.map((s) => s.length))).toBeGreaterThan(5);
   });
 
-  it.each([0.1, 0.3, 0.35, 0.4])('holds out the share %d of lines and of files', (share) => {
+  it.each([0.1, 0.3, 0.35, 0.4])('holds out a fraction %d of lines and of files', (share) => {
     file('share.jsonl', Array.from({ length: 1_000 }, (_, i) => `{"text": "${i}"}`).join('\n'));
     expect(texts(openCorpus(['share.jsonl'], folder, share).validation)).toHaveLength(Math.round(1_000 * share));
     const { corpus } = corpusOf(Array.from({ length: 40 }, (_, i) => `text ${i}`));
     expect(texts(corpus.validation)).toHaveLength(4);
   });
 
-  it('counts the lines of all files together, and blank ones not at all: each document whole', () => {
+  it('counts lines across all files, skips blank ones, and keeps documents whole', () => {
     const names = Array.from({ length: 30 }, (_, f) =>
       file(
         `little${f}.jsonl`,
@@ -193,7 +193,7 @@ describe('splitting and sharding', () => {
     expect(shards.flat()).toEqual(texts(corpus.training));
   });
 
-  it('never cuts a completion: of few prompts the last one is held out', () => {
+  it('never splits a completion, and holds out the last prompt if there are few', () => {
     for (const count of [2, 5, 9, 10, 19]) {
       const lines = Array.from({ length: count }, (_, i) => JSON.stringify({ prompt: 'p', completion: `all of ${i}` }));
       file('prompts.jsonl', lines.join('\n'));
@@ -205,7 +205,7 @@ describe('splitting and sharding', () => {
     }
   });
 
-  it('cuts a text without lines between words, one without words between characters', () => {
+  it('splits a single-line text between words, and a text without spaces between characters', () => {
     for (const [content, held] of [
       ['one two three four five six seven eight nine ten', 'ten'],
       ['é'.repeat(100), 'é'.repeat(10)],
@@ -222,7 +222,7 @@ describe('splitting and sharding', () => {
     }
   });
 
-  it('holds out the end of each of few lines', () => {
+  it('holds out the end of each line if there are few lines', () => {
     file('few.jsonl', ['0123456789', 'abcdefghij'].map((t) => JSON.stringify({ text: t })).join('\n'));
     const corpus = openCorpus(['few.jsonl'], folder, 0.2);
     expect(texts(corpus.training)).toEqual(['01234567', 'abcdefgh']);

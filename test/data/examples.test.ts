@@ -29,7 +29,7 @@ const file = (name: string, content: string | Uint8Array): string => {
 describe('tables', () => {
   const csv = 'age,colour,note,label\n30,red,"a, b",yes\n40,blue,c,no\n50,red,"a, b",no\n';
 
-  it('takes numbers as they are, and a feature for each name', async () => {
+  it('keeps numeric columns and one-hot encodes categories', async () => {
     const rows = await readRows([file('t.csv', csv)]);
     const layout = layOut(rows, ['label'], 'classification', 't.csv');
     const set = toExamples(rows, layout, 't.csv');
@@ -38,7 +38,7 @@ describe('tables', () => {
     expect([...set.targets]).toEqual([1n, 0n, 0n]);
   });
 
-  it('reads the same from Parquet, in every compression that it writes', async () => {
+  it('reads the same values from compressed Parquet', async () => {
     const columnData = [
       { name: 'age', data: [30, 40, 50] },
       { name: 'size', data: [1.5, 2.5, 3.5] },
@@ -62,7 +62,7 @@ describe('tables', () => {
     ]);
   });
 
-  it('takes a point in time as a number, and no list or record', async () => {
+  it('converts timestamps to numbers, and rejects lists and records', async () => {
     const times = [1e12, 2e12].map((ms) => new Date(ms));
     const columnData = [
       { name: 'when', data: times, type: 'TIMESTAMP' as const },
@@ -78,14 +78,14 @@ describe('tables', () => {
     expect(() => layOut(nested, ['label'], 'classification', 't')).toThrow(/column x holds a list or record in row 1/);
   });
 
-  it('predicts numbers, also several', async () => {
+  it('supports several regression targets', async () => {
     const rows = await readRows([file('r.csv', 'x,y,z\n1,2,3\n4,5,6\n')]);
     const set = toExamples(rows, layOut(rows, ['y', 'z'], 'regression', 'r.csv'), 'r.csv');
     expect(set.outputs).toBe(2);
     expect([...set.targets]).toEqual([2, 3, 5, 6]);
   });
 
-  it('says which row and column has no finite number', async () => {
+  it('reports the row and column of a non-finite number', async () => {
     const rows = await readRows([file('nan.csv', 'x,label\n1,a\nNaN,b\n3,a\n')]);
     const clean = layOut(
       await readRows([file('ok.csv', 'x,label\n1,a\n2,b\n')]),
@@ -139,7 +139,7 @@ describe('tables', () => {
     expect(() => layOut(rows, target, 'classification', 'bad.csv')).toThrow(message);
   });
 
-  it('refuses files that are no tables', async () => {
+  it('rejects files that are not valid tables', async () => {
     await expect(readRows([file('x.bin', 'x')])).rejects.toThrow(/extension is not \.csv, \.tsv or \.parquet/);
     await expect(readRows([file('x.parquet', 'no parquet at all')])).rejects.toThrow(/x\.parquet cannot be used/);
     await expect(readRows([file('x.csv', 'a,b\n1,2,3\n')])).rejects.toThrow(
@@ -198,7 +198,7 @@ describe('examples', () => {
     outputs: 3,
   };
 
-  it('are held out, dealt out to shards, and each drawn once an epoch', () => {
+  it('are split into a held-out set and shards, and each is drawn once per epoch', () => {
     const { training, validation } = splitExamples(20, 0.1);
     expect([...validation]).toEqual([9, 19]);
     const shards = [0, 1, 2].map((i) => [...shardOfRows(training, i, 3)]);
@@ -209,7 +209,7 @@ describe('examples', () => {
     expect(source(2)).toEqual(exampleBatchesOf(rowsOfSet(set), training, 6, 1)(2));
   });
 
-  it.each([0.05, 0.1, 0.2, 0.3, 0.35, 0.4, 0.5, 0.123])('are held out in the share %d that was asked for', (share) => {
+  it.each([0.05, 0.1, 0.2, 0.3, 0.35, 0.4, 0.5, 0.123])('are held out in the requested fraction %d', (share) => {
     const { training, validation } = splitExamples(1_000, share);
     expect([validation.length, training.length]).toEqual([
       Math.round(1_000 * share),
@@ -221,7 +221,7 @@ describe('examples', () => {
     }
   });
 
-  it('keep the digits of large numbers until they are scaled', async () => {
+  it('keep the precision of large numbers until they are scaled', async () => {
     const rows = await readRows([file('time.csv', 't,y\n1700000000,1\n1700000001,2\n1700000002,3\n')]);
     const times = toExamples(rows, layOut(rows, ['y'], 'regression', 't'), 't');
     applyScaling(times, measureScaling(times, Uint32Array.of(0, 1, 2), 1));
@@ -233,7 +233,7 @@ describe('examples', () => {
       });
   });
 
-  it('are evaluated once each; rows that fill up do not count', () => {
+  it('are evaluated once each, ignoring padding rows', () => {
     const batches = [...exampleEvaluationBatches(rowsOfSet(set), Uint32Array.of(1, 2, 3), 2, 100)];
     expect(batches.map((b) => b.count)).toEqual([2, 1]);
     expect([...batches[1]!.weights]).toEqual([1, 0]);

@@ -7,7 +7,7 @@ import { encodeNewRows, readTableExamples } from '../../src/data/tables/index.ts
 import { openWhole } from '../../src/data/text/corpus.ts';
 import { readTable } from '../../src/energy/sources/table-file.ts';
 
-/** Files as spreadsheets, databases and R save them. Each must give the examples of its clean twin. */
+/** Files as exported by spreadsheets, databases and R. Each must give the same examples as its clean equivalent. */
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-exports-'));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -18,7 +18,7 @@ function file(content: string | Uint8Array, ending = 'csv'): string {
   return place;
 }
 
-/** @param host the table that decides the layout, if it is another one */
+/** @param host the table that determines the layout, if different from `content` */
 async function read(content: string, host?: string) {
   const request = { target: ['y'], heldOut: 0, task: 'auto' } as const;
   const given = host === undefined ? undefined : (await readTableExamples([file(host)], request)).layout;
@@ -54,7 +54,7 @@ describe('totals', () => {
   });
 });
 
-describe('a table equals its clean twin', () => {
+describe('a table equals its clean equivalent', () => {
   const clean = 'a,y\n7,p\n-3.5,q\n0,q';
 
   it.each([

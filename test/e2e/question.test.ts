@@ -11,10 +11,10 @@ afterAll(() => {
 });
 
 const [header, ...rows] = readFileSync(path.join(ROOT, 'data/iris/iris.csv'), 'utf8').trim().split('\n');
-/** By species: no site has all of them. */
+/** Sorted by species, so that no site has all of them. */
 const irises = rows.toSorted((a, b) => a.split(',')[4]!.localeCompare(b.split(',')[4]!));
 
-it('three sites answer as their pooled table would, and each sees before what it says', {
+it('a query over three sites matches the pooled table, and each site can review its answer first', {
   timeout: 240_000,
 }, async () => {
   const folder = scratch();
@@ -70,12 +70,12 @@ it('three sites answer as their pooled table would, and each sees before what it
     expect(mean!.value).toBeCloseTo(exact, 6);
     expect(deviation!.value).toBeCloseTo(Math.sqrt(squares / 149), 6);
   }
-  // Bins of half a centimetre; those with fewer than ten flowers are not shown.
+  // Bins are 0.5 cm wide. Counts below 10 are suppressed.
   const bins = Array.from({ length: 16 }, (_, bin) => column(2).filter((cm) => Math.floor(2 * cm) === bin).length);
   expect(length.histogram!.map(({ count }) => count.value)).toEqual(bins.map((n) => (n > 0 && n < 10 ? null : n)));
   expect(species.categories.map(({ count }) => count.value)).toEqual([50, 50, 50, 0]);
   expect(answer!.sites).toBe(3);
   expect(existsSync(path.join(folder, 'runs/petals/answer.csv'))).toBe(true);
-  // What it has answered is written down beside its key.
+  // The site logs its answers next to its key.
   expect(readFileSync(path.join(folder, 'south/answered.jsonl'), 'utf8').trim().split('\n')).toHaveLength(1);
 });

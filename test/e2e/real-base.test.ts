@@ -4,7 +4,7 @@ import { expect, it } from 'vitest';
 import { ROOT, run, scratch } from './command.ts';
 
 const MODEL = 'HuggingFaceTB/SmolLM2-135M';
-/** By transformers 5 in float32: the mean over the first 1,024 tokens after the first. */
+/** Computed by transformers 5 in float32: the mean loss over the 1,024 tokens after the first. */
 const LOSS = 3.055145740509033;
 const answers = await fetch(`https://huggingface.co/${MODEL}/resolve/main/config.json`, {
   signal: AbortSignal.timeout(10_000),
@@ -14,7 +14,7 @@ const answers = await fetch(`https://huggingface.co/${MODEL}/resolve/main/config
 );
 
 it.skipIf(!answers)(
-  'a model of the Hub says of a text what transformers has it say',
+  'a model from the Hub gives the same loss as in transformers',
   async () => {
     const folder = scratch();
     const text = readFileSync(path.join(ROOT, 'data/austen/persuasion.txt')).subarray(0, 6_000);

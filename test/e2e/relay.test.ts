@@ -19,7 +19,7 @@ async function relayed(link: string, name: string, folder: string): Promise<{ re
   return { relay, link: (JSON.parse(told) as { link: string }).link };
 }
 
-it('a run goes on when a relay dies: its islands keep their names, and lose a round at most', {
+it('a run survives a relay crash: its islands keep their names and lose at most one round', {
   timeout: 180_000,
 }, async () => {
   const folder = scratch();

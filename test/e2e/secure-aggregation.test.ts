@@ -15,10 +15,10 @@ describe('secure aggregation between real islands', { timeout: 120_000 }, () => 
     });
     const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
-    return { summary: JSON.parse(stdout) as Summary, parameters: numbersOf(path.join(folder, 'runs', name)) };
+    return { summary: JSON.parse(stdout) as Summary, parameters: parametersOf(path.join(folder, 'runs', name)) };
   };
 
-  it('merges to the plain model, up to the rounding of fixed point', async () => {
+  it('gives the same model as plain averaging, up to fixed-point rounding', async () => {
     const plain = await trained('plain', {}, 10);
     const secure = await trained('secure', { secureAggregation: { range: 4 } }, 10);
     const furthest = secure.parameters.reduce(
@@ -26,13 +26,13 @@ describe('secure aggregation between real islands', { timeout: 120_000 }, () => 
       0,
     );
     expect(secure.parameters.length).toBe(plain.parameters.length);
-    // Three roundings of half a step, and that of single precision.
+    // Three rounding errors of half a quantization step, plus float32 rounding.
     expect(furthest).toBeLessThan(1e-6);
     expect(furthest).toBeGreaterThan(0);
   });
 });
 
-it('a run with differential privacy ends before it says more than its ε', { timeout: 120_000 }, async () => {
+it('a run with differential privacy stops before it exceeds its ε budget', { timeout: 120_000 }, async () => {
   const folder = scratch();
   const file = path.join(folder, 'private.yaml');
   const outer = {
@@ -53,11 +53,11 @@ it('a run with differential privacy ends before it says more than its ε', { tim
   const { status, stdout, stderr } = await trainInOneProcess(file, folder);
   expect(status, stderr).toBe(0);
   const { merges, privacy, steps } = JSON.parse(stdout) as Summary;
-  // Four sums of noise 2 are ε 4.73 (the same as one of noise 1); a fifth would be 5.37.
+  // Four sums with noise multiplier 2 give ε = 4.73 (the same as one with multiplier 1). A fifth would give 5.37.
   expect([merges, steps, privacy]).toEqual([4, 20, { epsilon: expect.closeTo(4.7285, 3), delta: 1e-5, sums: 4 }]);
 });
 
-it('where some sites train each round, ε counts the rounds of the one that was in most', {
+it('with site sampling, ε is computed for the site that took part in the most rounds', {
   timeout: 120_000,
 }, async () => {
   const folder = scratch();
@@ -79,7 +79,7 @@ it('where some sites train each round, ε counts the rounds of the one that was 
   const { status, stdout, stderr } = await trainInOneProcess('sampled.yaml', folder);
   expect(status, stderr).toBe(0);
   const { merges, privacy } = JSON.parse(stdout) as Summary;
-  // Three of five in each of six merges: no one can be in fewer than four of them, where it is in most.
+  // Six merges sample three of five sites each, so the most sampled site is in at least four.
   expect(merges).toBe(6);
   expect(privacy!.sums).toBeGreaterThanOrEqual(4);
   expect(privacy!.sums).toBeLessThanOrEqual(6);
@@ -94,15 +94,15 @@ it('where some sites train each round, ε counts the rounds of the one that was 
   expect(Math.max(...times.values())).toBe(privacy!.sums);
 });
 
-describe('a federation of sites with data of their own', { timeout: 300_000 }, () => {
+describe('a federation of sites with private data', { timeout: 300_000 }, () => {
   const running: Running[] = [];
   afterAll(() => {
     for (const { child } of running) child.kill('SIGKILL');
   });
 
-  it('learns together, and one of its sites vanishes for good on the way', async () => {
+  it('keeps learning when one site leaves permanently', async () => {
     const folder = scratch();
-    // The guide's run file, with what it leaves to the reader.
+    // The guide's run file, plus the settings that it leaves to the reader.
     const guide = readFileSync(path.join(ROOT, 'docs/guides/federation.md'), 'utf8');
     const [, file] = /```yaml\n(.*?)```/s.exec(guide)!;
     writeFileSync(path.join(folder, 'federation.yaml'), `${file}stop: { steps: 300 }\ninner: { optimizer: adamw }\n`);
@@ -117,7 +117,7 @@ describe('a federation of sites with data of their own', { timeout: 300_000 }, (
       mkdirSync(folderOf(name));
       writeFileSync(path.join(folderOf(name), 'records.csv'), records(i + 1));
     }
-    // One of them has to ask somebody who reads what leaves the house.
+    // One site requires a review of what it will send.
     const data = ['--data', './records.csv'];
     const reviewed = await run(['site', 'review', link, '--name', 'north', ...data], folderOf('north'));
     expect(reviewed.stdout).toMatch(/reads +age, value\npredicts +outcome/);
@@ -158,11 +158,11 @@ describe('a federation of sites with data of their own', { timeout: 300_000 }, (
     const { steps, validationLoss, accuracy, islandDetails } = JSON.parse(stdout) as Summary;
     expect(steps).toBe(300);
     for (const { island, measured } of islandDetails) {
-      // The one that vanished was measured as long as it was there.
+      // The site that left was validated while it was connected.
       expect(measured, island).toMatchObject({ last: { examples: 40 }, before: { examples: 40 } });
       if (island !== 'west') expect(measured!.last.loss).toBeLessThan(measured!.before!.loss);
     }
-    // Each site measures on records of its own that it has held out.
+    // Each site validates on its own held-out records.
     expect(validationLoss.after!).toBeLessThan(validationLoss.before! / 2);
     expect(accuracy!.after!).toBeGreaterThan(0.9);
     expect((await Promise.all(sites.slice(0, 3).map(({ done }) => done))).map((site) => site.status)).toEqual([
@@ -171,7 +171,7 @@ describe('a federation of sites with data of their own', { timeout: 300_000 }, (
   });
 });
 
-it('a site leaves when its approval is taken back, and can show what it sent', { timeout: 120_000 }, async () => {
+it('a site leaves when its approval is revoked, and can audit what it sent', { timeout: 120_000 }, async () => {
   const folder = scratch();
   const data = { data: { table: 'records.csv', target: 'outcome', private: true } };
   const file = { ...data, model: { architecture: 'mlp', hidden: [8] }, islands: 1, stop: { steps: 1_000_000 } };
@@ -195,16 +195,16 @@ it('a site leaves when its approval is taken back, and can show what it sent', {
   const [, audit] = /heliotrope site audit (\S+)/.exec(stderr)!;
   expect((await run(['site', 'audit', audit!, '--html', 'audit.html'], folder)).status).toBe(0);
   const page = readFileSync(path.join(folder, 'audit.html'), 'utf8');
-  // Whoever finds the printed page cannot join with it.
+  // The audit page has only a hash of the invitation, so it cannot be used to join.
   expect(page).toMatch(/invitation&quot;:&quot;SHA-256 [0-9a-f]{64}&quot;/);
-  // What was shown before is what was handed in, to the bit.
+  // The uploaded update is bit-identical to the one in the preview.
   expect(page).toContain(shown.sha256);
   expect(page).toContain('No entry has been changed.');
   expect(page).toContain('<td>leaving</td>');
   serving.child.kill('SIGKILL');
 });
 
-/** Patients of one site: who is old and has a high value is ill. */
+/** Synthetic patients of one site. The label is `ill` for a high age and value. */
 function records(site: number): string {
   const rows = Array.from({ length: 400 }, (_, i) => {
     const age = 20 + ((i * 7 + site * 13) % 70);
@@ -214,8 +214,8 @@ function records(site: number): string {
   return ['age,value,outcome', ...rows, ''].join('\n');
 }
 
-/** All parameters of the model that a run has saved. */
-function numbersOf(runFolder: string): Float32Array {
+/** Reads all parameters of a run's saved model. */
+function parametersOf(runFolder: string): Float32Array {
   const bytes = readFileSync(path.join(runFolder, 'model.safetensors'));
   return new Float32Array(
     bytes.buffer.slice(bytes.byteOffset + 8 + Number(bytes.readBigUInt64LE(0)), bytes.byteOffset + bytes.length),

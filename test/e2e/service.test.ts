@@ -6,12 +6,12 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { ROOT, scratch, tinyRun } from './command.ts';
 
-/** The units, image and wrappers of deploy/ and bin/: what they promise is done here, without systemd and Docker. */
+/** Tests the systemd units, image and wrappers in deploy/ and bin/, without running systemd or Docker. */
 
 const UNITS = ['coordinator', 'island'].map((name) => `heliotrope-${name}.service`);
 const unitText = (unit: string): string => readFileSync(path.join(ROOT, 'deploy', unit), 'utf8');
 const has = (command: string, ...args: readonly string[]): boolean => spawnSync(command, args).status === 0;
-/** Whatever runs the tests, and may not be in node_modules/node. */
+/** Substitutes local paths, including the Node binary that runs the tests, which may not be in node_modules/node. */
 const installedAt = (text: string): string =>
   text.replaceAll('/opt/heliotrope/node_modules/node/bin/node', process.execPath).replaceAll('/opt/heliotrope', ROOT);
 
@@ -29,11 +29,11 @@ interface Service {
   readonly child: ChildProcess;
   said(text: string): Promise<void>;
   stderr(): string;
-  /** Its status, or the signal that ended it. */
+  /** The exit code, or the terminating signal. */
   readonly ended: Promise<number | string | null>;
 }
 
-/** In a process group of its own, as a service manager has it. */
+/** Starts a command in its own process group, as a service manager does. */
 function service(command: readonly string[], cwd: string, env: NodeJS.ProcessEnv): Service {
   const [file, ...args] = command;
   const child = spawn(file!, args, { cwd, env, detached: true, stdio: ['ignore', 'ignore', 'pipe'] });
@@ -45,7 +45,7 @@ function service(command: readonly string[], cwd: string, env: NodeJS.ProcessEnv
     try {
       process.kill(-child.pid!, 'SIGKILL');
     } catch {
-      // It has ended.
+      // The process has already exited.
     }
   });
   const ended = new Promise<number | string | null>((resolve) =>
@@ -58,8 +58,8 @@ function service(command: readonly string[], cwd: string, env: NodeJS.ProcessEnv
 
 const toGroup = ({ child }: Service, signal: NodeJS.Signals): boolean => process.kill(-child.pid!, signal);
 
-describe.skipIf(!has('systemd-analyze', '--version'))('the units', () => {
-  it.each(UNITS)('%s is one that systemd takes, and leaves little open', (unit) => {
+describe.skipIf(!has('the systemd units', '--version'))('the units', () => {
+  it.each(UNITS)('%s passes systemd-analyze verify and has a low exposure level', (unit) => {
     const file = path.join(temporary(), unit);
     writeFileSync(file, installedAt(unitText(unit)).replace(/^Documentation=.*\n/m, ''));
     const verified = spawnSync('systemd-analyze', ['verify', file], { encoding: 'utf8' });
@@ -72,20 +72,20 @@ describe.skipIf(!has('systemd-analyze', '--version'))('the units', () => {
 });
 
 describe('a service', { timeout: 180_000 }, () => {
-  /** Somebody who is nobody, where this test may choose; he has to reach Node and the source. */
+  /** Runs as an unprivileged user if the test is able to. That user needs access to Node and the source. */
   const NOBODY = ['--reuid=10001', '--regid=10001', '--clear-groups', '--bounding-set=-all', '--inh-caps=-all'];
   const asNobody =
     process.getuid?.() === 0 && has('setpriv', ...NOBODY, '--no-new-privs', process.execPath, '--version')
       ? ['setpriv', ...NOBODY, '--no-new-privs']
       : [];
 
-  it('by the command line of the unit ends at SIGTERM to its whole group with status 0, and goes on afterwards', async () => {
+  it("started with the unit's command line exits 0 on SIGTERM to its process group, and resumes on restart", async () => {
     const folder = temporary();
     const [etc, state] = ['etc', 'state'].map((name) => path.join(folder, name));
     mkdirSync(etc!);
     tinyRun(etc!, 'run', { islands: 1 });
     writeFileSync(path.join(etc!, 'serve.yaml'), 'port: 0\ntls: self-signed\n');
-    // As StateDirectory makes it.
+    // The same mode as systemd's StateDirectory.
     mkdirSync(state!, { mode: 0o700 });
     chmodSync(folder, 0o755);
     if (asNobody.length > 0) chownSync(state!, 10_001, 10_001);
@@ -128,7 +128,7 @@ describe('a service', { timeout: 180_000 }, () => {
   const wrapper = path.join(ROOT, 'scripts/with-node24.mjs');
   const ways: [string, string[], boolean][] = [
     ['bin/heliotrope.mjs', [bin], true],
-    // It would install first where what is there is not its own.
+    // The wrapper would reinstall dependencies if the stamp did not match the lock file.
     [
       'scripts/with-node24.mjs',
       [wrapper, path.join(ROOT, 'src/cli/main.ts')],
@@ -137,7 +137,7 @@ describe('a service', { timeout: 180_000 }, () => {
     ['a process that cannot be replaced', ['--import', 'data:text/javascript,process.execve=undefined', bin], true],
   ];
   it.each(ways)(
-    'by %s ends with the status of the program, whoever the signal is sent to',
+    "started by %s exits with the program's exit code, whichever process receives the signal",
     async (_, way, possible) => {
       if (!possible) return;
       const folder = temporary();
@@ -169,25 +169,25 @@ describe('the image', () => {
   const all = (instruction: string): readonly string[] =>
     lines.filter((line) => line.startsWith(`${instruction} `)).map((line) => line.slice(instruction.length + 1));
 
-  it('is nobody root in, and what it keeps belongs to its user', () => {
+  it('runs as a non-root user who owns the volumes', () => {
     expect(all('USER')).toEqual(['10001:10001']);
     expect(all('RUN').at(-1)).toMatch(
       /install --directory .*--owner 10001 --group 10001 .*\/data\/runs \/data\/state$/,
     );
     expect(JSON.parse(all('VOLUME')[0]!)).toEqual(['/data/runs', '/data/state']);
     expect(all('ENV')).toEqual(['HELIOTROPE_HOME=/data/state HELIOTROPE_RUNS=/data/runs']);
-    // Volumes are copies of what is there when they are declared.
+    // A volume copies the directory's state at the point where it is declared.
     const place = (text: string): number => lines.findIndex((line) => line.startsWith(text));
     expect(place('VOLUME')).toBeGreaterThan(place('USER'));
   });
 
-  it('has Node as its first process, that is told to stop, and a check of its health', () => {
+  it('runs Node as PID 1, with a stop signal and a health check', () => {
     expect((JSON.parse(all('ENTRYPOINT')[0]!) as string[])[0]).toBe('node');
     expect(all('STOPSIGNAL')).toEqual(['SIGTERM']);
     expect(all('HEALTHCHECK')[0]).toContain('/opt/heliotrope/deploy/health.mjs');
   });
 
-  it('is run by compose as that user, without capabilities, on a disk that is only read', () => {
+  it('is run by Compose as that user, without capabilities and with a read-only file system', () => {
     const { services } = parse(readFileSync(path.join(ROOT, 'deploy/compose.yaml'), 'utf8'), { merge: true }) as {
       services: Record<string, Record<string, unknown>>;
     };

@@ -23,17 +23,17 @@ export interface Flows {
 export interface Home {
   readonly title: string;
   readonly name: string;
-  /** Solar power from each of these hours on; 0 W before the first. */
+  /** Solar power starting at each of these hours; 0 W before the first. */
   readonly sun: readonly (readonly [fromHour: number, pvW: number])[];
   /** Half full at midnight. */
   readonly batteryWh?: number;
   readonly carW?: (hour: number, surplusW: number) => number;
-  /** What each device replies; undefined while it is unreachable. */
+  /** Each device's response; undefined while it is unreachable. */
   readonly devices: readonly ((flows: Flows) => unknown)[];
   readonly options: (hosts: readonly string[]) => readonly string[];
   readonly mode: string;
   readonly trainingHours: readonly (readonly [from: number, to: number])[];
-  /** Why it does not train at some hours. */
+  /** The expected reason for not training, by hour. */
   readonly reasons: Readonly<Record<number, string>>;
 }
 

@@ -48,7 +48,7 @@ describe('every strategy and rule trains a real model', { timeout: 120_000 }, ()
     expect(validationLoss.after!).toBeLessThan(validationLoss.before! - 0.5);
   });
 
-  it('islands that are merged one by one measure the model that is saved, whatever comes back', async () => {
+  it('with asynchronous merges and a lossy download codec, islands validate the model that is saved', async () => {
     const outer = { strategy: 'async', innerSteps: 10, momentum: 0.5, downCodec: 'int8' };
     const file = tinyRun(folder, 'one-by-one', { outer, stop: { steps: 60 } });
     const { status, stdout, stderr } = await trainInOneProcess(file, folder);
@@ -59,7 +59,7 @@ describe('every strategy and rule trains a real model', { timeout: 120_000 }, ()
     expect(loss).toBeLessThan(validationLoss.before! - 0.5);
   });
 
-  it('a rule that there is not is refused with those that there are', async () => {
+  it('rejects an unknown averaging rule and lists the valid ones', async () => {
     const { status, stderr } = await run(['train', tinyRun(folder, 'bad', { outer: { averaging: 'mode' } })], folder);
     expect([status, stderr]).toEqual([2, expect.stringMatching(/outer\.averaging is "mode".*trimmed-mean/s)]);
   });

@@ -9,7 +9,7 @@ import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { ROOT, run, scratch, trainInOneProcess } from './command.ts';
 
-/** Bases as users bring them: with a tokenizer of their own, and more rows in the embedding than it has tokens. */
+/** Typical third-party base models: they have their own tokenizer, and more embedding rows than tokens. */
 
 const folder = scratch();
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -67,7 +67,7 @@ describe.each(['llama3', 'qwen'])('a base with a padded vocabulary and a tokeniz
   const { tokenizer } = loadFolderTokenizer(place);
   const trained = path.join(folder, 'runs', kind);
 
-  it('is trained on by two islands, and keeps its rows and its tokenizer’s files byte for byte', async () => {
+  it('is fine-tuned by two islands, and keeps its embedding size and its tokenizer files byte for byte', async () => {
     expect(tokenizer.vocabularySize).toBeLessThan(ROWS);
     const summary = await train(kind, { model: { base: place }, data: novel });
     expect(summary.vocabularySize).toBe(ROWS);
@@ -82,7 +82,7 @@ describe.each(['llama3', 'qwen'])('a base with a padded vocabulary and a tokeniz
     });
   });
 
-  it('says tokens of its tokenizer only, and what it says is measured', async () => {
+  it('samples only tokens that its tokenizer has, and can be evaluated', async () => {
     const { stdout, status } = await run(
       ['sample', kind, '--prompt', 'It is', '--tokens', '60', '--temperature', '9', '--json'],
       folder,
@@ -95,7 +95,7 @@ describe.each(['llama3', 'qwen'])('a base with a padded vocabulary and a tokeniz
     expect((JSON.parse(measured.stdout) as { loss: number }).loss).toBeGreaterThan(0);
   });
 
-  it('is exported with its files, and to GGUF with rows that are no token', async () => {
+  it('is exported with its tokenizer files, and to GGUF with padding tokens', async () => {
     const out = path.join(folder, `for-transformers-${kind}`);
     await run(['export', kind, '--format', 'transformers', '--out', out], folder);
     for (const file of readdirSync(fixture(kind)))
@@ -112,7 +112,7 @@ describe.each(['llama3', 'qwen'])('a base with a padded vocabulary and a tokeniz
 });
 
 describe('conversations', () => {
-  it('are learned from by a base with a chat template, its turns alone', async () => {
+  it('fine-tune a base model with a chat template, on the assistant turns only', async () => {
     const chats = path.join(folder, 'chats.jsonl');
     const chat = (i: number): string =>
       JSON.stringify({
@@ -134,8 +134,8 @@ describe('conversations', () => {
   });
 });
 
-describe('a model that begins here with a tokenizer from elsewhere', () => {
-  it.each(['llama2', 'bert'])('may have one without <|endoftext|>: like that of %s', async (kind) => {
+describe('a new model with an external tokenizer', () => {
+  it.each(['llama2', 'bert'])('accepts a tokenizer without <|endoftext|>, like that of %s', async (kind) => {
     const summary = await train(`own-${kind}`, {
       model: { layers: 1, width: 32, heads: 2 },
       islands: 1,

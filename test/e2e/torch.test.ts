@@ -16,7 +16,7 @@ const hasTorch = ((): boolean => {
 })();
 
 describe('PyTorch islands on this machine', () => {
-  it.skipIf(!hasTorch)('train beside one in Node', { timeout: 120_000 }, async () => {
+  it.skipIf(!hasTorch)('train next to a Node island', { timeout: 120_000 }, async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'mixed', { islands: 2, stop: { steps: 40 } });
     const { status, stdout, stderr } = await run(['train', file, '--torch', '1', '--json'], folder);
@@ -27,7 +27,7 @@ describe('PyTorch islands on this machine', () => {
     expect(torch!.steps).toBe(node!.steps);
   });
 
-  it('where there are none, it is said how to have them', async () => {
+  it('fail with install instructions if PyTorch is missing', async () => {
     const folder = scratch();
     const file = path.join(folder, 'run.yaml');
     writeFileSync(file, 'data: x.txt\n');

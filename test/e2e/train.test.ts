@@ -18,8 +18,8 @@ import {
 } from './command.ts';
 
 /**
- * Validation loss after 100 steps. Measured over seeds 1 and 2: four islands that merge 3.85 and 3.85; one island
- * alone, with the same steps and all the text, 4.12 and 4.08; untrained 6.25.
+ * Bound on the validation loss after 100 steps. Measured with seeds 1 and 2: four merging islands 3.85 and 3.85; a
+ * single island with the same steps and all the text 4.12 and 4.08; untrained 6.25.
  */
 const BOUND = 4;
 
@@ -31,7 +31,7 @@ const metricsIn = (folder: string): readonly LiveRecord[] =>
     .split('\n')
     .map((line) => JSON.parse(line) as LiveRecord);
 
-/** Of a run that is being trained: its last line may not be whole yet, nor its file be there. */
+/** Reads the merges of an active run. The metrics file may be missing or end in a partial line. */
 function mergesSoFar(folder: string): readonly (LiveRecord & { readonly kind: 'merge' })[] {
   const file = path.join(folder, 'metrics.jsonl');
   const lines = existsSync(file) ? readFileSync(file, 'utf8').split('\n').slice(0, -1) : [];
@@ -39,7 +39,7 @@ function mergesSoFar(folder: string): readonly (LiveRecord & { readonly kind: 'm
 }
 
 describe('heliotrope train', { timeout: 300_000 }, () => {
-  it('brings four islands below a loss that one alone does not reach, and leaves a complete folder', async () => {
+  it('reaches a lower loss with four islands than with one, and writes a complete run folder', async () => {
     const folder = scratch();
     const { status, stdout } = await run(['train', tinyRun(folder, 'four', LEARNING), '--json'], folder);
     expect(status).toBe(0);
@@ -114,11 +114,11 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     ]);
   });
 
-  it('goes on after Ctrl-C to the same bits as without it', async () => {
+  it('resumes after Ctrl-C with bit-identical results', async () => {
     const folder = scratch();
-    // Lossy codecs both ways: what they left over has to be resumed as well.
+    // Lossy codecs in both directions, so their error-feedback residuals must be restored too.
     const outer = { innerSteps: 10, upCodec: 'int4', downCodec: 'int8' };
-    // Long enough that the signal comes in the middle of it, whatever else the machine does.
+    // Long enough for the signal to arrive mid-run, regardless of machine load.
     const setting = { islands: 2, seed: 7, stop: { steps: 250 }, outer };
     const straight = start(['train', tinyRun(folder, 'straight', { name: 'straight', ...setting })], folder);
     expect((await straight.done).status).toBe(0);
@@ -148,7 +148,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect(summaryIn(made).validationLoss.after).toBe(
       summaryIn(path.join(folder, 'runs/straight')).validationLoss.after,
     );
-    // What it cost is what both processes did: a report of the last one alone would praise whoever stops often.
+    // The summary covers both processes. Counting only the last one would understate the cost of interrupted runs.
     const both = summaryIn(made);
     expect(both.startedAt).toBe(first.startedAt);
     expect(both.tokens).toBe(summaryIn(path.join(folder, 'runs/straight')).tokens);
@@ -169,11 +169,11 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect((JSON.parse(longer.stdout) as Summary).wallS).toBeGreaterThan(both.wallS);
   });
 
-  it('goes on when an island crashes, says so, and takes it back at the next merge', async () => {
+  it('reports an island crash, continues, and lets the island rejoin at the next merge', async () => {
     const folder = scratch();
-    // It trains for as long as this takes.
+    // The step limit is never reached: the test stops the run.
     const training = start(['train', tinyRun(folder, 'crash', { islands: 3, stop: { steps: 100_000 } })], folder);
-    /** The islands of each merge. */
+    /** Returns the contributing islands of each merge. */
     const merges = (): readonly string[] =>
       mergesSoFar(path.join(folder, 'runs/crash')).map((merge) => merge.contributions.map((c) => c.island).join(' '));
     const merged = (islands: string): Promise<void> =>
@@ -192,10 +192,10 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     );
   });
 
-  it('goes on when the coordinator is killed, from every merge that was committed, to the same bits', async () => {
+  it('recovers every committed merge after a coordinator crash, with bit-identical results', async () => {
     const folder = scratch();
     const model = (name: string): Buffer => readFileSync(path.join(folder, 'runs', name, 'model.safetensors'));
-    // The last checkpoint of an undisturbed run is far behind when the coordinator is killed.
+    // The last checkpoint is far behind when the coordinator is killed.
     const settings = { islands: 2, stop: { steps: 250 }, checkpoints: { everyMerges: 1_000 }, outer: { graceS: 60 } };
     expect((await run(['train', tinyRun(folder, 'undisturbed', settings)], folder)).status).toBe(0);
     const training = start(['train', tinyRun(folder, 'killed', settings)], folder);
@@ -211,7 +211,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect(Buffer.compare(model('killed'), model('undisturbed'))).toBe(0);
   });
 
-  it('keeps an earlier run of the same name under a number', async () => {
+  it('renames an earlier run of the same name with a numeric suffix', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'again', { islands: 1, stop: { steps: 10 } });
     for (let i = 0; i < 3; i++) expect((await trainInOneProcess(file, folder)).status).toBe(0);
@@ -220,7 +220,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect(readlinkSync(path.join(folder, 'runs/latest'))).toBe('again');
   });
 
-  it('does not touch a run that is being trained', async () => {
+  it('refuses to modify a run that is training', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'busy', { islands: 1, stop: { steps: 100_000 } });
     const first = start(['train', file], folder);
@@ -235,7 +235,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
         expect.stringMatching(/HELIO-1005.*is being trained right now, by process \d+/s),
       ]);
     }
-    // Its own host is asked, and its terminal says what happens.
+    // The command goes to the run's own host, which reports the pause on its terminal.
     expect((await run(['run', 'pause', 'busy'], folder)).status).toBe(0);
     await first.said('paused: islands are waiting. To resume: `heliotrope run resume busy`');
     first.child.kill('SIGINT');
@@ -257,7 +257,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect([status, stderr]).toEqual([130, expect.not.stringContaining('error HELIO')]);
   });
 
-  it('loses nothing measurable with four bits a number, for a fifth of the bytes', async () => {
+  it('reaches the same loss bound with int4 codecs, using a fifth of the bytes', async () => {
     const folder = scratch();
     const outer = { innerSteps: 10, upCodec: 'int4', downCodec: 'int4' };
     const { stdout } = await trainInOneProcess(tinyRun(folder, 'bits', { ...LEARNING, outer }), folder);
@@ -266,7 +266,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect(summary.bytesPerIsland).toBeLessThan(summary.bytesPerIslandDataParallel / 45);
   });
 
-  it('trains in fragments that are merged while the islands go on', async () => {
+  it('merges fragments while the islands keep training', async () => {
     const folder = scratch();
     const outer = {
       strategy: 'decoupled',
@@ -286,7 +286,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect(new Set(merged)).toEqual(new Set([0, 1, 2]));
   });
 
-  it('trains on JSON Lines with a tokenizer that another run has made', async () => {
+  it('trains on JSON Lines with a tokenizer from another run', async () => {
     const folder = scratch();
     const novel = readFileSync(NOVEL, 'utf8').slice(0, 60_000);
     const lines = novel.split('\n\n').map((text) => JSON.stringify({ text }));
@@ -300,7 +300,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect(JSON.parse(stdout) as Summary).toMatchObject({ status: 'finished', vocabularySize: 512, steps: 20 });
   });
 
-  it('does not take the checkpoints of an earlier run of the same name for its own', async () => {
+  it('ignores the checkpoints of an earlier run of the same name', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'same', { islands: 1, stop: { steps: 20 }, checkpoints: { everyMerges: 1 } });
     const losses: (number | null)[] = [];
@@ -308,14 +308,14 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
       const serving = start(['serve', file, '--port', '0', '--json'], folder);
       await serving.said(/heliotrope join '(http:[^']+)'/);
       const url = /heliotrope join '(http:[^']+)'/.exec(serving.stderr())![1]!;
-      // Without --state the island keeps its checkpoints in its home, where the first run's still are.
+      // Without --state, the island stores checkpoints in its home folder, which still has those of the first run.
       expect((await run(['join', url, '--name', 'attic', '--threads', '1'], folder)).status).toBe(0);
       losses.push((JSON.parse((await serving.done).stdout) as Summary).validationLoss.after);
     }
     expect(losses[1]).toBe(losses[0]);
   });
 
-  it('serves a run that islands of other names and data join', async () => {
+  it('serves a run to islands that join with their own names and data', async () => {
     const folder = scratch();
     const serving = start(
       ['serve', tinyRun(folder, 'open', { islands: 2, stop: { steps: 20 } }), '--port', '0', '--json'],
@@ -323,7 +323,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     );
     await serving.said(/heliotrope join '(http:[^']+)'/);
     const url = /heliotrope join '(http:[^']+)'/.exec(serving.stderr())![1]!;
-    // A use more than the invitation has.
+    // Forge an invitation with a higher use limit.
     const forged = url.replace(/invitation=[^.]+/, `invitation=${Buffer.from('{"uses":9}').toString('base64url')}`);
     const refused = await run(['join', forged, '--name', 'thief'], folder);
     expect([refused.status, refused.stderr]).toEqual([4, expect.stringContaining("not signed by this run's host")]);
@@ -348,7 +348,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     expect(islandDetails.map((d) => d.island).sort()).toEqual(['attic', 'lab']);
     expect(validationLoss.after).not.toBeNull();
     const validated = islandDetails.filter(({ evaluateS }) => evaluateS > 0);
-    // What is held out reaches both.
+    // Both islands receive the validation data.
     expect(validated.map(({ island }) => island).sort()).toEqual(['attic', 'lab']);
   });
 });

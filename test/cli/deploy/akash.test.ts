@@ -18,10 +18,10 @@ const island: DeployedIsland = {
   arguments: [],
 };
 
-it.each([0, 2])('an island of %i GPUs is an SDL that Akash accepts', (gpus) => {
+it.each([0, 2])('the SDL for an island with %i GPUs matches the Akash schema', (gpus) => {
   const sdl = parse(akashSdl({ ...island, gpus }, 'registry.example.org/me/island:1', 2.95));
   expect(isSdl(sdl), JSON.stringify(isSdl.errors)).toBe(true);
-  // 2.95 ACT an hour, by block.
+  // 2.95 ACT per hour, converted to a price per block.
   expect(sdl.profiles.placement.anywhere.pricing.attic).toEqual({ denom: 'uact', amount: 5_000 });
   expect(sdl.services.attic.env[0]).toBe('HELIOTROPE_INVITATION=');
   expect(sdl.services.attic.args[0]).toContain(gpus === 0 ? '--device cpu' : '--nproc-per-node=2');

@@ -27,7 +27,7 @@ describe('heliotrope deploy', () => {
     expect(told).toContain(`kubectl apply -f '${out.replace("'", "'\\''")}'`);
   });
 
-  it('says that nodes which share a claim must all be able to write to it', () => {
+  it('warns that a volume claim shared by several nodes needs ReadWriteMany', () => {
     const options = { image: 'a:1', claim: 'keys' };
     expect(run('jobset', [], { ...options, nodes: 2 })).toContain('ReadWriteMany');
     expect(run('jobset', [], options)).not.toContain('ReadWriteMany');
@@ -40,13 +40,13 @@ describe('heliotrope deploy', () => {
       ['--link=https://h.example:1/join/run#fingerprint=a&invitation=eyJy.abc'],
       { script: 'train.py' },
     ],
-  ])('writes no invitation into the file: %s', (_, words, options) => {
+  ])('refuses to write an invitation into the file: %s', (_, words, options) => {
     const refused = () => run('slurm', words, options);
     expect(refused).toThrow('An invitation is secret');
     expect(refused).not.toThrow('eyJy');
   });
 
-  it('refuses a script that is not named as one, and Kubernetes without an image', () => {
+  it('rejects a script passed without --script, and Kubernetes without an image', () => {
     expect(() => run('torchrun', ['train.py'])).toThrow('pass it with --script');
     expect(() => run('trainjob', [])).toThrow('--image is missing');
   });

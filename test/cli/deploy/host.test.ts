@@ -12,7 +12,7 @@ const invited = { HELIOTROPE_INVITATION: LINK };
 const one = { ...ISLAND, nodes: 1 };
 
 describe('a script for a host', () => {
-  it('gives the script its arguments as they were typed, whatever is in them', () => {
+  it('passes arbitrary arguments to the script unchanged', () => {
     fc.assert(
       fc.property(islands, (island) => {
         const { status, words } = started(['sh', '-c', hostScript({ ...island, nodes: 1 })], invited);
@@ -55,7 +55,7 @@ describe('a script for a host', () => {
     expect(started(['sh', '-c', hostScript(one)], { ...invited, HELIOTROPE_NAME: 'west' }).name).toBe('west');
   });
 
-  it('takes the invitation from the environment or from its file, and ends without one', () => {
+  it('reads the invitation from the environment or a file, and exits without one', () => {
     const HOME = home();
     const start = () => started(['sh', '-c', hostScript(one)], { HOME });
     expect(start()).toMatchObject({
@@ -87,7 +87,7 @@ describe('a script for Slurm', () => {
     });
   });
 
-  it('gives the script its arguments as they were typed', () => {
+  it('passes arguments to the script unchanged', () => {
     fc.assert(
       fc.property(islands, (island) => {
         const { status, words } = started(['bash', '-c', slurmScript(island)], invited);
@@ -108,7 +108,7 @@ describe('a script for Slurm', () => {
     expect(run({ STATUS: '1' })).toMatchObject({ status: 1, words: expect.not.arrayContaining([queued]) });
   });
 
-  it('asks for what the island needs, with options of sbatch before the first command', () => {
+  it("requests the island's resources with #SBATCH directives before the first command", () => {
     const lines = slurmScript({ ...ISLAND, memoryGiB: 64 }).split('\n');
     const asked = lines.slice(0, lines.indexOf('set -eu')).filter((line) => line.startsWith('#SBATCH'));
     expect(asked).toEqual([

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import type { DeployedIsland } from '../../../src/cli/deploy/island.ts';
 
-/** What shells, YAML, Kubernetes, Slurm and torchrun give a meaning to. */
+/** Strings with a special meaning in shells, YAML, Kubernetes, Slurm or torchrun. */
 const STRANGE = [
   "it's",
   '"',
@@ -51,7 +51,7 @@ export const islands: fc.Arbitrary<DeployedIsland> = fc.record({
   arguments: words,
 });
 
-/** Two nodes with two GPUs, and a script of its owner's. */
+/** Two nodes with two GPUs each, and a user script. */
 export const ISLAND: DeployedIsland = {
   name: 'attic',
   nodes: 2,

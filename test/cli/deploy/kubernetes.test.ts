@@ -16,7 +16,7 @@ import {
 import { ISLAND, islands, names } from './islands.ts';
 import { asRank, home, started } from './started.ts';
 
-/** What a cluster accepts: test/fixtures/kubernetes. */
+/** Kubernetes API schemas; see test/fixtures/kubernetes. */
 const SCHEMAS = path.resolve(import.meta.dirname, '../../fixtures/kubernetes/schemas.json');
 const ajv = new Ajv({ strict: false }).addSchema(JSON.parse(readFileSync(SCHEMAS, 'utf8')), 'kubernetes');
 
@@ -34,17 +34,17 @@ const places: fc.Arbitrary<ClusterTarget> = fc.record({
 
 type Read = Readonly<Record<string, unknown>> & { readonly kind: string };
 
-/** As the cluster reads the file. */
+/** Round-trips the manifests through YAML, as the cluster would read them. */
 const read = (manifests: readonly Manifest[]): readonly Read[] =>
   parseAllDocuments(asYaml(manifests)).map((each) => each.toJS() as Read);
 
 /** The schema errors of a manifest; '' if it is valid. */
-function objection(manifest: Read): string {
+function schemaErrors(manifest: Read): string {
   const accepts = ajv.getSchema(`kubernetes#/$defs/${manifest.kind}`)!;
   return accepts(manifest) ? '' : ajv.errorsText(accepts.errors);
 }
 
-/** Every value of this key, however deep. */
+/** Returns every value of this key, at any depth. */
 function all(tree: unknown, key: string): readonly unknown[] {
   if (tree === null || typeof tree !== 'object') return [];
   return Object.entries(tree).flatMap(([name, value]) => [...(name === key ? [value] : []), ...all(value, key)]);
@@ -75,12 +75,12 @@ describe.each(KINDS)('a %s', (kind, made) => {
   it('is valid for any options', () => {
     fc.assert(
       fc.property(islands, places, (island, place) => {
-        expect(read(made(island, place)).map(objection).join('')).toBe('');
+        expect(read(made(island, place)).map(schemaErrors).join('')).toBe('');
       }),
     );
   });
 
-  it('gives the script its arguments as they were typed', () => {
+  it('passes arguments to the script unchanged', () => {
     fc.assert(
       fc.property(islands, (island: DeployedIsland) => {
         const { status, words } = run(read(made(island, PLACE)).at(-1)!, 0);
@@ -100,28 +100,28 @@ describe.each(KINDS)('a %s', (kind, made) => {
     expect(run(manifest, 1).words).toContain('--rdzv-conf=is_host=0');
   });
 
-  it('has the invitation from the Secret alone, and a claim for its key where one is named', () => {
+  it('reads the invitation only from a Secret, and stores its key in the volume claim if one is given', () => {
     const [manifest] = read(made({ ...ISLAND, nodes: 1 }, { ...PLACE, claim: 'keys' }));
     expect(all(manifest, 'secretKeyRef')).toEqual([{ name: 'attic-invitation', key: 'link' }]);
     expect(all(manifest, 'persistentVolumeClaim')).toEqual([{ claimName: 'keys' }]);
   });
 
-  it('would be refused with a field that is misspelt or misplaced', () => {
+  it('fails validation with a misspelled or misplaced field', () => {
     const text = JSON.stringify(read(made(ISLAND, PLACE)).at(-1));
-    const refused = (wrong: string): string => objection(JSON.parse(text.replace('"image":', wrong)) as Read);
+    const refused = (wrong: string): string => schemaErrors(JSON.parse(text.replace('"image":', wrong)) as Read);
     expect(refused('"imaeg":')).toContain('must NOT have additional properties');
     expect(refused('"backoffLimit":1,"image":')).toContain('must NOT have additional properties');
   });
 });
 
-it('the Service of a Job finds its pods', () => {
+it('the Service of a Job selects its pods', () => {
   const [service, work] = read(job(ISLAND, PLACE));
   const pods = (all(work, 'template')[0] as { readonly metadata: { readonly labels: unknown } }).metadata;
   expect(all(service, 'selector')).toEqual([pods.labels]);
   expect([all(service, 'name')[0], all(work, 'subdomain')]).toEqual(['attic', ['attic']]);
 });
 
-it('the image has the user that owns the volume, and its folder', () => {
+it('the user and volume path of the image match the manifest', () => {
   const image = readFileSync(path.resolve(import.meta.dirname, '../../../deploy/Dockerfile.torch'), 'utf8');
   const manifest = read(jobSet(ISLAND, PLACE))[0];
   const [group, mounts] = [all(manifest, 'fsGroup')[0], all(manifest, 'volumeMounts')[0]];
@@ -129,7 +129,7 @@ it('the image has the user that owns the volume, and its folder', () => {
   expect(mounts).toContainEqual({ name: 'state', mountPath: /^VOLUME \["(.*)"\]$/m.exec(image)![1] });
 });
 
-it('names stay DNS labels with all that Kubernetes adds for a pod', () => {
+it('names remain valid DNS labels with the suffixes that Kubernetes adds for a pod', () => {
   fc.assert(
     fc.property(names, (name) => {
       expect(`${name}-node-0-999-abcde`).toMatch(/^[a-z][a-z0-9-]{0,61}[a-z0-9]$/);

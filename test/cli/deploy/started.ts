@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll } from 'vitest';
 
-/** Runs what `deploy` writes, with programs in the places of torchrun and Slurm that say what they were started with. */
+/** Runs the output of `deploy` with stubs for torchrun and Slurm that print their arguments. */
 
 const STUBS: Readonly<Record<string, string>> = {
   torchrun: `printf 'invitation %s\\0name %s\\0' "\${HELIOTROPE_INVITATION-}" "$HELIOTROPE_NAME"; printf '%s\\0' "$@"; exit "\${STATUS:-0}"`,
-  // With TIME_IS_OVER it trains until `scancel` says that it has to leave.
+  // With TIME_IS_OVER, the stub signals the time limit and runs until `scancel` is called.
   srun: `while [ "\${1#--}" != "$1" ]; do shift; done
 if [ -n "\${TIME_IS_OVER-}" ]; then kill -USR1 "$PPID"; while [ ! -e "$HOME/told" ]; do sleep 0.05; done; rm "$HOME/told"; fi
 exec "$@"`,
@@ -28,7 +28,7 @@ export interface Started {
   readonly stderr: string;
   readonly invitation: string | undefined;
   readonly name: string | undefined;
-  /** Of the launcher, and after it of the script. */
+  /** The launcher's arguments, followed by the script's. */
   readonly words: readonly string[];
 }
 
@@ -50,6 +50,6 @@ export function started(command: readonly string[], environment: Readonly<Record
   return { status, stderr, invitation: invitation?.slice(11), name: name?.slice(5), words };
 }
 
-/** What torchrun gives each rank of what it is given: `string.Template` of Python, with `local_rank` alone. */
+/** Applies torchrun's per-rank argument substitution: Python's `string.Template` with only `local_rank`. */
 export const asRank = (word: string): string =>
   word.replace(/\$(\$|local_rank(?!\w)|\{local_rank\})/g, (_, name: string) => (name === '$' ? '$' : '0'));

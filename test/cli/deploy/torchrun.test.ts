@@ -7,7 +7,7 @@ import { hostScript } from '../../../src/cli/deploy/host.ts';
 import { ROOT, scratch, start, tinyRun } from '../../e2e/command.ts';
 import { ISLAND } from './islands.ts';
 
-/** With PyTorch's own launcher: `npm run pytorch`. */
+/** These tests use the real torchrun. Install it with `npm run pytorch`. */
 const OWN = path.join(ROOT, '.heliotrope/python/bin/python');
 const python = [process.env.HELIOTROPE_PYTHON, OWN].find(
   (p) => p !== undefined && spawnSync(p, ['-c', 'import torch'], { stdio: 'ignore' }).status === 0,
@@ -40,7 +40,7 @@ time.sleep(100)
 `;
 
 describe.skipIf(python === undefined)('torchrun', () => {
-  it('starts all ranks again when one has died, and lets them leave at SIGTERM', { timeout: 180_000 }, async () => {
+  it('restarts all ranks when one crashes, and lets them exit cleanly on SIGTERM', { timeout: 180_000 }, async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-torchrun-'));
     const script = path.join(folder, 'train.py');
     writeFileSync(script, SCRIPT);

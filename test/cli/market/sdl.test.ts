@@ -60,14 +60,14 @@ const EIGHT_GPUS = SDL.replace('units: 1,', 'units: 8,').replace(
 );
 const groupOf = (text: string) => groupsOf(sdlSchema.parse(parse(text)))[0]!;
 
-it('reads a version without quotes, and lists a price in an IBC token as lost', () => {
+it('reads an unquoted version, and reports a price in an IBC token as ignored', () => {
   const denom = `ibc/${'A1'.repeat(32)}`;
   const { wants, leftOut } = groupOf(SDL.replace(/version: .*/, 'version: 2.0').replace('uact', denom));
   expect([wants.islands, wants.maxPerHourMicro]).toEqual([3, undefined]);
   expect(leftOut).toContain(`pricing in ${denom}`);
 });
 
-it('keeps the number of GPUs and all their models, and lists every condition that is lost', () => {
+it('keeps the GPU count and all GPU models, and lists every ignored constraint', () => {
   const { wants, leftOut } = groupOf(EIGHT_GPUS);
   expect(wants).toMatchObject({ acceleratorCount: 8, acceleratorModels: ['a100', 'h100'] });
   expect(leftOut).toEqual([

@@ -96,7 +96,7 @@ describe('the address', () => {
   );
 });
 
-describe('a meter entry of the earlier `provide`, which dropped the scheme', () => {
+describe('a meter entry from an older `provide`, which stored no scheme', () => {
   const entry = (port: number) => ({ template: 'home-assistant', host: '127.0.0.1', port, token: `@${tokenFile}` });
 
   it('logs in over HTTP on the local network', async () => {
@@ -122,7 +122,7 @@ describe('secrets', () => {
     [{}, /cannot be read \(ENOENT\)/],
     [{ token: '\n' }, /is empty/],
     [{ token: 'name\nsecret' }, /more than one line/],
-  ])('in the files %j are refused', (files, message) =>
+  ])('are rejected for the files %j', (files, message) =>
     expect(() => readSecretFile(path.join(folderWith(files), 'token'), 'the token')).toThrow(message),
   );
 

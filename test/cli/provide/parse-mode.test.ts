@@ -8,10 +8,10 @@ it.each([
   ['sun-only', 'sun'],
   ['sun-battery', 'sun-and-battery'],
   ['Always', 'always'],
-  // As site.yaml says them.
+  // The spellings used in site.yaml.
   ['sun', 'sun'],
   ['sun-and-battery', 'sun-and-battery'],
-])('the mode %s', (text, mode) => expect(parseMode('--mode', text)).toBe(mode));
+])('parses the mode %s', (text, mode) => expect(parseMode('--mode', text)).toBe(mode));
 
 it.each(['green', '', 'toString', 'sun only'])('rejects %j and lists the four modes', (text) =>
   expect(() => parseMode('--mode', text)).toThrow(

@@ -27,7 +27,7 @@ import { run } from '../../e2e/command.ts';
 import { httpDevice } from '../../services/http-device.ts';
 import { cases } from '../../soak.ts';
 
-describe('quantities as people write them', () => {
+describe('parsing quantities as users type them', () => {
   it.each([
     ['8 kW', 8_000],
     ['8kWp', 8_000],
@@ -37,27 +37,27 @@ describe('quantities as people write them', () => {
     ['7,5 kW', 7_500],
     ['800 W', 800],
     ['none', 0],
-  ])('a power of %s', (text, powerW) => expect(parsePower('--roof', text)).toBe(powerW));
+  ])('parses the peak power %s', (text, powerW) => expect(parsePower('--roof', text)).toBe(powerW));
   it.each([
     ['300 W', 300],
     ['60', 60],
     ['0.3', 300],
     ['1,2 kW', 1_200],
-  ])('a machine of %s', (text, powerW) => expect(parseWatts('--power', text)).toBe(powerW));
+  ])('parses the machine power %s', (text, powerW) => expect(parseWatts('--power', text)).toBe(powerW));
   it.each([
     ['10 kWh', 10_000],
     ['10', 10_000],
     ['13.5', 13_500],
     ['5000 Wh', 5_000],
     ['none', 0],
-  ])('an energy of %s', (text, wh) => expect(parseEnergy('--battery', text)).toBe(wh));
+  ])('parses the energy %s', (text, wh) => expect(parseEnergy('--battery', text)).toBe(wh));
   it.each([
     ['south', [180]],
     ['South-West', [225]],
     ['east and west', [90, 270]],
     ['east,west', [90, 270]],
     ['200°', [200]],
-  ])('a direction of %s', (text, degrees) => expect(parseFacing('--facing', text)).toEqual(degrees));
+  ])('parses the direction %s', (text, degrees) => expect(parseFacing('--facing', text)).toEqual(degrees));
   it.each([
     ['22:00-06:00', [{ from: '22:00', to: '06:00' }]],
     [
@@ -68,7 +68,7 @@ describe('quantities as people write them', () => {
       ],
     ],
     ['none', []],
-  ])('hours of %s', (text, hours) => expect(parseHours('--quiet', text)).toEqual(hours));
+  ])('parses the hours %s', (text, hours) => expect(parseHours('--quiet', text)).toEqual(hours));
   it.each([
     () => parsePower('--roof', 'big'),
     () => parsePower('--roof', '-3 kW'),
@@ -97,7 +97,7 @@ it('any answers give a valid site file that can be simulated', async () => {
         mode: fc.option(fc.constantFrom(...MODES), { nil: undefined }),
       }),
       async (flags) => {
-        // A mode for what is not there is refused as in any site file.
+        // Skip modes that need missing hardware, which any site file rejects.
         const needsRoof = flags.mode === 'sun' || flags.mode === 'sun-and-battery';
         fc.pre(
           !(needsRoof && flags.roof === 'none') && !(flags.mode === 'sun-and-battery' && flags.battery === 'none'),
@@ -159,24 +159,24 @@ describe('the service', () => {
     home: '/home/a',
   };
 
-  it('of systemd passes its own check, and has the link in a file that only its owner reads', () => {
+  it('for systemd passes systemd-analyze verify, and stores the link in a file that only its owner can read', () => {
     const service = serviceFor({ ...input, platform: 'linux' })!;
     const unit = service.files.find(({ file }) => file.endsWith('.service'))!;
     expect(unit.content).not.toContain('secret');
     expect(service.files.find(({ content }) => content.includes('secret'))!.mode).toBe(0o600);
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-unit-'));
     const file = path.join(folder, 'heliotrope-home.service');
-    // The program has to be there for the check.
+    // The check requires the executable to exist.
     writeFileSync(file, unit.content.replace('/usr/bin/node', process.execPath));
     try {
       execFileSync('systemd-analyze', ['verify', file], { stdio: 'pipe' });
     } catch (error) {
-      // Where there is no systemd nothing can be asked.
+      // Skip the check where systemd is not installed.
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error;
     }
   });
 
-  it.each(['darwin', 'win32'] as const)('of %s is well-formed, and starts the same command', (platform) => {
+  it.each(['darwin', 'win32'] as const)('for %s is well-formed XML and starts the same command', (platform) => {
     const service = serviceFor({ ...input, platform })!;
     expect(service.files.every(({ mode }) => mode === 0o600)).toBe(true);
     const file = service.files.find(({ content }) => content.includes('<?xml'))!;
@@ -184,7 +184,7 @@ describe('the service', () => {
       'python3',
       ['-c', 'import sys,xml.dom.minidom as m; m.parseString(sys.stdin.buffer.read())'],
     ] as const;
-    // The bytes as they are written: a parser refuses UTF-8 that is declared as UTF-16.
+    // Parse the bytes as written: a parser rejects UTF-8 that is declared as UTF-16.
     execFileSync(parser[0], parser[1], { input: Buffer.from(file.content, file.encoding) });
     expect(service.files.map(({ content }) => content).join('\n')).toMatch(/join.*--name.*home.*--site/s);
   });
@@ -194,7 +194,7 @@ describe('the service', () => {
     const bin = path.join(folder, 'bin');
     const calls = path.join(folder, 'calls');
     execFileSync('mkdir', ['-p', bin, path.join(folder, 'user')]);
-    // The part of systemd that needs a session: what it is asked is written down.
+    // systemctl needs a user session, so a stub records its arguments instead.
     writeFileSync(path.join(bin, 'systemctl'), `#!/bin/sh\necho "$@" >> ${calls}\n`);
     chmodSync(path.join(bin, 'systemctl'), 0o755);
     const host = await newIdentity();

@@ -17,7 +17,7 @@ async function typed(lines: readonly string[], flags: Flags = { timeZone: 'UTC' 
 }
 
 describe('the location', () => {
-  // Coordinates as in any atlas, to a tenth of a degree.
+  // Atlas coordinates, to a tenth of a degree.
   it.each([
     ['Berlin', 'UTC', 52.5, 13.4, 'Europe/Berlin'],
     ['münchen', 'UTC', 48.1, 11.6, 'Europe/Berlin'],
@@ -48,7 +48,7 @@ describe('the location', () => {
 });
 
 describe('questions on a terminal', () => {
-  it('asks a refused answer again, and loses no line', async () => {
+  it('repeats a question after an invalid answer, and drops no input line', async () => {
     const lines = ['', 'Atlantiss', 'Berlin', '8 kW', '', '', 'none', '', '300 W', 'sun-battery', 'sun-only'];
     const { answers, shown } = await typed(lines);
     expect(answers).toMatchObject({ placeLabel: 'Berlin, DE', roofW: 8_000, batteryWh: 0, trainW: 300, mode: 'sun' });
@@ -67,12 +67,12 @@ describe('questions on a terminal', () => {
   });
 });
 
-it('does not default to grid power because a solar meter is asleep', async () => {
+it('does not default to grid power when a solar meter is temporarily silent', async () => {
   const asleep = { power: false, battery: false, isPowerMeterSilent: true };
   expect((await askAll({ lat: '48', lon: '8' }, async () => '', asleep)).mode).toBe('sun');
 });
 
-it('keeps the reserve of a battery that only a meter knows', async () => {
+it('keeps the reserve for a battery that is known only from a meter', async () => {
   const answers = await askAll({ lat: '48', lon: '8', reserve: '70' }, undefined, { power: true, battery: true });
   const { policy } = parseSite(siteText(answers, [{ template: 'evcc' }]), 'site.yaml');
   expect(policy).toMatchObject({ mode: 'sun-and-battery', batteryStopPercent: 70 });

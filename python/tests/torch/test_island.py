@@ -208,7 +208,7 @@ def test_follows_the_energy_policy_and_reports_energy_use(tmp_path: Path) -> Non
         host.command("pause")
         assert "Paused by you" in host.until("studio is away")
         host.command("resume")
-        host.until("studio is training", before=1)
+        host.until("studio is training: resumed by its owner's policy")
         said = ended(island)
         assert "the run is over for this island: finished" in said
         host.until("finished: validation loss")

@@ -4,7 +4,7 @@ import type { Finding } from './finding.ts';
 
 /** A typical intercontinental round-trip time. */
 const ROUND_TRIP_S = 0.08;
-/** Measured share of the TCP send buffer that is in flight on a single connection (docs/design/decisions.md). */
+/** Measured share of the TCP send buffer that is in flight on a single connection (`npm run bench planet -- --only links`). */
 const IN_FLIGHT_SHARE = 0.6;
 const ENOUGH_BITS_PER_S = 1e9;
 

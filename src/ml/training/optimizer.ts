@@ -208,7 +208,7 @@ function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps
 
 /** Coefficients of the quintic iteration, from the same source. */
 const [QUINTIC_A, QUINTIC_B, QUINTIC_C] = [3.4445, -4.775, 2.0315] as const;
-/** The reference uses five. docs/design/decisions.md has the measurements for three. */
+/** The reference uses five. docs/design/decisions.md gives the reason for three. */
 const NEWTON_SCHULZ_STEPS = 3;
 
 /** From this aspect ratio on, iterating on the small Gram matrix is cheaper than iterating on X. */

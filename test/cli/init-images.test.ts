@@ -35,7 +35,7 @@ describe('a run file that names only a folder', () => {
     readRunFile(path.join(folderWith(scratch, { ...classesIn('pets'), ...more, 'run.yaml': text }), 'run.yaml')).job;
   const ON_IMAGES = { data: { images: 'pets' }, model: { architecture: 'cnn' } };
 
-  it.each(['trains a CNN for %s', 'data: pets'])('trains a CNN as %s', (text) => {
+  it.each(['data: { images: pets }', 'data: pets'])('trains a CNN for %s', (text) => {
     expect(jobOf(text)).toMatchObject(ON_IMAGES);
   });
 

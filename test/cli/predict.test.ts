@@ -169,12 +169,9 @@ describe('predict on a table', () => {
 });
 
 describe('a CSV cell', () => {
-  it.each(['=1+1', '+A1', '-2+3', '@SUM(A1)', ' =1', '＝1', '%s is escaped so that it is not a formula'])(
-    '%s is no formula',
-    (text) => {
-      expect(csvCell(text)).toBe(`'${text}`);
-    },
-  );
+  it.each(['=1+1', '+A1', '-2+3', '@SUM(A1)', ' =1', '＝1', "-1+cmd|' /C calc'!A0"])('%s is no formula', (text) => {
+    expect(csvCell(text)).toBe(`'${text}`);
+  });
 
   it.each([-1.5e-9, '-3', '-.5', '+4', '-1,5', '-1 234.5', '-12%', '-$5.00', '-', 'a=b'])('%s is unchanged', (cell) => {
     expect(parse(csvCell(cell))).toEqual([[String(cell)]]);

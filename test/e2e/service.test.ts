@@ -58,7 +58,7 @@ function service(command: readonly string[], cwd: string, env: NodeJS.ProcessEnv
 
 const toGroup = ({ child }: Service, signal: NodeJS.Signals): boolean => process.kill(-child.pid!, signal);
 
-describe.skipIf(!has('the systemd units', '--version'))('the units', () => {
+describe.skipIf(!has('systemd-analyze', '--version'))('the systemd units', () => {
   it.each(UNITS)('%s passes systemd-analyze verify and has a low exposure level', (unit) => {
     const file = path.join(temporary(), unit);
     writeFileSync(file, installedAt(unitText(unit)).replace(/^Documentation=.*\n/m, ''));

@@ -10,9 +10,9 @@ import { explainedStatus } from '../../src/protocol/status.ts';
 import { Timeline } from '../../src/simulate/core/timeline.ts';
 import { Connection } from '../../src/simulate/network/connection.ts';
 import { Pipe } from '../../src/simulate/network/pipe.ts';
-import type { Passage } from '../../src/simulate/network/stream.ts';
-import { CoordinatorShell } from '../../src/simulate/world/coordinator-driver.ts';
-import { IslandShell } from '../../src/simulate/world/island-driver.ts';
+import type { TransferProgress } from '../../src/simulate/network/stream.ts';
+import { CoordinatorDriver } from '../../src/simulate/world/coordinator-driver.ts';
+import { IslandDriver } from '../../src/simulate/world/island-driver.ts';
 import type { IslandHome } from '../../src/simulate/world/island-home.ts';
 import type { Sent, Upstream } from '../../src/simulate/world/member.ts';
 import { TrialModel, type TrialModelOptions } from './trial-model.ts';
@@ -64,7 +64,7 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
   const upBySecond = new Map<number, number>();
   let [mergedTokens, upBytes] = [0, 0];
 
-  const coordinator = new CoordinatorShell({
+  const coordinator = new CoordinatorDriver({
     ...{ settings: settingsOf(options), fragments, timeline, tickMs: TICK_MS, mergeMs: 0, learning: model },
     onMeasured: undefined,
     onRecord(record) {
@@ -95,10 +95,10 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
     };
   };
 
-  const islands: readonly IslandShell[] = trainers.map((_, index) => {
+  const islands: readonly IslandDriver[] = trainers.map((_, index) => {
     const name = `island-${String(index + 1).padStart(3, '0')}`;
     const connection = new InstantConnection(timeline);
-    const island = new IslandShell({
+    const island = new IslandDriver({
       described: { name, stepMs: stepMsOf(index), upBitsPerS: Infinity, downBitsPerS: Infinity, roundTripMs: 0 },
       ...{ connection, upstream: uplinkOf(index), timeline, fragments, reportMs: 0, rank: RANK.islands + index },
       tokensPerStep: options.sources[index]!(0).count,
@@ -184,7 +184,7 @@ class InstantConnection extends Connection {
     arrive();
   }
 
-  override sendUp(bytes: number, arrive: () => void, ready?: Promise<unknown>): Passage {
+  override sendUp(bytes: number, arrive: () => void, ready?: Promise<unknown>): TransferProgress {
     if (ready === undefined) arrive();
     else this.#timeline.at(this.#timeline.nowMs, arrive, ready, RANK.computed);
     return { bytes, carriedBytes: bytes };

@@ -76,9 +76,7 @@ export async function trainWorld(
 
 const STALLED_MS = 30 * 24 * 3_600_000;
 
-/**
- * The tick is as in a real run. Progress reports are rarer than real ones, because only the speed is read from them.
- */
+/** The tick is as in a real run. Progress reports are rarer, because only the speed is read from them. */
 const INTERVALS = { tickMs: 250, reportMs: 10_000 };
 /** Intervals for hourly simulations, which can span a year. */
 const HOURLY_INTERVALS = { tickMs: 60_000, reportMs: 24 * 3_600_000 };

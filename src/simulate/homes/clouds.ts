@@ -11,10 +11,7 @@ const OCTAVES = [
 /** Fraction of irradiance that passes through the thickest cloud. */
 const MIN_CLOUD_FACTOR = 0.12;
 
-/**
- * Global irradiance relative to clear sky, from 0.12 to 1.
- * @param cloudiness 0 is always clear; 1 is almost always overcast
- */
+/** Irradiance relative to clear sky, 0.12 to 1. @param cloudiness 0 is always clear, 1 almost always overcast */
 export function cloudFactor(seed: number, atMs: number, cloudiness: number): number {
   let cover = 0;
   for (const [i, { stepMs, share }] of OCTAVES.entries()) {

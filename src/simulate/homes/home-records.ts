@@ -3,10 +3,7 @@ import { type BySource, type EnergyInterval, reportOf } from '../../energy/accou
 import { importWh } from '../../energy/home/index.ts';
 import type { HomeSpan } from './home.ts';
 
-/**
- * One line of `day.jsonl`: 15 minutes of a simulated home. Energies are in Wh and powers are means. Emissions are in
- * `energy.jsonl`.
- */
+/** One line of `day.jsonl`: 15 minutes of a simulated home. Powers are means. Emissions are in `energy.jsonl`. */
 
 export const homeRecordSchema = z.object({
   fromMs: z.number(),

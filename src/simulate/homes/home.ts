@@ -14,10 +14,7 @@ import type { Site } from '../../energy/site/site-schema.ts';
 import { modelledPvW, plantOf, pvForecast, type WeatherAt } from '../../energy/site/solar.ts';
 import type { SolarPlant } from '../../energy/sun/index.ts';
 
-/**
- * A simulated home: solar position and energy balance are modelled; the caller supplies the weather and the machine's
- * power.
- */
+/** Simulates a home's solar output and energy balance. The caller supplies the weather and the machine's power. */
 
 /** Maximum step of the energy balance: clouds and batteries change within minutes. */
 const STEP_MS = 5 * 60_000;

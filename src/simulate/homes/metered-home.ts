@@ -21,10 +21,7 @@ export class MeteredHome {
     this.#recorder = new IntervalRecorder(battery, storedAt(energyWh, this.around.intensityGPerKWh(startMs)), emit);
   }
 
-  /**
-   * Advances to `toMs` while training draws `computeW`. @param tokens trained during that time @returns the simulated
-   * spans
-   */
+  /** Advances to `toMs` while training draws `computeW` and trains `tokens`. @returns the simulated spans */
   advance(toMs: number, computeW: number, tokens = 0): readonly HomeSpan[] {
     this.home.advance(toMs, computeW);
     this.#baseline.advance(toMs, 0);

@@ -99,10 +99,7 @@ function ahead(
 
 const WINDOW_MS = 96 * HOUR_MS;
 
-/**
- * Generates a series in four-day windows; values do not depend on the window. Two are cached, for look-ahead and
- * look-back.
- */
+/** Generates a series in four-day windows, which do not affect its values. Caches two, to look ahead and back. */
 function windows<Made>(make: (fromMs: number, toMs: number) => Made): (atMs: number) => Made {
   const cache = new Map<number, Made>();
   return (atMs) => {

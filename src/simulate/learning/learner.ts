@@ -58,9 +58,7 @@ export class Learner {
   readonly #context: LearningContext;
   readonly #seed: number;
   #data: ClientData | undefined;
-  /**
-   * Latest global parameters by fragment, matching `newest` of the state machine. Islands share one array per version.
-   */
+  /** Latest global parameters by fragment, as in the state machine. Islands share one array per version. */
   readonly newest: Float32Array[] = [];
   readonly #taken: Float32Array[] = [];
   readonly #received: Float32Array[] = [];
@@ -192,10 +190,7 @@ export class Learner {
     return upCodec === 'f32' && maxStaleness === 0 && upCodecsOf(job.outer, fragments).length === 0;
   }
 
-  /**
-   * Whether applying global parameters overwrites all local state. If so, memory does not grow with the number of
-   * clients.
-   */
+  /** Whether global parameters overwrite all local state, so that memory does not grow with the client count. */
   get #isStateless(): boolean {
     const { inner, outer } = this.#context.job;
     return (

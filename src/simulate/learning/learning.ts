@@ -5,10 +5,7 @@ import type { Evaluation } from '../../ml/training/trainer.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { Learner, type LearningContext } from './learner.ts';
 
-/**
- * The global model of a simulation that trains. It merges with the real aggregation code and creates one {@link
- * Learner} per island.
- */
+/** The global model, merged by the real aggregation code. Creates one {@link Learner} per island. */
 export class Learning {
   readonly lessons: LearningContext;
   readonly #aggregation: Aggregation;
@@ -20,10 +17,7 @@ export class Learning {
     parts: new Map(),
   };
 
-  /**
-   * @param initial the initial parameters
-   * @param newBuffer creates the buffers that hold updates until their merge
-   */
+  /** @param newBuffer creates the buffers that hold updates until their merge */
   constructor(lessons: LearningContext, initial: ParameterArrays, newBuffer?: () => PayloadBuffer) {
     this.lessons = lessons;
     const { fragments, job } = lessons;

@@ -106,10 +106,7 @@ function draw(shares: readonly number[], left: readonly (readonly number[])[], r
   return found === -1 ? weights.findLastIndex((weight) => weight > 0) : found;
 }
 
-/**
- * Samples a gamma distribution (Marsaglia and Tsang 2000, with the boost for shapes below 1). Normalized samples are
- * Dirichlet distributed.
- */
+/** Samples a gamma distribution (Marsaglia and Tsang 2000). Normalized samples are Dirichlet distributed. */
 export function gamma(shape: number, random: Random): number {
   if (shape < 1) return gamma(shape + 1, random) * (1 - random.uniform()) ** (1 / shape);
   const d = shape - 1 / 3;

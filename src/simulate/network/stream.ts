@@ -30,9 +30,7 @@ class Transfer implements TransferProgress {
   }
 }
 
-/**
- * One direction of a TCP connection. Transfers run in order; each finishes when it has crossed every link on the path.
- */
+/** One direction of a TCP connection. Transfers run in order, and finish when they have crossed every link. */
 export class Stream {
   readonly #timeline: Timeline;
   readonly #pipes: readonly Pipe[];
@@ -55,10 +53,7 @@ export class Stream {
     return this.#bytes + (this.#first?.carriedBytes ?? 0);
   }
 
-  /**
-   * Bandwidth as the receiver measures it (`protocol/stream-rate.ts`), from the current or last transfer that is long
-   * enough; otherwise null.
-   */
+  /** Bandwidth as the receiver measures it (`protocol/stream-rate.ts`); null until a transfer is long enough. */
   get bitsPerS(): number | null {
     return this.#rateOf(this.#first, MIN_ACTIVE_MS) ?? this.#bitsPerS;
   }

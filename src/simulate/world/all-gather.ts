@@ -21,10 +21,7 @@ export class SimulatedAllGather {
   readonly #pieceBytes: number;
   readonly #gatherers: readonly Gatherer[];
 
-  /**
-   * @param bytes payload size
-   * @param holders islands that already have the payload and serve one piece each
-   */
+  /** @param bytes payload size @param holders islands that already have the payload and serve one piece each */
   constructor(
     timeline: Timeline,
     bytes: number,
@@ -91,10 +88,7 @@ export class PendingPieces {
   readonly #cancels: (() => void)[] = [];
   #over: ((missing: readonly number[]) => void) | undefined;
 
-  /**
-   * @param bytes total size of the pieces
-   * @param over called once, with the pieces that did not arrive
-   */
+  /** @param bytes total size of the pieces @param over called once, with the pieces that did not arrive */
   constructor(
     timeline: Timeline,
     places: readonly number[],

@@ -54,10 +54,7 @@ export class ButterflyDriver {
     this.#parts = parts;
   }
 
-  /**
-   * Records that an island holds its update until peers request it. @returns false if it must upload to the coordinator
-   * instead
-   */
+  /** Records that an island holds its update for its peers. @returns false if it must upload it instead */
   keep(island: string, fragment: number): boolean {
     const { stage } = this.#parts.state().fragments[fragment]!;
     if (stage.kind !== 'pulling' || stage.direct?.includes(island) !== true) return false;
@@ -115,9 +112,7 @@ export class ButterflyDriver {
     });
   }
 
-  /**
-   * A spot check: another island recomputes one chunk's sum. Simulated islands are honest, so only the traffic matters.
-   */
+  /** A spot check recomputes one chunk's sum. Simulated islands are honest, so only its traffic matters. */
   #check(active: ActiveReduction): void {
     const { version, parts } = active.reduction;
     const count = parts[0]!.offer.chunks.length;

@@ -239,10 +239,7 @@ export class CoordinatorDriver implements Upstream {
     this.#members.get(island)!.cutOff();
   }
 
-  /**
-   * Simulates only the traffic of relay sums. Updates are merged individually, so the relay's quantization error is
-   * omitted.
-   */
+  /** Simulates only the traffic: updates are merged individually, without the relay's quantization error. */
   #sum({ fragment, session, regions }: Effect & { readonly kind: 'sum' }): void {
     const { settings, fragments } = this.#parts;
     let open = regions.length;

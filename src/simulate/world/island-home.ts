@@ -9,10 +9,7 @@ import type { SimulationObserver } from './description.ts';
 
 /** Decides when an island may train, and accounts for its energy. */
 export interface IslandHome {
-  /**
-   * Advances to `nowMs` and re-evaluates the policy. @param computedMs the island's total time in steps, including
-   * interrupted ones
-   */
+  /** Advances and re-evaluates the policy. @param computedMs total time in steps, including interrupted ones */
   live(nowMs: number, computedMs: number): void;
   /** Why the island is paused; null while it may train. */
   readonly rest: ExplainedStatus | null;

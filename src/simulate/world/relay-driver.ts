@@ -9,10 +9,7 @@ const UPDATE_METADATA_BYTES = 450;
 /** Size per island of a sum request. */
 const MEMBER_BYTES = 120;
 
-/**
- * Simulates the relay of `src/relay`: it forwards messages, downloads each broadcast once, and uploads one average of
- * its islands' updates.
- */
+/** Simulates a relay: forwards messages, downloads each broadcast once, and uploads one average of its islands. */
 export class RelayDriver implements Upstream {
   readonly name: string;
   readonly connection: Connection;

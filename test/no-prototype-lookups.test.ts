@@ -4,7 +4,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 
-/** The linter's rule of `scripts/no-names-in-objects.grit`: an island may be called `constructor`, which `in` finds in every object. */
+/**
+ * Tests the lint rule in `scripts/no-names-in-objects.grit`. An island may be named `constructor`, which `in` finds in
+ * every object.
+ */
 const root = path.resolve(import.meta.dirname, '..');
 const RULE = 'no-names-in-objects.grit';
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-lint-'));
@@ -42,7 +45,7 @@ it.each([
   expect([passes, passes ? '' : said]).toEqual([true, '']);
 });
 
-it('and the project is linted with it', () => {
+it("the project's lint configuration includes the rule", () => {
   const { plugins } = JSON.parse(readFileSync(path.join(root, 'biome.json'), 'utf8')) as { plugins: readonly string[] };
   expect(plugins).toContain(`./scripts/${RULE}`);
 });

@@ -82,7 +82,7 @@ describe('a meter of a plug-in', () => {
     expect(await meter.read()).toMatchObject([{ ok: false, problem: { what: expect.stringContaining('unplugged') } }]);
   });
 
-  it('must declare known quantities and have a name of its own', async () => {
+  it('must declare known quantities and have a unique name', async () => {
     await expect(open(`{ quantities: ['solar'] }`)).rejects.toThrow('declares the quantities ["solar"]');
     await expect(open('{}', 'machine')).rejects.toThrow('redefines the meter machine');
   });

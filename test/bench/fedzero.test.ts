@@ -19,19 +19,19 @@ const worldOf = (watts: number, clients: readonly Client[]): World => ({
 const all = { quorum: 2, mostEpochs: 5, keepsParts: false };
 
 describe("a round of FedZero's scenario", () => {
-  it('is as long as the machines need, however much sun there is', () => {
+  it('takes as long as the compute needs when solar power is plentiful', () => {
     const { minutes, usedWh } = live(worldOf(10_000, [client('a'), client('b')]), 0, [0, 1], all);
     expect(minutes).toBe(10);
     expect(usedWh).toBeCloseTo(20, 6);
   });
 
-  it('uses no more than the sun gives', () => {
+  it('uses no more energy than solar power supplies', () => {
     const { minutes, usedWh } = live(worldOf(60, [client('a'), client('b')]), 0, [0, 1], all);
     expect(minutes).toBe(20);
     expect(usedWh).toBeCloseTo(20, 6);
   });
 
-  it('throws away what is less than the least, or merges it too; its energy counts either way', () => {
+  it('discards work below the minimum unless partial work is merged, and counts its energy either way', () => {
     const world = worldOf(10_000, [client('a'), client('b', 0.1)]);
     const thrown = live(world, 0, [0, 1], all);
     const kept = live(world, 0, [0, 1], { ...all, keepsParts: true });

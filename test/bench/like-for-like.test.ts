@@ -4,7 +4,7 @@ import type { FleetOutcome } from '../../bench/energy/simulation/run-fleet.ts';
 import { defaultRuleSections } from '../../bench/quality/default-rule.ts';
 import { byteFigures } from '../../bench/quality/report.ts';
 
-it('carbon savings are against the same homes always on', () => {
+it('carbon savings are relative to the same homes training continuously', () => {
   const outcome = (
     days: number,
     [counterfactualG, attributionalG, counterfactualMarginalG, lostExportMarginalG]: number[],
@@ -21,7 +21,7 @@ it('carbon savings are against the same homes always on', () => {
   });
 });
 
-it('no loss target against data-parallel is judged on a row that alone averages its weights', () => {
+it('loss targets against data-parallel use only rows without tail averaging', () => {
   const judged = defaultRuleSections
     .filter(({ id }) => id.startsWith('default-'))
     .flatMap(({ rows }) => rows.filter(({ target }) => target !== undefined));

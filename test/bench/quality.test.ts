@@ -4,27 +4,29 @@ import { runTrial } from '../../bench/quality/run-trial.ts';
 import { auto, base, streaming } from '../../bench/quality/trials.ts';
 import { HOUR_MS, seriesOf } from '../../src/energy/series.ts';
 
-/** The benchmarks of quality train with the machines of islands and coordinator: what those are told, they have to tell. */
+/**
+ * The quality benchmarks drive the real island and coordinator state machines, so they must forward all their messages.
+ */
 it.each([
   ['rounds', auto('small', 12, 2, { innerSteps: 4 })],
   ['shared momentum', auto('small', 12, 2, { innerSteps: 3, shareMomentumEvery: 2 })],
   ['fragments in turn', streaming('small', 12, 2, { innerSteps: 8 })],
-])('islands of a trial are merged until its end: %s', { timeout: 60_000 }, async (_, trial) => {
+])('islands keep merging until the end of a trial: %s', { timeout: 60_000 }, async (_, trial) => {
   const untrained = await runTrial({ ...base('small', 12, 2, { who: 'untrained' }), seed: 1 });
   const result = await runTrial({ ...trial, seed: 1 });
   expect(result.merges).toBeGreaterThan(1);
-  // Of fragments in turn some work of the last steps comes too late.
+  // With streaming fragments, some work of the last steps arrives too late to be merged.
   expect(result.goodput).toBeGreaterThan(0.8);
   expect(result.test).toBeLessThan(untrained.test - 0.1);
 });
 
-it('an update that is lost costs its round, and not the next ones', { timeout: 60_000 }, async () => {
+it('a lost update costs one round and does not affect later ones', { timeout: 60_000 }, async () => {
   const trial = auto('small', 60, 4, { innerSteps: 3, graceS: 60 }, { lost: 0.25, batch: 1 });
   const { goodput } = await runTrial({ ...trial, seed: 2 });
   expect(goodput).toBeGreaterThan(0.5);
 });
 
-it('sites that train by turns, as their grids let them, hand in what they have', { timeout: 60_000 }, async () => {
+it('sites that take turns according to grid intensity upload their partial work', { timeout: 60_000 }, async () => {
   const origin = { quality: 'assumed', method: 'typed in a test' } as const;
   const turns = (turn: number) =>
     seriesOf(
@@ -36,7 +38,7 @@ it('sites that train by turns, as their grids let them, hand in what they have',
   const sites = { grids: [0, 1].map(turns), startMs: 0, siteHours: 4, stepsPerHour: 6, thresholdG: 100 };
   const { sites: loss, merges, merged } = await lossesOf(sites, 1);
   expect(merges).toBeGreaterThanOrEqual(4);
-  // What is under way at the end is in no merge.
+  // Work in progress at the end is not merged.
   expect(merged).toBeGreaterThan(0.8);
   expect(loss).toBeLessThan(Math.log(512));
 });

@@ -48,7 +48,7 @@ export function checkOut(commit: string): string {
   return folder;
 }
 
-/** Stands in the cluster tables for the folder in which a fixture was written. */
+/** Placeholder in the cluster tables for the folder in which a fixture was written. */
 export const FOLDER_PLACEHOLDER = '/FIXTURE';
 
 /** Replaces the text $1 by $2 in the run files of the cluster tables, which hold absolute data paths in base64. */

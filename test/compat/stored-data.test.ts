@@ -14,8 +14,8 @@ import { returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
 
 /**
- * Today's code opens data that the released commits wrote (scripts/write-release-data.ts). Expected values are what
- * those commits reported themselves. The keys in the fixtures are throwaway.
+ * The current code opens data written by released commits (scripts/write-release-data.ts). Expected values are those
+ * that the released commits reported. The keys in the fixtures are throwaway.
  */
 
 function query(file: string, sql: string): unknown {

@@ -33,36 +33,42 @@ async function load(bytes: Uint8Array, width: number, height: number, channels =
 const hash = (pixels: Buffer | string): string => createHash('sha256').update(pixels).digest('hex').slice(0, 16);
 
 describe('an image file', () => {
-  it.each(Object.keys(PILLOW).filter((name) => name !== 'cmyk.jpg'))('%s has the pixels of Pillow', async (name) => {
-    const { width, height, full, reduced, grayEnlarged } = PILLOW[name]!;
-    expect(hash(await load(sample(name), width, height))).toBe(full);
-    expect(hash(await load(sample(name), 8, 4))).toBe(reduced);
-    expect(hash(await load(sample(name), 24, 20, 1))).toBe(grayEnlarged);
-  });
+  it.each(Object.keys(PILLOW).filter((name) => name !== 'cmyk.jpg'))(
+    '%s decodes to the same pixels as in Pillow',
+    async (name) => {
+      const { width, height, full, reduced, grayEnlarged } = PILLOW[name]!;
+      expect(hash(await load(sample(name), width, height))).toBe(full);
+      expect(hash(await load(sample(name), 8, 4))).toBe(reduced);
+      expect(hash(await load(sample(name), 24, 20, 1))).toBe(grayEnlarged);
+    },
+  );
 
-  it('in CMYK is within 2 of 255 of Pillow, whose inverse DCT rounds differently', async () => {
+  it('in CMYK is within 2/255 of Pillow, whose inverse DCT rounds differently', async () => {
     const { width, height, pixels } = PILLOW['cmyk.jpg']!;
     const ours = (await load(sample('cmyk.jpg'), width, height)) as Buffer;
     const errors = Array.from(Buffer.from(pixels, 'base64'), (value, i) => Math.abs(value - ours[i]!));
     expect(Math.max(...errors)).toBeLessThanOrEqual(2);
   });
 
-  it.each(['rgb.png', 'subsampled.jpg', 'progressive.jpg', 'cmyk.jpg'])('%s is damaged when cut off', async (name) => {
-    const { width, height } = PILLOW[name]!;
-    const whole = await load(sample(name), width, height);
-    for (const length of [0, 20, 200, sample(name).length - 30])
-      expect(await load(sample(name).subarray(0, length), width, height), `${length} bytes`).toBe('damaged');
-    expect(await load(Buffer.concat([sample(name), Buffer.from('trailer')]), width, height)).toEqual(whole);
-  });
+  it.each(['rgb.png', 'subsampled.jpg', 'progressive.jpg', 'cmyk.jpg'])(
+    '%s is reported as damaged when truncated',
+    async (name) => {
+      const { width, height } = PILLOW[name]!;
+      const whole = await load(sample(name), width, height);
+      for (const length of [0, 20, 200, sample(name).length - 30])
+        expect(await load(sample(name).subarray(0, length), width, height), `${length} bytes`).toBe('damaged');
+      expect(await load(Buffer.concat([sample(name), Buffer.from('trailer')]), width, height)).toEqual(whole);
+    },
+  );
 
   it('is still decoded after many malformed ones', async () => {
     const short = grayPng(pattern(1), 4, 9);
-    // The stack that these errors leak would overflow in a single WebAssembly instance.
+    // Each error leaks stack space, which would overflow a single WebAssembly instance.
     for (let i = 0; i < 1_000; i++) await decodeImage(short, readHeader(short)).catch(() => {});
     expect(await load(grayPng([[7]]), 1, 1, 1)).toEqual(Buffer.of(7));
   });
 
-  it('is damaged with a flipped bit or too few rows, and too large by its header alone', async () => {
+  it('is reported as damaged for a flipped bit or missing rows, and as too large from its header alone', async () => {
     const flipped = sample('rgb.png').map((byte, i) => (i === 100 ? byte ^ 1 : byte));
     expect(await load(flipped, 4, 4)).toBe('damaged');
     expect(await load(grayPng(pattern(1), 4, 9), 4, 4)).toBe('damaged');
@@ -92,7 +98,7 @@ describe('a folder of images', () => {
     expect(set).toEqual(readIdx(path.join(folder, 'images'), path.join(folder, 'labels')));
   });
 
-  it('equals its clean twin despite clutter, and reports each cause once', async () => {
+  it('ignores clutter and corrupt files, and reports each cause once', async () => {
     const { set, notices } = await read({
       'cat/a.PNG': png(1),
       'cat/b.jpg': png(2),
@@ -133,7 +139,7 @@ describe('a folder of images', () => {
     ]);
   });
 
-  it('has the size that is asked for, or one that suits its images and the model', async () => {
+  it('uses the requested size, or one that suits the images and the model', async () => {
     const shapeOf = async (a: Buffer, b: Buffer, options?: ImageFolderOptions) =>
       (await read({ 'a/x.png': a, 'b/x.png': b }, options)).set.shape;
     expect(await shapeOf(png(1, 96), png(2, 96))).toEqual([1, 96, 96]);
@@ -151,7 +157,7 @@ describe('a folder of images', () => {
     for (const first of [0, 10, 20, 30]) expect(new Set<unknown>(targets.subarray(first, first + 10)).size).toBe(2);
   });
 
-  it('is read inside wrapping folders, and without its test split', async () => {
+  it('is found inside wrapper folders, and read without its test split', async () => {
     const { set } = await read(CLEAN);
     expect((await read(within('unzipped/pets'))).set).toEqual(set);
     const folder = folderWith(scratch, { ...within('Train'), 'test/cat/c.png': png(9), 'val/cat/d.png': png(8) });
@@ -167,7 +173,7 @@ describe('a folder of images', () => {
     expect(vehicles.format.classes).toEqual(['bus', 'train']);
   });
 
-  it('follows symbolic links, but not in a circle', async () => {
+  it('follows symbolic links, but not cycles', async () => {
     const folder = folderWith(scratch, { 'cat/a.png': png(1), 'cat/b.png': png(2) });
     symlinkSync(path.join(folderWith(scratch, CLEAN), 'wild dog'), path.join(folder, 'wild dog'));
     symlinkSync('..', path.join(folder, 'cat/up'));
@@ -187,12 +193,12 @@ describe('a folder of images', () => {
     await expect(read({ 'cats/a.png': png(1) }, { format })).rejects.toThrow(/"cats", and .* are "cat", "wild dog"/);
   });
 
-  it('keeps classes apart that differ by a sign, and merges Unicode forms', async () => {
+  it('keeps classes separate that differ only by a sign, and merges Unicode normalization forms', async () => {
     const files = ['HER2+', 'HER2-', 'caf\u00e9', 'Cafe\u0301'].map((name, i) => [`${name}/a.png`, png(i)]);
     expect((await read(Object.fromEntries(files))).format.classes).toEqual(['Café', 'HER2+', 'HER2-']);
   });
 
-  it('is refused without two classes', async () => {
+  it('is rejected with fewer than two classes', async () => {
     await expect(read({ 'a.png': png(1) })).rejects.toThrow(
       /no usable image in a subfolder.*outside the class folders/,
     );
@@ -200,7 +206,7 @@ describe('a folder of images', () => {
   });
 });
 
-it('keeps a run on the images that it began with', async () => {
+it('a run keeps the set of images that it started with', async () => {
   const folder = folderWith(scratch, CLEAN);
   const { set, format, listing } = await readImageFolders([folder]);
   const added = path.join(folder, 'cat/0.png');

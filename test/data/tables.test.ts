@@ -11,7 +11,7 @@ import { rowOf, workbookOf } from '../formats/workbook-writer.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-tables-'));
 let files = 0;
-/** @param content text in which a bar ends a line */
+/** @param content text in which `|` stands for a newline */
 function file(content: string | Uint8Array): string {
   const place = path.join(folder, `t${files++}.csv`);
   writeFileSync(place, typeof content === 'string' ? content.replaceAll('|', '\n') : content);
@@ -57,7 +57,7 @@ describe('missing values', () => {
 });
 
 describe('labels', () => {
-  it('in several spellings are one value', async () => {
+  it('in several spellings are merged', async () => {
     const table = await read('c,y|café,ill|cafe\u0301," ILL"|CAFÉ\u00a0,Well|tea,well.|tea,well');
     expect(table.layout).toMatchObject({
       features: [{ values: ['café', 'tea'] }],
@@ -72,7 +72,7 @@ describe('labels', () => {
     expect([table.layout.targets[0], table.targets]).toMatchObject([{ values: ['2', '10'] }, [1, 0, 0, 1]]);
   });
 
-  it('of the type exact stay apart, and may be NA', async () => {
+  it('of type `exact` are not merged, and may be NA', async () => {
     const table = await read('a,y|5,Aa|3,AA|8,aa|1,NA', { columns: { y: 'exact' } });
     expect(table.targets).toEqual([1, 0, 3, 2]);
   });
@@ -108,7 +108,7 @@ describe('columns', () => {
     expect(readings![0]).toEqual({ name, role: 'feature', description, missing: 0 });
   });
 
-  it('of Parquet lose the pandas index, and have dates as days', async () => {
+  it('of Parquet files exclude the pandas index, and dates become days', async () => {
     const columnData = [
       { name: 'day', data: [new Date('1970-01-03'), new Date('1970-01-11')] },
       { name: 'y', data: ['p', 'q'] },
@@ -126,7 +126,7 @@ describe('columns', () => {
     expect([values.length, values.includes('v199')]).toEqual([256, true]);
   });
 
-  it('number 100,000 without quadratic time', async () => {
+  it('scale to 100,000 without quadratic time', async () => {
     const line = (cell: (i: number) => string | number): string =>
       Array.from({ length: 100_000 }, (_, i) => cell(i)).join();
     const { features } = await read(`${line((i) => `c${i}`)},y|${line((i) => i)},p|${line((i) => -i - 1)},q`);
@@ -148,11 +148,11 @@ describe('the run file', () => {
     ['a;y|1.234;p|2.345;q', {}, /column a, "1.234" can be 1.234 or 1234.*data.decimal/],
     ['a,y|01/02/2026,p|03/02/2026,q', {}, /can be 2026-02-01 or 2026-01-02.*data.dateOrder/],
     ['a,y|1,p|5,P', {}, /is "p" in every row/],
-  ])('is named where %j cannot be read', (content, request, message) =>
+  ])('setting is suggested when %j cannot be read', (content, request, message) =>
     expect(read(content, request)).rejects.toThrow(message),
   );
 
-  it('decides ambiguous numbers and dates', async () => {
+  it('resolves ambiguous numbers and dates', async () => {
     const table = await read('a;d;y|1.234;02/01/1970;p|2.345;03/01/1970;q', { decimal: ',', dateOrder: 'day-first' });
     expect(table.features).toEqual([1234, 1, 2345, 2]);
     // A site's standard CSV file is not subject to the host's decimal comma.
@@ -170,7 +170,7 @@ describe('the run file', () => {
   });
 });
 
-describe("another table than the host's", () => {
+describe("a table other than the host's", () => {
   const host = () => read('age,sex,y|60,female,ill|30,male,well');
   const scaling = { mean: [45, 0.5, 0.5], deviation: [15, 0.5, 0.5] };
 
@@ -214,7 +214,7 @@ describe("another table than the host's", () => {
   });
 });
 
-it('a run that began with the first reader keeps reading its table as it did', async () => {
+it('a run that started with version 1 of the reader keeps using it', async () => {
   const layout: TableLayout = {
     features: [{ name: 'a', kind: 'number' }],
     targets: [{ name: 'y', kind: 'category', values: ['ILL', 'NA', 'ill'] }],
@@ -284,7 +284,7 @@ describe('a column of', () => {
   });
 });
 
-it('takes the order of day and month from another file of the table', async () => {
+it('infers the day/month order from another file of the table', async () => {
   const both = [file('d,y|03/14/2026,p|03/15/2026,q'), file('d,y|03/04/2026,p')];
   const { set } = await readTableExamples(both, { target: ['y'], heldOut: 0 });
   expect([...set.features]).toEqual(days('2026-03-14', '2026-03-15', '2026-03-04'));

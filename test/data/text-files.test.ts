@@ -50,12 +50,12 @@ describe('text files', () => {
     expect(() => documentsOf(open(each))).toThrow(new RegExp(each.error!));
   });
 
-  it('name the record of an array that is all on one line', () => {
+  it('report the record number for an array on a single line', () => {
     const file = write('a.json', '[{"text": "a"}, {"text": "b"}, {"body": "c"}]');
     expect(() => documentsOf(openWhole([file]))).toThrow('a.json:1 (record 3) has no "text"');
   });
 
-  it('say why nothing is left', () => {
+  it('explain why no text remains', () => {
     expect(() => openWhole([write('a.jsonl', '{"text": null}\n')])).toThrow(/holds no text\. Left out.*1 record/);
   });
 
@@ -85,7 +85,7 @@ describe('text files', () => {
   });
 });
 
-it('reads the Parquet columns of any layout in any case, and those that may refuse a row', () => {
+it('selects the Parquet columns of any layout case-insensitively, including those that can reject a row', () => {
   const alpaca = ['Instruction', 'Input', 'Output', 'system', 'weight', 'image'];
   expect(columnsToRead(['id', ...alpaca], undefined)).toEqual(alpaca);
   expect(columnsToRead(['TEXT', 'image', 'url'], undefined)).toEqual(['TEXT']);
@@ -93,7 +93,7 @@ it('reads the Parquet columns of any layout in any case, and those that may refu
   expect(columnsToRead(['body', 'text'], 'Body')).toEqual(['body']);
 });
 
-describe('random files read as their clean twins', () => {
+describe('random files read the same as their clean equivalents', () => {
   const RUNS = { seed: 40, numRuns: 100 };
   const ENCODINGS: Readonly<Record<string, (text: string) => Uint8Array>> = {
     utf8: (text) => Buffer.from(text),
@@ -174,7 +174,7 @@ describe('random files read as their clean twins', () => {
     );
   });
 
-  it('an array, wherever its chunks end', () => {
+  it('an array, with any chunk boundaries', () => {
     const values = fc.array(fc.dictionary(words, fc.jsonValue({ maxDepth: 3 }), { maxKeys: 3 }), { maxLength: 4 });
     fc.assert(
       fc.property(values, fc.integer({ min: 1, max: 9 }), (records, size) => {

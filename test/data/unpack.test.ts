@@ -47,7 +47,7 @@ const parquet = (columns: object, rowGroupSize = 100, codec: 'SNAPPY' | 'UNCOMPR
 const SKIPPED = Buffer.of(0x53, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 1, 2, 3);
 const CHECKED = (text: string): Buffer => zstdCompressSync(text, { params: { [constants.ZSTD_c_checksumFlag]: 1 } });
 
-describe('packed corpora', () => {
+describe('compressed corpora', () => {
   it.each([
     ['gzip', () => file('a.jsonl.gz', gzipSync(lines))],
     [
@@ -70,16 +70,16 @@ describe('packed corpora', () => {
       'Parquet of several row groups',
       () => file('a.parquet', parquet({ id: documents.map((_, i) => i), text: documents })),
     ],
-  ])('are the same documents as %s', async (_, make) => {
+  ])('give the same documents from %s', async (_, make) => {
     expect(await textsOf([make()])).toEqual(documents);
   });
 
-  it('of one text each are texts', async () => {
+  it('of plain text are read as one text each', async () => {
     const places = [file('b.txt.gz', gzipSync('a text\nin two lines')), file('c.md.zst', zstdCompressSync('another'))];
     expect(await textsOf(places)).toEqual(['a text\nin two lines', 'another']);
   });
 
-  it('are split and dealt out as the plain file is', async () => {
+  it('are split and sharded like the uncompressed file', async () => {
     const [plain] = await unpack([file('plain.jsonl', lines)]);
     const [packed] = await unpack([file('packed.jsonl.zst', zstdCompressSync(lines))]);
     const all = [plain!, packed!].map((place) => {
@@ -92,7 +92,7 @@ describe('packed corpora', () => {
     expect(all[0]!.flat().sort()).toEqual(documents.toSorted());
   });
 
-  it('are read by the column that the run names, or by prompt and completion', async () => {
+  it('are read from the configured column, or from prompt and completion columns', async () => {
     const named = file('named.parquet', parquet({ content: ['one', null, 'two'], text: ['x', 'y', 'z'] }));
     expect(await textsOf([named], 'content')).toEqual(['one', 'two']);
     expect(await textsOf([named])).toEqual(['x', 'y', 'z']);
@@ -110,7 +110,7 @@ describe('packed corpora', () => {
     );
   });
 
-  it('are called in messages what the user called them', async () => {
+  it('are reported under their original file names', async () => {
     const bad = file('bad.jsonl.gz', gzipSync('{"text": "a"}\nnope\n'));
     await expect(textsOf([bad])).rejects.toThrow(`${bad}:2 is not JSON`);
     const latin = file('latin.txt.gz', gzipSync(Buffer.of(0x63, 0x61, 0x66, 0xe9)));
@@ -127,7 +127,7 @@ describe('packed corpora', () => {
     );
   });
 
-  it('are unpacked once, again when they have changed, and forgotten after a month', async () => {
+  it('are unpacked once, again after a change, and evicted after a month', async () => {
     const place = file('once.txt.gz', gzipSync('first'));
     const [one] = await unpack([place]);
     const written = statSync(one!.file).ino;
@@ -142,7 +142,7 @@ describe('packed corpora', () => {
   });
 });
 
-describe('what is hostile or damaged', () => {
+describe('malicious or corrupt input', () => {
   const noise = randomBytes(5_000);
   it.each([
     ['a gzip that is none', () => file('x.txt.gz', noise), /x\.txt\.gz cannot be decoded as gzip: incorrect header/],
@@ -164,12 +164,12 @@ describe('what is hostile or damaged', () => {
       /cannot be decoded/,
     ],
     ['what is not there', () => path.join(home, 'gone.txt.gz'), /gone\.txt\.gz is missing or not a regular file/],
-  ])('is refused, and leaves nothing behind: %s', async (_, make, message) => {
+  ])('is rejected without leaving temporary files: %s', async (_, make, message) => {
     await expect(unpack([make()])).rejects.toThrow(message);
     expect(readdirSync(cache).filter((name) => name.endsWith('.tmp'))).toEqual([]);
   });
 
-  it('does not fill the disk: a file that unpacks to more than text does is stopped on its way', async () => {
+  it('cannot fill the disk: decompression stops at an implausible size', async () => {
     const zeroes = new Uint8Array(100 * 2 ** 20);
     for (const bomb of [file('bomb.txt.gz', gzipSync(zeroes)), file('bomb.txt.zst', zstdCompressSync(zeroes))]) {
       await expect(unpack([bomb])).rejects.toThrow(/decompresses to more than 64 MiB, which is implausible/);
@@ -177,7 +177,7 @@ describe('what is hostile or damaged', () => {
     }
   });
 
-  it('makes no page larger than its bound, whatever a header claims, in texts and in tables', async () => {
+  it('cannot exceed the Parquet page size limit, whatever its header claims, in texts and tables', async () => {
     const bounded = boundedCompressors(1_000);
     const input = new Uint8Array(gzipSync(new Uint8Array(900)));
     expect(bounded.GZIP!(input, 900)).toHaveLength(900);
@@ -189,12 +189,15 @@ describe('what is hostile or damaged', () => {
     expect(await readRows([table])).toEqual([{ x: 1 }, { x: 2 }, { x: 3 }]);
   });
 
-  /** A file of seven rows whose footer claims 2^40 where it says seven for the `which`-th time: in all, of its column, of its group. */
+  /**
+   * A file of seven rows whose footer has 2^40 in place of the `which`-th 7: 1 is the total row count, 2 the column's
+   * value count, 3 the row group's row count.
+   */
   const claiming = (columns: object, which: number): Uint8Array => {
     const whole = Buffer.from(parquet(columns));
     const end = whole.length - 8;
     const footer = end - whole.readUInt32LE(end);
-    // An i64 field of Thrift's compact protocol, whose number is one more than that of the field before: 7 as zigzag is 14.
+    // An i64 field in Thrift's compact protocol with a field ID delta of 1. The zigzag encoding of 7 is 14.
     let at = footer - 1;
     for (let i = 0; i < which; i++) at = whole.indexOf(Buffer.of(0x16, 14), at + 1);
     expect(at).toBeGreaterThanOrEqual(footer);
@@ -208,7 +211,7 @@ describe('what is hostile or damaged', () => {
   it.each([
     ['values of a column', 2, `its row group 0 has 7 rows, ${2 ** 40} values in a column`],
     ['rows of a group', 3, `its row group 0 has ${2 ** 40} rows, 7 values in a column`],
-  ])('is refused before anything is allocated where a Parquet file claims any number of %s', async (_, which, what) => {
+  ])('is rejected before allocation if a Parquet file claims a huge number of %s', async (_, which, what) => {
     const texts = file('claims.parquet', claiming({ text: seven }, which));
     await expect(unpack([texts])).rejects.toThrow(what);
     const table = file('claims-table.parquet', claiming({ x: seven }, which));
@@ -216,12 +219,12 @@ describe('what is hostile or damaged', () => {
     await expect(readRows([table])).rejects.toThrow('write it with smaller row groups');
   });
 
-  it('is refused or read, and never more, for any change of a byte of a Parquet file', async () => {
+  it('is either read or cleanly rejected for any single-byte change of a Parquet file', async () => {
     const whole = parquet({ text: documents.slice(0, 20) }, 10);
     for (let i = 0; i < 60; i++) {
       const [place, value] = createHash('sha256').update(`${i}`).digest();
       const changed = whole.slice();
-      // The footer and headers are where sizes are claimed.
+      // Sizes are declared in the footer and the headers.
       const at = i % 2 === 0 ? changed.length - 1 - (place! % 200) : place! % changed.length;
       changed[at] = value!;
       const outcome = await unpack([file(`changed-${i}.parquet`, changed)]).then(

@@ -11,7 +11,8 @@ export interface RandomRow {
   readonly note: string;
 }
 
-// Accents stand beside ASCII letters, as in Western languages. Long runs of them look like another alphabet.
+// Accented letters are mixed with ASCII letters, as in Western languages. Long runs of them would look like another
+// alphabet.
 const note = fc
   .string({ unit: fc.constantFrom(...'abcXYZ ,;|\t"\n', 'ét', 'ößt', '€5'), maxLength: 12 })
   // A letter at both ends keeps the text from being trimmed, or taken for a number or a missing value.

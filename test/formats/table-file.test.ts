@@ -24,7 +24,7 @@ const file = (name: string, content: string | Uint8Array): string => {
 };
 
 it('reads a random table in a random dialect', () => {
-  // 13 January 2026 shows the order of day and month.
+  // 13 January 2026 disambiguates the order of day and month.
   const last = { amount: 150, day: 20_466, note: 'end' };
   fc.assert(
     fc.property(randomRows, randomDialect, fc.boolean(), (some, dialect, isHinted) => {
@@ -140,7 +140,7 @@ describe('dates', () => {
     expect(notices).toEqual(['Column d: two-digit years, as in "14.02.64", are read as 1969 to 2068.']);
   });
 
-  it.each(['30.02.2026', '2026-13-01', '2026-03-04 25:00', '1.2.10'])('%s is not one', (cell) => {
+  it.each(['30.02.2026', '2026-13-01', '2026-03-04 25:00', '1.2.10'])('%s is not a valid date', (cell) => {
     expect(parseDateTime(cell, 'day-first')).toBeUndefined();
   });
 
@@ -189,7 +189,7 @@ describe('a workbook', () => {
     expect(table.notices[0]).toBe('Of 2 sheets, only "Data" is read.');
   });
 
-  it('that is cut off is refused', async () => {
+  it('that is truncated is rejected', async () => {
     const cut = file('cut.xlsx', workbookOf({ Data: rowOf(1, ['a']) }).subarray(0, 300));
     await expect(readTableFile(cut, { source })).rejects.toThrow(/the workbook is damaged/);
   });

@@ -15,10 +15,10 @@ const errorOf = (schema: z.ZodType, source: string): HelioError => {
 
 const device = z.strictObject({ address: z.string().min(3), port: z.int().max(65_535).optional() });
 const file = z.strictObject({ path: z.string(), column: z.string() });
-/** A union within a union, as a term of a meter template or the data of a run file. */
+/** A nested union, like a term of a meter template or the `data` key of a run file. */
 const source = z.union([z.string(), z.union([device, file]), z.strictObject({ first: z.array(device) })]);
 
-describe('of a union within a union the alternative that was meant is told, with its line and column', () => {
+describe('an error in a nested union is reported for the intended alternative, with line and column', () => {
   it.each([
     ['a wrong value', 'from: { address: x }', 'a.yaml:1:9: from.address is "x": too small: expected string to have'],
     ['a key that is missing', 'from: { path: x }', 'a.yaml:1:1: from.column is missing.'],
@@ -34,7 +34,7 @@ describe('of a union within a union the alternative that was meant is told, with
     expect(errorOf(z.strictObject({ from: source }), text).message).toContain(message);
   });
 
-  it('by the key that distinguishes them', () => {
+  it('selects the alternative by its discriminator', () => {
     const weather = z.discriminatedUnion('kind', [
       z.strictObject({ kind: z.literal('sky'), clouds: z.number() }),
       z.strictObject({ kind: z.literal('file'), path: z.string() }),
@@ -61,23 +61,23 @@ describe('in a list', () => {
     ['a list for a number', '    tiltDeg: [30]', 'a.yaml:5:5: arrays.1.tiltDeg: expected number, received array.'],
     ['a key that is missing', '    # none', 'a.yaml:4:5: arrays.1.tiltDeg is missing.'],
     ['a key that is misspelt', '    titlDeg: 3', 'a.yaml:5:5: unknown key arrays.1.titlDeg. Did you mean tiltDeg?'],
-  ])('%s is told with line and column', (_, line, message) => {
+  ])('%s is reported with line and column', (_, line, message) => {
     const text = `arrays:\n  - peakW: 1\n    tiltDeg: 30\n  - peakW: 2\n${line}\n`;
     expect(errorOf(panels, text).message).toContain(message);
   });
 
-  it('a wrong member', () => {
+  it('an invalid element is reported with its index', () => {
     const { message } = errorOf(z.strictObject({ paths: z.array(z.string()) }), 'paths:\n  - a\n  - 7\n');
     expect(message).toContain('a.yaml:3:5: paths.1 is 7: expected string, received number.');
   });
 });
 
-it('a value is shown at its own key only, and never at one within it', () => {
+it('a value is shown only for its own key, not for a key nested in it', () => {
   const name = z.string().superRefine((_, { addIssue }) => addIssue({ code: 'custom', path: ['city'], message: 'no' }));
   expect(errorOf(z.strictObject({ name }), 'name: Freiburg').what).toBe('a.yaml:1:1: name.city: no.');
 });
 
-it('a word that is none of those there are is told with all that there may be', () => {
+it('an invalid keyword is reported with all allowed values', () => {
   const schema = z.strictObject({ steps: z.union([z.int().min(1), z.literal('endless')]) });
   const said = ['forever', '0'].map((steps) => errorOf(schema, `steps: ${steps}`).what);
   expect(said).toEqual([
@@ -92,28 +92,31 @@ it.each([
   ['inner: { width: 8 }', 'There is a key width under model. Known here: rate.'],
   ['model: { rank: 8 }', 'There is a key rank under model.lora. Known here: width, lora.'],
   ['model: { colour: 8 }', 'Known here: width, lora.'],
-])('a key in the wrong place is told where it belongs: %s', (source, remedy) => {
+])('a misplaced key is reported with its correct location: %s', (source, remedy) => {
   const rates = z.strictObject({ rate: z.number() }).optional();
   const model = z.strictObject({ width: z.int(), lora: z.strictObject({ rank: z.int() }) }).partial();
   const schema = z.strictObject({ context: z.int(), model, inner: rates, outer: rates }).partial();
   expect(errorOf(schema, source).remedy).toBe(remedy);
 });
 
-it('keys are known behind a transform, too', () => {
+it('suggestions also cover keys behind a transform', () => {
   const schema = z.strictObject({ stop: z.strictObject({ steps: z.int() }).transform(Object.freeze) });
   expect(errorOf(schema, 'steps: 5').remedy).toMatch(/^There is a key steps under stop\./);
   expect(errorOf(schema, 'stop: { step: 5 }').remedy).toBe('Did you mean steps?');
 });
 
-it.each(['data: *.txt', 'a: { <<: 3 }'])('a reference to nothing is an error of the file: %s', (source) => {
-  expect(errorOf(z.unknown(), source).message).toMatch(/^a\.yaml.*in quotes/);
-});
+it.each(['data: *.txt', 'a: { <<: 3 }'])(
+  'an unresolved YAML reference is reported as an error in the file: %s',
+  (source) => {
+    expect(errorOf(z.unknown(), source).message).toMatch(/^a\.yaml.*in quotes/);
+  },
+);
 
-it('what is no YAML is told where it ends to be', () => {
+it('a YAML syntax error is reported with its position', () => {
   expect(errorOf(z.unknown(), 'a: [1,\nb: 2').what).toMatch(/^a\.yaml:2:\d+: /);
 });
 
-it('a fault is told without a document as well', () => {
+it('an error can be described without a source document', () => {
   const { error } = z.strictObject({ from: source }).safeParse({ from: { path: 1, column: 'y' } });
   const fault = firstFault(error!);
   expect([fault.key, describeFault(fault)]).toEqual([['from', 'path'], 'from.path: expected string, received number']);

@@ -40,7 +40,7 @@ describe('on an Intel Mac, for which ONNX Runtime has no binary', () => {
     });
   });
 
-  it('a host concludes a language model without samples', async () => {
+  it('a host finishes a language model run without generating samples', async () => {
     const { sampleBoth } = await import('../../src/run/lifecycle/summarize.ts');
     const prepared = { model: { architecture: 'llama' }, tokenizer: {}, job: { sample: {} } } as PreparedRun;
     expect(await sampleBoth(prepared, new Map())).toBeNull();

@@ -29,7 +29,7 @@ describe('messages and docs', () => {
     ['uv tool install heliotrope-island', true],
     ['npm install --global heliotrope-0.1.0.tgz', false],
     ['pip install "$(heliotrope path python)[torch]"', false],
-  ])('the search for installs by name: %s is %s', (line, isBare) => {
+  ])('detects an install by bare name: %s is %s', (line, isBare) => {
     expect(BARE_NAME.test(line)).toBe(isBare);
   });
 
@@ -40,7 +40,7 @@ describe('messages and docs', () => {
     expect(found).toEqual([]);
   });
 
-  it('of the program name only examples and docs that are in the package', () => {
+  it('refer only to examples and docs that are in the package', () => {
     const { files } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
     const named = texts
       .filter(({ file }) => /^src\/.*\.ts$/.test(file))
@@ -53,7 +53,7 @@ describe('messages and docs', () => {
 });
 
 describe('an argument that names an example', () => {
-  it('is the included file, unless the current folder has one; an output is never redirected', () => {
+  it('resolves to the packaged file unless the current folder has one, and output paths are never redirected', () => {
     const [before, folder] = [process.cwd(), mkdtempSync(path.join(tmpdir(), 'heliotrope-examples-'))];
     onTestFinished(() => {
       process.chdir(before);

@@ -5,7 +5,10 @@ import { elementsOf, type ParameterArrays } from '../../src/ml/tensor/parameters
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import type { TensorSource } from '../../src/ml/tensor/tensor-source.ts';
 
-/** A large model that takes no room: a file of zeros, but for the first and the last number of every tensor. */
+/**
+ * A large model that takes almost no disk space: a sparse file of zeros, except for each tensor's first and last
+ * element.
+ */
 
 /** With 16 layers it has 1.04 billion parameters. */
 export const largeModel = (layers: number): LanguageConfig => ({
@@ -22,7 +25,7 @@ export const largeModel = (layers: number): LanguageConfig => ({
   normEpsilon: 1e-5,
 });
 
-/** The first and the last number of the tensor that is the `index`-th of the model. */
+/** The value of the first and last element of the model's `index`-th tensor. */
 const mark = (index: number): number => index + 1;
 
 /** Writes `config.json` and a sparse `model.safetensors`. */
@@ -47,7 +50,7 @@ export function makeSparse(folder: string, model: LanguageConfig): void {
   closeSync(descriptor);
 }
 
-/** Reads every tensor whole, one after the other. @throws when one is not as it was made */
+/** Reads each tensor in turn. @throws if a tensor's marker values have changed */
 export function requireMarks(model: LanguageConfig, arrays: ParameterArrays): void {
   for (const [index, { name, shape }] of parametersOf(model).entries()) {
     const data = arrays.get(name);

@@ -9,9 +9,9 @@ const WALK = path.join(import.meta.dirname, 'walk.ts');
 
 /** 614 million parameters, 2.29 GiB; `npm run bench coordinator -- --only large` does the same with a billion. */
 const LAYERS = '9';
-const MOST_BYTES = 2 ** 30;
+const MAX_BYTES = 2 ** 30;
 
-describe.runIf(IS_SOAK)('a model whose states are larger than one array, read or write may be', () => {
+describe.runIf(IS_SOAK)('a model too large for a single array, read or write', () => {
   it.each([
     ['is hashed as a base', 'hash'],
     ['travels as a base from file to file', 'travel'],
@@ -25,8 +25,8 @@ describe.runIf(IS_SOAK)('a model whose states are larger than one array, read or
       const { stdout } = await run(process.execPath, [WALK, LAYERS, name]);
       const { parameters, peakBytes } = JSON.parse(stdout) as { parameters: number; peakBytes: number };
       expect(4 * parameters).toBeGreaterThan(2 ** 31);
-      // Of the one array nobody writes a byte: its pages are all the system's page of zeros.
-      expect(peakBytes).toBeLessThan(MOST_BYTES);
+      // The one large array is never written, so all its pages map to the kernel's zero page.
+      expect(peakBytes).toBeLessThan(MAX_BYTES);
     },
     600_000,
   );

@@ -29,11 +29,12 @@ import { writePiecesAtomic } from '../../src/util/files.ts';
 import { largeModel, makeSparse, requireMark, requireMarks } from './sparse-model.ts';
 
 /**
- * `node walk.ts LAYERS PATH…`: the states of a large model go through every path that holds or moves them, in a process of its own, and are looked
- * at behind each. Prints one line of JSON: parameters, seconds of each path, and the most memory that the process had.
+ * `node walk.ts LAYERS PATH…` passes a large model through the code paths that store or transfer it, in a separate
+ * process, and verifies it after each. Prints one JSON line: the parameter count, the seconds per path, and peak
+ * memory.
  */
 
-/** Bytes of the smallest array that one call of the system, or of OpenSSL, does not take. */
+/** The smallest buffer size that a single system call or OpenSSL call rejects. */
 const WALL_BYTES = 2 ** 31;
 
 const [layers, ...wanted] = process.argv.slice(2);
@@ -42,7 +43,7 @@ const SPECS = parametersOf(MODEL);
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-large-'));
 const place = (name: string): string => path.join(folder, name);
 
-/** Each leaves nothing behind but what it wrote under its own name, which is removed. */
+/** Each path writes only to a file or folder of its own name, which is removed afterwards. */
 const paths: Readonly<Record<string, (base: LazyArrays) => Promise<void> | void>> = {
   hash,
   travel,
@@ -55,7 +56,7 @@ const paths: Readonly<Record<string, (base: LazyArrays) => Promise<void> | void>
   gguf,
 };
 
-/** A base as coordinator and islands name it: read from its file, a mebibyte at a time. */
+/** Hashes a base model as the coordinator and islands do: from its file, 1 MiB at a time. */
 async function hash(base: LazyArrays): Promise<void> {
   const layout = layOutSafetensors(base.sources);
   if (layout.length < WALL_BYTES) throw new Error('the model is too small');
@@ -63,7 +64,7 @@ async function hash(base: LazyArrays): Promise<void> {
   if (!/^[0-9a-f]{64}$/.test(name)) throw new Error(name);
 }
 
-/** A base on its way to an island: cut into frames from its file, and put together in another. */
+/** Sends a base model to an island: splits its file into frames and reassembles them into another file. */
 async function travel(base: LazyArrays): Promise<void> {
   const payload = layOutSafetensors(base.sources);
   const packed: Packed = { content: { kind: 'base' }, payload, hash: await contentHash(payload) };
@@ -77,7 +78,7 @@ async function travel(base: LazyArrays): Promise<void> {
     let frames = 0;
     for (const frame of encodeFrames(packed)) {
       transfer = assembler.accept(joined(frame));
-      // As over a network, hashing goes on while the next ones come.
+      // Yield, so that hashing overlaps with the arrival of frames, as over a network.
       if (++frames % 8 === 0) await sleep(5);
     }
     const { sink } = await transfer!;
@@ -89,7 +90,7 @@ async function travel(base: LazyArrays): Promise<void> {
   }
 }
 
-/** The model as it is saved at the end of a run, and loaded again. */
+/** Saves the model as at the end of a run, and loads it again. */
 function shards(base: LazyArrays): void {
   saveWeights(place('shards'), { model: MODEL, parameters: base }, undefined, 1e9);
   const files = readdirSync(place('shards')).filter((name) => name.endsWith('.safetensors'));
@@ -111,7 +112,7 @@ const fragments: readonly Fragment[] = cutIntoFragments(
   'balanced',
 );
 
-/** A run's checkpoint, of an aggregation whose numbers are those of the base. */
+/** Writes and reads a run checkpoint whose parameters are those of the base model. */
 async function checkpoint(base: LazyArrays): Promise<void> {
   const places = [...tensorOffsets(fragments)];
   const aggregation: Checkpointed = {
@@ -147,7 +148,7 @@ function look(name: string | undefined, number: number | undefined): void {
   if (name !== undefined) requireMark(index, name, number);
 }
 
-/** What an island keeps of itself. */
+/** Writes and reads an island checkpoint. */
 async function island(base: LazyArrays): Promise<void> {
   const trainer = { step: 1, age: 1, lossScale: 1, goodSteps: 0, parameters: base, moments: new Map() };
   const exchange = { residuals: [], memories: [] };
@@ -158,7 +159,7 @@ async function island(base: LazyArrays): Promise<void> {
   opened.close();
 }
 
-/** A blob that is larger than an array may be for one call. */
+/** Stores a blob larger than the limit of a single call. */
 async function blob(base: LazyArrays): Promise<void> {
   const layout = layOutSafetensors(base.sources);
   const sum = createHash('sha256');
@@ -171,7 +172,9 @@ async function blob(base: LazyArrays): Promise<void> {
   if (bytes !== layout.length) throw new Error(`${bytes} bytes`);
 }
 
-/** One array that OpenSSL does not take at once: an averaged pseudo-gradient of a fragment of half a billion. */
+/**
+ * Hashes an array too large for one OpenSSL call, such as the averaged pseudo-gradient of a 500M-parameter fragment.
+ */
 function wall(): void {
   const bytes = new Uint8Array(WALL_BYTES + 5);
   const sum = createHash('sha256');
@@ -179,7 +182,7 @@ function wall(): void {
   if (hashOf(bytes) !== sum.digest('hex')) throw new Error('another hash');
 }
 
-/** Exports. */
+/** Exports the model. */
 function onnx(base: LazyArrays): void {
   const graph = outputsGraph(MODEL, 1, { input: 'input_ids', outputs: 'logits' });
   writeIn('onnx', (file) => saveOnnx(file, graph, 'large', base));

@@ -8,8 +8,8 @@ import { akashSdl } from '../../src/cli/deploy/akash.ts';
 import { BLOCKS_AN_HOUR, groupsOf, sdlSchema } from '../../src/market/core/sdl.ts';
 
 /**
- * What we write and read, against Akash's own parser. Install it with `node scripts/akash-sdk.mjs`. HELIOTROPE_TEST_SDLS may name a folder of further SDLs,
- * such as a clone of akash-network/awesome-akash.
+ * Checks the SDLs that we write and read against Akash's own parser. Install it with `node scripts/akash-sdk.mjs`.
+ * HELIOTROPE_TEST_SDLS may name a folder of further SDLs, such as a clone of akash-network/awesome-akash.
  */
 
 interface Quantity {

@@ -39,7 +39,7 @@ const calling = (call: object, content: unknown) => ({
   ],
   tools: TOOLS,
 });
-/** A record as people have it, and the same as `transformers` wants it. */
+/** Pairs of a record in a common layout and its equivalent in the `transformers` format. */
 const TWINS = [
   [{ system: 'Be brief.', instruction: 'Add.', input: '1 2', output: '3' }, { messages: SIMPLE }],
   [

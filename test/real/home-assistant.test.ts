@@ -17,7 +17,7 @@ import type { Change } from './sunny-home.ts';
 
 const installed = process.env.HELIOTROPE_TEST_BIN;
 const HELIOTROPE = installed === undefined ? [process.execPath, MAIN] : [path.resolve(installed)];
-const PATIENTLY = { timeout: 300_000, interval: 500 };
+const LONG_POLL = { timeout: 300_000, interval: 500 };
 
 const folder = scratch();
 const children: ChildProcessWithoutNullStreams[] = [];
@@ -65,7 +65,7 @@ describe.runIf(process.platform === 'linux')(`Home Assistant ${VERSION}`, { time
     for (const child of children) child.kill();
   });
 
-  it('reports a sunny home without a battery; the guide’s command connects, and a run trains to its end', async () => {
+  it("reports a sunny home without a battery, connects with the guide's command, and completes a run", async () => {
     const guide = readFileSync(path.join(ROOT, 'docs/guides/provider.md'), 'utf8');
     const [, command] = /^ *heliotrope (provide --home-assistant .*)$/m.exec(guide)!;
     const provided = await heliotrope(command!.split(' ')).done;
@@ -79,7 +79,7 @@ describe.runIf(process.platform === 'linux')(`Home Assistant ${VERSION}`, { time
     const runFile = tinyRun(folder, 'sunny', { data: NOVEL, islands: 1, stop: { steps: 60 } });
     const host = heliotrope(['serve', runFile], 'host-state');
     const link = /heliotrope join '(http[^']+)'/;
-    await expect.poll(() => host.output.stderr, PATIENTLY).toMatch(link);
+    await expect.poll(() => host.output.stderr, LONG_POLL).toMatch(link);
     const island = heliotrope(['join', link.exec(host.output.stderr)![1]!, '--site', siteFile!, '--threads', '1']);
     expect(await island.done).toMatchObject({
       status: 0,
@@ -114,7 +114,7 @@ describe.runIf(process.platform === 'linux')(`Home Assistant ${VERSION}`, { time
     expect((await heliotrope(args, 'entities').done).stderr).toMatch(/grid-power -3000 W.*pv-power 1500 W/s);
   });
 
-  it('works with a site file of the earlier `provide`, which has no scheme', async () => {
+  it('works with a site file from an older `provide`, which stored no scheme', async () => {
     const meter = {
       template: 'home-assistant',
       host: 'homeassistant.local',
@@ -163,7 +163,7 @@ describe.runIf(process.platform === 'linux')(`Home Assistant ${VERSION}`, { time
     });
     // 1,200 W go into one battery and 200 W come out of the other; 14 of 20 kWh are stored.
     await expect
-      .poll(readings, PATIENTLY)
+      .poll(readings, LONG_POLL)
       .toEqual({ 'battery-power': -1_000, 'battery-charge': 70, 'load-power': 500 });
   });
 });

@@ -14,7 +14,7 @@ import {
   userEnvironment,
 } from '../install/installed-copy.ts';
 
-/** The ways to install that test/install/install.test.ts leaves out, on other versions of Node and npm. */
+/** Installation methods and Node/npm versions that test/install/install.test.ts does not cover. */
 
 const folder = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-installs-')));
 const repository = path.join(folder, 'repository');

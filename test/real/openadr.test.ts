@@ -99,7 +99,7 @@ describe.skipIf(findVtn() === undefined || findVtnPostgres() === undefined)('ope
     payloads: [{ type, values }],
   });
   const at = (hours: number): string => new Date(nowMs + hours * HOUR).toISOString();
-  /** A stop for the next hour, unless changed. */
+  /** An event that stops training for the next hour, with optional overrides. */
   const event = (change: Json = {}): Json => ({
     programID: program.id,
     eventName: 'peak',
@@ -173,7 +173,7 @@ describe.skipIf(findVtn() === undefined || findVtnPostgres() === undefined)('ope
     expect([await next(), said]).toEqual([[], []]);
   });
 
-  it('priority, the program’s units and an unknown payload type', async () => {
+  it("applies priorities and the program's units, and reports an unknown payload type", async () => {
     await publish({ priority: 5, intervals: [interval('DISPATCH_SETPOINT', [0.0])] });
     await publish({ priority: 1, intervals: [interval('DISPATCH_SETPOINT', [80.5])] });
     await publish({ intervals: [interval('PRIVATE_SHED', [1])] });

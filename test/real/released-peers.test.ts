@@ -8,7 +8,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { CliProcess, tinyRunFile } from '../compat/cli-process.ts';
 import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
 
-/** Hosts and islands of the released commits, taken from the git history, against today's. */
+/** Runs hosts and islands of released commits, taken from the git history, against the current version. */
 
 const SITE = 'location: { latitudeDeg: 48, longitudeDeg: 8, timeZone: Europe/Berlin }\npolicy: { mode: always }\n';
 
@@ -64,7 +64,7 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit', { tim
 describe.each(RELEASES.filter(({ protocol }) => protocol < OLDEST_PROTOCOL))('$commit', ({ commit }) => {
   it('is refused with a message about the version', { timeout: 600_000 }, async () => {
     const { serve, join } = workspace(1);
-    // That version knows only links without the name of a run.
+    // That version only understands links without a run name.
     const link = (await serve(ROOT).link()).replace('/join/mixed', '/join');
     await expect(join(checkOut(commit), link, 'old').succeeds()).rejects.toThrow(
       'must run the same version of Heliotrope',

@@ -12,9 +12,9 @@ export interface FakeHomeAssistant {
   readonly port: number;
   /** Every token that a client has sent. */
   readonly tokens: readonly string[];
-  /** Changes a state, and tells who follows it. */
+  /** Changes a state and notifies subscribers. */
   set(entity: string, state: string, unit?: string): void;
-  /** From now on it says nothing. */
+  /** Stops responding. */
   hang(): void;
   cutAll(): void;
   stop(): Promise<void>;

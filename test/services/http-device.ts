@@ -20,11 +20,11 @@ export interface Asked {
 export interface Said {
   readonly status?: number;
   readonly headers?: Readonly<Record<string, string | string[]>>;
-  /** Text, or what becomes JSON; undefined: it never answers. */
+  /** A string, or a value to send as JSON. If undefined, the device never responds. */
   readonly body: unknown;
 }
 
-/** A device with HTTP; `tls` with a certificate that nobody vouches for, as home devices have. */
+/** Starts a mock HTTP device. With `tls` it uses a self-signed certificate, as home devices do. */
 export async function httpDevice(answer: (asked: Asked) => Said, tls = false): Promise<HttpDevice> {
   const asked: string[] = [];
   const handle = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
@@ -51,7 +51,7 @@ export async function httpDevice(answer: (asked: Asked) => Said, tls = false): P
   };
 }
 
-/** A device whose answers are by path. */
+/** Returns a handler that looks up the response by path. */
 export const answersOf =
   (answers: Readonly<Record<string, unknown>>) =>
   ({ path }: Asked): Said =>

@@ -2,15 +2,15 @@ import { once } from 'node:events';
 import { ServerTCP } from 'modbus-serial';
 import { freePort, listening } from './ports.ts';
 
-/** A device with Modbus TCP, played by modbus-serial's server: an implementation that is not ours. */
+/** A mock Modbus TCP device, served by the third-party modbus-serial package. */
 export interface ModbusDevice {
   readonly port: number;
-  /** Register to word; what is not in it does not exist. May be changed while it runs. */
+  /** Register values by address. Other registers do not exist. May be changed while the device runs. */
   readonly words: Map<number, number>;
   stop(): Promise<void>;
 }
 
-/** @param unit whom it answers as; silence for all others */
+/** @param unit the unit ID that it responds to; requests for other units get no response */
 export async function modbusDevice(words: Map<number, number>, unit: number, onPort?: number): Promise<ModbusDevice> {
   const port = onPort ?? (await freePort());
   const read = (address: number): number => {
@@ -33,7 +33,7 @@ export async function modbusDevice(words: Map<number, number>, unit: number, onP
   };
 }
 
-/** Signed numbers as the words of registers, the high one first. */
+/** Encodes a signed number as 16-bit register words, high word first. */
 export const wordsOf = (value: number | bigint, words: number): readonly number[] => {
   const bits = BigInt.asUintN(16 * words, BigInt(value));
   return Array.from({ length: words }, (_, i) => Number((bits >> BigInt(16 * (words - 1 - i))) & 0xffffn));

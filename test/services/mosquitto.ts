@@ -6,18 +6,18 @@ import mqtt from 'mqtt';
 import { findMosquitto } from '../../scripts/meter-servers.mjs';
 import { freePort, listening } from './ports.ts';
 
-/** A broker of its own for a test file: Debian's mosquitto. */
+/** A private MQTT broker for one test file: Debian's mosquitto. */
 export interface Mosquitto {
   readonly port: number;
-  /** As a device does. */
+  /** Publishes messages as a device would. */
   publish(messages: Readonly<Record<string, string>>, retain?: boolean): Promise<void>;
-  /** Starts it again on the same port. */
+  /** Restarts the broker on the same port. */
   start(): Promise<void>;
   stop(): Promise<void>;
   remove(): Promise<void>;
 }
 
-/** @param lines of its configuration, beside the port */
+/** @param lines configuration lines other than the port */
 export async function mosquitto(lines: readonly string[] = ['allow_anonymous true']): Promise<Mosquitto> {
   const program = findMosquitto()!;
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-mosquitto-'));

@@ -7,10 +7,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { findNut } from '../../scripts/meter-servers.mjs';
 import { freePort, listening } from './ports.ts';
 
-/** A server of Network UPS Tools of its own: Debian's upsd with the driver that plays a UPS from a file. */
+/** A private Network UPS Tools server: Debian's upsd with a driver that simulates a UPS from a file. */
 export interface Nut {
   readonly port: number;
-  /** Ends the driver, as when the UPS's cable is pulled. */
+  /** Stops the driver, as if the UPS cable were unplugged. */
   pullCable(): Promise<void>;
   stop(): Promise<void>;
 }
@@ -41,7 +41,7 @@ export async function nut(variables: Readonly<Record<string, string>>): Promise<
   write('ups.conf', `[attic]\n  driver = dummy-ups\n  port = ${path.join(folder, 'attic.dev')}\n  mode = dummy-once\n`);
   write('upsd.conf', `LISTEN 127.0.0.1 ${port}\nMAXAGE 15\n`);
   write('upsd.users', '[watcher]\n  password = "se cret"\n  upsmon secondary\n');
-  // Both go by user root here, and by whoever runs the tests elsewhere: no other user can read the folder.
+  // Both must run as the user who runs the tests, including root, because no other user can read the folder.
   const user = process.getuid?.() === 0 ? ['-u', 'root'] : [];
   const env = { ...process.env, NUT_CONFPATH: folder, NUT_STATEPATH: state, NUT_ALTPIDPATH: state };
   const options = { env, stdio: 'ignore' as const };
@@ -62,7 +62,7 @@ export async function nut(variables: Readonly<Record<string, string>>): Promise<
   };
   try {
     await listening(port);
-    // Until the driver has told it all, the server's UPS has the status WAIT.
+    // The UPS has the status WAIT until the driver has sent all its variables.
     for (let tries = 0; !(await answer(port, 'GET VAR attic battery.charge')).startsWith('VAR'); tries++) {
       if (tries === 100) throw new Error('upsd does not hear of its driver');
       await sleep(100);

@@ -10,9 +10,9 @@ export function freePort(): Promise<number> {
   });
 }
 
-/** Resolves once somebody listens there. */
-export async function listening(port: number, patienceMs = 10_000): Promise<void> {
-  const until = performance.now() + patienceMs;
+/** Resolves once a server listens on the port. */
+export async function listening(port: number, timeoutMs = 10_000): Promise<void> {
+  const until = performance.now() + timeoutMs;
   while (performance.now() < until) {
     const open = await new Promise<boolean>((resolve) => {
       const socket = createConnection(port, '127.0.0.1', () => {

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { findPostgres } from '../../scripts/postgres.mjs';
 
-/** A PostgreSQL of its own for a test file, in a folder that is gone afterwards. */
+/** A private PostgreSQL server for one test file, in a temporary folder. */
 export interface PostgresServer {
   readonly url: string;
   stop(): Promise<void>;
@@ -68,7 +68,7 @@ async function answering(port: number, server: ChildProcess): Promise<void> {
       });
       socket.once('error', () => resolve(false));
     });
-    // It listens a moment before it lets anyone in.
+    // The port opens shortly before the server accepts connections.
     if (open) return sleep(200);
     await sleep(100);
   }

@@ -5,9 +5,9 @@ import path from 'node:path';
 import { findPrometheus } from '../../scripts/prometheus.mjs';
 import { freePort, listening } from './ports.ts';
 
-/** A Prometheus of its own, which reads one address once a second. */
+/** A private Prometheus server that scrapes one target once per second. */
 export interface Prometheus {
-  /** @returns its answer to a query, as its HTTP API has it */
+  /** @returns the HTTP API's response to a query */
   ask(query: string): Promise<{ readonly status: string; readonly data?: { readonly result: readonly unknown[] } }>;
   stop(): Promise<void>;
 }
@@ -22,7 +22,7 @@ export async function prometheus(target: string, token: string, rules: readonly 
       { job_name: 'heliotrope', authorization: { credentials: token }, static_configs: [{ targets: [target] }] },
     ],
   };
-  // JSON is YAML.
+  // JSON is valid YAML.
   writeFileSync(path.join(folder, 'prometheus.yml'), JSON.stringify(config));
   const server = spawn(
     findPrometheus()!,

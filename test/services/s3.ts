@@ -9,9 +9,9 @@ interface S3Rver {
 }
 const Rver = createRequire(import.meta.url)('@20minutes/s3rver') as new (options: object) => S3Rver;
 
-/** A blob store with the S3 API, with one bucket, `runs`, in a folder that is gone afterwards. */
+/** An S3-compatible blob store with one bucket, `runs`, in a temporary folder. */
 export interface S3Server {
-  /** What a process is told of it. */
+  /** Environment variables that point a process at this server. */
   readonly environment: Readonly<Record<string, string>>;
   stop(): Promise<void>;
 }

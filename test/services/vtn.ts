@@ -1,14 +1,17 @@
 import { type HttpDevice, httpDevice, type Said } from './http-device.ts';
 
-/** A virtual top node of OpenADR 3 as its OpenAPI documents it: tokens by client credentials, programs, and events in pages. */
+/**
+ * A mock OpenADR 3 virtual top node (VTN), following the OpenAPI document: client-credentials tokens, programs, and
+ * paginated events.
+ */
 export interface LocalVtn {
   readonly device: HttpDevice;
   readonly baseUrl: string;
   events: unknown[];
   programs: unknown[];
-  /** What it answers to everything, in place of what it should. */
+  /** If set, overrides the response to every request. */
   instead: Said | undefined;
-  /** Tokens that it has given out; the last holds. */
+  /** The number of tokens issued. Only the latest is valid. */
   tokens: number;
 }
 
@@ -50,7 +53,7 @@ export async function localVtn(): Promise<LocalVtn> {
   return vtn;
 }
 
-/** An event as a VTN answers it. */
+/** An event in the format that a VTN returns. */
 export const adrEvent = (
   change: Readonly<Record<string, unknown>> & {
     readonly start?: string;

@@ -7,6 +7,6 @@ it.each([
   [0.43, '$0.43'],
   [0.0031, '$0.0031'],
   [0, '$0'],
-])('writes %d dollars with as many digits as matter', (amount, text) => {
+])('formats %d dollars with a suitable precision', (amount, text) => {
   expect(dollars(amount)).toBe(text);
 });

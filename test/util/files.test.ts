@@ -27,20 +27,20 @@ describe.skipIf(process.platform === 'win32')('writing a file', () => {
 });
 
 describe('making folders', () => {
-  it('makes those above, and takes one that is there', () => {
+  it('creates parent folders and accepts an existing one', () => {
     const deep = path.join(folder, 'a/b/c');
     makeFolder(deep);
     makeFolder(deep);
     expect(existsSync(deep)).toBe(true);
   });
 
-  it('says the system’s own error where one cannot be made', () => {
+  it('throws the system error if a folder cannot be created', () => {
     writeFileSync(path.join(folder, 'file'), '');
     expect(() => makeFolder(path.join(folder, 'file/inside'))).toThrow(/ENOTDIR/);
   });
 
-  it('lets several processes make the same ones at once', async () => {
-    // Each waits for the same moment, then makes fifty deep folders.
+  it('lets several processes create the same folders concurrently', async () => {
+    // All processes start at the same moment and create fifty nested folders.
     const script = `
       import { makeFolder } from ${JSON.stringify(FILES)};
       while (Date.now() < Number(process.argv[1])) {}

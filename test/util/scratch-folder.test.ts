@@ -9,7 +9,9 @@ import { scratchFolder } from '../../src/util/scratch-folder.ts';
 const MODULE = path.resolve(import.meta.dirname, '../../src/util/scratch-folder.ts');
 const newParent = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-scratch-'));
 
-/** What a process leaves behind that makes a folder for `eval`, writes into it, and ends so. */
+/**
+ * Runs a process that creates and fills a scratch folder and then executes `ending`. Returns what is left in `parent`.
+ */
 function leftBy(parent: string, ending: string): readonly string[] {
   const program = `
     import { writeFileSync } from 'node:fs';
@@ -28,7 +30,7 @@ it.each([
   ['fails later', 'await Promise.reject(new Error());'],
   ['is told to exit', 'process.exit(3);'],
   ['is interrupted', "process.kill(process.pid, 'SIGINT');"],
-])('nothing is left of a process that %s', (_, ending) => {
+])('the scratch folder is removed when a process %s', (_, ending) => {
   expect(leftBy(newParent(), ending)).toEqual([]);
 });
 

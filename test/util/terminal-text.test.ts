@@ -28,8 +28,8 @@ beforeEach(() => {
 });
 afterEach(() => vi.restoreAllMocks());
 
-/** As `od -c` would show it: every character that is no letter for a terminal, but newlines and tabs. */
-const obeyed = (text: string): readonly string[] =>
+/** Returns the characters that a terminal would interpret instead of print, except newlines and tabs. */
+const controlCharacters = (text: string): readonly string[] =>
   [...text]
     .filter((letter) => {
       const code = letter.codePointAt(0)!;
@@ -42,50 +42,50 @@ const obeyed = (text: string): readonly string[] =>
 const EVIL = '\u001b[2J\u001b[H\u001b]0;x\u0007\u009b31m\u202eevil\u2028\r\b\u007f\u001b[8m';
 const hostile = fc.array(fc.oneof(fc.string({ unit: 'binary' }), fc.constant(EVIL))).map((parts) => parts.join(''));
 
-describe('what reaches a terminal', () => {
+describe('terminal output', () => {
   it.each([
     ['print', print],
     ['tell', tell],
     ['printJson', printJson],
     ['a notice of the live display', (text: string) => painterOf().say(text)],
-  ])('by %s holds nothing that one obeys', (_, say) => {
+  ])('of %s contains no control characters', (_, say) => {
     fc.assert(
       fc.property(hostile, (text) => {
         out = '';
         say(text);
-        expect(obeyed(out)).toEqual([]);
+        expect(controlCharacters(out)).toEqual([]);
       }),
     );
     out = '';
     say(EVIL);
-    expect(obeyed(out)).toEqual([]);
+    expect(controlCharacters(out)).toEqual([]);
   });
 
-  it('keeps our colours by print, and no others', () => {
+  it('keeps our own color codes and strips other escape sequences', () => {
     const { bold, dim, green, red, yellow } = pc.createColors(true);
     for (const colour of [bold, dim, green, red, yellow]) expect(coloured(colour('a'))).toBe(colour('a'));
     expect(coloured(bold(`a ${dim('b')} c`))).toBe(bold(`a ${dim('b')} c`));
-    // Hidden, black, a cursor, a title.
+    // Hidden text, black text, clear screen, window title.
     for (const other of ['\u001b[8m', '\u001b[30m', '\u001b[2J', '\u001b]0;x\u0007'])
-      expect(obeyed(coloured(other))).toEqual([]);
+      expect(controlCharacters(coloured(other))).toEqual([]);
   });
 
-  it('as JSON means what it meant', () => {
+  it('as JSON parses to the original value', () => {
     fc.assert(
       fc.property(fc.anything({ withObjectString: true, key: hostile }), hostile, (value, text) => {
         const whole = { value: JSON.parse(JSON.stringify(value ?? null)) as unknown, text };
         expect(JSON.parse(json(whole))).toEqual(JSON.parse(JSON.stringify(whole)));
-        expect(obeyed(escaped(JSON.stringify(text)))).toEqual([]);
+        expect(controlCharacters(escaped(JSON.stringify(text)))).toEqual([]);
       }),
     );
   });
 
-  it('of what others say is one line, and not longer than it may be', () => {
+  it('of untrusted text is a single line of limited length', () => {
     expect(sanitized('a\nb\tc')).toBe('a b c');
     expect(sanitized('long'.repeat(1e6))).toHaveLength(1_000);
     expect(sanitized('abcdef', 4)).toBe('abc…');
     expect(sanitized('abcd', 4)).toBe('abcd');
-    expect(obeyed(sanitized(EVIL))).toEqual([]);
+    expect(controlCharacters(sanitized(EVIL))).toEqual([]);
     expect(plain('lines\nstay\tso')).toBe('lines\nstay\tso');
   });
 });
@@ -102,7 +102,7 @@ const painterOf = (): ProgressDisplay =>
     {},
   );
 
-it('a report of a run that another host has exported colours nothing but its own', () => {
+it('a report of an imported run contains only our own color codes', () => {
   const summary = {
     name: EVIL,
     status: 'finished',
@@ -129,16 +129,16 @@ it('a report of a run that another host has exported colours nothing but its own
     accuracy: null,
     lowestLoss: null,
   } as unknown as Summary;
-  for (const line of reportLines(summary, 'runs/a', false)) expect(obeyed(line)).toEqual([]);
+  for (const line of reportLines(summary, 'runs/a', false)) expect(controlCharacters(line)).toEqual([]);
 });
 
-it('what an island says is one line of a log, and no longer than a screen', () => {
+it('text from an island is logged as one line of limited length', () => {
   const sentence = describeRecord({ kind: 'island', island: 'a', status: 'gone', reason: EVIL.repeat(1_000), atS: 0 })!;
-  expect(obeyed(sentence)).toEqual([]);
+  expect(controlCharacters(sentence)).toEqual([]);
   expect(sentence).toHaveLength(1_000);
 });
 
-it('`status` shows what an island says of itself short, without what a terminal obeys', async () => {
+it("`status` truncates an island's status text and strips control characters", async () => {
   const folder = mkdtempSync(path.join(tmpdir(), 'helio-status-'));
   const standing = {
     state: `away${EVIL}`,
@@ -177,12 +177,12 @@ it('`status` shows what an island says of itself short, without what a terminal 
       listens: { host: '127.0.0.1', port },
     });
     await status('a', { json: false, runs: folder, environment: {} });
-    expect(obeyed(out)).toEqual([]);
+    expect(controlCharacters(out)).toEqual([]);
     expect(out).toContain('policy: ');
     for (const line of out.split('\n')) expect(line.length).toBeLessThan(260);
     out = '';
     await status('a', { json: true, runs: folder, environment: {} });
-    expect(obeyed(out)).toEqual([]);
+    expect(controlCharacters(out)).toEqual([]);
   } finally {
     server.close();
     rmSync(folder, { recursive: true, force: true });

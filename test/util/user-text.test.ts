@@ -6,7 +6,7 @@ import { markdownCode, markdownText } from '../../src/util/markdown.ts';
 describe('CSV', () => {
   /** The characters are those of OWASP's page "CSV Injection"; csv-parse reads the row back. */
   it.each(['=1+1', '+1', '-1+2', '@SUM(A1)', '\t=1', '\r=1', '\n=1', ' =1', '＝1', '=HYPERLINK("a","b")'])(
-    'text %j is no formula',
+    'text %j is escaped so that it is not a formula',
     (text) => expect(parse(`${csvRow([text, 'next'])}\n`, { record_delimiter: '\n' })).toEqual([[`'${text}`, 'next']]),
   );
 

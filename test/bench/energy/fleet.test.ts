@@ -14,7 +14,7 @@ import { HOUR_MS } from '../../../src/energy/series.ts';
 import { type Fleet, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
 import { seeded } from '../../energy/schedule/islands.ts';
 
-/** A home in each of sixteen zones, over a year. */
+/** One home in each of sixteen grid zones, simulated for a year. */
 
 const START_MS = Date.UTC(2025, 0);
 const fleet = drawFleet({ homesPerZone: 1, seed: 7, startMs: START_MS });
@@ -44,7 +44,7 @@ describe('a simulated fleet', () => {
     });
     let account = openAccount(home.home.battery.capacityWh / 2, gridAt(0));
     const records = [];
-    // A day after the last token the battery is as it would be.
+    // A day after the last token, the battery has the same charge as without training.
     for (let i = 0; i < hours + 24 * 10; i++) {
       const done = accountInterval(home.home, account, {
         part: 'island',

@@ -5,7 +5,7 @@ import { greedyGreen } from '../../../bench/energy/simulation/strategies.ts';
 import { batteryOf, type Home, NO_BATTERY } from '../../../src/energy/home/index.ts';
 import { type Fleet, type FleetHome, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
 
-/** A home without sun, by a grid whose intensity is 100 by day and 500 by night. */
+/** A home without solar power, on a grid with 100 g/kWh by day and 500 g/kWh by night. */
 const intensity = new Float64Array(YEAR_HOURS).map((_, i) => (i % 24 < 12 ? 100 : 500));
 const zone = { name: 'two-faced', averageG: intensity, marginalG: undefined, pricePerKWh: intensity };
 const homeOf = (battery: Home['battery'], pvW: (hour: number) => number): FleetHome => ({

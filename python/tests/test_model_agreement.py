@@ -75,7 +75,7 @@ def test_a_config_is_compared_with_the_run_file_in_any_rope_layout() -> None:
 
 
 def test_statistics_are_sent_losslessly_after_the_compressed_parameters() -> None:
-    """src/protocol/extensions.md, running statistics."""
+    """docs/reference/protocol-extensions.md, running statistics."""
     weight, variance = Tensor("weight", (3,), "other", 0, 0), Tensor("var", (1,), "other", 0, 3, "variance")
     base, own = np.array([1, 1, 1, 1000], np.float32), np.array([0, 1, 2, 1e-3], np.float32)
     exchange = FragmentExchange([Fragment(4, (weight, variance))], "int4", 0, [base])

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { type Identity, isSignedBy } from './identity.ts';
 
 /**
- * How a site downloads the result of a run with private data (capability `result`, src/protocol/extensions.md):
+ * How a site downloads the result of a run with private data (capability `result`, docs/reference/protocol-extensions.md):
  * `GET /v1/runs/RUN/result` lists the files, and `GET /v1/runs/RUN/result/FILE` returns one.
  */
 

@@ -71,7 +71,7 @@ export function secureSum() {
   addMasks(total, opened.masks);
   return {
     about:
-      'A secure sum of four sites, of which the last does not hand in (src/protocol/extensions.md, secure sums). Bytes are in hexadecimal digits; what would be random counts up.',
+      'A secure sum of four sites, of which the last does not hand in (docs/reference/protocol-extensions.md, secure sums). Bytes are in hexadecimal digits; what would be random counts up.',
     run: RUN,
     fragment: 0,
     version: 3,

@@ -1,4 +1,4 @@
-"""A mock host that serves data over HTTP as src/protocol/extensions.md specifies."""
+"""A mock host that serves data over HTTP (docs/reference/protocol-extensions.md)."""
 
 from __future__ import annotations
 

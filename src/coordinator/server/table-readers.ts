@@ -4,7 +4,7 @@ import { HelioError } from '../../util/errors.ts';
 
 /** Keeps islands without the capability `tables` from reading a table differently than the host does. */
 
-/** The parts of a table's layout (src/protocol/extensions.md) that islands of the first release do not know. */
+/** The parts of a table's layout (docs/reference/protocol-extensions.md) that islands of the first release do not know. */
 interface Layout {
   readonly version?: number;
   readonly format?: { readonly decimal?: string; readonly hostDecimal?: string; readonly dateOrder?: string };

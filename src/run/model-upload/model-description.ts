@@ -15,7 +15,7 @@ import { matchedModelIn, prepareDescribed, uploadedModelIn } from '../prepare/ex
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { declaredUploadOf, receiveModel } from './receive-model.ts';
 
-/** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (src/protocol/extensions.md). */
+/** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/reference/protocol-extensions.md). */
 
 export type DescriptionAnswer =
   /** The run accepts a description. `weights`: whether model.weights is set. `config`: their config.json. */

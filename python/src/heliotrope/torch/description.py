@@ -2,7 +2,7 @@
 
 `transformers` and PEFT save tensors under other names than a model has in memory, and `transformers` splits
 fused ones. Their own conversion functions are run on placeholders to find out how, so no table of
-architectures is kept here. The format is specified in src/protocol/extensions.md.
+architectures is kept here. Format: docs/reference/protocol-extensions.md.
 """
 
 from __future__ import annotations

@@ -10,10 +10,10 @@ import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 import { scratch } from '../e2e/command.ts';
 
 const WORLD = `run: { parameters: 1000000, steps: 20, tokensPerStep: 180 }
-islands: [{ name: lab, tokensPerS: 1, powerW: 500 }]`;
+islands: [{ name: lab, tokensPerS: 1, powerW: 500, location: { latitudeDeg: 48, longitudeDeg: 8 } }]`;
 
 it.skipIf(findChromium() === undefined)(
-  'every page and download of a simulated run is labelled as simulated',
+  'every page and download of a simulated run is labelled as simulated, and its replay fits a phone',
   { timeout: 240_000 },
   async () => {
     const runs = scratch();
@@ -43,5 +43,10 @@ it.skipIf(findChromium() === undefined)(
     await page.getByRole('link', { name: 'Heliotrope: all runs' }).click();
     await page.getByRole('heading', { name: 'Runs', exact: true }).waitFor();
     expect(await page.getByRole('note').count()).toBe(0);
+
+    await page.setViewportSize({ width: 360, height: 740 });
+    await page.goto(`${dashboard.origin}/runs/one/islands`);
+    await page.getByRole('button', { name: 'Replay' }).waitFor();
+    expect(await page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360);
   },
 );

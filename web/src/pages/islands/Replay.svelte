@@ -65,6 +65,7 @@
 <style>
   div {
     display: flex;
+    flex-wrap: wrap;
     align-items: center;
     gap: var(--s4);
     margin-bottom: var(--s5);

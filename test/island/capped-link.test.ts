@@ -14,8 +14,8 @@ const ELEMENTS = 2 ** 18;
 const BITS_PER_S = 6e6;
 const LEASE_MS = 1_000;
 /** The limiter's burst allowance, plus one piece in flight. */
-const AT_ONCE_S = 0.25 + 0.1;
-const LEAST_MS = 1000 * ((8 * ON_WIRE * 4 * ELEMENTS) / BITS_PER_S - AT_ONCE_S);
+const BURST_S = 0.25 + 0.1;
+const MIN_MS = 1000 * ((8 * ON_WIRE * 4 * ELEMENTS) / BITS_PER_S - BURST_S);
 
 const capped = (): BandwidthLimiter => {
   const turns = new BandwidthLimiter();
@@ -77,19 +77,19 @@ async function untilMerged(caps: {
 
 it('an island respects its upload cap and keeps its lease', async () => {
   const { atMs, gone } = await untilMerged({ up: capped() });
-  expect(atMs.merged - atMs.sent).toBeGreaterThan(LEAST_MS);
+  expect(atMs.merged - atMs.sent).toBeGreaterThan(MIN_MS);
   expect(gone).toEqual([]);
 });
 
 it('an island respects its download cap', async () => {
   const { atMs, gone } = await untilMerged({ down: capped() });
   // Training starts once the model has arrived. The operating system buffers part of it early.
-  expect(atMs.sent - atMs.admitted).toBeGreaterThan(LEAST_MS / 2);
+  expect(atMs.sent - atMs.admitted).toBeGreaterThan(MIN_MS / 2);
   expect(gone).toEqual([]);
 });
 
 it('a coordinator respects its own upload cap', async () => {
   const { atMs, gone } = await untilMerged({ host: capped() });
-  expect(atMs.sent - atMs.admitted).toBeGreaterThan(LEAST_MS);
+  expect(atMs.sent - atMs.admitted).toBeGreaterThan(MIN_MS);
   expect(gone).toEqual([]);
 });

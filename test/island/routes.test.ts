@@ -67,13 +67,13 @@ const passing = (port: () => number, flows: () => boolean = () => true): Promise
   );
 
 /** An island that joins and records the messages it receives. */
-async function island(routes: readonly Route[], invitation: string | null, patienceS = 20) {
+async function island(routes: readonly Route[], invitation: string | null, timeoutS = 20) {
   const sentences: string[] = [];
   const heard: string[] = [];
   const connection = new ReconnectingConnection({
     openWire: openWebSocket,
     routes,
-    patienceS,
+    patienceS: timeoutS,
     log: (sentence) => sentences.push(sentence),
   });
   ends.push(() => connection.close());

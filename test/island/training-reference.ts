@@ -16,7 +16,7 @@ import { seededRandom } from '../../src/util/random.ts';
 const VOCABULARY = 64;
 const ISLAND = 'attic';
 
-/** A text in which a token mostly follows from the one before. @param seed of the part */
+/** Synthetic text in which each token mostly follows from the previous one. @param seed the seed of the data split */
 function tokens(length: number, seed: number): Uint32Array {
   const random = seededRandom(seed);
   let token = 0;
@@ -26,7 +26,9 @@ function tokens(length: number, seed: number): Uint32Array {
   });
 }
 
-/** Rows of noise; the class is where the largest number of the first three stands, the target their sum and difference. */
+/**
+ * Random rows. The class is the argmax of the first three features; the regression targets are a sum and a difference.
+ */
 function examples(count: number, shape: readonly number[], numeric: boolean, seed: number) {
   const random = seededRandom(seed);
   const size = shape.reduce((product, d) => product * d, 1);

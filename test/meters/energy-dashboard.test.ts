@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { readDashboard } from '../../src/meters/transport/energy-dashboard.ts';
 
-/** Shapes of Home Assistant's own types, `homeassistant/components/energy/data.py`, as its versions had them. */
+/** Inputs follow the types in `homeassistant/components/energy/data.py` of several Home Assistant versions. */
 const found = (energySources: readonly unknown[]): Record<string, unknown> =>
   Object.fromEntries(
     readDashboard({ energy_sources: energySources, device_consumption: [] })!.values.map(({ quantity, from }) => [

@@ -18,7 +18,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(root, { recursive: true, force: true }));
 
-/** Files as sysfs shows them. */
+/** Writes files in sysfs format. */
 function files(folder: string, contents: Readonly<Record<string, string | number>>): void {
   mkdirSync(path.join(root, folder), { recursive: true });
   for (const [name, content] of Object.entries(contents)) writeFileSync(path.join(root, folder, name), `${content}\n`);
@@ -27,7 +27,7 @@ const zone = (entry: string, name: string, energyUj: number, rangeUj = 262_143_3
   files(`sys/class/powercap/${entry}`, { name, energy_uj: energyUj, max_energy_range_uj: rangeUj });
 
 interface Scripted extends System {
-  /** Time passes. */
+  /** Advances the clock. */
   pass(ms: number): void;
 }
 const system = (changes: Partial<System> = {}): Scripted => {
@@ -79,7 +79,7 @@ describe('RAPL', () => {
     machine.pass(1_000);
     await first;
     machine.pass(9_000);
-    // + 300 J over its end (262,143.328850 J), + 450 J, and + 800 J of which the end is at 712.999613.
+    // +300 J across the wraparound at 262,143.328850 J, +450 J, and +800 J with a wraparound after 712.999613 J.
     zone('intel-rapl:0', 'package-0', 300_000_000 - 328_850);
     zone('intel-rapl:1', 'package-1', 455_000_000);
     zone('intel-rapl:0:0', 'dram', 800_000_000 - 712_999_613, 65_712_999_613);
@@ -112,7 +112,7 @@ describe('RAPL', () => {
         (packages, share) => {
           const zones = packages.map(([rangeUj]) => ({ name: 'package', file: '', rangeUj: rangeUj * 1_000 }));
           const start = packages.map(([rangeUj, at]) => Math.floor(rangeUj * 1_000 * at));
-          // As long as one round at the most that a package takes.
+          // The time for one counter wraparound at a package's maximum power.
           const seconds = Math.min(...zones.map(({ rangeUj }) => rangeUj / 1e9)) * 0.999;
           const rise = zones.map(({ rangeUj }) => Math.floor(Math.min(rangeUj, seconds * 1e9) * share * 0.99));
           const end = start.map((s, i) => (s + rise[i]!) % zones[i]!.rangeUj);
@@ -128,7 +128,7 @@ describe('RAPL', () => {
     zone('intel-rapl:0', 'package-0', 0);
     chmodSync(root, 0o755);
     chmodSync(path.join(root, 'sys/class/powercap/intel-rapl:0/energy_uj'), 0o400);
-    // Root reads everything: the test becomes nobody for a moment.
+    // Root can read any file, so temporarily switch to the user `nobody`.
     const isRoot = process.geteuid?.() === 0;
     if (isRoot) process.seteuid!(65_534);
     else chmodSync(path.join(root, 'sys/class/powercap/intel-rapl:0/energy_uj'), 0);
@@ -183,7 +183,7 @@ describe('a GPU', () => {
   });
 });
 
-describe('a sensor that misleads', () => {
+describe('a misleading sensor', () => {
   /** A meter whose first poll is over, and a function that polls it `ms` later. */
   async function started(changes: Partial<System> = {}): Promise<(ms: number) => Promise<Reading>> {
     const machine = system(changes);
@@ -196,7 +196,7 @@ describe('a sensor that misleads', () => {
   }
   const HALF_LOAD_W = 95 * 0.2125;
 
-  it('RAPL counters that stand still, or were reset, are no measurement', async () => {
+  it('stuck or reset RAPL counters are not used as measurements', async () => {
     zone('intel-rapl:0', 'package-0', 100_000_000_000);
     const poll = await started();
     const still = await poll(5_000);
@@ -210,7 +210,7 @@ describe('a sensor that misleads', () => {
     ]);
   });
 
-  it('590 W of a laptop GPU is no reading; a short excess over the limit is one', () => {
+  it('rejects 590 W from a laptop GPU, but accepts a short excess over the limit', () => {
     const output =
       '0, RTX 4090 Laptop GPU, 593.51, [N/A]\r\n1, RTX 4060, 590.01, 115.00\r\n2, RTX 3090, 390.20, 350.00\r\n';
     expect(parseNvidia(output).map(({ powerW }) => powerW)).toEqual([undefined, undefined, 390.2]);
@@ -258,7 +258,7 @@ describe('a sensor that misleads', () => {
 });
 
 describe('powermetrics', () => {
-  // Lines of macOS 14 on Apple silicon and of macOS 12 on Intel.
+  // Output of macOS 14 on Apple silicon and of macOS 12 on Intel.
   it.each([
     ['CPU Power: 2312 mW\nGPU Power: 415 mW\nANE Power: 0 mW\nCombined Power (CPU + GPU + ANE): 2727 mW\n', 2.727],
     ['CPU Power: 400 mW\nGPU Power: 100 mW\n', 0.5],
@@ -337,12 +337,12 @@ describe('a laptop', () => {
 describe('without any meter', () => {
   const table = readFileSync(path.resolve(import.meta.dirname, '../../data/meters/cpu-tdp.csv'), 'utf8');
 
-  it('TDP·(0.1 + 0.9·load³), as CodeCarbon has it', () => {
+  it("uses CodeCarbon's model TDP·(0.1 + 0.9·load³)", () => {
     // 95 W at 0, half and full load.
     expect([0, 0.5, 1, 2].map((load) => Number(modelledPower(95, load).toFixed(9)))).toEqual([9.5, 20.1875, 95, 95]);
   });
 
-  // TDPs of the makers' product pages.
+  // TDPs from the manufacturers' product pages.
   it.each([
     ['Intel(R) Core(TM) i7-8700K CPU @ 3.70GHz', 95],
     ['AMD Ryzen 9 5950X 16-Core Processor', 105],

@@ -7,7 +7,7 @@ import { readTemplate } from '../../src/meters/template/load.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { modbusDevice, registers, wordsOf } from '../services/modbus-device.ts';
 
-/** Time is the test's: `wall` may be set, `monotonic` only goes on. */
+/** Fake clocks: `wall` can be set to any time, `monotonic` only advances. */
 const time = { wall: 1_780_000_000_000, monotonic: 0 };
 const wait = (ms: number): void => {
   time.wall += ms;
@@ -15,7 +15,7 @@ const wait = (ms: number): void => {
 };
 const options = { intervalMs: 10_000, monotonicMs: () => time.monotonic };
 
-/** A meter that says what it is told; NaN: it fails. */
+/** A meter that returns the given values, and fails for NaN. */
 const scripted = (
   name: string,
   values: Partial<Record<Quantity, number>>,

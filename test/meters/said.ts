@@ -3,7 +3,7 @@ import { openMeter } from '../../src/meters/meter.ts';
 import { readTemplate } from '../../src/meters/template/load.ts';
 import type { Settings } from '../../src/meters/template/settings.ts';
 
-/** Of each quantity its value, or code and first part of what is wrong. */
+/** Maps each quantity to its value, or to the error code and the start of the message. */
 export type Said = Partial<Record<Quantity, number | string>>;
 
 export const said = (outcomes: readonly Outcome[]): Said =>

@@ -7,7 +7,7 @@ import { answersOf, httpDevice } from '../services/http-device.ts';
 import { modbusDevice, registers, sunspec, wordsOf } from '../services/modbus-device.ts';
 import { read, type Said, said } from './said.ts';
 
-/** Every template, read through to its values, against a server that answers as the maker documents it. */
+/** Reads every template against a mock server that responds as the manufacturer documents. */
 
 const HTTP: readonly {
   readonly template: string;
@@ -137,7 +137,7 @@ describe('HTTP templates', () => {
       const hasPort = Object.hasOwn(readTemplate(template).settings, 'port');
       const where = hasPort ? { host: host!, port: Number(port) } : { host: device.host };
       expect(await read(template, { ...where, ...settings })).toEqual(values);
-      // One poll asks for each page once.
+      // A poll requests each page once.
       expect(new Set(device.asked).size).toBe(device.asked.length);
     } finally {
       await device.stop();
@@ -226,7 +226,7 @@ describe('HTTP templates', () => {
       expect(said(await meter.read())).toEqual(values);
       gridStatus = 'SystemIslandedActive';
       expect(said(await meter.read())).toEqual({ ...values, mains: 0 });
-      // On the way from one to the other it is neither.
+      // During the transition, the grid state is unknown.
       gridStatus = 'SystemTransitionToGrid';
       expect(said(await meter.read()).mains).toMatch(/^HELIO-6102/);
       expect((await read('powerwall-2', { host: device.host, password: 'wrong' }))['pv-power']).toMatch(

@@ -101,7 +101,7 @@ describe.skipIf(findMosquitto() === undefined)('MQTT, against mosquitto', () => 
       'Ac/PvOnOutput/L2/Power': null,
       'Ac/PvOnOutput/L3/Power': null,
     };
-    // As dbus-flashmq does: nothing is kept, and all is said when somebody asks.
+    // As in dbus-flashmq: nothing is retained, and all values are published in response to a keep-alive.
     await device.subscribeAsync('R/c0619ab/keepalive');
     device.on('message', () => {
       for (const [path, value] of Object.entries(values))
@@ -184,7 +184,7 @@ describe.skipIf(findNut() === undefined)('NUT, against upsd with its dummy drive
     const { port } = kept(await nut(UPS));
     const outcomes = await (await meterOf('nut', { port, ups: 'attic' })).read();
     expect(said(outcomes)).toEqual({ 'compute-power': 207, 'backup-charge': 87, mains: 1 });
-    // 23 % of 900 W: the UPS measured a load, and nobody a power.
+    // 23 % of 900 W: the UPS measures only its load percentage, so the power is modelled.
     expect(outcomes).toMatchObject([
       { reading: { origin: { quality: 'modelled' } } },
       { reading: { origin: { quality: 'measured' } } },
@@ -341,7 +341,7 @@ describe('Home Assistant', () => {
 });
 
 describe('a meter that fails', () => {
-  /** Answers every connection as it is told. */
+  /** A TCP server that responds with the given handler. */
   const raw = async (onData: (socket: Socket, data: Buffer) => void): Promise<number> => {
     const sockets = new Set<Socket>();
     const server: Server = createServer((socket) => {
@@ -499,7 +499,7 @@ values:
   });
 
   it('a poll ends with an explanation for any server response', async () => {
-    // A generator of its own (LCG of Numerical Recipes), so that a failure comes again.
+    // A seeded generator (the LCG from Numerical Recipes), so that failures are reproducible.
     let state = 17;
     const random = (below: number): number => {
       state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
@@ -507,7 +507,7 @@ values:
     };
     const port = await raw((socket, data) => {
       const noise = Buffer.from(Array.from({ length: 1 + random(300) }, () => random(256)));
-      // Sometimes the beginning of a right answer.
+      // Sometimes start with a valid response header.
       if (random(2) === 0 && data.length >= 7) data.copy(noise, 0, 0, Math.min(7, noise.length));
       socket.write(noise);
       if (random(3) === 0) socket.end();

@@ -10,7 +10,7 @@ interface Fleet {
   readonly deadlineS: number | undefined;
 }
 
-/** Rounding. */
+/** Tolerance for rounding errors. */
 const EPSILON = 1e-9;
 
 describe.each(['time', 'cost', 'carbon'] as const)('minimizing %s', (goal) => {

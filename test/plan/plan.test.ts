@@ -38,7 +38,7 @@ describe('a plan', () => {
     const butterfly = plan({});
     expect(butterfly.exchange.topology).toBe('butterfly');
     expect(butterfly.exchangeS).toBeLessThan(butterfly.exchangeByHostS / 2);
-    // Islands with several devices are of PyTorch.
+    // Islands with several devices run PyTorch.
     for (const other of [{ isReached: false }, { devices: 8 }]) expect(plan(other).exchange.topology).toBe('star');
     expect(findPlan(asked(1e9, {}))!.exchange.topology).toBe('star');
   });
@@ -63,7 +63,7 @@ describe('a plan', () => {
     expect(late.verdict.obstacles).toEqual([{ kind: 'late' }]);
     expect(within(late.plan.calendarS).verdict.works).toBe(true);
     expect(within(0.99 * late.plan.calendarS).verdict.works).toBe(false);
-    // Without a deadline it takes longer, and says that there is a faster way, which costs loss.
+    // Without a deadline the plan takes longer, and mentions a faster alternative with a higher loss.
     const free = within(undefined);
     expect(free.verdict.sooner).toEqual(late.plan);
     expect(late.verdict.lowerLoss).toEqual(free.plan);

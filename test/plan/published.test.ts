@@ -3,7 +3,7 @@ import { exchangeTime, updateBytes, usefulShare } from '../../src/plan/exchange.
 import { gapOf } from '../../src/plan/loss.ts';
 import { flopPerToken } from '../../src/plan/model-size.ts';
 
-/** The formulas beside runs that others have published, and beside one of ours. Where they differ, the reason is told. */
+/** Compares the planner's formulas with published runs and with one of ours. Comments explain any differences. */
 
 const BOUNDLESS = { bitsPerS: Number.POSITIVE_INFINITY, numbersPerS: Number.POSITIVE_INFINITY };
 
@@ -14,7 +14,7 @@ describe('INTELLECT-1: 10 B on up to 14 nodes of 8 H100 (arXiv 2412.01152)', () 
   it('sends 400 times less than data-parallel training', () => {
     const every100 = updateBytes(parameters, { kind: 'rounds', fragments: 1, codec: 'int8' }) / 100;
     const everyStep = updateBytes(parameters, { kind: 'rounds', fragments: 1, codec: 'f32' });
-    // Ours has a scale for each 256 numbers: 1.6 % more.
+    // Our codec adds a scale per 256 values, which is 1.6 % more.
     expect(everyStep / every100).toBeGreaterThan(390);
     expect(everyStep / every100).toBeLessThanOrEqual(400);
   });
@@ -32,7 +32,7 @@ describe('INTELLECT-1: 10 B on up to 14 nodes of 8 H100 (arXiv 2412.01152)', () 
     ['in the United States', 0.956, 2.2e9],
     ['on three continents', 0.836, 0.5e9],
   ])('matches the reported compute utilization %s, at a plausible bandwidth', (_, published, bitsPerS) => {
-    // What the report's nodes measured between them is not known to us: rates are fitted, and have to be what such links have.
+    // The report's inter-node bandwidths are not known to us, so they are fitted and must be plausible for such links.
     const stepS = (128 * 8_192 * flopPerToken(model)) / (8 * 989e12 * 0.433);
     const exchange = { kind: 'rounds', fragments: 1, codec: 'int8' } as const;
     const link = { upBitsPerS: bitsPerS, downBitsPerS: bitsPerS, roundTripS: 0.1 };
@@ -42,17 +42,17 @@ describe('INTELLECT-1: 10 B on up to 14 nodes of 8 H100 (arXiv 2412.01152)', () 
 });
 
 describe('DiLoCoX: 107 B over 1 Gbit/s (arXiv 2506.21263, table 1)', () => {
-  /** Tokens a second. */
+  /** Tokens per second. */
   const published = { whole: 3_728, withoutOverlap: 2_197, withoutCompression: 1_168, everyStep: 10.4 };
   const innerSteps = 125;
   const stepS = 1 / innerSteps;
-  /** A whole exchange, in rounds of computing: what is left of a step of the run that exchanged after each. */
+  /** The time of an uncompressed exchange, derived from the step time of the run that synchronized after every step. */
   const exchangedS = (published.whole / published.everyStep - 1) * stepS;
   const tokensPerS = (kind: 'rounds' | 'delayed', compression: number): number =>
     published.whole * usefulShare({ kind, fragments: 1, codec: 'int4' }, innerSteps, stepS, exchangedS / compression);
 
   it('gives the speed without overlap and without compression, up to a quarter too high', () => {
-    // Int4 from 16 bits, and half by low rank. To compress takes time as well, of which the formula knows nothing.
+    // Int4 instead of 16 bits, halved again by low-rank compression. The formula ignores the time spent compressing.
     expect(tokensPerS('delayed', 8)).toBe(published.whole);
     expect(tokensPerS('rounds', 8) / published.withoutOverlap).toBeCloseTo(1.25, 2);
     expect(tokensPerS('delayed', 1) / published.withoutCompression).toBeCloseTo(1.12, 2);
@@ -69,7 +69,7 @@ describe('DiLoCoX: 107 B over 1 Gbit/s (arXiv 2506.21263, table 1)', () => {
 describe('Decoupled DiLoCo: 198 → 0.84 Gbit/s between 8 data centers (arXiv 2604.21428)', () => {
   it('reproduces the bandwidth reduction at 90 % compute utilization', () => {
     const [fragments, innerSteps, stepS] = [24, 24, 1];
-    // That 90 % are meant is our reading: it is what makes the two figures fit.
+    // The 90 % is our interpretation: it makes the two published figures consistent.
     const waitedS = stepS / 9;
     expect(usefulShare({ kind: 'rounds', fragments: 1, codec: 'bf16' }, 1, stepS, waitedS)).toBeCloseTo(0.9, 6);
     expect(usefulShare({ kind: 'decoupled', fragments, codec: 'bf16' }, innerSteps, stepS, stepS)).toBeGreaterThan(0.9);
@@ -82,7 +82,7 @@ describe('our own islands behind 20 Mbit/s and 80 ms (`npm run bench link`, docs
   const parameters = 1.14e6;
   const link = { upBitsPerS: 20e6, downBitsPerS: 20e6, roundTripS: 0.08 };
   const decoupled = { kind: 'decoupled', fragments: 4, codec: 'int4' } as const;
-  /** From what the decoupled run sent: an update every 40 steps, 1.1 Mbit/s on average. */
+  /** Derived from the decoupled run's traffic: one update every 40 steps, 1.1 Mbit/s on average. */
   const stepS = (8 * updateBytes(parameters, decoupled)) / 1.1e6 / 40;
 
   it.each([

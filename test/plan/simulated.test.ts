@@ -29,7 +29,7 @@ const question = (parameters: number, upMbit: number): Question => ({
   goal: 'time',
 });
 
-/** Some rounds of what was planned, by the real coordinator and the real islands. @returns merged tokens a second */
+/** Simulates a few rounds of a plan with the real coordinator and islands. @returns merged tokens per second */
 function simulated(plan: FoundPlan, { model: { parameters }, groups }: Question, outer: OuterSettings): number {
   const [island] = plan.islands;
   const { link } = groups[0]!;
@@ -79,7 +79,7 @@ describe('a plan compared with its simulation', () => {
     const endedMs = (steps: number): number =>
       simulateWorld({
         run: {
-          // Whoever has the result first waits for the others.
+          // The first island to get the result waits for the others.
           outer: { ...outer, graceS: 3_600, upCodec: 'int4', downCodec: 'int4' },
           ...{ steps, parameters, tokensPerStep: 1, leaseMs: 3_600_000 },
         },

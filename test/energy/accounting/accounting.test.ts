@@ -23,7 +23,7 @@ test('training on the surplus causes evening import, so attributional and counte
   const report = reportOf(exampleDay(HOME, 2000));
   expect(report.computeWh).toEqual({ pv: 1000, battery: 0, grid: 0, unallocated: 0 });
   expect(report.totalG).toBeCloseTo(41);
-  // 1000 Wh less in the battery are 810 Wh less out of it.
+  // Charging 1000 Wh less means discharging 810 Wh less.
   expect(report.counterfactual.extraImportWh).toBeCloseTo(810);
   expect(report.counterfactual.fromBatteryWh).toBeCloseTo(190);
   expect(report.counterfactual.averageG).toBeCloseTo(324);
@@ -51,7 +51,7 @@ test('lost feed-in causes no import, and its marginal emissions are reported sep
   });
 });
 
-test('the numbers of the worked example in the docs are these', () => {
+test('matches the worked example in the docs', () => {
   const text = readFileSync(path.resolve(import.meta.dirname, '../../../docs/reference/energy-accounting.md'), 'utf8');
   const day = reportOf(exampleDay(HOME, 2000));
   const spill = reportOf(exampleDay({ ...HOME, exportLimitW: 0 }, 10_000));
@@ -109,7 +109,7 @@ test('home meters determine the split by source and the state of charge', () => 
     openAccount(9000, GRID),
     inputOf(0, { computeW: 1200 }, { measured, measuredBatteryWh: 4000 }),
   );
-  // 500 + 100 − 50 − 150 − 300 of compute leave 100 for the household, which the sun serves first.
+  // 500 + 100 − 50 − 150 − 300 for compute leaves 100 for the household, which gets solar power first.
   expect(record.computeWh).toEqual({ pv: 300, battery: 0, grid: 0, unallocated: 0 });
   expect(account.actual.energyWh).toBeCloseTo(4000 + 0.9 * 100);
   expect(account.shadow.energyWh).toBeCloseTo(4000 + 0.9 * 400);
@@ -146,7 +146,7 @@ test('totals equal the meter, both accounts balance, and stored carbon is conser
         expect(readInterval(intervalLine(record), 'here')).toEqual(record);
         expect(totalOf(record.computeWh)).toBeCloseTo(step.computeW / 4, 6);
         drawn += step.computeW / 4;
-        // What went in and what went out, of the whole home.
+        // Energy and carbon flows into and out of the whole home.
         const storedWh = account.actual.energyWh - before.actual.energyWh;
         if (storedWh > 0) grams += (storedWh / home.battery.chargeEfficiency / 1000) * 41;
         else grams += (storedWh * home.battery.dischargeEfficiency * record.batteryGPerKWh) / 1000;

@@ -44,7 +44,7 @@ export const inputOf = (
   ...more,
 });
 
-/** An hour at noon on the sun's surplus, and an hour of the evening without compute. */
+/** One hour of training on solar surplus at noon, and one evening hour without training. */
 export function exampleDay(home: Home, startWh: number): readonly EnergyInterval[] {
   let account: HomeAccount = openAccount(startWh, GRID);
   return Array.from({ length: 8 }, (_, i) => {

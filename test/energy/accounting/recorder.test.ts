@@ -50,7 +50,7 @@ test('aggregates minutes into 15-minute records without loss', () => {
   expect(a.computeWh.battery).toBeGreaterThan(100);
   for (const source of ['pv', 'battery', 'grid'] as const) {
     expect(a.computeWh[source]).toBeCloseTo(b.computeWh[source], 6);
-    // The battery is charged before it gives, within a quarter; its mean differs a little in that one.
+    // Within a 15-minute record the battery charges before it discharges, so its mean intensity differs slightly.
     expect(Math.abs(a.attributionalG[source] - b.attributionalG[source])).toBeLessThan(0.5);
   }
   expect(a.counterfactual.averageG).toBeCloseTo(b.counterfactual.averageG, 6);

@@ -23,7 +23,7 @@ describe('a synthetic grid zone', () => {
         expect(Math.min(...values)).toBeGreaterThanOrEqual(zone.leastG);
         expect(Math.max(...values)).toBeLessThanOrEqual(zone.mostG);
       }
-      // Weeks of wind make years differ: the mean of six is compared.
+      // Windy weeks make years differ, so compare the mean of six years.
       expect(Math.abs(mean(means) / zone.meanG - 1)).toBeLessThan(0.05);
       expect(Math.abs(mean(swings) / zone.dailySwingG - 1)).toBeLessThan(0.15);
     },

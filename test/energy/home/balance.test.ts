@@ -108,7 +108,7 @@ test('grid lost: compute stops at the reserve, the household drains it, the home
   const night = { loadW: 900, computeW: 450, gridConnected: false };
   const first = after(3000, night);
   expect(first.batteryToLoadWh).toBe(900);
-  expect(first.unservedComputeWh).toBe(450); // 1000 Wh above the reserve give 900, and the household has them
+  expect(first.unservedComputeWh).toBe(450); // The 1000 Wh above the reserve deliver 900 Wh, all to the household.
   let state = first.energyWh;
   expect(state).toBeCloseTo(2000);
   const hours: HomeFlows[] = [];
@@ -193,7 +193,7 @@ test('energy is conserved in any home and step', () => {
           expect(discharged).toBeLessThanOrEqual(b.maxDischargeW * one.hours + 1e-9);
           expect(importWh(f)).toBeLessThanOrEqual(one.gridConnected ? m * one.hours + 1e-6 : 0);
           expect(f.pvToGridWh).toBeLessThanOrEqual(one.gridConnected ? x * one.hours : 0);
-          // Compute never takes from the reserve, and the household only without a grid.
+          // Compute never draws on the reserve. The household does so only during an outage.
           if (one.gridConnected || f.batteryToComputeWh > 1e-9)
             expect(f.energyWh).toBeGreaterThan(Math.min(state.energyWh, home.reserveWh) - 1e-6);
           const { pv, battery: mayBattery, grid } = one.computeMayUse;

@@ -3,7 +3,7 @@ import { FOUND_BEFORE, outcomeOf, RULES, readCity, SETTINGS } from './citylearn.
 
 const folder = process.env.HELIOTROPE_ENERGY_DATA;
 
-/** The same homes, battery and rules gave an independent simulation these; it was rounded to whole numbers. */
+/** Expected values come from an independent simulation of the same homes, battery and rules, rounded to integers. */
 describe.skipIf(folder === undefined)('fifteen real homes over a year (HELIOTROPE_ENERGY_DATA)', () => {
   const cases = SETTINGS.flatMap((setting) => RULES.map((rule) => [setting.words, rule, setting] as const));
   test.each(cases)('%s, %s: extra grid import caused by compute, and its emissions', (_, rule, setting) => {

@@ -26,8 +26,8 @@ export interface City {
 }
 
 /**
- * Peak power of each home's panels, kW: schema.json of CityLearn's citylearn_challenge_2022_phase_all. Homes 14 and 15 are left out: 493 and 29 kWh
- * a kWp and year are broken sensors.
+ * Peak PV power of each home in kW, from schema.json of CityLearn's citylearn_challenge_2022_phase_all. Homes 14 and 15
+ * are excluded: their yields of 493 and 29 kWh per kWp and year indicate broken sensors.
  */
 const PEAK_KW: Readonly<Record<string, number>> = {
   b1: 4,
@@ -47,7 +47,7 @@ const PEAK_KW: Readonly<Record<string, number>> = {
   b17: 5,
 };
 
-/** @param folder of real traces: in it `citylearn2022/` with its columns re-cut to three files */
+/** @param folder the real traces; contains `citylearn2022/`, with its columns regrouped into three files */
 export function readCity(folder: string): City {
   const load = columnsOf(path.join(folder, 'citylearn2022/load_kwh.csv'));
   const sun = columnsOf(path.join(folder, 'citylearn2022/solar_w_per_kwp.csv'));
@@ -76,7 +76,7 @@ function columnsOf(file: string): (name: string) => Float64Array {
 export interface Setting {
   readonly id: 'small' | 'large';
   readonly words: string;
-  /** Times CityLearn's own panels. */
+  /** PV size as a multiple of that in CityLearn. */
   readonly panels: number;
   readonly home: Home;
 }
@@ -97,7 +97,7 @@ export const MACHINE_W = 350;
 export const RULES = ['always', 'surplus', 'hysteresis'] as const;
 export type Rule = (typeof RULES)[number];
 
-/** Whether the machine trains in an hour: from its sun and household, what the battery holds, and whether it trained before. */
+/** Whether the machine trains in an hour, given the solar surplus, the state of charge and whether it was training. */
 function trains(rule: Rule, surplusW: number, share: number, before: boolean): boolean {
   switch (rule) {
     case 'always':
@@ -109,7 +109,7 @@ function trains(rule: Rule, surplusW: number, share: number, before: boolean): b
   }
 }
 
-/** A year of one home in the books, hour by hour. */
+/** Runs the energy accounting for one home over a year, hour by hour. */
 export function* yearOf(
   { name, pvW, loadW }: CityHome,
   { panels, home }: Setting,
@@ -148,15 +148,15 @@ export function* yearOf(
 
 export interface Outcome {
   readonly report: EnergyReport;
-  /** Of the hours, those that it trained. */
+  /** The fraction of hours spent training. */
   readonly duty: number;
-  /** Import that would not have been, as a share of what compute drew. */
+  /** Additional grid import, as a fraction of the compute energy. */
   readonly extraImport: number;
   readonly counterfactualGPerKWh: number;
   readonly attributionalGPerKWh: number;
 }
 
-/** All homes of a city by one rule. */
+/** Simulates all homes of a city under one rule. */
 export function outcomeOf({ homes, gPerKWh }: City, setting: Setting, rule: Rule): Outcome {
   const report = reportOf(allOf(homes.map((home) => yearOf(home, setting, gPerKWh, rule))));
   const { totalWh, totalG, counterfactual } = report;
@@ -173,7 +173,7 @@ function* allOf<Item>(parts: readonly Iterable<Item>[]): Generator<Item> {
   for (const part of parts) yield* part;
 }
 
-/** Per cent, per cent and g/kWh, as an independent simulation of the same homes found them. */
+/** Results of an independent simulation of the same homes, in %, % and g/kWh. */
 export const FOUND_BEFORE: Readonly<Record<Setting['id'], Readonly<Record<Rule, readonly [number, number, number]>>>> =
   {
     small: { always: [100, 81, 124], surplus: [21, 19, 33], hysteresis: [34, 45, 75] },

@@ -24,7 +24,7 @@ const siteOf = (power: Partial<SiteNow['power']> = {}, change: Partial<SiteNow> 
   ...change,
 });
 
-/** A controller at its site: decides every ten seconds. */
+/** A site's controller, which decides every ten seconds. */
 class Controller {
   memory: PolicyMemory = newMemory(NOON);
   nowMs = NOON;
@@ -42,7 +42,7 @@ class Controller {
     return this.last;
   }
 
-  /** @param siteNow what is there, given whether the machine trains */
+  /** @param siteNow returns the site's state, given the machine's training power */
   for(ms: number, siteNow: (trainsW: number) => SiteNow): Decision {
     for (const end = this.nowMs + ms; this.nowMs < end; this.nowMs += 10_000)
       this.decide(siteNow(this.last?.powerW ?? 0));
@@ -50,7 +50,7 @@ class Controller {
   }
 }
 
-/** A home whose panels leave so much for training, with a meter at the grid. */
+/** A home with a grid meter and `leftW` of solar surplus before training. */
 const surplus =
   (leftW: number, change: Partial<SiteNow> = {}) =>
   (trainsW: number) => {
@@ -113,7 +113,7 @@ describe('mode sun', () => {
   it('tolerates a cloud or a load spike, and stops beyond the import tolerance', () => {
     const home = new Controller();
     home.for(12 * MINUTE, surplus(400));
-    // A kettle: 2 kW for three minutes are far beyond 15 Wh; half a minute of it is not.
+    // A kettle: 2 kW for three minutes far exceeds the 15 Wh tolerance. Half a minute does not.
     home.for(30_000, surplus(-100));
     expect(home.last!.powerW).toBeGreaterThan(0);
     home.for(2 * MINUTE, surplus(400));
@@ -149,7 +149,7 @@ describe('mode sun', () => {
       expect(starts).toBeGreaterThan(0);
       for (const ms of startedMs)
         expect(startedMs.filter((other) => other > ms - HOUR && other <= ms).length).toBeLessThanOrEqual(2);
-      // A sky that changes every four minutes: what it takes in vain is bounded by each start.
+      // With clouds changing every four minutes, the unwanted import per start stays bounded.
       expect(importWh / starts).toBeLessThan(4 * home.policy.importToleranceWh);
       expect(importWh / computeWh).toBeLessThan(0.2);
     }
@@ -206,7 +206,7 @@ describe('mode sun-and-battery', () => {
           home.for(3 * MINUTE, (trainsW) =>
             siteOf({ gridW: 0, batteryW: Math.max(40, trainsW) }, { batteryPercent: percent, reservePercent }),
           );
-          // A battery at its reserve is the tolerance's to stop: within minutes and a few Wh.
+          // Near the reserve, the import tolerance stops training within minutes and a few Wh.
           if (percent <= reservePercent - 10) expect(home.last!.powerW).toBe(0);
         }
       }),
@@ -226,7 +226,7 @@ describe('a grid signal', () => {
       'grid-signal',
       'The energy mode is "always". The grid operator allows 200 W until 13:00.',
     ]);
-    // One that leaves it all that it draws is none of its business.
+    // A limit above the machine's power has no effect and is not reported.
     expect(always().decide(siteOf({}, { signals: signal(900) })).standing.reason).toBe('at-work');
   });
 
@@ -234,17 +234,17 @@ describe('a grid signal', () => {
     const home = always();
     home.memory = { ...home.memory, isOn: true };
     const taking = (gridW: number, computeW: number) => siteOf({ gridW, computeW }, { signals: signal(2_000, 'home') });
-    // 1,800 W without the machine leave 200 W.
+    // Other loads of 1,800 W leave 200 W.
     expect(home.decide(taking(2_050, 250)).powerW).toBe(200);
     const stopped = home.decide(taking(2_500, 200));
     expect([stopped.powerW, stopped.standing.next!.what]).toEqual([
       0,
       'The grid operator allows the home to import 2000 W until 13:00, which leaves 0 W, and training needs 150 W.',
     ]);
-    // It begins again only with something to spare.
+    // Restarting requires some headroom.
     expect(home.decide(taking(1_860, 40)).powerW).toBe(0);
     expect(home.decide(taking(1_800, 40)).powerW).toBe(240);
-    // Sun that goes to the grid is added.
+    // Exported solar power adds to the allowance.
     expect(home.decide(taking(-500, 40)).powerW).toBe(250);
   });
 });
@@ -258,7 +258,7 @@ describe('solar-charging vehicles have priority', () => {
     const { standing, powerW } = new Controller(eager).decide(surplus(700, { vehicles })(0));
     expect([powerW, standing.reason]).toEqual([0, 'no-sun']);
     expect(standing.next!.what).toMatch(/^0 W surplus after Garage, which would take 920 W more; needs 150 W/);
-    // What it leaves is training's.
+    // Training gets the remaining surplus.
     expect(new Controller(eager).decide(surplus(1_120, { vehicles })(0)).powerW).toBe(200);
   });
 
@@ -266,7 +266,7 @@ describe('solar-charging vehicles have priority', () => {
     const home = new Controller({ ...eager, importToleranceWh: 0, minOnMinutes: 0, stopDelayS: 0 });
     expect(home.decide(surplus(1_000, { vehicles: [garage] })(0)).powerW).toBe(250);
     home.nowMs += MINUTE;
-    // The sun rises: now it is enough for the car, which evcc does not see as long as training takes it.
+    // The surplus now suffices for the car, but evcc cannot see that while training uses it.
     expect(home.decide(surplus(1_500, { vehicles: [garage] })(250)).powerW).toBe(0);
   });
 
@@ -303,7 +303,7 @@ describe('in an outage', () => {
     const home = new Controller({ mode: 'always', trainInOutage: true, startDelayS: 0, minOffMinutes: 0 });
     const dark = siteOf({ gridW: 0, batteryW: 700 }, outage);
     expect(home.decide(dark)).toMatchObject({ standing: { reason: 'no-sun' }, powerW: 0 });
-    // The battery is full, and the inverter throws the sun away.
+    // The battery is full and the inverter curtails solar power.
     const spills = siteOf({ gridW: 0, batteryW: 0, curtailedW: 900 }, { ...outage, batteryPercent: 100 });
     expect(home.decide(spills).powerW).toBe(250);
   });
@@ -484,7 +484,7 @@ it('returns a consistent decision for any input', () => {
           expect(standing.next!.what.length).toBeGreaterThan(5);
           expect(standing.next!.what).not.toMatch(/NaN|undefined|Infinity/);
           if (powerW > 0) expect(powerW >= 150 && powerW <= 250).toBe(true);
-          // It is saved and loaded.
+          // The state survives a JSON round trip.
           expect(JSON.parse(JSON.stringify(memory))).toEqual(memory);
           const limits = now.signals
             .filter(({ untilMs }) => untilMs === null || untilMs > home.nowMs)

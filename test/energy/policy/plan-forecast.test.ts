@@ -168,7 +168,7 @@ describe('the counterfactual intensity of grid power in a home with a battery', 
     importLimitW: Number.POSITIVE_INFINITY,
   };
   const hours = (count: number, value: number): number[] => Array.from({ length: count }, () => value);
-  /** Nothing of the sun; the household takes 500 W; the evening's grid is dirtier than the noon's. */
+  /** No solar power, a 500 W household load, and a higher grid intensity in the evening than at noon. */
   const forecast: SiteForecast = {
     pvW: { low: series(hours(48, 0)), mid: series(hours(48, 0)), high: series(hours(48, 0)) },
     loadW: series(hours(48, 500)),
@@ -178,7 +178,7 @@ describe('the counterfactual intensity of grid power in a home with a battery', 
     shareOf(siteOf(site), forecast, policyOf({ mode: 'always' }), NOW).intensityGPerKWh;
 
   it('is the intensity of the evening in which the depleted battery causes import', () => {
-    // 4,500 Wh for the household are nine hours: what training takes at noon is imported after them.
+    // 4,500 Wh supply the household for nine hours, so energy used for training at noon is imported after that.
     expect(told({ home, batteryPercent: 100 })[0]).toBeCloseTo(600, 6);
   });
 

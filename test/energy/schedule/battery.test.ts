@@ -46,7 +46,8 @@ describe("a home's plan", () => {
   });
 
   it('stores midday solar energy for a high-carbon evening, and trains in a low-carbon night', () => {
-    // 900 Wh of sun at noon; in the evening the household needs 729 Wh, which is what comes back of them.
+    // 900 Wh of solar energy at noon. The household needs 729 Wh in the evening, which is what remains after battery
+    // losses.
     const outlook = {
       hours: 1,
       pvW: series(900, 0, 0),
@@ -122,7 +123,7 @@ describe("a home's plan", () => {
           used += plan.computeWh[t]!;
           expect(Math.abs(held - plan.storedWh[t]!)).toBeLessThan(1e-3);
           expect(plan.storedWh[t]!).toBeGreaterThan(Math.min(home.reserveWh, storedWh) - 1e-3);
-          // What comes in goes somewhere; the rest is thrown away.
+          // Energy balance: any unused energy is curtailed.
           const spare =
             pv[t]! + plan.importWh[t]! + plan.dischargeWh[t]! - load[t]! - plan.computeWh[t]! - plan.chargeWh[t]!;
           expect(spare - plan.exportWh[t]!).toBeGreaterThan(-1e-3);

@@ -3,7 +3,7 @@ import { batteryOf, type Home, importWh, NO_BATTERY, runHome } from '../../../sr
 import { HomeAhead, type Outlook } from '../../../src/energy/schedule/index.ts';
 import { seeded } from './islands.ts';
 
-/** What an hour of training would cause in a home, against the home run twice. */
+/** Checks the counterfactual emissions of an hour of training against simulating the home with and without it. */
 
 const home = (capacityWh: number, efficiency = 0.81): Home => ({
   battery: capacityWh === 0 ? NO_BATTERY : batteryOf(capacityWh, 5000, 5000, efficiency),
@@ -19,7 +19,7 @@ const outlook = (pvW: readonly number[], loadW: readonly number[], gPerKWh: read
   intensityGPerKWh: gPerKWh,
 });
 
-/** Import with less import without, by `runHome`, × each hour's intensity. */
+/** The difference in import with and without training, from `runHome`, weighted by each hour's intensity. */
 function byRunningTwice(of: Home, { pvW, loadW, intensityGPerKWh }: Outlook, heldWh: number, at: number, w: number) {
   const importsOf = (computeW: number): readonly number[] => {
     const imports: number[] = [];
@@ -50,7 +50,7 @@ describe('the counterfactual emissions of an hour of training', () => {
     const sunny = outlook([3000, 3000, 0, 0], [0, 0, 1000, 1000], [100, 100, 400, 400]);
     const cloudy = outlook([1000, 1000, 0, 0], [0, 0, 1000, 1000], [100, 100, 400, 400]);
     expect(ahead.causedGPerKWh(sunny, 0, 0, 500)).toBeCloseTo(0, 9);
-    // What did not get into the battery is missed, less what the battery would have lost on the way.
+    // The energy that was not stored is missing later, minus the battery's round-trip losses.
     expect(ahead.causedGPerKWh(cloudy, 0, 0, 500)).toBeCloseTo(400 * 0.81, 6);
   });
 

@@ -43,7 +43,7 @@ export function randomIslands(count: number, steps: number, seed: number): reado
   );
 }
 
-/** Tokens that all of them can make together. */
+/** The maximum number of tokens that all islands can train together. */
 export const reachOf = (islands: readonly PlanIsland[]): number =>
   islands.reduce(
     (sum, { availableW, tokensPerWh, minW, maxW }) =>

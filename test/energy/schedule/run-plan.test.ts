@@ -7,7 +7,7 @@ import { type IslandForecast, islandForecastSchema } from '../../../src/protocol
 const START_S = 1_790_000_000 - (1_790_000_000 % 3600);
 const START_MS = 1000 * START_S;
 
-/** All of the grid, and no sun, where nothing else is said. */
+/** Defaults to full grid power and no solar power. */
 function forecastOf(intensity: readonly (number | null)[], change: Partial<IslandForecast> = {}): IslandForecast {
   const none = intensity.map(() => 0);
   return islandForecastSchema.parse({
@@ -122,7 +122,7 @@ describe('a run’s schedule', () => {
 
   it('plans only the share of a long run that the forecasts cover', () => {
     const islands = [expectedOf('a', forecastOf([100, 200, 300, 400]))];
-    // Half of what it could train, in ten times the time.
+    // Half of the island's capacity, over a horizon ten times as long as the forecast.
     const plan = planRun(goalOf(10 * 40_000, 40), islands, START_MS);
     expect(gridOf(plan)).toEqual([[200, 200, 0, 0]]);
   });
@@ -148,7 +148,7 @@ describe('a run’s schedule', () => {
     const plan = planRun(goal, islands, START_MS);
     expect(plan.rule).toBe(rule);
     expect(plan.message).toMatch(/own policy\.$/);
-    // Then everybody does what its owner allows.
+    // Without a plan, each island follows its owner's policy.
     for (const budget of plan.islands) expect(gridPlanOf(plan, budget, 'carbon')).toBeNull();
   });
 
@@ -207,7 +207,7 @@ describe('a run’s schedule', () => {
         expect(plan.gridTokens + plan.sunTokens).toBeLessThanOrEqual(
           Math.max(plan.sunTokens, tokens) * (1 + 1e-9) + 1e-6,
         );
-        // What an island is told it can read.
+        // The plan sent to each island has only finite values.
         for (const budget of plan.islands) {
           const told = gridPlanOf(plan, budget, 'carbon');
           if (told !== null) expect(told.gridWh.every(Number.isFinite)).toBe(true);

@@ -8,7 +8,7 @@ const RETURNS = [0, 1, 1.7, 2.1];
 
 it('defaults to a measured speedup curve for up to 64 islands', () => {
   const job = { tokens: 3, tokensPerSlot: 1, whPerIslandSlot: 1, intensityGPerKWh: [100, 400] };
-  // 3.1 times one island's takes twelve islands in the clean hour alone; with both hours fewer do.
+  // 3.1 times one island's tokens need twelve islands in the clean hour alone, and fewer if both hours are used.
   const plan = scaleByCarbon({ ...job, maxIslands: 64 });
   if (plan.kind !== 'plan') throw new Error(plan.message);
   expect(plan.tokens).toBeGreaterThanOrEqual(3);
@@ -17,7 +17,7 @@ it('defaults to a measured speedup curve for up to 64 islands', () => {
   expect(scaleByCarbon({ ...job, maxIslands: 65 })).toMatchObject({ kind: 'refused' });
 });
 
-/** Least grams over every number of islands in every slot. */
+/** The minimum emissions over all island counts in all slots. */
 function bruteForce(intensity: readonly number[], tokens: number): number {
   let best = Number.POSITIVE_INFINITY;
   for (let code = 0; code < 4 ** intensity.length; code++) {

@@ -4,7 +4,7 @@ import { kthLargest, marginalPriceBracket } from '../../../src/energy/schedule/s
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { islandOf, randomIslands, reachOf, seeded } from './islands.ts';
 
-/** Values as they hurt: spread, few and often, all the same, one far away from all others. */
+/** Hard inputs for selection: spread out, many duplicates, all equal, and one extreme outlier. */
 const KINDS: Record<string, (random: () => number, k: number) => number> = {
   spread: (random) => random() * 700 - 50,
   few: (random) => Math.floor(random() * 4),
@@ -43,7 +43,7 @@ describe.each(Object.entries(KINDS))('values: %s', (_, value) => {
   });
 });
 
-/** The cheapest slots of all, sorted: what a plan without limits must cost. */
+/** The cost of the cheapest slots overall, which a plan without limits must match. */
 function cheapest(islands: readonly PlanIsland[], tokens: number): number {
   const slots = islands.flatMap(({ availableW, intensityGPerKWh, tokensPerWh, minW, maxW }) =>
     [...availableW.mid.values].flatMap((w, t) =>
@@ -62,7 +62,7 @@ it('without participation limits, a plan costs exactly as much as the cheapest s
   for (let seed = 1; seed <= 20; seed++) {
     const islands = [
       ...randomIslands(seed * 20, 24, seed),
-      // One price for all its hours, and one far dearer than everybody's.
+      // One island with a flat price, and one far more expensive than all others.
       islandOf('flat', Array(24).fill(300), Array(24).fill(100)),
       islandOf('dear', Array(24).fill(300), Array(24).fill(1e9)),
     ];

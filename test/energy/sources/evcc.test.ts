@@ -7,7 +7,7 @@ import { Evcc, evccState } from '../../../src/energy/sources/evcc.ts';
 import { openSources } from '../../../src/energy/sources/index.ts';
 import { type HttpDevice, httpDevice, type Said } from '../../services/http-device.ts';
 
-/** evcc as docs.evcc.io/en/reference/state and its OpenAPI document it. */
+/** A mock of evcc, following docs.evcc.io/en/reference/state and its OpenAPI document. */
 
 const NOW = Date.parse('2026-03-10T12:00:00Z');
 const garage = (change: Readonly<Record<string, unknown>> = {}) => ({

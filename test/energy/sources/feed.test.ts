@@ -6,7 +6,7 @@ const service = localService();
 const half = HOUR_MS / 2;
 const iso = (ms: number): string => `${new Date(ms).toISOString().slice(0, 16)}Z`;
 
-/** Answers for the hours that are asked for, with the hour of the day as intensity, after a while. */
+/** Responds after a delay with the requested hours, using the hour of the day as the intensity. */
 const answering = (delayMs = 0): void => {
   service.reply = (request, response) => {
     const [, , from, to] = request.url!.split('/');

@@ -198,7 +198,7 @@ describe('polling a grid operator', () => {
     const again = operator();
     await again.poll();
     expect(again.signals(nowMs, MACHINE)).toHaveLength(1);
-    // Of another program nothing is known.
+    // The cached events do not apply to another program.
     expect(operator({ program: 'ResTOU' }).signals(nowMs, MACHINE)).toEqual([]);
     vtn.instead = undefined;
     nowMs += MINUTE;

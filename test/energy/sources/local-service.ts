@@ -14,17 +14,17 @@ export type Reply = (request: http.IncomingMessage, response: http.ServerRespons
 export interface LocalService {
   reply: Reply;
   nowMs: number;
-  /** Addresses that were asked for. */
+  /** The requested URLs. */
   readonly asked: string[];
-  /** Sentences for whoever runs the site. */
+  /** Messages logged for the site's operator. */
   readonly said: string[];
   readonly baseUrl: string;
-  /** Where answers are kept. */
+  /** The response cache folder. */
   readonly folder: string;
   open(parts: { intensity?: unknown; weather?: unknown; tariff?: unknown; zone?: string }): Sources;
 }
 
-/** A service of this machine, anew for each test, and sources that ask it. */
+/** A fresh local mock service for each test, and data sources that query it. */
 export function localService(): LocalService {
   let server: http.Server;
   const service = {

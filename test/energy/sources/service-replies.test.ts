@@ -14,7 +14,7 @@ const service = localService();
 const MINUTE = 60_000;
 const hourOf = (ms: number): number => Math.floor(ms / HOUR_MS) * HOUR_MS;
 const iso = (ms: number): string => new Date(ms).toISOString();
-/** As an island asks. */
+/** Requests the same range as an island does. */
 const read = (sources: Sources) => sources.intensity(hourOf(service.nowMs), hourOf(service.nowMs) + 48 * HOUR_MS);
 
 describe('Electricity Maps', () => {

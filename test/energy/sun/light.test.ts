@@ -19,7 +19,7 @@ import {
 } from '../../../src/energy/sun/index.ts';
 import { table } from './reference.ts';
 
-/** Golden values of this file: pvlib, by test/fixtures/make_sun_reference.py. */
+/** Reference values in this file come from pvlib, via test/fixtures/make_sun_reference.py. */
 const cosDeg = (deg: number): number => Math.cos((deg * Math.PI) / 180);
 const sunAt = (apparentZenithDeg: number, azimuthDeg: number): SunPosition => ({
   zenithDeg: apparentZenithDeg,
@@ -72,7 +72,7 @@ describe('irradiance decomposition', () => {
         extraterrestrialWPerM2(dayMs(day)),
       );
       if (zenith > 96) expect(split).toEqual({ ghiWPerM2: 0, dniWPerM2: 0, dhiWPerM2: 0 });
-      // pvlib lets direct light pass what the sun sends; ours is bounded by that.
+      // pvlib lets the direct irradiance exceed the extraterrestrial irradiance. Ours is capped there.
       else if (value.dni < extraterrestrialWPerM2(dayMs(day))) {
         expect(split.dniWPerM2).toBeCloseTo(value.dni, 3);
         expect(split.dhiWPerM2).toBeCloseTo(value.dhi, 3);

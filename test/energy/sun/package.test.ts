@@ -7,8 +7,8 @@ import * as tar from 'tar';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 
 /**
- * `heliotrope/sun` as another project has it: built and packed into a tarball, unpacked where npm would put it, with none of its dependencies
- * beside it.
+ * `heliotrope/sun` as another project would use it: built, packed and unpacked where npm would put it, without any
+ * dependencies installed.
  */
 describe('the packed package', () => {
   const root = path.resolve(import.meta.dirname, '../../..');

@@ -2,7 +2,9 @@ import { describe, expect, it } from 'vitest';
 import { type Place, sunPosition, sunTimes } from '../../../src/energy/sun/index.ts';
 import { angleBetweenDeg, reference } from './reference.ts';
 
-/** Of the example in Reda and Andreas (2004, revised 2008), Solar Position Algorithm, NREL/TP-560-34302. */
+/**
+ * The location of the example in Reda and Andreas (2004, revised 2008), Solar Position Algorithm, NREL/TP-560-34302.
+ */
 const GOLDEN: Place = { latitudeDeg: 39.742476, longitudeDeg: -105.1786, altitudeM: 1830.14 };
 
 describe('solar position', () => {

@@ -31,7 +31,7 @@ const south: SolarSystem = {
 const noon = Date.parse('2026-06-21T11:30Z');
 const fair: Weather = { ghiWPerM2: 850, airC: 22, windMPerS: 2 };
 
-/** Golden values of the first part: pvlib, by test/fixtures/make_sun_reference.py. */
+/** Reference values in the first part come from pvlib, via test/fixtures/make_sun_reference.py. */
 describe('cells, panels, inverter', () => {
   it.each(table<'poa' | 'air' | 'wind'>('sapmRack'))('a rack at $poa W/m², $air °C, $wind m/s has $value °C', (row) => {
     expect(cellTemperatureC(CELL_MODELS.rack, row.poa, row.air, row.wind)).toBeCloseTo(row.value, 5);
@@ -41,9 +41,12 @@ describe('cells, panels, inverter', () => {
     expect(cellTemperatureC(CELL_MODELS.roof, row.poa, row.air, row.wind)).toBeCloseTo(row.value, 5);
   });
 
-  it.each(table<'poa' | 'air' | 'wind'>('faiman'))('by Faiman $poa W/m², $air °C, $wind m/s are $value °C', (row) => {
-    expect(cellTemperatureC(FAIMAN, row.poa, row.air, row.wind)).toBeCloseTo(row.value, 5);
-  });
+  it.each(table<'poa' | 'air' | 'wind'>('faiman'))(
+    'the Faiman model gives, at $poa W/m², $air °C and $wind m/s, $value °C',
+    (row) => {
+      expect(cellTemperatureC(FAIMAN, row.poa, row.air, row.wind)).toBeCloseTo(row.value, 5);
+    },
+  );
 
   it('a flat-roof mount is warmer than a rack and cooler than a roof mount', () => {
     const [rack, ballast, tiles] = (['rack', 'flat-roof', 'roof'] as const).map((mounting) =>
@@ -60,7 +63,7 @@ describe('cells, panels, inverter', () => {
     },
   );
 
-  it.each(table<'dc'>('inverter'))('an inverter of 3333 W makes $value W of $dc W', ({ dc, value }) => {
+  it.each(table<'dc'>('inverter'))('a 3333 W inverter outputs $value W for $dc W DC', ({ dc, value }) => {
     expect(inverterPower(dc, 4000 / 1.2).acW).toBeCloseTo(value, 4);
   });
 

@@ -18,7 +18,7 @@ function expectAgreement({ poa, acFromDc, ac, cellBiasC }: Scores): void {
 
 /** NREL's PVWatts v5 near Denver: test/fixtures/pvwatts-denver/README.md. */
 describe('compared with PVWatts v5', () => {
-  it('every eleventh hour of light of a year agrees', () => {
+  it('every eleventh daylight hour of a year agrees', () => {
     const hours = readHours(readThinnedYear());
     expect(hours).toHaveLength(391);
     expectAgreement(scoresOf(hours));

@@ -1,4 +1,4 @@
-/** PVWatts v5's own hours beside ours: for the tests and for `npm run bench energy -- --only sun`. */
+/** Compares our hourly output with that of PVWatts v5, for the tests and `npm run bench energy -- --only sun`. */
 
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import {
@@ -18,7 +18,7 @@ import {
   totalWPerM2,
 } from '../../../src/energy/sun/index.ts';
 
-/** As the file's head says it: 4 kW on an open rack, DC/AC 1.2. */
+/** From the file's header: 4 kW on an open rack, DC/AC ratio 1.2. */
 export const DENVER: Place = { latitudeDeg: 39.73, longitudeDeg: -105.18, altitudeM: 1819.6 };
 export const SYSTEM: SolarSystem = {
   arrays: [{ peakW: 4000, tiltDeg: 20, azimuthDeg: 180, mounting: 'rack' }],
@@ -40,7 +40,7 @@ export interface Hour {
   readonly acW: number;
 }
 
-/** Rows of numbers after whatever head there is. */
+/** Parses the numeric rows after any header. */
 export function readHours(text: string): readonly Hour[] {
   return text
     .split('\n')
@@ -54,11 +54,11 @@ export function readHours(text: string): readonly Hour[] {
 
 type FixedRow = [number, number, number, number, number, number, number, number, number, number, number];
 
-/** Any year that is no leap year; the file is of a typical one. Hours are of UTC − 7 all the year. */
+/** Any non-leap year works, because the file describes a typical year. Its times are UTC−7 all year. */
 const YEAR = 2003;
 const ZONE_H = -7;
 
-/** The middle of that part of the hour in which the sun is up, as PVWatts takes it; of the whole hour when it is not. */
+/** The midpoint of the sunlit part of the hour, as in PVWatts; or of the whole hour if the sun is down. */
 export function middleMs({ month, day, hour }: Hour): number {
   const startMs = Date.UTC(YEAR, month - 1, day, hour - ZONE_H);
   const endMs = startMs + HOUR_MS;
@@ -87,11 +87,11 @@ export interface Scores {
   readonly hours: number;
   /** Irradiance on the panels. */
   readonly poa: Score;
-  /** What PVWatts' own DC becomes behind our inverter. */
+  /** PVWatts' DC power passed through our inverter model. */
   readonly acFromDc: Score;
   /** From weather to AC. */
   readonly ac: Score;
-  /** Mean of ours − PVWatts' while the sun shines, K. */
+  /** Mean difference in cell temperature (ours − PVWatts) during daylight, in K. */
   readonly cellBiasC: number;
 }
 

@@ -10,11 +10,11 @@ interface Reference {
     readonly latitudeDeg: number;
     readonly longitudeDeg: number;
     readonly altitudeM: number;
-    /** NREL's SPA as pvlib has it. */
+    /** NREL's SPA, as implemented in pvlib. */
     readonly zenithDeg: number;
     readonly apparentZenithDeg: number;
     readonly azimuthDeg: number;
-    /** ERFA, as astropy has it: another theory of the same sun. */
+    /** ERFA via astropy: an independent solar position model. */
     readonly erfaZenithDeg: number;
     readonly erfaAzimuthDeg: number;
   }[];
@@ -33,7 +33,7 @@ interface Reference {
 /** Made by test/fixtures/make_sun_reference.py with pvlib and astropy. */
 export const reference: Reference = JSON.parse(readFileSync(path.join(fixtures, 'sun-reference.json'), 'utf8'));
 
-/** A table of the reference: arguments and value. */
+/** A reference table: rows of arguments and the expected value. */
 export const table = <Arguments extends string, Value = number>(
   name: string,
 ): readonly (Readonly<Record<Arguments, number>> & { readonly value: Value })[] => reference[name] as never;
@@ -43,7 +43,7 @@ export const readThinnedYear = (): string =>
 
 const RADIAN = Math.PI / 180;
 
-/** The angle between two directions; at the zenith azimuths may differ by anything. */
+/** The angle between two directions. Azimuths alone cannot be compared, because they are arbitrary at the zenith. */
 export function angleBetweenDeg(zenithA: number, azimuthA: number, zenithB: number, azimuthB: number): number {
   const high = Math.sin(((zenithA - zenithB) * RADIAN) / 2) ** 2;
   const wide = Math.sin(((azimuthA - azimuthB) * RADIAN) / 2) ** 2;

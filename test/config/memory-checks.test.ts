@@ -14,7 +14,7 @@ const folder = mkdtempSync(path.join(tmpdir(), 'memory-checks-'));
 afterAll(() => rmSync(folder, { recursive: true }));
 
 const GB = 1e9;
-/** The files are written after proc(5) and the kernel's documentation of cgroup v1 and v2. */
+/** The file contents follow proc(5) and the kernel's documentation of cgroup v1 and v2. */
 const limitsOf = (files: Readonly<Record<string, string | number>>, platform: NodeJS.Platform = 'linux') =>
   memoryLimitsOf({ platform, totalBytes: 16 * GB, read: (file) => String(files[file] ?? '') });
 const SWAP = { '/proc/meminfo': 'MemTotal: 15625000 kB\nSwapTotal:       7812500 kB\n' };

@@ -44,7 +44,7 @@ describe('amounts', () => {
   it('that do not fit into an account are refused, and not rounded', () => {
     expect(() => plus(Number.MAX_SAFE_INTEGER, 1)).toThrow('more than an account can hold');
     expect(() => costMicro(1e15, 1e12, 1)).toThrow('more than an account can hold');
-    // Beyond what a product of two numbers has exactly.
+    // The intermediate product exceeds the exact range of a double.
     expect(costMicro(9_007_199_254_740_991, 999_999, 1_000_000)).toBe(9_007_190_247_541_736);
   });
 });
@@ -189,7 +189,7 @@ describe('a journal', () => {
       },
       'record 4',
     ],
-  ])('shows a record that was %s', (_, change, where) => {
+  ])('detects a record that was %s', (_, change, where) => {
     expect(() => checked(change(journal()))).toThrow(where);
   });
 
@@ -202,7 +202,7 @@ describe('a journal', () => {
       'this version cannot read it',
     ],
     ['{"number":2,"atS":3,"entries":[]}', 'its content has the record number 2'],
-  ])('says of a record like %s what is wrong, though its hashes are right', (text, why) => {
+  ])('reports what is wrong with a record like %s, even if its hashes are valid', (text, why) => {
     expect(() => checked([...journal(), withText(journal()[2]!, text)])).toThrow(`record 4: ${why}`);
   });
 });

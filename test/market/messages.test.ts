@@ -50,7 +50,7 @@ it.each([
   expect(csvOf(['what'], [[text]])).toBe(`what\r\n${written}\r\n`);
 });
 
-it('a region matches in any case, and an offer exceeds a limit rather than lacks it', () => {
+it('a region matches case-insensitively, and an offer over a limit is described as exceeding it', () => {
   const world = new World();
   world.do('P', { kind: 'offer', offer: { ...OFFER, region: 'de', gPerKWh: 475 } });
   const wants = { ...WANTS, regions: ['DE'], maxGPerKWh: 50 };

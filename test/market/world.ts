@@ -112,7 +112,7 @@ export class World {
     return { deployment, group: `${deployment}.1`, order: `${deployment}.1.1` };
   }
 
-  /** A bid that is accepted at once, and whose island joins. @returns the lease */
+  /** Places a bid, accepts it, and lets its island join. @returns the lease */
   lease(tenant: string, provider: string, order: string, more: Partial<BidTerms> = {}): string {
     if (this.market.offers.get(keyOf(provider)) === undefined) this.do(provider, { kind: 'offer', offer: OFFER });
     const bid = this.do(provider, { kind: 'bid', bid: bidTerms(order, more) });
@@ -122,7 +122,7 @@ export class World {
     return bid;
   }
 
-  /** Receipts of the next merge of a lease's first island. */
+  /** Submits receipts for the next merge of a lease's first island. */
   work(provider: string, lease: string, tokens: number, merged = ++this.#commands): void {
     const { run } = this.market.leases.get(lease)!;
     const receipt = receiptOf(run.id, islandKey(provider, lease), merged, tokens, this.nowS);

@@ -16,7 +16,7 @@ const MANIFEST: Manifest = {
   tensors: [
     { name: 'weight', shape: [20, 30], role: 'other', fragment: 0, offset: 0 },
     { name: 'bias', shape: [17], role: 'other', fragment: 0, offset: 600 },
-    // More than a group of top-k, and not whole blocks.
+    // Larger than one top-k group, and not a multiple of the block size.
     { name: 'embedding', shape: [4_500], role: 'embedding', fragment: 1, offset: 0 },
   ],
 };
@@ -39,7 +39,7 @@ const CALLED = [
 ] as const;
 const DOWN = ['parameters', 'int8', 'f32', 'top-1/8+int4'] as const;
 
-/** Exact in singles, with equal magnitudes, zeros, and seven powers of two. */
+/** Values that are exact in float32, with ties in magnitude, zeros, and seven powers of two. */
 const numbersOf = (seed: number, elements: number): Float32Array =>
   Float32Array.from({ length: elements }, (_, i) => (((seed * (i + 1) ** 2) % 1_009) - 504) / 2 ** (10 + (i % 7)));
 
@@ -82,7 +82,7 @@ export const exchange = () => ({
 });
 
 function callsOf(settings: ExchangeSettings, seed: number) {
-  // Lehmer's generator, as `minstd_rand` of C++ has it.
+  // The Lehmer generator, as in C++ `minstd_rand`.
   let state = seed;
   const draw = (below: number): number => {
     state = (state * 48_271) % 2_147_483_647;
@@ -99,7 +99,7 @@ function callsOf(settings: ExchangeSettings, seed: number) {
     const fragment = draw(FRAGMENTS.length);
     const { elements } = FRAGMENTS[fragment]!;
     const numbers = 2 + draw(1_000);
-    // Its newest contribution was merged, or came too late.
+    // The island's latest update was either merged or too late.
     const round = rounds[fragment]! - draw(2);
     const version = i + 1;
     switch (CALLED[draw(CALLED.length)]) {

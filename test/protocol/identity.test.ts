@@ -114,7 +114,7 @@ describe('an invitation', async () => {
     { secure: true, fingerprint: 'ab'.repeat(32), invitation: text },
     { secure: false, fingerprint: undefined, invitation: text },
     { secure: true, fingerprint: 'ab'.repeat(32), invitation: null },
-  ])('is refused at once where its link was cut short, wherever that was', (each) => {
+  ])('is rejected immediately if its link is truncated at any position', (each) => {
     const link = { ...each, addresses: ['10.0.0.7:7420', '[fd00::7]:7420'] };
     const written = writeLink(link);
     expect(readLink(written)).toEqual(link);

@@ -16,18 +16,18 @@ import {
 import { FIRST_UPDATE, FRESH, type Hosted, helloOf, hosted, RUN } from '../coordinator/hosted.ts';
 import { TEST_KEY } from './vectors.ts';
 
-/** One message of a session: a text as it was sent, or a frame in base64, of which the last `zeros` bytes are left out as they are zero. */
+/** One message of a session: text as sent, or a base64 frame with `zeros` trailing zero bytes omitted. */
 export type SessionLine =
   | { readonly from: 'island' | 'coordinator'; readonly text: string }
   | { readonly from: 'island' | 'coordinator'; readonly frame: string; readonly zeros?: number }
-  /** The connection ends here; what follows is on the next. */
+  /** The connection ends here. Later lines belong to the next connection. */
   | { readonly cut: true };
 
-/** The frame of a line. */
+/** Decodes the frame of a line. */
 export const frameOf = ({ frame, zeros = 0 }: { readonly frame: string; readonly zeros?: number }): Buffer =>
   Buffer.concat([Buffer.from(frame, 'base64'), Buffer.alloc(zeros)]);
 
-/** A minute at 300 W, 210 of them from the panels of a home. */
+/** One minute at 300 W, of which 210 W are solar. */
 const ENERGY: EnergyTotals = {
   coveredS: 60,
   drawingS: 60,
@@ -122,7 +122,7 @@ class RecordedIsland {
     this.#channel.send(message);
   }
 
-  /** @param invitation null: the run knows it */
+  /** @param invitation null if the run already knows this island */
   async hello({ nonce }: { readonly nonce: string }, invitation: string | null = null): Promise<void> {
     this.say(await helloOf('attic', this.identity, nonce, invitation));
   }
@@ -132,7 +132,7 @@ class RecordedIsland {
     this.say({ ...FRESH, holds: [], beginnings, ...held });
   }
 
-  /** Answers what every island is asked while it joins and trains. */
+  /** Sends the standard responses for joining and training. */
   usual(message: CoordinatorMessage): void {
     if (message.kind === 'welcome') this.say({ kind: 'ready', restored: null });
     if (message.kind !== 'evaluate') return;
@@ -151,7 +151,7 @@ class RecordedIsland {
     await this.#channel.transfer(packed, from);
   }
 
-  /** The first piece alone, after which the connection ends. */
+  /** Sends only the first piece, then closes the connection. */
   breakOff(packed: Packed): void {
     const [first] = encodeFrames(packed);
     this.#write('island', joined(first!));
@@ -196,7 +196,7 @@ const joins = async (island: RecordedIsland, run: Hosted): Promise<void> => {
   });
 };
 
-/** Of a payload of two pieces. */
+/** The element count of a two-piece payload. */
 const LONG_ELEMENTS = PIECE_BYTES / 4 + 1_000;
 
 /** The connection breaks during a download and again during an upload; both resume. */
@@ -222,7 +222,7 @@ const resumes = async (island: RecordedIsland, run: Hosted): Promise<void> => {
   let from = 0;
   await island.connect((message) => {
     if (message.kind === 'challenge') return island.hello(message);
-    // What it was sent is as zero as what it hands in.
+    // The downloaded and uploaded payloads are both all zeros, so they have the same hash.
     if (message.kind === 'admitted')
       return island.resume({ run: RUN, holds: [{ version: 0, newest: 0, round: 1, hash: packed.hash }] });
     if (message.kind === 'welcome') from = message.beginnings[0]!.bytes;
@@ -264,7 +264,7 @@ const rests = async (island: RecordedIsland, run: Hosted): Promise<void> => {
   });
 };
 
-/** Its invitation is of another host. */
+/** Presents an invitation signed by another host. */
 const isRefused = async (island: RecordedIsland): Promise<void> => {
   const stranger = await newIdentity();
   const expiresAt = Math.floor(Date.now() / 1000) + 60;
@@ -272,7 +272,7 @@ const isRefused = async (island: RecordedIsland): Promise<void> => {
   await island.connect((message) => (message.kind === 'challenge' ? island.hello(message, invitation) : undefined));
 };
 
-/** By the names of their files. */
+/** Sessions by file name. */
 export const recordSessions = async (): Promise<Readonly<Record<string, readonly SessionLine[]>>> => ({
   session: await record(joins),
   'session-resumed': await record(resumes, LONG_ELEMENTS),

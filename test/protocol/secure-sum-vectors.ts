@@ -12,7 +12,7 @@ import { maskingKeyText, sumText, unmaskText } from '../../src/protocol/secure-s
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 const RUN = 'demo-00000000';
-/** Hashes of the preparation, of frozen weights, of which there are none, and of the fragment. */
+/** Hashes of the preparation, the frozen weights (none here), and the fragment. */
 const MODEL = ['ab'.repeat(32), '', 'cd'.repeat(32)].join(' ');
 const RANGE = 8;
 const NUMBERS = [
@@ -21,7 +21,7 @@ const NUMBERS = [
   [-1, 0.125, 2],
 ];
 
-/** Bytes that count up, from `first` on. */
+/** Returns consecutive byte values, starting at `first`. */
 function counting(first: number): (bytes: number) => Uint8Array {
   let next = first;
   return (bytes) => Uint8Array.from({ length: bytes }, () => next++ % 256);

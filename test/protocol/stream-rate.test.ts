@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { StreamRate } from '../../src/protocol/stream-rate.ts';
 
-/** Data of so many bytes every 10 ms. */
+/** Records a chunk of `bytes` every 10 ms. */
 const transfer = (rate: StreamRate, fromMs: number, bytes: number, chunks: number): void => {
   for (let i = 0; i <= chunks; i++) rate.came(bytes, fromMs + 10 * i);
 };

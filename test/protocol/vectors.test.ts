@@ -34,7 +34,7 @@ describe('the vectors', async () => {
     'batches',
     'secure-sum',
     'butterfly',
-  ])('%s are what this implementation says (npm run vectors)', (name) => {
+  ])('%s match this implementation (npm run vectors)', (name) => {
     expect(JSON.parse(readFileSync(path.join(folder, `${name}.json`), 'utf8'))).toEqual(made[name]);
   });
 });
@@ -76,7 +76,7 @@ async function sessionOf(name: string) {
   return { order, transfers, said };
 }
 
-/** Whether all of these come in this order, whatever is in between. */
+/** Asserts that `expected` is a subsequence of `order`. */
 const expectWithin = (order: readonly string[], expected: readonly string[]): void => {
   let at = -1;
   for (const each of expected) {
@@ -145,7 +145,7 @@ describe('in another recorded session', () => {
     const { order, said } = await sessionOf('session-away');
     expectWithin(order, [...JOINING, 'island standing', ...MERGED, 'cut', ...JOINING, 'coordinator start']);
     expect(said('standing')).toMatchObject([{ state: 'away', due: [{ fragment: 0, version: 0 }] }]);
-    // It has what was merged: nothing is sent again.
+    // The island already has the merged version, so nothing is resent.
     expect(said('welcome').map(({ fragments }) => fragments)).toEqual([[0], []]);
   });
 

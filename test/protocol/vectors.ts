@@ -158,7 +158,7 @@ async function links() {
   };
 }
 
-/** Texts that this implementation refuses as well. */
+/** Checks that this implementation also rejects each text. */
 function checked(texts: readonly string[], read: (text: string) => unknown): readonly string[] {
   for (const text of texts) {
     let taken: unknown;
@@ -172,7 +172,7 @@ function checked(texts: readonly string[], read: (text: string) => unknown): rea
   return texts;
 }
 
-/** Control messages that a peer may send beside those of a session. */
+/** Control messages that a peer may send in addition to those in the recorded sessions. */
 function messages() {
   const ofCoordinator = (text: string) => parseMessage(coordinatorMessageSchema, text);
   const ofIsland = (text: string) => parseMessage(islandMessageSchema, text);
@@ -382,7 +382,10 @@ function codecs() {
   };
 }
 
-/** What a coordinator delivers of a short text, and of four rows. Packed without compression, so that every gzip gives the same bytes. */
+/**
+ * The data that a coordinator delivers for a short text and a four-row table. Uses gzip without compression, so that
+ * every gzip implementation gives the same bytes.
+ */
 function data() {
   const sinkOf = (pieces: Record<string, string>) => ({
     put(hash: string, packed: Uint8Array): void {

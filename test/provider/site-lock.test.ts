@@ -11,7 +11,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true }));
 
-it('lets one island live by a home, and the next when that one ends, however it ends', async () => {
+it('allows one island per home, and the next one after it exits for any reason', async () => {
   const source = `import { lockSite } from ${JSON.stringify(path.resolve('src/provider/site-lock.ts'))};
 const unlock = lockSite(${JSON.stringify(folder)});
 console.log('locked'); setTimeout(unlock, 60_000);`;

@@ -8,7 +8,7 @@ import { settingsFor } from '../coordinator/world.ts';
 
 const payloadOf = (values: readonly number[]) => packWhole(Float32Array.from(values)).payload;
 
-// In one bit, 3 and 1 both become 2: 1 and −1 are left over.
+// With 1-bit quantization, 3 and 1 both become 2, leaving residuals of 1 and −1.
 it.each([
   [true, [1, -1, 1, -1, 1, -1]],
   [false, [0, 0, 0, 0, 0, 0]],

@@ -3,7 +3,7 @@ import type { RelayOptions } from '../../src/relay/relay.ts';
 
 type Place = Pick<RelayOptions, 'invitation' | 'run' | 'routes' | 'folder'>;
 
-/** A relay of a test: on this machine, at a free port. @param said gets what it says */
+/** Options for a test relay on a free local port. @param said receives its log messages */
 export const relayOptions = async (said: string[], place: Place & Partial<RelayOptions>): Promise<RelayOptions> => ({
   name: 'lisbon',
   identity: await newIdentity(),

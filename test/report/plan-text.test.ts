@@ -14,7 +14,7 @@ const question: Question = {
 const plan = findPlan(question)!;
 const verdict = judge(question, plan);
 
-it.each(['rounds', 'delayed', 'decoupled'] as const)('names settings that a run file takes: %s', (kind) => {
+it.each(['rounds', 'delayed', 'decoupled'] as const)('prints settings that are valid in a run file: %s', (kind) => {
   const fragments = kind === 'decoupled' ? 8 : 1;
   const planned = { ...plan, innerSteps: 60, overlapSteps: 3, exchange: { kind, fragments, codec: 'int4' } as const };
   const line = planLines(question, planned, verdict).find((text) => text.includes('outer: '))!;
@@ -45,7 +45,7 @@ const large = (islands: object): readonly string[] => {
   return planLines(asked, found, judge(asked, found));
 };
 
-it('says at once that there is a faster way, by which deadline, and what it costs', () => {
+it('mentions a faster alternative, with its deadline and its cost', () => {
   const lines = large({});
   expect(lines[0]).toMatch(/^Yes, with 10 of the 20: .* take 10 islands \(32 H100 each\) 133 days, /);
   expect(lines[1]).toMatch(
@@ -54,7 +54,7 @@ it('says at once that there is a faster way, by which deadline, and what it cost
   expect(lines.join('\n')).toMatch(/8 times as fast .*, 20 islands would take 68 days, and end 4\.3 % above the loss/);
 });
 
-it('begins with a no where it takes years, and goes on with what would help', () => {
+it('starts with a negative verdict if training takes years, then suggests remedies', () => {
   const [first, second, third] = large({ device: 'rtx-4090', uplinkMbitPerS: 20, hoursPerDay: 7 });
   expect(first).toMatch(/^Not in practice: .* take 5 islands \(128 RTX 4090 each\) 3\.6 years at the soonest, /);
   expect(second).toMatch(
@@ -63,7 +63,7 @@ it('begins with a no where it takes years, and goes on with what would help', ()
   expect(third).toMatch(/^ +with a model of 10 B parameters on the same devices: 20 islands/);
 });
 
-it('says of a faster coordinator that it brings a lower loss, where it could be done as soon without', () => {
+it('says that a faster coordinator would lower the loss, if it would not shorten the run', () => {
   const home = { count: 20, device: 'rtx-4090', uplinkMbitPerS: 40, downlinkMbitPerS: 250, hoursPerDay: 7 } as const;
   const asked = { ...question, model: { parameters: 7e9 }, until: { tokens: 1.4e11 }, groups: [groupOf(home, {}, 0)] };
   const found = findPlan(asked)!;

@@ -16,12 +16,12 @@ function reportOn(source: string): string {
   return worldLines(world, simulateWorld(describe(world, 'world.yaml'))).join('\n');
 }
 
-it('says for whom all waited until they could begin, where that took long', () => {
+it('names the island that delayed the start, if the wait was long', () => {
   expect(reportOf(1)).toMatch(/start +all waited 71 min \d+ s for thin, until it had downloaded the model \(540 MB\)/);
   expect(reportOf(1_000)).not.toContain('all waited');
 });
 
-it('says what the time went to in which an island did not train, and what little it cost', () => {
+it("breaks down an island's idle time, and reports its small cost", () => {
   const report = reportOn(`run: { parameters: 1e7, tokensPerStep: 8192, steps: 80, outer: { innerSteps: 40 } }
 islands:
   - { name: fast, tokensPerS: 8000, uplinkMbitPerS: 10, dollarsPerHour: 0.5 }
@@ -31,6 +31,6 @@ islands:
   expect(report).toMatch(/cost +\$0\.0\d\d\n/);
 });
 
-it('says that there was no sun', () => {
+it('reports the absence of solar power', () => {
   expect(reportOn(readFileSync('examples/worlds/one-home.yaml', 'utf8'))).toMatch(/\d+ % training, \d+ % without sun/);
 });

@@ -40,7 +40,7 @@ const folder = (): string => {
   return path.join(made, 'shown');
 };
 
-it('a simulated world is shown like a run, on its own clock: who trained where it was day', async () => {
+it('a simulated world is shown like a run, on its own clock, with islands training in local daytime', async () => {
   const world = parseWorld(WORLD, 'two.yaml') as WorldFile;
   const out = folder();
   const shown = createReplayFolder(out, world, 'two.yaml');
@@ -61,7 +61,7 @@ it('a simulated world is shown like a run, on its own clock: who trained where i
   expect(() => createReplayFolder(out, world, 'two.yaml')).toThrow(/is not empty/);
 });
 
-it('islands without a home are shown where the world says, with the power that it says', async () => {
+it('islands without a home are shown with the location and power from the world file', async () => {
   const lab = { name: 'lab', tokensPerS: 1, powerW: 500, location: { latitudeDeg: 60, longitudeDeg: 11 } };
   const described = {
     run: { parameters: 1e6, steps: 20, tokensPerStep: 180 },

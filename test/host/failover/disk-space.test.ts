@@ -4,7 +4,7 @@ import { expect, it } from 'vitest';
 import { DiskSpaceMonitor } from '../../../src/host/failover/disk-space.ts';
 
 it.skipIf(!existsSync('/proc/self'))(
-  'a disk without room is full, one with room is not, and a missing one says nothing',
+  'reports only a disk without free space as full, not a healthy or missing one',
   async () => {
     const looked = async (folder: string): Promise<boolean> => {
       const room = new DiskSpaceMonitor(folder);

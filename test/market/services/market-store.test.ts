@@ -169,7 +169,7 @@ describe.each(here)('a market in %s', (_, newPlace) => {
   it.each([
     ['of a table that it does not know', "kind = 'futures'"],
     ['that was cut', "value = '{\"balance'"],
-  ])('with a row %s is refused, and not opened without it', async (_, change) => {
+  ])('with a row %s is refused rather than opened without that row', async (_, change) => {
     const place = newPlace(true);
     const database = await place.open();
     const store = await MarketStore.open(database, place.run);

@@ -27,7 +27,7 @@ it.each([
   ['that fails', 'process.exit(3)', 'returned no price'],
   ['that says a word', "console.log('cheap')", 'cheap is not a valid amount of credits'],
   ['that asks for less than nothing', 'console.log(-1)', '-1 is not a valid amount of credits'],
-])('a program %s gives no price, and says why', async (_, body, why) => {
+])('a program %s yields no price and reports why', async (_, body, why) => {
   await expect(scriptPriceMicro(script(body), {})).rejects.toMatchObject({
     code: 'HELIO-7001',
     what: expect.stringContaining(why),

@@ -3,7 +3,7 @@ import { participantViewOf } from '../../../src/market/server/views.ts';
 import { writeRental } from '../../../src/run/folder/rental-file.ts';
 import { bidTerms, keyOf, OFFER, World } from '../world.ts';
 
-/** A run's folder as its tenant leaves it: one island is rented, and another provider bids. @returns ids */
+/** Writes a tenant's run folder with one rented island and a bid from another provider. @returns the IDs */
 export function rentFor(runs: string, run: string): Readonly<Record<'deployment' | 'lease' | 'bid', string>> {
   const world = new World();
   world.fund('T', 20);

@@ -20,7 +20,7 @@ const then =
   (ageS) =>
     ageS < 3 ? undefined : ageS < 6 ? JOINING : typeof later === 'function' ? later(ageS) : later;
 
-/** Providers A, B, C… at rising prices. @returns at the moment when the cheapest has its lease */
+/** Starts providers A, B, C… at increasing prices. Resolves when the cheapest has its lease. */
 async function rented(...scripts: readonly Script[]): Promise<VirtualMarket> {
   const market = new VirtualMarket();
   for (const [i, script] of scripts.entries()) market.provide('ABCDEF'[i]!, script, { perHourMicro: 10_000 * (i + 1) });

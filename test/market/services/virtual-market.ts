@@ -18,16 +18,16 @@ import { useVirtualTime } from './virtual-timers.ts';
  * The real market, tenant agent and provider agents in virtual time. The network, the signatures and the islands are simulated.
  */
 
-/** What the coordinator sees of an island, by the seconds since it was started; undefined: it has not connected. */
+/** An island's state as seen by the coordinator, given the seconds since its start; undefined until it connects. */
 export type Script = (ageS: number) => SeenIsland | undefined;
 
 export class VirtualMarket {
   readonly world = new World();
   /** The tenant's output. */
   readonly said: string[] = [];
-  /** Commands that the market refuses by throwing. */
+  /** Throws for commands that the market should reject. */
   refuse: (command: Command) => void = () => {};
-  /** Of the market, as it tells providers. */
+  /** The features that the market advertises to providers. */
   features: string[] | undefined = ['hourly-cap'];
   readonly #watchers = new Watchers('test');
   readonly #killed = new Set<string>();
@@ -120,7 +120,7 @@ export class VirtualMarket {
       send: async (command) => {
         await alive();
         this.refuse(command);
-        // The simulated keys have no valid form, so only commands without one go through the schema.
+        // The simulated keys are malformed, so only commands without a key are validated against the schema.
         return this.world.do(name, command.kind === 'deploy' ? command : commandSchema.parse(command));
       },
     };

@@ -268,7 +268,7 @@ describe('access to data', { timeout: 300_000 }, () => {
       if (i % 100 === 0) expect((await get(host, `pieces/${own}`, other.token)).status).toBe(200);
     }
     expect([...statuses.keys()].sort()).toEqual([200, 429]);
-    // Its shard four times over, and 1,000 more requests.
+    // The allowance is four times its shard, plus 1,000 requests.
     expect(statuses.get(429)).toBe(rounds * 20 - (4 * pieces.length + 1_000));
   });
 

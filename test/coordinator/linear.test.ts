@@ -12,7 +12,7 @@ import { settingsFor } from './world.ts';
 const FEW = 260;
 const MANY = 1_040;
 /** Larger maps are one level deeper. A scan over all islands would give a factor of four. */
-const MOST_GROWTH = 1.6;
+const MAX_GROWTH = 1.6;
 
 class Crowd {
   readonly names: readonly string[];
@@ -176,7 +176,7 @@ describe('state reads per island do not grow with the number of islands', () => 
         expect([what, few[what], reads]).toEqual([
           what,
           few[what],
-          expect.toSatisfy((n: number) => n < MOST_GROWTH * few[what]!),
+          expect.toSatisfy((n: number) => n < MAX_GROWTH * few[what]!),
         ]);
     });
 });

@@ -19,7 +19,7 @@ it('bandwidth is measured from regular traffic', async () => {
   const quality = () => run.server.links.get('attic')!;
   await expect.poll(() => quality().downBitsPerS, { timeout: 20_000 }).not.toBeNull();
   expect(quality().roundTripMs).toBeGreaterThan(0);
-  // Half a mebibyte at the cap; a busy machine can only be slower.
+  // 0.5 MiB at the capped rate. A busy machine can only lower the result.
   expect(quality().downBitsPerS).toBeGreaterThan(0);
   expect(quality().downBitsPerS).toBeLessThan(40e6);
   expect(quality().upBitsPerS).toBeNull();

@@ -7,7 +7,9 @@ import { seededRandom } from '../../../src/util/random.ts';
 import { Numbers } from '../numbers.ts';
 import { SHAPE, settingsFor, World } from '../world.ts';
 
-/** The table in docs/reference/protocol.md of when a fragment is read and written, held against islands that are merged. */
+/**
+ * Checks the table in docs/reference/protocol.md of when each fragment is read and written against simulated islands.
+ */
 
 interface Row {
   readonly overlapSteps: number;

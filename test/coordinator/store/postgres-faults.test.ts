@@ -339,7 +339,7 @@ async function until(condition: () => boolean | Promise<boolean>, ms = 30_000): 
   }
 }
 
-/** A database needs a moment to see that a connection has ended. */
+/** Retries `work`, because the database takes a moment to notice a closed connection. */
 async function retried<T>(work: () => Promise<T>): Promise<T> {
   for (let tries = 0; ; tries++) {
     try {

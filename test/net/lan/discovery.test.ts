@@ -17,8 +17,8 @@ const response = (address: string, text: readonly string[], { port = 7420, name 
 });
 const MINE = ['run=mine-1', 'codes=yes', 'tls=no'];
 
-describe('what a response of multicast DNS says of runs', () => {
-  it('is where they may be: where it came from first, and no address of one link alone', () => {
+describe('parsing runs from an mDNS response', () => {
+  it("lists the sender's address first and omits link-local addresses", () => {
     expect(runsIn(response('192.168.1.20', MINE), '192.168.1.30')).toEqual([
       {
         run: 'mine-1',
@@ -30,7 +30,7 @@ describe('what a response of multicast DNS says of runs', () => {
     ]);
   });
 
-  it('stands by itself: two of one name are two, so that nobody hides another', () => {
+  it('keeps two runs of the same name separate, so that one cannot hide the other', () => {
     const [mine] = runsIn(response('192.168.1.20', MINE), '192.168.1.20');
     const [rogue] = runsIn(response('192.168.1.66', MINE), '192.168.1.66');
     expect([mine!.run === rogue!.run, mine!.addresses[0] === rogue!.addresses[0]]).toEqual([true, false]);
@@ -43,11 +43,11 @@ describe('what a response of multicast DNS says of runs', () => {
     ['port 0', response('10.0.0.1', MINE, { port: 0 })],
     ['no text', { answers: response('10.0.0.1', MINE).answers, additionals: [] }],
     ['nothing', { answers: [], additionals: [] }],
-  ])('is nothing where it has %s', (_, packet) => {
+  ])('ignores a response with %s', (_, packet) => {
     expect(runsIn(packet, '10.0.0.1')).toEqual([]);
   });
 
-  it('that names addresses without end is cut short', () => {
+  it('limits the number of addresses', () => {
     const packet = response('10.0.0.1', MINE);
     const many = Array.from({ length: 250 }, (_, i) => ({
       type: 'A' as const,
@@ -59,7 +59,7 @@ describe('what a response of multicast DNS says of runs', () => {
     ).toHaveLength(8);
   });
 
-  it('is what a run announces of itself, with the addresses alone on which it listens', () => {
+  it("round-trips a run's announcement, with only the addresses on which it listens", () => {
     const announced = recordsOf({
       run: 'mine-1.5',
       port: 7420,

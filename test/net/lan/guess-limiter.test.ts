@@ -4,14 +4,14 @@ import { CODE_BITS, CODE_PATTERN, newCode } from '../../../src/net/lan/join-code
 
 const SECOND = 1_000;
 const DAY = 86_400 * SECOND;
-/** Whether a guess is allowed, and then wrong. */
+/** Makes a wrong guess, and returns whether the limiter allowed it. */
 const guess = (guesses: GuessLimiter, address: string, nowMs: number): boolean =>
   'lane' in guesses.take(address, nowMs);
 const attackers = (count: number): readonly string[] =>
   Array.from({ length: count }, (_, i) => `10.0.${Math.floor(i / 250)}.${1 + (i % 250)}`);
 
-describe('a code', () => {
-  it('has more than 22 bits: 256 words, 256 words and 100 numbers, none twice', () => {
+describe('a join code', () => {
+  it('has more than 22 bits of entropy: two disjoint lists of 256 words, and 100 numbers', () => {
     const seen = [new Set<string>(), new Set<string>(), new Set<string>()];
     for (let i = 0; i < 256; i++)
       newCode((below) => i % below)
@@ -23,14 +23,14 @@ describe('a code', () => {
     expect([...seen[0]!].filter((word) => seen[1]!.has(word))).toEqual([]);
   });
 
-  it.each(['amber-fox-42', 'Amber-Fox-7'])('is told from a link: %s', (code) => expect(code).toMatch(CODE_PATTERN));
-  it.each(['http://a/join', 'amber-fox', 'amber-fox-421', 'amber fox 42'])('is told from anything else: %s', (text) =>
+  it.each(['amber-fox-42', 'Amber-Fox-7'])('matches %s', (code) => expect(code).toMatch(CODE_PATTERN));
+  it.each(['http://a/join', 'amber-fox', 'amber-fox-421', 'amber fox 42'])('does not match %s', (text) =>
     expect(text).not.toMatch(CODE_PATTERN),
   );
 });
 
-describe('guesses at a code', () => {
-  it('from one address: ten, and then one a minute', () => {
+describe('join code guesses', () => {
+  it('from one address are limited to a burst of ten, then one per minute', () => {
     const guesses = new GuessLimiter();
     const allowed = Array.from({ length: 50 }, () => guess(guesses, '10.0.0.1', 0)).filter(Boolean).length;
     expect(allowed).toBe(10);
@@ -39,25 +39,25 @@ describe('guesses at a code', () => {
     expect(guess(guesses, '10.0.0.1', 60 * SECOND)).toBe(false);
   });
 
-  it('from all addresses together: so few that a code takes most of a year to find', () => {
+  it('from all addresses are limited so that brute force takes most of a year', () => {
     const guesses = new GuessLimiter();
     const many = attackers(2_000);
     let allowed = 0;
     for (let nowMs = 0; nowMs < DAY / 4; nowMs += 10 * SECOND)
       for (const address of many) if (guess(guesses, address, nowMs)) allowed++;
-    // What may come at once, and what comes in the long run.
+    // The burst allowance plus the sustained rate.
     expect(allowed).toBeLessThanOrEqual(60 + 20 + GUESSES_PER_DAY / 4);
     expect(2 ** CODE_BITS / GUESSES_PER_DAY / 2).toBeGreaterThan(300);
   });
 
-  it('of strangers do not shut the door for an address that was not wrong before', () => {
+  it('by attackers do not lock out an address without earlier failures', () => {
     const guesses = new GuessLimiter();
     for (let nowMs = 0; nowMs < 3_600 * SECOND; nowMs += SECOND)
       for (const address of attackers(15)) guess(guesses, address, nowMs);
     expect(guess(guesses, '192.168.1.7', 3_600 * SECOND)).toBe(true);
   });
 
-  it('of so many strangers that they do shut it, for thirty seconds an address at most', () => {
+  it('by very many attackers lock out others for at most thirty seconds per attacking address', () => {
     const guesses = new GuessLimiter();
     const many = attackers(200);
     let nowMs = 0;
@@ -67,7 +67,7 @@ describe('guesses at a code', () => {
     expect(guess(guesses, '192.168.1.7', nowMs)).toBe(true);
   });
 
-  it('that were right cost nothing', () => {
+  it('that are correct do not count toward the limit', () => {
     const guesses = new GuessLimiter();
     for (let i = 0; i < 500; i++) {
       const taken = guesses.take('10.0.0.1', 0);
@@ -76,14 +76,14 @@ describe('guesses at a code', () => {
     }
   });
 
-  it('are forgotten a day after the last', () => {
+  it('are forgotten a day after the last one', () => {
     const guesses = new GuessLimiter();
     for (let i = 0; i < 3; i++) guess(guesses, '10.0.0.1', 0);
     expect(guesses.take('10.0.0.1', DAY - 1)).toMatchObject({ lane: 'known' });
     expect(guesses.take('10.0.0.1', 3 * DAY)).toMatchObject({ lane: 'fresh' });
   });
 
-  it('count by address, of IPv6 by network', () => {
+  it('are counted per IPv4 address and per IPv6 network', () => {
     const guesses = new GuessLimiter();
     const first = (address: string): string => (guesses.take(address, 0) as Guess).block;
     expect(first('::ffff:192.168.1.20')).toBe(first('192.168.1.20'));
@@ -102,5 +102,5 @@ describe('guesses at a code', () => {
     ['2001:db8::1', false],
     ['', false],
     ['nonsense', false],
-  ])('are taken on the local network alone: %s %s', (address, local) => expect(isLocal(address)).toBe(local));
+  ])('are accepted only from the local network: %s %s', (address, local) => expect(isLocal(address)).toBe(local));
 });

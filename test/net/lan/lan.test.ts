@@ -17,7 +17,7 @@ import { type InvitationLink, readLink, writeLink } from '../../../src/protocol/
 import { type Tls, tlsOf } from '../../../src/run/network/tls.ts';
 import { type Hosted, hosted, Puppet, RUN } from '../../coordinator/hosted.ts';
 
-/** Real coordinators, real sockets, and people in between. */
+/** Join codes with real coordinators and sockets, including man-in-the-middle attacks. */
 
 const CODE = 'amber-fox-42';
 const closing: (() => unknown)[] = [];
@@ -31,7 +31,7 @@ interface Coded extends Hosted {
   readonly tried: CodeTried[];
   readonly address: string;
   readonly tls: Tls | undefined;
-  /** Moves the clock of its limits on. */
+  /** Advances the rate limiter's clock. */
   later(ms: number): void;
 }
 
@@ -100,7 +100,7 @@ async function listening(server: Server | ReturnType<typeof createTcpServer>): P
 }
 const answering = (listener: RequestListener): Promise<string> => listening(createHttpServer(listener));
 
-/** Passes on what is said to a host, and what it answers, as `change` has it. */
+/** A proxy to a host that rewrites responses with `change`. */
 const relay =
   (
     to: string,
@@ -119,8 +119,8 @@ const relay =
     });
   };
 
-describe('who knows the code of a run', () => {
-  it('is given an invitation of his own, and is in without being asked for', async () => {
+describe('a client with the correct join code', () => {
+  it('gets its own invitation and is admitted without approval', async () => {
     const host = await coded();
     const { link, said } = await search(CODE, candidate(host.address));
     expect([link?.addresses, link?.secure, said]).toEqual([[host.address], false, []]);
@@ -134,17 +134,17 @@ describe('who knows the code of a run', () => {
     ]);
   });
 
-  it('learns the certificate of its host, though he trusts nobody’s before', async () => {
+  it("learns the host's certificate fingerprint without prior trust", async () => {
     const host = await coded({ encrypted: true });
     const { link } = await search(CODE, candidate(host.address, true));
     expect([link?.secure, link?.fingerprint]).toEqual([true, host.tls!.fingerprint]);
-    // Where nobody said whether it is encrypted, both are tried.
+    // If it is unknown whether the host uses TLS, both are tried.
     expect((await search(CODE, candidate(host.address, 'unknown'))).link?.fingerprint).toBe(host.tls!.fingerprint);
     const plain = await coded();
     expect((await search(CODE, candidate(plain.address, 'unknown'))).link?.secure).toBe(false);
   });
 
-  it('goes by another address of the host when the first does not answer', async () => {
+  it('uses another address of the host when the first does not respond', async () => {
     const host = await coded();
     const nobody = await listening(createTcpServer((socket) => socket.destroy()));
     const { link } = await search(CODE, { name: RUN, addresses: [nobody, host.address], secure: false });
@@ -152,8 +152,8 @@ describe('who knows the code of a run', () => {
   });
 });
 
-describe('who does not know it', () => {
-  it('learns that, and nothing of the run', async () => {
+describe('a client without the correct code', () => {
+  it('learns only that its code is wrong', async () => {
     const host = await coded();
     const { error, said } = await search('amber-fox-43', candidate(host.address));
     expect(error).toMatchObject({
@@ -163,13 +163,13 @@ describe('who does not know it', () => {
     expect(said).toEqual([expect.stringMatching(/skipped: it does not know this code/)]);
   });
 
-  it('is counted when he tries: one guess for each exchange that begins, finished or not', async () => {
+  it('is charged one guess for each exchange that it starts, finished or not', async () => {
     const host = await coded();
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
     const { request } = await joinerBegins('amber-fox-43');
     const begun = host.codes.begin('192.168.1.9', request);
     expect(begun.kind).toBe('begun');
-    // A joiner that finds the code wrong says nothing any more.
+    // A client that finds its code wrong sends nothing more.
     vi.advanceTimersByTime(30_000);
     expect(host.tried).toEqual([
       { outcome: 'wrong', address: '192.168.1.9', invitation: null, wrong: 1, turnedAway: 0 },
@@ -178,7 +178,7 @@ describe('who does not know it', () => {
     expect([garbage.kind, host.tried.length]).toEqual(['malformed', 2]);
   });
 
-  it('cannot finish what he did not prove, nor anything twice', async () => {
+  it('cannot finish an exchange without its proof, or finish one twice', async () => {
     const { codes, tried } = await coded();
     const begin = async () => {
       const { state, request } = await joinerBegins(CODE);
@@ -196,20 +196,20 @@ describe('who does not know it', () => {
     expect(tried.map((each) => each.outcome)).toEqual(['wrong', 'right']);
   });
 
-  it('is told to come later after ten wrong codes, also with the right one; the host hears of it once a minute', async () => {
+  it('is rate-limited after ten wrong codes, even with the correct one, and is reported once a minute', async () => {
     const host = await coded();
     for (let i = 0; i < 10; i++) await search(`wrong-fox-${i}`, candidate(host.address));
     const { request } = await joinerBegins(CODE);
     const ask = () => postJson(host.address, false, '/v1/lan/begin', { request }, new AbortController().signal);
     for (let i = 0; i < 5; i++) expect(await ask()).toMatchObject({ status: 429, retryAfterS: expect.any(Number) });
     expect(host.tried.filter((each) => each.outcome === 'turned away')).toHaveLength(1);
-    // From elsewhere it opens all the while.
+    // Other addresses are not affected.
     expect(host.codes.begin('192.168.1.9', request).kind).toBe('begun');
     host.later(61_000);
     expect((await search(CODE, candidate(host.address))).link).toBeDefined();
   });
 
-  it('is not listened to from outside the local network', async () => {
+  it('is rejected from outside the local network', async () => {
     const host = await coded();
     const { request } = await joinerBegins(CODE);
     expect(host.codes.begin('203.0.113.9', request)).toEqual({ kind: 'elsewhere' });
@@ -228,7 +228,7 @@ describe('who does not know it', () => {
   });
 });
 
-describe('who says to be the run and is not', () => {
+describe('a server that impersonates the run', () => {
   const rogues: readonly (readonly [string, () => Promise<string>, RegExp])[] = [
     [
       'another host under its name',
@@ -262,12 +262,12 @@ describe('who says to be the run and is not', () => {
     return host;
   }
 
-  it.each(rogues)('is passed over with a sentence: %s', async (_, rogue, sentence) => {
+  it.each(rogues)('is skipped with a message: %s', async (_, rogue, sentence) => {
     const { error, said } = await search(CODE, candidate(await rogue()));
     expect([(error as { code?: string }).code, said]).toEqual(['HELIO-4003', [expect.stringMatching(sentence)]]);
   });
 
-  it('that does not answer is not said to have answered', async () => {
+  it('that does not respond is reported as unreachable', async () => {
     const { error, said } = await search(CODE, candidate(await silentOne()));
     expect([(error as { code?: string }).code, said]).toEqual([
       'HELIO-4002',
@@ -276,7 +276,7 @@ describe('who says to be the run and is not', () => {
     expect(String(error)).toMatch(/1 run was found on this network, and none can be reached/);
   });
 
-  it('does not keep anybody from the right one: all of them at once, and one that never answers', async () => {
+  it('does not block the real host, even with all impostors at once and one that hangs', async () => {
     const host = await coded();
     const silent = await listening(createTcpServer((socket) => void socket.on('error', () => {})));
     const others = await Promise.all([silentOne(), ...rogues.map(([, rogue]) => rogue())]);
@@ -285,7 +285,7 @@ describe('who says to be the run and is not', () => {
   });
 });
 
-describe('who stands in between', () => {
+describe('a man in the middle', () => {
   async function between(change?: (path: string, body: unknown) => unknown) {
     const host = await coded({ encrypted: true });
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-between-'));
@@ -298,12 +298,12 @@ describe('who stands in between', () => {
     return { host, own, heard, address: await listening(server) };
   }
 
-  it('and passes everything on with a certificate of his own, is not in the invitation', async () => {
+  it('that proxies with its own certificate does not get its fingerprint into the invitation', async () => {
     const { host, own, heard, address } = await between();
     const { link } = await search(CODE, candidate(address, true));
     expect([link?.addresses, link?.fingerprint]).toEqual([[host.address, address], host.tls!.fingerprint]);
     expect(link?.fingerprint).not.toBe(own.fingerprint);
-    // Whoever is led to him all the same says nothing there.
+    // An island that connects to it anyway sends nothing.
     const route = { url: `wss://${address}/v1/run`, fingerprint: link!.fingerprint, localAddress: undefined };
     const why = await new Promise((resolve) => {
       const given = {
@@ -328,7 +328,7 @@ describe('who stands in between', () => {
     ['cuts it short', (sealed) => sealed.slice(0, -8)],
     ['gives one of his own', () => Buffer.from('https://127.0.0.1:1/join#invitation=mine').toString('base64url')],
     ['gives an empty one', () => 'A'],
-  ])('and %s, is passed over', async (_, change) => {
+  ])('that %s is skipped', async (_, change) => {
     const { address } = await between((at, body) =>
       at.endsWith('finish') ? { sealed: change((body as { sealed: string }).sealed) } : body,
     );
@@ -337,7 +337,7 @@ describe('who stands in between', () => {
     expect(said).toEqual([expect.stringMatching(/altered in transit; the connection may be intercepted/)]);
   });
 
-  it('and answers with what an earlier joiner was told, is passed over', async () => {
+  it('that replays an earlier response is skipped', async () => {
     const kept: unknown[] = [];
     const { address } = await between((at, body) => {
       if (at.endsWith('finish')) kept.push(body);
@@ -347,7 +347,7 @@ describe('who stands in between', () => {
     expect((await search(CODE, candidate(address, true))).said).toEqual([expect.stringMatching(/altered in transit/)]);
   });
 
-  it('learns neither the code nor the invitation from what he sees', async () => {
+  it('learns neither the code nor the invitation from the traffic', async () => {
     const seen: string[] = [];
     const { address } = await between((_, body) => {
       seen.push(JSON.stringify(body));
@@ -360,11 +360,11 @@ describe('who stands in between', () => {
 });
 
 describe('searching', () => {
-  it('says that nobody is there', async () => {
+  it('reports that no run was found', async () => {
     expect((await search(CODE)).error).toMatchObject({ code: 'HELIO-4002', remedy: expect.stringContaining('--at') });
   });
 
-  it('listens to so many candidates, and no more', async () => {
+  it('limits the number of candidates that it contacts', async () => {
     let asked = 0;
     const address = await answering((_, response) => {
       asked++;

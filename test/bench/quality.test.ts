@@ -10,7 +10,7 @@ import { HOUR_MS, seriesOf } from '../../src/energy/series.ts';
 it.each([
   ['rounds', auto('small', 12, 2, { innerSteps: 4 })],
   ['shared momentum', auto('small', 12, 2, { innerSteps: 3, shareMomentumEvery: 2 })],
-  ['fragments in turn', streaming('small', 12, 2, { innerSteps: 8 })],
+  ['streaming fragments', streaming('small', 12, 2, { innerSteps: 8 })],
 ])('islands keep merging until the end of a trial: %s', { timeout: 60_000 }, async (_, trial) => {
   const untrained = await runTrial({ ...base('small', 12, 2, { who: 'untrained' }), seed: 1 });
   const result = await runTrial({ ...trial, seed: 1 });

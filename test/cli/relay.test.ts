@@ -23,8 +23,8 @@ it('rejects a join code and asks for an invitation link', async () => {
 });
 
 it.each([
-  ['of another host: none', false],
-  ['of this host: its own link', true],
+  ['from another host: no link', false],
+  ['from this host: its own link', true],
 ])('prints with an invitation %s', async (_, isRight) => {
   const run = await hosted({}, { islands: 1 });
   const folder = mkdtempSync(path.join(tmpdir(), 'relay-link-'));

@@ -35,8 +35,8 @@ const jobOf = (base: string) =>
 
 describe('the base model of a submitted run', () => {
   it.each([
-    ['a model of the Hub, by the name that everybody gives it', 'sun/small', 'hf://sun/small'],
-    ['one in another of the opened folders than the text', 'own/base', path.join(models, 'own/base')],
+    ['a Hub model name', 'sun/small', 'hf://sun/small'],
+    ['a folder in another data root than the text', 'own/base', path.join(models, 'own/base')],
   ])('can be %s, and sets the default learning rate and context', async (_, base, found) => {
     const { model, inner, context } = await jobOf(base);
     expect([model.base, inner.rate, context]).toEqual([found, 0.00025, 64]);

@@ -15,21 +15,21 @@ import type { Chances } from './world.ts';
 
 /** Regression cases. */
 it.each([
-  ['islands one by one, with differences back', 'strategy: async, innerSteps: 5, downCodec: int8', {}],
-  ['islands one by one', 'strategy: async, innerSteps: 5', {}],
-  ['fragments one by one', 'strategy: async, innerSteps: 6, fragments: 3, downCodec: int4', {}],
+  ['asynchronous merges with a lossy download codec', 'strategy: async, innerSteps: 5, downCodec: int8', {}],
+  ['asynchronous merges', 'strategy: async, innerSteps: 5', {}],
+  ['asynchronous merges of fragments', 'strategy: async, innerSteps: 6, fragments: 3, downCodec: int4', {}],
   [
-    'islands that come back with an older base',
+    'islands that rejoin with a stale base',
     'strategy: decoupled, innerSteps: 8, maxStaleness: 1, carryOver: true',
     { cut: 0.01, stall: 0.005 },
   ],
   [
-    'merges that come faster than steps',
+    'merges that are faster than steps',
     'strategy: data-parallel, innerSteps: 11, startSteps: 1, fragments: 3, graceS: 0, maxStaleness: 1, upCodec: top-1/8+int4',
     { cut: 0.01, stall: 0.005 },
   ],
   [
-    'islands that come in the moment of a merge',
+    'islands that join during a merge',
     'strategy: sparseloco, innerSteps: 4, downCodec: int4',
     { crash: 0.005, kill: 0.002, cut: 0.003 },
   ],

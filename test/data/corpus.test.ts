@@ -43,7 +43,7 @@ describe('reading a corpus', () => {
   });
 
   it.each([
-    ['a file that is not there', () => 'missing.txt', /missing\.txt .*matches no file.*Correct the path/s],
+    ['a missing file', () => 'missing.txt', /missing\.txt .*matches no file.*Correct the path/s],
     [
       'a folder without text',
       () => {
@@ -55,13 +55,17 @@ describe('reading a corpus', () => {
     ],
     ['a table', () => file('sales.csv', 'month,sales\n1,2\n'), /sales\.csv is a table.*target: COLUMN/],
     ['an empty file', () => file('empty.txt', ''), /empty\.txt is empty/],
-    ['nothing but white space', () => file('blank.txt', ' \n\n'), /holds no text/],
+    ['only whitespace', () => file('blank.txt', ' \n\n'), /holds no text/],
     [
-      'a text in Cyrillic letters, which Windows-1252 would make others of',
+      'Cyrillic text, which Windows-1252 would garble',
       () => file('cp1251.txt', Buffer.from([0xcf, 0xf0, 0xe8, 0xe2, 0xe5, 0xf2, 0x2c, 0x20, 0xec, 0xe8, 0xf0])),
       /another alphabet, such as Windows-1251.*Save it as UTF-8/,
     ],
-    ['what is packed and does not say so', () => file('packed.txt', gzipSync('text')), /looks like gzip\. Append \.gz/],
+    [
+      'compressed data without a matching extension',
+      () => file('packed.txt', gzipSync('text')),
+      /looks like gzip\. Append \.gz/,
+    ],
     ['a line that is not JSON', () => file('bad.jsonl', '{"text": "a"}\nnope\n'), /bad\.jsonl:2 is not JSON/],
     [
       'a line without text',
@@ -69,27 +73,31 @@ describe('reading a corpus', () => {
       /no\.jsonl:1 has no "text" that is a string.*it has "body".*data\.field/s,
     ],
     ['a PDF', () => file('book.txt', '%PDF-1.7\n1 0 obj'), /book\.txt is not UTF-8: it looks like PDF/],
-    ['a line that is no object', () => file('number.jsonl', '7\n'), /number\.jsonl:1 is not JSON/],
+    ['a line that is not an object', () => file('number.jsonl', '7\n'), /number\.jsonl:1 is not JSON/],
   ])('refuses %s', (_, make, message) => {
     expect(() => read(make())).toThrow(message);
   });
 
   it.each([
     [
-      'bytes that are no UTF-8',
+      'invalid UTF-8',
       () => file('latin.txt', Uint8Array.of(0x63, 0x61, 0x66, 0xe9)),
       /latin\.txt is not UTF-8: it looks like Latin-1\..*iconv -f LATIN1 -t UTF-8/,
     ],
     [
-      'Windows-1252, also far behind the beginning',
+      'Windows-1252, even late in the file',
       () =>
         file('windows.txt', Buffer.concat([Buffer.from('plain text\n'.repeat(200_000)), Buffer.of(0x93, 0x61, 0x94)])),
       /windows\.txt is not UTF-8: it looks like Windows-1252, from byte \d{7} on/,
     ],
-    ['UTF-16 with its mark', () => file('utf16.txt', Buffer.from('\ufeffUnicode, as Windows says', 'utf16le')), UTF16],
+    [
+      'UTF-16 with a byte order mark',
+      () => file('utf16.txt', Buffer.from('\ufeffUnicode, as Windows says', 'utf16le')),
+      UTF16,
+    ],
     ['UTF-16 without', () => file('utf16.jsonl', Buffer.from('{"text": "with no mark"}', 'utf16le')), UTF16],
     [
-      'UTF-16 the other way round',
+      'UTF-16 in the other byte order',
       () => file('utf16be.txt', Buffer.from('big end first', 'utf16le').swap16()),
       /utf16be\.txt is not UTF-8: it looks like UTF-16BE\..*iconv -f UTF-16BE -t UTF-8/,
     ],
@@ -98,11 +106,7 @@ describe('reading a corpus', () => {
       () => file('utf32.txt', Buffer.from([0xff, 0xfe, 0, 0, 0x61, 0, 0, 0])),
       /looks like UTF-32\..*iconv -f UTF-32 /,
     ],
-    [
-      'a list in JSON',
-      () => file('list.json', '[{"text": "a"}]'),
-      /list\.json:1 is not a JSON object.*older Heliotrope/,
-    ],
+    ['a JSON array', () => file('list.json', '[{"text": "a"}]'), /list\.json:1 is not a JSON object.*older Heliotrope/],
   ])('still refuses %s in a run that began with version 1 of the reader', (_, make, message) => {
     expect(() => texts(openWhole([path.join(folder, make())], undefined, { version: 1 }))).toThrow(message);
   });

@@ -8,12 +8,12 @@ const vocabularyOf = (...tokens: readonly string[]) => ({
 const all = vocabularyOf('a', '</s>', '<|endoftext|>', '<end>', '<named>');
 
 it.each([
-  ['what the files name, before all else', all, { eos: '<named>' }, [3], '<named>'],
-  ['what the template puts behind a text, where nothing is named', all, {}, [1, 3], '<end>'],
-  ['one that ends texts elsewhere, where the template puts nothing behind', all, {}, [], '<|endoftext|>'],
-  ['the first of those that there is', vocabularyOf('[SEP]', 'a', '</s>'), {}, [], '</s>'],
-  ['none, where nothing says which', vocabularyOf('a', 'b'), {}, [], undefined],
-  ['what is named, whether or not it is there', vocabularyOf('a'), { eos: '<named>' }, [], '<named>'],
+  ['the configured token, if there is one', all, { eos: '<named>' }, [3], '<named>'],
+  ['the token that the template appends, if none is configured', all, {}, [1, 3], '<end>'],
+  ['a common end-of-text token, if the template appends none', all, {}, [], '<|endoftext|>'],
+  ['the first common token that the vocabulary has', vocabularyOf('[SEP]', 'a', '</s>'), {}, [], '</s>'],
+  ['no token, if none can be determined', vocabularyOf('a', 'b'), {}, [], undefined],
+  ['the configured token, even if the vocabulary lacks it', vocabularyOf('a'), { eos: '<named>' }, [], '<named>'],
 ])('a text ends with %s', (_, vocabulary, special, after, end) => {
   expect(endOfTextOf(vocabulary, special, after)).toBe(end);
 });

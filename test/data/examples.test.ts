@@ -53,8 +53,12 @@ describe('tables', () => {
 
   it.each([
     ['semicolons', 'semicolons.csv', 'x;y\r\n1;a\r\n2;b\r\n'],
-    ['an ending in capitals', 'CAPITALS.CSV', 'x,y\n1,a\n2,b\n'],
-    ['UTF-16 with its mark, as spreadsheets write it', 'utf16.csv', Buffer.from('\ufeffx,y\n1,a\n2,b\n', 'utf16le')],
+    ['an upper-case extension', 'CAPITALS.CSV', 'x,y\n1,a\n2,b\n'],
+    [
+      'UTF-16 with a byte order mark, as spreadsheets write it',
+      'utf16.csv',
+      Buffer.from('\ufeffx,y\n1,a\n2,b\n', 'utf16le'),
+    ],
   ])('reads %s', async (_, name, content) => {
     expect(await readRows([file(name, content)])).toEqual([
       { x: '1', y: 'a' },
@@ -118,9 +122,9 @@ describe('tables', () => {
   });
 
   it.each([
-    ['a column that is not there', 'a,b\n1,2\n', ['c'], /has no column c to predict; it has a, b/],
+    ['a missing column', 'a,b\n1,2\n', ['c'], /has no column c to predict; it has a, b/],
     [
-      'a column of too many names',
+      'a column with too many categories',
       `n,label\n${Array.from({ length: 300 }, (_, i) => `name${i},${i % 2}`).join('\n')}\n`,
       ['label'],
       /column n has 300 different values/,
@@ -133,7 +137,7 @@ describe('tables', () => {
     ],
     ['decimal commas', 'x,label\n"1,5",a\n"2,5",b\n', ['label'], /column x has commas in its numbers \(1,5\)/],
     ['one class only', 'x,label\n1,a\n2,a\n', ['label'], /target column label is "a" in every row/],
-    ['a table of nothing but the target', 'label\na\nb\n', ['label'], /no column besides label/],
+    ['a table with only the target column', 'label\na\nb\n', ['label'], /no column besides label/],
   ])('refuses %s', async (_, content, target, message) => {
     const rows = await readRows([file('bad.csv', content)]);
     expect(() => layOut(rows, target, 'classification', 'bad.csv')).toThrow(message);
@@ -174,15 +178,15 @@ describe('IDX', () => {
   });
 
   it.each([
-    ['what is no IDX', Uint8Array.of(1, 2, 3, 4), /does not begin with two zero bytes/],
-    ['numbers of another type', Uint8Array.of(0, 0, 13, 1, 0, 0, 0, 0), /type is 0xd/],
+    ['a file that is not IDX', Uint8Array.of(1, 2, 3, 4), /does not begin with two zero bytes/],
+    ['an unsupported data type', Uint8Array.of(0, 0, 13, 1, 0, 0, 0, 0), /type is 0xd/],
     [
-      'a header that promises more than there is',
+      'a header that declares more data than the file has',
       idx([2, 200, 200], [1]),
       /header says 2 × 200 × 200, 80016 bytes, and it has 17/,
     ],
-    ['a header that is cut short', Uint8Array.of(0, 0, 8, 3, 0), /header is truncated/],
-    ['as many images as there are no labels for', idx([3, 1, 1], [1, 2, 3]), /2 labels for 3 images/],
+    ['a truncated header', Uint8Array.of(0, 0, 8, 3, 0), /header is truncated/],
+    ['different numbers of images and labels', idx([3, 1, 1], [1, 2, 3]), /2 labels for 3 images/],
   ])('refuses %s', (_, images, message) => {
     const place = file('broken', images);
     expect(() => readIdx(place, labels())).toThrow(message);

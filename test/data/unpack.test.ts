@@ -61,11 +61,11 @@ describe('compressed corpora', () => {
         file('m.jsonl.zst', Buffer.concat([zstdCompressSync(lines.slice(0, 999)), zstdCompressSync(lines.slice(999))])),
     ],
     [
-      'Zstandard with what holds no data in between, and a checksum',
+      'Zstandard with skippable frames and a checksum',
       () =>
         file('s.jsonl.zst', Buffer.concat([SKIPPED, CHECKED(lines.slice(0, 999)), SKIPPED, CHECKED(lines.slice(999))])),
     ],
-    ['lines that are called .json', () => file('c4.json.gz', gzipSync(lines))],
+    ['JSON Lines named .json', () => file('c4.json.gz', gzipSync(lines))],
     [
       'Parquet of several row groups',
       () => file('a.parquet', parquet({ id: documents.map((_, i) => i), text: documents })),
@@ -145,25 +145,21 @@ describe('compressed corpora', () => {
 describe('malicious or corrupt input', () => {
   const noise = randomBytes(5_000);
   it.each([
-    ['a gzip that is none', () => file('x.txt.gz', noise), /x\.txt\.gz cannot be decoded as gzip: incorrect header/],
+    ['invalid gzip', () => file('x.txt.gz', noise), /x\.txt\.gz cannot be decoded as gzip: incorrect header/],
+    ['truncated gzip', () => file('cut.txt.gz', gzipSync(noise).subarray(0, 3_000)), /unexpected end of file/],
+    ['invalid Zstandard', () => file('x.txt.zst', noise), /x\.txt\.zst cannot be decoded as Zstandard/],
     [
-      'a gzip that is cut short',
-      () => file('cut.txt.gz', gzipSync(noise).subarray(0, 3_000)),
-      /unexpected end of file/,
-    ],
-    ['a Zstandard file that is none', () => file('x.txt.zst', noise), /x\.txt\.zst cannot be decoded as Zstandard/],
-    [
-      'a Zstandard file that is cut short',
+      'truncated Zstandard',
       () => file('cut.txt.zst', zstdCompressSync(noise).subarray(0, 3_000)),
       /cut\.txt\.zst cannot be decoded/,
     ],
-    ['a Parquet file that is none', () => file('x.parquet', noise), /x\.parquet cannot be decoded as Parquet/],
+    ['invalid Parquet', () => file('x.parquet', noise), /x\.parquet cannot be decoded as Parquet/],
     [
-      'a Parquet file that is cut short',
+      'truncated Parquet',
       () => file('cut.parquet', parquet({ text: documents }).subarray(0, 2_000)),
       /cannot be decoded/,
     ],
-    ['what is not there', () => path.join(home, 'gone.txt.gz'), /gone\.txt\.gz is missing or not a regular file/],
+    ['a missing file', () => path.join(home, 'gone.txt.gz'), /gone\.txt\.gz is missing or not a regular file/],
   ])('is rejected without leaving temporary files: %s', async (_, make, message) => {
     await expect(unpack([make()])).rejects.toThrow(message);
     expect(readdirSync(cache).filter((name) => name.endsWith('.tmp'))).toEqual([]);
@@ -209,8 +205,8 @@ describe('malicious or corrupt input', () => {
   const seven = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
 
   it.each([
-    ['values of a column', 2, `its row group 0 has 7 rows, ${2 ** 40} values in a column`],
-    ['rows of a group', 3, `its row group 0 has ${2 ** 40} rows, 7 values in a column`],
+    ['values in a column', 2, `its row group 0 has 7 rows, ${2 ** 40} values in a column`],
+    ['rows in a row group', 3, `its row group 0 has ${2 ** 40} rows, 7 values in a column`],
   ])('is rejected before allocation if a Parquet file claims a huge number of %s', async (_, which, what) => {
     const texts = file('claims.parquet', claiming({ text: seven }, which));
     await expect(unpack([texts])).rejects.toThrow(what);

@@ -30,7 +30,7 @@ const text = (name: string, content: string): string => {
 describe('bad input fails with one clear message and leaves no partial output', { timeout: 120_000 }, () => {
   const words = 'A sentence about a house, a garden and a walk to the sea. '.repeat(40);
   it.each<[string, () => string, number, RegExp]>([
-    ['a run file that is not there', () => path.join(folder, 'none.yaml'), 2, /HELIO-1001.*none\.yaml does not exist/],
+    ['a missing run file', () => path.join(folder, 'none.yaml'), 2, /HELIO-1001.*none\.yaml does not exist/],
     ['YAML that does not parse', () => text('syntax.yaml', 'data: [a\nbatch: 3'), 2, /HELIO-1001.*syntax\.yaml:2:\d/],
     [
       'an unknown key',
@@ -84,7 +84,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
       /HELIO-1002.*model\.width 100 divided by model\.heads 3 must be an even integer/,
     ],
     [
-      'a quorum of more islands than there are',
+      'a quorum larger than the number of islands',
       () => tinyRun(folder, 'quorum', { outer: { quorum: 5 } }),
       2,
       /HELIO-1001.*outer\.quorum 5 is more than the 4 islands/,

@@ -28,7 +28,7 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
 
   it.each([
     [
-      'a model whose logits need most',
+      'a model whose memory is dominated by logits',
       { model: { architecture: 'gpt2', layers: 1, width: 64, heads: 1 }, batch: 16 },
       4096,
     ],

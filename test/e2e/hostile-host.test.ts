@@ -39,7 +39,7 @@ describe('an island that joins without --data, given a malicious run file', { ti
   it.each<[string, (canary: string) => object, Preparation]>([
     ['text by an absolute path', (canary) => ({ data: canary }), text],
     ['text by a glob', (canary) => ({ data: `${path.dirname(canary)}/c*.txt` }), text],
-    ['text by a path that climbs', (canary) => ({ data: `${'../'.repeat(20)}${canary.slice(1)}` }), text],
+    ['text by path traversal', (canary) => ({ data: `${'../'.repeat(20)}${canary.slice(1)}` }), text],
     ['a table', (canary) => ({ data: { table: canary, target: 'y' }, model: { architecture: 'mlp' } }), table],
     [
       'images',

@@ -96,8 +96,8 @@ describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () =>
   });
 
   it.each([
-    ['a number that is a word', /completions: 4/, 'completions: four', /completions/],
-    ['a field that there is not', /parallelism:/, 'paralelism:', /paralelism/],
+    ['a string in place of a number', /completions: 4/, 'completions: four', /completions/],
+    ['an unknown field', /parallelism:/, 'paralelism:', /paralelism/],
   ])('fail validation with %s', (_, right, wrong, message) => {
     const manifests = rendered('islands');
     expect(manifests).toMatch(right);

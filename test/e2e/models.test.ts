@@ -320,9 +320,9 @@ describe('invalid model configurations', () => {
       2,
       /model\.architecture is "bert".*llama/,
     ],
-    ['adapters of nothing', { data: novel, model: { lora: {} } }, 2, /model\.lora.*needs model\.base/],
+    ['adapters without a base model', { data: novel, model: { lora: {} } }, 2, /model\.lora.*needs model\.base/],
     [
-      'a base that is not there',
+      'a missing base model',
       { data: novel, model: { base: 'nowhere' } },
       1,
       /HELIO-3001 .*nowhere .* there is no such folder/,
@@ -334,7 +334,7 @@ describe('invalid model configurations', () => {
       /inner\.microBatches 4 does not divide batch 6.*1, 2/s,
     ],
     [
-      'a precision that the processor lacks',
+      'a precision that the CPU lacks',
       { data: novel, inner: { precision: 'bfloat16' } },
       1,
       /precision is bfloat16, the CPU does not support it/,

@@ -157,8 +157,8 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     ['a wrong value in its file', 'lease: soon', {}, /serve\.yaml: lease is "soon".*number from 1 to 3600/s],
     ['a wrong value in its environment', 'lease: 9', { HELIOTROPE_PORT: 'x' }, /HELIOTROPE_PORT is "x".*whole number/s],
     ['a file that is not YAML', 'a: [', {}, /serve\.yaml is not YAML/],
-    ['a store of no known kind', 'store: mysql://x', {}, /--store mysql:\/\/x is not a database URL/],
-    ['a database that does not answer', 'store: postgres://x@127.0.0.1:9/x', {}, /HELIO-3006.*127\.0\.0\.1:9/s],
+    ['an unknown kind of store', 'store: mysql://x', {}, /--store mysql:\/\/x is not a database URL/],
+    ['an unreachable database', 'store: postgres://x@127.0.0.1:9/x', {}, /HELIO-3006.*127\.0\.0\.1:9/s],
   ])('reports %s', async (_, config, env, message) => {
     const folder = scratch();
     writeFileSync(path.join(folder, 'serve.yaml'), config);

@@ -23,13 +23,17 @@ describe('an error in a nested union is reported for the intended alternative, w
     ['a wrong value', 'from: { address: x }', 'a.yaml:1:9: from.address is "x": too small: expected string to have'],
     ['a key that is missing', 'from: { path: x }', 'a.yaml:1:1: from.column is missing.'],
     ['a key that is misspelt', 'from: { adress: abc }', 'a.yaml:1:9: unknown key from.adress. Did you mean address?'],
-    ['a key of no alternative', 'from: { path: x, column: y, z: 1 }', 'a.yaml:1:29: unknown key from.z. Known here:'],
     [
-      'a wrong value deep within',
+      'a key that no alternative has',
+      'from: { path: x, column: y, z: 1 }',
+      'a.yaml:1:29: unknown key from.z. Known here:',
+    ],
+    [
+      'a deeply nested wrong value',
       'from:\n  first:\n    - { address: abc }\n    - { address: abc, port: 70000 }',
       'a.yaml:4:23: from.first.1.port is 70000: too big',
     ],
-    ['what none of them is', 'from: 5', 'a.yaml:1:1: from is 5: expected string, received number.'],
+    ['a value that matches no alternative', 'from: 5', 'a.yaml:1:1: from is 5: expected string, received number.'],
   ])('%s', (_, text, message) => {
     expect(errorOf(z.strictObject({ from: source }), text).message).toContain(message);
   });

@@ -63,8 +63,8 @@ it('returns as soon as a short task finishes', async () => {
 });
 
 it.each([
-  ['nothing else is to be done', []],
-  ['something waits that has to come after it', [start]],
+  ['with nothing else queued', []],
+  ['with a dependent item queued', [start]],
 ])('leaving abandons a task that is blocked on data: %s', async (_, items) => {
   const inbox = new ConnectionInbox(scripted([...items]));
   const work = inbox.during(new Promise<never>(() => {}), async () => {});

@@ -25,11 +25,11 @@ it('optimizer state round-trips, regardless of parameter order', () => {
 
 /** With such state, an island could predict its update without training. */
 it.each([
-  ['longer than clipped gradients add up to', withMoment('w:momentum', 1e6, 0)],
-  ['squares that outweigh every gradient', withMoment('b:square', 1e6)],
-  ['a square below zero', withMoment('b:square', -1)],
+  ['a momentum norm that clipped gradients cannot reach', withMoment('w:momentum', 1e6, 0)],
+  ['a second moment larger than any gradient allows', withMoment('b:square', 1e6)],
+  ['a negative second moment', withMoment('b:square', -1)],
   ['no numbers', withMoment('b:mean', Number.NaN)],
-  ['an age that is none', { age: -1 }],
+  ['a negative step count', { age: -1 }],
 ])('rejects optimizer state that cannot result from training: %s', (_, change) => {
   expect(() => open(change)).toThrowError(expect.objectContaining({ code: 'HELIO-4004' }));
 });

@@ -91,8 +91,8 @@ describe('a web download', () => {
   });
 
   it.each([
-    ['whole, and was not looked at yet', bytes, ['/text.txt bytes=100000-']],
-    ['the beginning of another version', Buffer.from('old'), ['/text.txt bytes=3-', '/text.txt']],
+    ['complete but not yet verified', bytes, ['/text.txt bytes=100000-']],
+    ['a prefix of another version', Buffer.from('old'), ['/text.txt bytes=3-', '/text.txt']],
     ['another version that is longer', Buffer.alloc(200_000), ['/text.txt bytes=200000-', '/text.txt']],
   ])('recovers from a partial file that is %s', async (_, part, requests) => {
     const folder = path.join(home, `part-${number++}`);

@@ -97,13 +97,13 @@ describe('the command schema rejects', () => {
   it.each([
     ['a negative price', bid({ price: { perMTokensMicro: -1, perHourMicro: 0 } }), 'bid.price.perMTokensMicro'],
     ['an absurd price', bid({ price: { perMTokensMicro: 1e13, perHourMicro: 0 } }), 'bid.price.perMTokensMicro'],
-    ['a part of a micro-credit', offer({ perHourMicro: 0.5 }), 'offer.perHourMicro'],
+    ['a fraction of a micro-credit', offer({ perHourMicro: 0.5 }), 'offer.perHourMicro'],
     ['no islands', offer({ islands: 0 }), 'offer.islands'],
-    ['an endless speed', offer({ flopPerS: Number.POSITIVE_INFINITY }), 'offer.flopPerS'],
-    ['a name with commands for a terminal', offer({ name: '\u001b[2J' }), 'offer.name'],
+    ['an infinite speed', offer({ flopPerS: Number.POSITIVE_INFINITY }), 'offer.flopPerS'],
+    ['a name with terminal escape sequences', offer({ name: '\u001b[2J' }), 'offer.name'],
     ['hours that end before they begin', bid({ hours: { fromS: 2, untilS: 1 } }), 'bid.hours'],
     [
-      'more attributes than anybody reads',
+      'too many attributes',
       offer({ attributes: Object.fromEntries(Array.from({ length: 33 }, (_, i) => [`a${i}`, 'x'])) }),
       'offer.attributes',
     ],

@@ -168,7 +168,7 @@ describe('a journal', () => {
     ],
     ['left out', (all: StoredJournalRecord[]) => all.toSpliced(1, 1), 'record 3'],
     [
-      'made up, with a hash of its own',
+      'forged, with a matching hash',
       (all: StoredJournalRecord[]) => {
         const forged = appendTo({ number: 1, hash: 'x' }, { atS: 1, by: null, events: [], entries: [] });
         return all.with(1, forged);

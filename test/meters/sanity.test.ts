@@ -52,17 +52,17 @@ describe('consistent meters', () => {
 describe('inconsistent meters', () => {
   it.each<[string, SanityInput, RegExp]>([
     [
-      'the grid is turned: it imports most when the sun is highest',
+      'an inverted grid sign: peak import at noon',
       { readings: { 'pv-power': 4_000, 'grid-power': 3_200 }, sunElevationDeg: NOON },
       /^doubtful grid-power: the sun is at 55°: PV should be positive.*grid-power is \+3,200 W, pv-power 4,000 W.*household load of 7,200 W, or 800 W if inverted.*is the sign of grid-power inverted\?$/,
     ],
     [
-      'the grid is turned: at night it exports',
+      'an inverted grid sign: export at night',
       { readings: { 'pv-power': 0, 'grid-power': -600 }, sunElevationDeg: -20 },
       /^wrong grid-power: grid-power is −600 W, pv-power 0 W: that leaves a household load of −600 W.*inverted\?$/,
     ],
     [
-      'the battery is turned',
+      'an inverted battery sign',
       {
         readings: { 'pv-power': 3_000, 'grid-power': -50, 'battery-power': 2_500, 'load-power': 450 },
         sunElevationDeg: NOON,
@@ -116,12 +116,12 @@ describe('inconsistent meters', () => {
       /^wrong battery-power: .*more than/,
     ],
     [
-      'a source that no meter tells of',
+      'an unmetered source',
       { readings: { 'pv-power': 100, 'grid-power': -4_500 } },
       /^wrong grid-power: .*which is impossible.$/,
     ],
     [
-      'a household that does not fit',
+      'an inconsistent household load',
       { readings: { 'pv-power': 1_000, 'grid-power': 500, 'load-power': 4_000 } },
       /^doubtful load-power: .*make 1,500 W, and load-power is 4,000 W/,
     ],

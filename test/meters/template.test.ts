@@ -30,7 +30,7 @@ describe('errors in a template file have a line and column', () => {
     ['YAML', changed('values:', 'values: ['), /^box\.yaml:\d+:\d+: /],
     ['an unknown key', changed('about: a box', 'abot: a box'), /^box\.yaml:.*(unknown key abot|about)/],
     [
-      'an unknown key within',
+      'an unknown nested key',
       changed('unit: kW, sign', 'unit: kW, sgin'),
       /^box\.yaml:12:39: unknown key values\.1\.sgin/,
     ],
@@ -46,27 +46,27 @@ describe('errors in a template file have a line and column', () => {
       /^box\.yaml:12:\d+: values\.1\.quantity is "grid"/,
     ],
     [
-      'a unit of something else',
+      'a unit of another quantity',
       changed('unit: kW', 'unit: "%"'),
       /values\.1\.unit is "%": % is not a unit of grid-power/,
     ],
     ['no unit', changed('unit: kW, ', ''), /values\.1\.unit.*is missing: give the unit/],
     [
-      'a sign where there is no direction',
+      'a sign for a quantity without direction',
       changed('quantity: grid-power, unit: kW', 'quantity: load-power, unit: kW'),
       /load-power has no direction/,
     ],
     ['no path', changed('path: b', 'path: "b..c"'), /path is "b\.\.c": invalid JSON path; use a form such as/],
-    ['a request that leaves the device', changed('get: /v,', 'get: //evil.example/v,'), /must begin with one slash/],
+    ['a request to another host', changed('get: /v,', 'get: //evil.example/v,'), /must begin with one slash/],
     [
-      'a sum of far too many',
+      'a sum with too many terms',
       changed(
         'from: { first: [{ get: /v, path: b }, { get: /v, path: c }] }',
         `from: { sum: [${'{ get: /v, path: x }, '.repeat(21)}] }`,
       ),
       /too/i,
     ],
-    ['a whole book', HTTP + '#'.repeat(200_001), /200000 at most/],
+    ['an oversized file', HTTP + '#'.repeat(200_001), /200000 at most/],
   ])('%s', (_, text, message) => {
     expect(() => parseTemplate(text, 'box.yaml')).toThrow(
       expect.objectContaining({ code: 'HELIO-6103', what: expect.stringMatching(message) }),
@@ -94,14 +94,14 @@ describe('settings', () => {
 
   it.each<[string, Settings, RegExp]>([
     ['none', {}, /box needs host \(address\), and it is not given/],
-    ['one that it does not have', { host: 'h', prot: 1 }, /box has no setting prot/],
+    ['an unknown setting', { host: 'h', prot: 1 }, /box has no setting prot/],
+    ['an unknown quantity', { host: 'h', password: 'p', quantity: 'sun' }, /quantity is sun, which is not a quantity/],
     [
-      'a quantity that there is not',
-      { host: 'h', password: 'p', quantity: 'sun' },
-      /quantity is sun, which is not a quantity/,
+      'a sign for a quantity that is not a power',
+      { host: 'h', 'sign.battery-charge': -1 },
+      /only a power can be inverted/,
     ],
-    ['a sign for what has none', { host: 'h', 'sign.battery-charge': -1 }, /only a power can be inverted/],
-    ['half a sign', { host: 'h', sign: 0.5 }, /sign is 0.5/],
+    ['a sign of 0.5', { host: 'h', sign: 0.5 }, /sign is 0.5/],
   ])('%s', (_, settings, message) => {
     expect(() => fill(settings)).toThrow(
       expect.objectContaining({ code: 'HELIO-6103', what: expect.stringMatching(message) }),

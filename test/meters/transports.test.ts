@@ -416,7 +416,7 @@ values:
       /HELIO-6102 .*0 bytes instead of 2/,
     ],
     ['half a frame', (socket: Socket, data: Buffer) => socket.write(data.subarray(0, 6)), /HELIO-6105/],
-    ['a closed door', (socket: Socket) => socket.destroy(), /HELIO-6101 .*closed the connection/],
+    ['a closed connection', (socket: Socket) => socket.destroy(), /HELIO-6101 .*closed the connection/],
     [
       'a gateway without the device',
       (socket: Socket, data: Buffer) => socket.write(Buffer.from([data[0]!, data[1]!, 0, 0, 0, 3, 3, 0x83, 11])),
@@ -450,8 +450,8 @@ values:
     ['null', { body: { p: null } }, /HELIO-6102 .*reports no pv-power/],
     ['text', { body: { p: 'much' } }, /HELIO-6102 .*"much", which is not a number/],
     ['NaN as text', { body: { p: 'NaN' } }, /HELIO-6102 .*reports no pv-power/],
-    ['far too much', { body: { p: 5_000 } }, /HELIO-6102 .*exceeds the plausible maximum/],
-    ['a negative plant', { body: { p: -3.2 } }, /HELIO-6102 .*never negative/],
+    ['an implausibly large value', { body: { p: 5_000 } }, /HELIO-6102 .*exceeds the plausible maximum/],
+    ['negative PV power', { body: { p: -3.2 } }, /HELIO-6102 .*never negative/],
     ['two megabytes', { body: 'x'.repeat(2 ** 21) }, /HELIO-6101 .*longer than/],
   ] as const)('HTTP: %s', async (_, answer, message) => {
     const device = kept(await httpDevice(() => answer));

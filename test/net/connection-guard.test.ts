@@ -347,7 +347,7 @@ describe('an overloaded process', () => {
 describe('a web page', () => {
   it.each([
     ['of another origin', 'Origin: https://evil.example\r\n', 403],
-    ['without an origin of its own', 'Origin: null\r\n', 403],
+    ['with an opaque origin', 'Origin: null\r\n', 403],
   ])('%s cannot open the WebSocket', async (_, header, status) => {
     await serve();
     const { socket, text } = await stranger();

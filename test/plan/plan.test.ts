@@ -71,8 +71,8 @@ describe('a plan', () => {
   });
 
   it.each([
-    ['they take years', { device: 'rtx-4090', hoursPerDay: 7 }],
-    ['one island alone ends lower', {}],
+    ['training takes years', { device: 'rtx-4090', hoursPerDay: 7 }],
+    ['a single island reaches a lower loss', {}],
   ])('is impractical where %s, and suggests faster links and host, or a smaller model', (_, islands) => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 20, ...islands });
     const { works, remedies } = judge(question, findPlan(question)!);

@@ -176,10 +176,10 @@ describe('frames', () => {
     ['one flipped bit of the payload', (l) => [l[0]!.with(l[0]!.length - 1, l[0]!.at(-1)! ^ 1), ...l.slice(1)], /hash/],
     ['a missing piece', (l) => [l[0]!, l[2]!], /expected offset/],
     ['pieces in another order', (l) => [l[1]!], /expected offset 0/],
-    ['a piece that is cut short', (l) => [l[0]!.slice(0, -1)], /is not the last one/],
+    ['a truncated piece', (l) => [l[0]!.slice(0, -1)], /is not the last one/],
     ['another magic', (l) => [l[0]!.with(0, 0)], /does not begin with "HELI"/],
     ['another version', (l) => [l[0]!.with(4, 9)], /version 9, not 2/],
-    ['a cut header', (l) => [l[0]!.slice(0, 40)], /header length of \d+ bytes is invalid/],
+    ['a truncated header', (l) => [l[0]!.slice(0, 40)], /header length of \d+ bytes is invalid/],
     ['nothing', () => [new Uint8Array()], /0 bytes/],
     ['a frame that is too long', (l) => [new Uint8Array(2 * l[0]!.length)], /\d{7} bytes/],
   ])('refuse %s', async (_, damage, message) => {
@@ -224,7 +224,7 @@ describe('messages', () => {
   it.each([
     ['no JSON', '{', /not JSON/],
     ['no kind', '{"island":"a"}', /kind/],
-    ['a kind that is no word', '{"kind":7}', /kind/],
+    ['a kind that is not a string', '{"kind":7}', /kind/],
     ['no object', '[]', /form|kind|malformed/],
     ['a negative counter', '{"kind":"due","fragment":-1,"version":0}', /fragment/],
     [

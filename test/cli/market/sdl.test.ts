@@ -124,8 +124,8 @@ it('parses the SDL that `deploy akash` writes', () => {
 });
 
 it.each([
-  ['a size that is none', ['size: 16Gi', 'size: lots'], /:10:\d+: profiles\.compute\.big\.resources\.memory\.size/],
-  ['a price below zero', ['amount: 1000', 'amount: -1'], /:17:\d+: profiles\.placement\.west\.pricing\.big/],
+  ['an invalid size', ['size: 16Gi', 'size: lots'], /:10:\d+: profiles\.compute\.big\.resources\.memory\.size/],
+  ['a negative price', ['amount: 1000', 'amount: -1'], /:17:\d+: profiles\.placement\.west\.pricing\.big/],
   [
     'a profile that is missing',
     ['profile: big', 'profile: huge'],
@@ -133,7 +133,7 @@ it.each([
   ],
   ['a price under the name of its service', ['pricing: { big:', 'pricing: { trainer:'], /no price for the profile big/],
   ['half a GPU', ['gpu: { units: 1', 'gpu: { units: 0.5'], /:11:\d+: profiles\.compute\.big\.resources\.gpu\.units/],
-  ['a version of tomorrow', ['"2.0"', '"3.0"'], /:1:\d+: version/],
+  ['an unknown version', ['"2.0"', '"3.0"'], /:1:\d+: version/],
   ['broken YAML', ['services:', 'services: ['], /deploy\.yaml:\d+:\d+: /],
   [
     'hundreds of services',

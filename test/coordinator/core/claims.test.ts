@@ -20,10 +20,10 @@ const since = (ms: number) => ({ ...UNKNOWN_PACE, workSinceMs: ms, receivedMs: m
 
 describe('a bounded claim', () => {
   it.each([
-    ['all of it, where there was time', 0.01, since(0), 10, { steps: 10, tokens: 1_000 }],
-    ['64 times the usual pace', 0.01, since(0), 1e6, { steps: 640, tokens: 64_000 }],
-    ['a few rounds, where nobody knows a pace', null, since(0), 1e6, { steps: 60, tokens: 6_000 }],
-    ['a few rounds, where nobody knows since when', 0.01, UNKNOWN_PACE, 1e6, { steps: 60, tokens: 6_000 }],
+    ['accepted in full if there was enough time', 0.01, since(0), 10, { steps: 10, tokens: 1_000 }],
+    ['capped at 64 times the usual speed', 0.01, since(0), 1e6, { steps: 640, tokens: 64_000 }],
+    ['capped at a few rounds if the usual speed is unknown', null, since(0), 1e6, { steps: 60, tokens: 6_000 }],
+    ['capped at a few rounds if the start time is unknown', 0.01, UNKNOWN_PACE, 1e6, { steps: 60, tokens: 6_000 }],
   ])('is %s', (_, pace, own, claimedSteps, believed) => {
     const claim = { claimedSteps, claimedTokens: 100 * claimedSteps };
     expect(boundedClaim(settings, { pace }, own, claim, 1_000)).toEqual(believed);
@@ -89,7 +89,7 @@ describe('a run with long rounds and an island that is due at once', () => {
 
   it.each([
     ['rounds', {}],
-    ['a quorum of one in overlap', { quorum: 1, overlapSteps: 10, fragments: 2 }],
+    ['a quorum of one with overlap', { quorum: 1, overlapSteps: 10, fragments: 2 }],
     ['rounds of a synchronous start', { startSteps: 3 }],
   ] as const)('does not end before the others have trained: %s', (_, outer) => {
     for (const islands of [3, 4, 8]) {

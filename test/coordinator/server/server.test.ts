@@ -50,7 +50,7 @@ describe('admission', () => {
       'HELIO-4003',
     ],
     [
-      'a signature that it gave to the host of another run, who passes it on',
+      'a signature replayed by the host of another run',
       async (p) => {
         const { nonce } = await p.hears('challenge');
         const signature = await (await p.identity).sign(helloText(nonce, 'another-run', 'stranger'));
@@ -273,7 +273,7 @@ describe('an update', () => {
     ['that is not signed', (p) => p.contribute(six(1), { signature: 'A'.repeat(86) }), /not signed by its island/],
     ['signed for another round', (p) => p.contribute(six(1), { round: 2 }), /not signed by its island/],
     [
-      "of the coordinator's own kind",
+      'of a kind that only the coordinator sends',
       (p) => p.contribute(six(1), { kind: 'preparation' }),
       /sent a transfer of kind preparation/,
     ],

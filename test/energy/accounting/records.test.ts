@@ -53,11 +53,11 @@ test.each([
     'pv is not',
   ],
   [
-    'books that do not add up',
+    'inconsistent totals',
     JSON.stringify({ ...FIRST, counterfactual: { ...FIRST!.counterfactual, lostExportWh: 5 } }),
     'add up',
   ],
-  ['a better label than its parts have', JSON.stringify({ ...FIRST, quality: 'measured' }), 'quality'],
+  ['a higher quality than its parts have', JSON.stringify({ ...FIRST, quality: 'measured' }), 'quality'],
   [
     'a marginal intensity as an average',
     JSON.stringify({ ...FIRST, average: { ...FIRST!.average, kind: 'marginal' } }),
@@ -116,7 +116,7 @@ test.each([
   ['backwards', { atMs: 900_000, wh: 99 }, 'went backwards, from 100 to 99'],
   ['with a jump', { atMs: 900_000, wh: 100_000 }, 'jumped by 99900 Wh'],
   ['that is unknown', { atMs: 900_000, wh: Number.NaN }, 'reported 100 Wh and then NaN'],
-  ['in no time', { atMs: 0, wh: 120 }, '0 ms after'],
+  ['with no elapsed time', { atMs: 0, wh: 120 }, '0 ms after'],
 ])('a counter %s is refused', (_, later, what) => {
   const error = refusal(() => energyBetween({ atMs: 0, wh: 100 }, later, 400));
   expect(error.code).toBe('HELIO-1012');

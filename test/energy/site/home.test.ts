@@ -20,9 +20,9 @@ describe('the home of a site', () => {
   });
 
   it.each([
-    ['the share that its owner keeps back', { reservePercent: 30 }, 30],
+    ["the owner's reserve", { reservePercent: 30 }, 30],
     // 450 W for 9 h, of which the battery loses a tenth on the way out: 4500 Wh.
-    ['what the household needs in an outage, where that is more', { reservePercent: 30, outageHours: 9 }, 45],
+    ["the household's outage reserve, if that is larger", { reservePercent: 30, outageHours: 9 }, 45],
     ['the whole battery at most', { outageHours: 100 }, 100],
   ])('keeps %s', (_, wish, percent) => {
     const home = homeOf(siteWith({ battery: { ...battery, ...wish }, household: { averageW: 450 } }));

@@ -129,11 +129,7 @@ describe('evcc over time', () => {
       { body: { loadpoints: Array.from({ length: 1_000 }, () => garage()) } },
       /unexpected JSON: loadpoints/,
     ],
-    [
-      'a power that is none',
-      { body: { loadpoints: [garage({ chargePower: '11 kW' })] } },
-      /loadpoints\.0\.chargePower/,
-    ],
+    ['an invalid power', { body: { loadpoints: [garage({ chargePower: '11 kW' })] } }, /loadpoints\.0\.chargePower/],
   ])('%s is reported', async (_, answer, message) => {
     answers['/api/state'] = answer;
     const watch = new Evcc(address(), deps());

@@ -254,8 +254,8 @@ describe('grid operator errors', () => {
   it.each([
     ['HTML', { body: '<html>' }, /HTML instead of JSON/],
     ['another shape', { body: { access_token: 'a\nb' } }, /unexpected JSON: access_token/],
-    ['far too much', { body: 'x'.repeat(3_000_000) }, /more than 2097152 bytes/],
-    ['a way elsewhere', { status: 302, headers: { location: 'http://127.0.0.1:1/' }, body: '' }, /returned HTTP 302/],
+    ['an oversized response', { body: 'x'.repeat(3_000_000) }, /more than 2097152 bytes/],
+    ['a redirect', { status: 302, headers: { location: 'http://127.0.0.1:1/' }, body: '' }, /returned HTTP 302/],
   ])('%s', async (_, instead, message) => {
     vtn.instead = instead;
     expect(await problem()).toMatch(message);

@@ -37,8 +37,8 @@ describe('a table of hours', () => {
   });
 
   it.each([
-    ['kg where g was said', 'g/kWh', 0.33, /largest of 24 values is 0\.33 g\/kWh.*unit: kg\/kWh/],
-    ['g where kg was said', 'kg/kWh', 330, /all 24 values.*330000 g\/kWh.*unit: g\/kWh/],
+    ['values in kg declared as g', 'g/kWh', 0.33, /largest of 24 values is 0\.33 g\/kWh.*unit: kg\/kWh/],
+    ['values in g declared as kg', 'kg/kWh', 330, /all 24 values.*330000 g\/kWh.*unit: g\/kWh/],
   ])('with %s is refused', (_, unit, value, words) => {
     const rows = Array.from({ length: 24 }, (_, i) => `2026-03-10T${String(i).padStart(2, '0')}:00Z,${value}`);
     expect(() => of(`time,value\n${rows.join('\n')}`, { unit })).toThrow(words);
@@ -50,12 +50,16 @@ describe('a table of hours', () => {
 
   it.each([
     [
-      'finer than its step',
+      'a table with rows closer than its step',
       'time,value\n2026-03-10T12:00Z,1\n2026-03-10T12:15Z,2',
       /lines 2 and 3 are 15 min apart.*60/,
     ],
-    ['twice the same', 'time,value\n2026-03-10T12:00Z,1\n2026-03-10T13:00+01:00,2', /lines 2 and 3 have the same time/],
-    ['with a cell too many', 'time,value\n2026-03-10T12:00Z,1,5', /line 2 has 3 cells/],
+    [
+      'a table with a duplicate time',
+      'time,value\n2026-03-10T12:00Z,1\n2026-03-10T13:00+01:00,2',
+      /lines 2 and 3 have the same time/,
+    ],
+    ['a table with an extra cell', 'time,value\n2026-03-10T12:00Z,1,5', /line 2 has 3 cells/],
   ])('%s is refused', (_, text, words) => {
     expect(() => of(text)).toThrow(words);
   });

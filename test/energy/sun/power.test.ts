@@ -325,13 +325,13 @@ describe('invalid input is rejected with the name, the value and a remedy', () =
       /ghiWPerM2 is -3.*offset/,
     ],
     [
-      'light that is NaN',
+      'NaN irradiance',
       () => pvPower(freiburg, south, noon, { ...fair, ghiWPerM2: Number.NaN }),
       'HELIO-1009',
       /ghiWPerM2 is NaN/,
     ],
     [
-      'light in J',
+      'irradiance in J',
       () => pvPower(freiburg, south, noon, { ...fair, ghiWPerM2: 3_000_000 }),
       'HELIO-1009',
       /ghiWPerM2 is 3000000/,
@@ -344,13 +344,13 @@ describe('invalid input is rejected with the name, the value and a remedy', () =
       /only dhiWPerM2/,
     ],
     [
-      'negative direct light',
+      'negative direct irradiance',
       () => pvPower(freiburg, south, noon, { ...fair, dniWPerM2: -1 }),
       'HELIO-1009',
       /dniWPerM2 is -1/,
     ],
     [
-      'diffuse light that is NaN',
+      'NaN diffuse irradiance',
       () => pvPower(freiburg, south, noon, { ...fair, dhiWPerM2: Number.NaN }),
       'HELIO-1009',
       /dhiWPerM2 is NaN/,

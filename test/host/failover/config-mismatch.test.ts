@@ -13,20 +13,20 @@ const host = (name: string, address: string, fingerprint: string | null = null) 
 
 it.each([
   [
-    'is encrypted where this one is not',
+    'uses TLS and this host does not',
     host('a', 'a:1'),
     host('b', 'b:1', 'ff'),
     /not encrypted, but those to .* b are,/,
   ],
   [
-    'is not encrypted where this one is',
+    'does not use TLS and this host does',
     host('a', 'a:1', 'ff'),
     host('b', 'b:1'),
     /encrypted, but those to .* b are not,/,
   ],
-  ['is said to be at the same address', host('a', 'a:1'), host('b', 'a:1'), /both advertise a:1.*--reached-at/],
+  ['announces the same address', host('a', 'a:1'), host('b', 'a:1'), /both advertise a:1.*--reached-at/],
   [
-    'keeps its tensors elsewhere',
+    'uses another blob store',
     { ...host('a', 'a:1'), blobs: 's3://one' },
     { ...host('b', 'b:1'), blobs: 's3://two' },
     /in s3:\/\/one, but .* b stores them in s3:\/\/two, so neither can take over/,

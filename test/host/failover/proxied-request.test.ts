@@ -15,10 +15,10 @@ describe('the signed header of a proxied request', () => {
   });
 
   it.each([
-    ['of another request', { ...asked, url: '/v1/runs/other' }, said],
-    ['of another kind of request', { ...asked, method: 'POST' }, said],
+    ['from another request', { ...asked, url: '/v1/runs/other' }, said],
+    ['from another kind of request', { ...asked, method: 'POST' }, said],
     ['signed with another key', asked, signProxyClaims('of a stranger', asked, word)],
-    ['changed on its way', asked, said.replace(/^./, 'A')],
+    ['modified in transit', asked, said.replace(/^./, 'A')],
     ['without a signature', asked, said.split('.')[0]!],
     ['empty', asked, ''],
   ])('is ignored when it is %s', (_, request, given) => {

@@ -53,9 +53,9 @@ describe('the island of this machine’s home', () => {
 });
 
 it.each<[string, Partial<SiteStatus>]>([
-  ['of another name', { part: { run: 'novel-1a2b', island: 'cellar' } }],
+  ['with another name', { part: { run: 'novel-1a2b', island: 'cellar' } }],
   ['of another run', { part: { run: 'novel-ffff', island: 'attic' } }],
-  ['that takes part in none', { part: null }],
+  ['that is in no run', { part: null }],
   ['that ended an hour ago', { atMs: Date.now() - 3_600_000 }],
 ])('an island %s cannot be controlled here', (_, change) => {
   const home = living(change);

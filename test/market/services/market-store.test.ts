@@ -167,8 +167,8 @@ describe.each(here)('a market in %s', (_, newPlace) => {
   });
 
   it.each([
-    ['of a table that it does not know', "kind = 'futures'"],
-    ['that was cut', "value = '{\"balance'"],
+    ['of an unknown table', "kind = 'futures'"],
+    ['that is truncated', "value = '{\"balance'"],
   ])('with a row %s is refused rather than opened without that row', async (_, change) => {
     const place = newPlace(true);
     const database = await place.open();

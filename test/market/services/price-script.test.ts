@@ -22,11 +22,11 @@ process.stdin.on('data', (part) => { text += part; }).on('end', () => {
 });
 
 it.each([
-  ['that never ends', 'setInterval(() => {}, 1000)', 'it took more than 2 s'],
-  ['that says too much', "console.log('9'.repeat(1e6))", 'maxBuffer'],
+  ['that never exits', 'setInterval(() => {}, 1000)', 'it took more than 2 s'],
+  ['that prints too much', "console.log('9'.repeat(1e6))", 'maxBuffer'],
   ['that fails', 'process.exit(3)', 'returned no price'],
-  ['that says a word', "console.log('cheap')", 'cheap is not a valid amount of credits'],
-  ['that asks for less than nothing', 'console.log(-1)', '-1 is not a valid amount of credits'],
+  ['that prints a word', "console.log('cheap')", 'cheap is not a valid amount of credits'],
+  ['that prints a negative price', 'console.log(-1)', '-1 is not a valid amount of credits'],
 ])('a program %s yields no price and reports why', async (_, body, why) => {
   await expect(scriptPriceMicro(script(body), {})).rejects.toMatchObject({
     code: 'HELIO-7001',

@@ -37,9 +37,9 @@ describe('parsing runs from an mDNS response', () => {
   });
 
   it.each<[string, Said]>([
-    ['a name that is none', response('10.0.0.1', ['run=../x', 'codes=yes', 'tls=no'])],
-    ['no word of codes', response('10.0.0.1', ['run=mine-1', 'tls=no'])],
-    ['a fingerprint that is none', response('10.0.0.1', [...MINE, 'fingerprint=zz'])],
+    ['an invalid run name', response('10.0.0.1', ['run=../x', 'codes=yes', 'tls=no'])],
+    ['no `codes` entry', response('10.0.0.1', ['run=mine-1', 'tls=no'])],
+    ['an invalid fingerprint', response('10.0.0.1', [...MINE, 'fingerprint=zz'])],
     ['port 0', response('10.0.0.1', MINE, { port: 0 })],
     ['no text', { answers: response('10.0.0.1', MINE).answers, additionals: [] }],
     ['nothing', { answers: [], additionals: [] }],

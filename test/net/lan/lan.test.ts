@@ -219,8 +219,8 @@ describe('a client without the correct code', () => {
     ['no JSON object', 'x'],
     ['no request', {}],
     ['a request that is too long', { request: 'A'.repeat(2_000) }],
-    ['a request of other letters', { request: '<script>' }],
-    ['more than was asked for', { request: 'AAAA', more: 1 }],
+    ['a request with invalid characters', { request: '<script>' }],
+    ['an extra field', { request: 'AAAA', more: 1 }],
   ])('is refused with %s before anything is computed', async (_, body) => {
     const host = await coded();
     const answer = await postJson(host.address, false, '/v1/lan/begin', body, new AbortController().signal);
@@ -321,13 +321,13 @@ describe('a man in the middle', () => {
   });
 
   it.each<[string, (sealed: string) => string]>([
+    ['corrupts the response', (sealed) => `${sealed.slice(0, 60)}${sealed[60] === 'A' ? 'B' : 'A'}${sealed.slice(61)}`],
+    ['truncates the response', (sealed) => sealed.slice(0, -8)],
     [
-      'changes a bit of the answer',
-      (sealed) => `${sealed.slice(0, 60)}${sealed[60] === 'A' ? 'B' : 'A'}${sealed.slice(61)}`,
+      'substitutes its own invitation',
+      () => Buffer.from('https://127.0.0.1:1/join#invitation=mine').toString('base64url'),
     ],
-    ['cuts it short', (sealed) => sealed.slice(0, -8)],
-    ['gives one of his own', () => Buffer.from('https://127.0.0.1:1/join#invitation=mine').toString('base64url')],
-    ['gives an empty one', () => 'A'],
+    ['sends an empty response', () => 'A'],
   ])('that %s is skipped', async (_, change) => {
     const { address } = await between((at, body) =>
       at.endsWith('finish') ? { sealed: change((body as { sealed: string }).sealed) } : body,

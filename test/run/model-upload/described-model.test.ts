@@ -208,9 +208,9 @@ describe("matching an island's model with model.weights", () => {
 
   it.each<[string, ModelDescription, RegExp]>([
     ['other frozen values', withSaved(saved('stem.weight', [5, 6, 7.5])), /stem\.weight is not trained.*values differ/],
-    ['a layer more', withSaved(saved('experts.2.weight', [0, 0])), /experts\.2\.weight is missing in model\.weights/],
+    ['an extra layer', withSaved(saved('experts.2.weight', [0, 0])), /experts\.2\.weight is missing in model\.weights/],
     [
-      'a layer less',
+      'a missing layer',
       { ...DESCRIPTION, saved: DESCRIPTION.saved.slice(1) },
       /experts\.0\.weight is in model\.weights, and is missing on this island/,
     ],

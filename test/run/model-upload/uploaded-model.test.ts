@@ -129,10 +129,15 @@ describe('a run whose first island uploads the model', () => {
   it.each<[string, Gift, number, RegExp]>([
     ['without an invitation', { headers: { authorization: 'Bearer none' } }, 401, /invitation is incomplete/],
     ['without its hash', { headers: { 'repr-digest': 'md5=:AA==:' } }, 400, /Repr-Digest/],
-    ['with the hash of another', { headers: { 'repr-digest': `sha-256=:${'A'.repeat(43)}=:` } }, 400, /damaged/],
-    ['that is no safetensors file', { bytes: Buffer.from('PK\u0003\u0004 a pickle') }, 422, /not a valid safetensors/],
+    ['with a wrong hash', { headers: { 'repr-digest': `sha-256=:${'A'.repeat(43)}=:` } }, 400, /damaged/],
+    [
+      'that is not a safetensors file',
+      { bytes: Buffer.from('PK\u0003\u0004 a pickle') },
+      422,
+      /not a valid safetensors/,
+    ],
     ['larger than the disk', { headers: { 'content-length': 2 ** 45 } }, 413, /accepts at most/],
-    ['for a run that is not there', { run: 'other' }, 404, /no run other/],
+    ['for an unknown run', { run: 'other' }, 404, /no run other/],
   ])('rejects a model %s and keeps waiting', async (_, gift, status, why) => {
     const link = await submit();
     const answer = await give(link, gift);

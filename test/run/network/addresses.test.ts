@@ -10,11 +10,11 @@ const served = (secure: boolean, fingerprint: string | null = null): Served => (
 });
 
 it.each<[string, Served, Served, RegExp]>([
-  ['encrypted where it was not', served(false), served(true, 'aa'), /now uses TLS/],
-  ['not encrypted where it was', served(true, 'aa'), served(false), /no longer uses TLS/],
-  ['of another certificate', served(true, 'aa'), served(true, 'bb'), /certificate has changed/],
-  ["of an authority's certificate after one of its own", served(true, 'aa'), served(true), /certificate has changed/],
-  ["of a certificate of its own after an authority's", served(true), served(true, 'aa'), /certificate has changed/],
+  ['switched to TLS', served(false), served(true, 'aa'), /now uses TLS/],
+  ['switched to plaintext', served(true, 'aa'), served(false), /no longer uses TLS/],
+  ['using another certificate', served(true, 'aa'), served(true, 'bb'), /certificate has changed/],
+  ['switched from a self-signed to a CA certificate', served(true, 'aa'), served(true), /certificate has changed/],
+  ['switched from a CA to a self-signed certificate', served(true), served(true, 'aa'), /certificate has changed/],
 ])('warns that existing invitations no longer work when the coordinator is %s', (_, before, now, what) => {
   expect(invalidatedLinksNotice(before, now, 'novels')).toMatch(what);
   expect(invalidatedLinksNotice(before, now, 'novels')).toMatch(
@@ -24,8 +24,8 @@ it.each<[string, Served, Served, RegExp]>([
 
 it.each<[string, Served | undefined, Served]>([
   ['begins', undefined, served(true, 'aa')],
-  ['has the certificate of before', served(true, 'aa'), served(true, 'aa')],
-  ["has an authority's certificate, renewed or not", served(true), served(true)],
+  ['keeps its certificate', served(true, 'aa'), served(true, 'aa')],
+  ['keeps a CA certificate, renewed or not', served(true), served(true)],
   ['was never encrypted', served(false), { ...served(false), listens: { host: '127.0.0.1', port: 1 } }],
 ])('does not warn about invitations when the coordinator %s', (_, before, now) => {
   expect(invalidatedLinksNotice(before, now, 'novels')).toBeUndefined();

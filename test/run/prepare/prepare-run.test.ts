@@ -79,7 +79,7 @@ describe('the target tokens per step, used for time estimates', () => {
   });
 
   it.each([
-    ['rows of their own, whatever is left of the context', false],
+    ['separate rows, regardless of padding', false],
     ['packed rows', true],
   ])('are only the completions for prompts in %s', async (_, packing) => {
     const folder = scratch();

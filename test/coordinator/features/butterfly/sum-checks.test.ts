@@ -24,10 +24,10 @@ const sumOf = (island: string, hash: string, missing: readonly number[] = []): C
 });
 
 it.each([
-  ['whoever added up first', 'false', ['true', 'true', 'true'], [0]],
-  ['whoever adds up again', 'true', ['false', 'true', 'true'], [1]],
-  ['nobody, where two lie together', 'true', ['false', 'false', 'true'], []],
-  ['nobody, where all differ', 'true', ['false', 'other', 'another'], []],
+  ['the original sum', 'false', ['true', 'true', 'true'], [0]],
+  ['the recomputed sum', 'true', ['false', 'true', 'true'], [1]],
+  ['neither, if two islands collude', 'true', ['false', 'false', 'true'], []],
+  ['neither, if all differ', 'true', ['false', 'other', 'another'], []],
 ])('the sum that a majority contradicts is false: %s', (_, first, answers, liars) => {
   const checks = new SumChecks(() => 0);
   const asked = ['a'];

@@ -173,11 +173,11 @@ describe('the energy planner', () => {
   });
 
   it.each<[string, Partial<IslandForecast>]>([
-    ['a sun without end', { sunW: allOf(1e7) }],
-    ['a machine without end', { sunW: allOf(1e7), mostW: 1e7 }],
-    ['a machine without end that is as fast as none', { sunW: allOf(1e7), mostW: 1e7, tokensPerWh: 1e12 }],
-    ['a machine that draws next to nothing', { mostW: 1e-300, tokensPerWh: 1e12 }],
-    ['next to no speed', { tokensPerWh: 5e-324 }],
+    ['huge solar power', { sunW: allOf(1e7) }],
+    ['huge machine power', { sunW: allOf(1e7), mostW: 1e7 }],
+    ['huge machine power and efficiency', { sunW: allOf(1e7), mostW: 1e7, tokensPerWh: 1e12 }],
+    ['near-zero power', { mostW: 1e-300, tokensPerWh: 1e12 }],
+    ['near-zero throughput', { tokensPerWh: 5e-324 }],
   ])('does not idle other islands for long when one promises %s and delivers nothing', (_, lie) => {
     const run = new Run(100_000, 24);
     run.trains('liar', 'honest', 'other');

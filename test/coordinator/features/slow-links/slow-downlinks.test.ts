@@ -16,11 +16,11 @@ const delivery = (island: string, receivingMs: number, mergeMs: number) => ({ is
 
 describe('a downlink', () => {
   it.each([
-    ['is slow beside faster ones', [10, 20, 15_000], ['usual', 'usual', 'slow']],
-    ['is usual where it had a smaller share of the host’s link', [2_700, 2_700, 20_000], ['usual', 'usual', 'usual']],
-    ['is usual where all need a minute', [60_000, 55_000, 100_000], ['usual', 'usual', 'usual']],
-    ['is usual where there is no other', [60_000], ['usual']],
-    ['of two is slow where one is much faster', [10, 60_000], ['usual', 'slow']],
+    ['is slow compared with faster ones', [10, 20, 15_000], ['usual', 'usual', 'slow']],
+    ['is normal if it had a smaller share of the host’s link', [2_700, 2_700, 20_000], ['usual', 'usual', 'usual']],
+    ['is normal if all downloads take a minute', [60_000, 55_000, 100_000], ['usual', 'usual', 'usual']],
+    ['is normal if it is the only one', [60_000], ['usual']],
+    ['is slow if the only other one is much faster', [10, 60_000], ['usual', 'slow']],
   ])('%s', (_, mergeMs, expected) => {
     const links = classifyDownlinks(mergeMs.map((ms, i) => delivery(`${i}`, 0, ms)));
     expect([...links.values()]).toEqual(expected);

@@ -83,8 +83,8 @@ it('an update without steps needs no work commitment', async () => {
 });
 
 it.each([
-  ['a round that would take for ever to compute again', { steps: 1e9, tokens: 1 }],
-  ['one in a codec that hides more than the run’s own', { form: 'update', codec: 'sign' }],
+  ['a round too long to recompute', { steps: 1e9, tokens: 1 }],
+  ['an update in a lossier codec than the run’s', { form: 'update', codec: 'sign' }],
 ])('%s is not merged', async (_, change) => {
   const { attic, work, server } = await asked();
   await attic.contribute(OWN, { work, ...change }, true);

@@ -49,7 +49,7 @@ describe('missing values', () => {
     ['classes', 'a,y|5,p|7,NA|9,q|2,', {}, [0, 1]],
     ['numbered classes', 'a,y|5,0|7,-|9,1|2,', {}, [0, 1]],
     ['quantities', 'a;y|5;1,5|7;n/a|9;2|2;', { task: 'regression' }, [1.5, 2]],
-  ] as const)('in a target of %s leave the row out', async (_, text, request, targets) => {
+  ] as const)('in a target of %s drop the row', async (_, text, request, targets) => {
     const table = await read(text, request);
     expect([table.features, table.targets]).toEqual([[5, 9], targets]);
     expect(table.notices).toMatch(/Left out 2 rows of 4 without y \(first: .*line 3\)/);

@@ -78,7 +78,7 @@ it.each([
   [['--homes', 'nowhere.yaml'], 'nowhere.yaml cannot be read'],
   [['--homes', 'HOMES', '--speed', '0x'], 'is not a valid speed'],
 ])(
-  '%j says what is wrong',
+  'rejects %j with a clear message',
   async (args, message) => {
     const folder = scratch();
     const homes = path.join(folder, 'homes.yaml');

@@ -47,7 +47,7 @@ describe('an island that joins without --data, given a malicious run file', { ti
       { ...table, kind: 'images' } as Preparation,
     ],
   ])(
-    'opens nothing, tells its owner what was asked for and what to do, and its host nothing: %s',
+    'opens no file, tells its owner what was requested and what to do, and reveals nothing to the host: %s',
     async (_, file, preparation) => {
       const folder = scratch();
       const canary = path.join(folder, 'canary.txt');

@@ -35,7 +35,7 @@ describe('a provider', () => {
   it.each([
     [0, 'worse'],
     [60, 'better'],
-  ] as const)('who takes his machine back %i s after he says so is thought %s of', (noticeS, thought) => {
+  ] as const)('that reclaims its machine %i s after giving notice is rated %s', (noticeS, thought) => {
     const { world, order } = begun();
     const lease = world.lease('T', 'P', order, { noticeS });
     world.pass(600);

@@ -268,7 +268,7 @@ it.each([
   [['--home-assistant', 'ha.local:8123', '--lat', '1', '--lon', '1'], /long-lived access token/],
   [['not-a-link', '--lat', '1', '--lon', '1'], /invitation|link/i],
 ])(
-  '%j says what is wrong, and writes nothing',
+  'rejects %j with a clear message, and writes nothing',
   async (args, message) => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-provide-'));
     const outcome = await run(['provide', ...args], folder, { HELIOTROPE_HOME: path.join(folder, 'state'), TZ: 'UTC' });

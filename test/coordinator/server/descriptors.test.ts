@@ -53,7 +53,7 @@ describe.skipIf(process.platform !== 'linux')('a coordinator that may open 160 f
     ['never end their request', 'half-request'],
     ['open a WebSocket and say nothing', 'silent-websocket'],
   ])(
-    'writes blobs and lets islands in, while 400 strangers %s',
+    'writes blobs and admits islands while 400 unauthenticated clients %s',
     async (_, kind) => {
       const { port, invitation } = await coordinatorWith(DESCRIPTORS);
       const attic = new Puppet(port, 'attic');

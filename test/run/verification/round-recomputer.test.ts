@@ -46,7 +46,7 @@ it.each([
     },
   ],
 ])(
-  'a round of %s is computed again from what its island says it began with',
+  "a round of %s is recomputed from the island's declared starting state",
   async (_, file) => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-repeat-'));
     onTestFinished(() => rmSync(folder, { recursive: true, force: true }));

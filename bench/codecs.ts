@@ -1,4 +1,5 @@
-import { codecFor, decodeAll } from '../src/outer/codecs/index.ts';
+import { decodeAll } from '../src/outer/codecs/codec.ts';
+import { codecFor } from '../src/outer/codecs/index.ts';
 import { encodedBytes, encodeInto, readNumbers } from '../src/outer/codecs/numbers.ts';
 import type { Fragment } from '../src/outer/fragments/fragments.ts';
 import { type CodecName, NUMBER_CODECS, type NumberCodecName } from '../src/protocol/codec-names.ts';

@@ -1,6 +1,6 @@
 import path from 'node:path';
+import { openDocuments } from '../deprecated/open-corpus.ts';
 import { trainBpe } from '../src/data/bpe-training.ts';
-import { openDocuments } from '../src/data/text/corpus.ts';
 import { tokenize } from '../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../src/data/tokenizer.ts';
 import { type Figure, median, publish } from './figures.ts';

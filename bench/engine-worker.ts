@@ -6,7 +6,8 @@ import { createInterface } from 'node:readline';
 import type { ModelConfig } from '../src/ml/models/model.ts';
 import type { InnerOptimizer } from '../src/ml/training/optimizer.ts';
 import type { TrainerOptions } from '../src/ml/training/trainer.ts';
-import { benchmarkTrainer, randomBatch } from '../src/run/estimate/benchmark.ts';
+import { randomBatch } from '../src/run/estimate/benchmark.ts';
+import { benchmarkTrainer } from './benchmark-trainer.ts';
 
 const { model, batch, threads, optimizer } = JSON.parse(process.argv[2]!) as {
   model: ModelConfig;

@@ -9,9 +9,9 @@ import type { RelaySums } from '../src/coordinator/features/relay/server-sums.ts
 import type { SecureSums } from '../src/coordinator/features/secagg/server-sums.ts';
 import { fallbackCodecs } from '../src/coordinator/features/slow-links/adaptive-compression.ts';
 import type { Decision } from '../src/coordinator/server/effect-executor.ts';
+import { Queue } from '../src/coordinator/server/effect-executor.ts';
 import type { ServerOptions } from '../src/coordinator/server/options.ts';
 import type { Peer } from '../src/coordinator/server/peer.ts';
-import { Queue } from '../src/coordinator/server/queue.ts';
 import type { Receipts } from '../src/coordinator/server/receipts.ts';
 import { recordOf } from '../src/coordinator/store/run-store.ts';
 import { manifestOf } from '../src/outer/fragments/fragments.ts';

@@ -1,5 +1,6 @@
-import { syntheticGrid, zoneOf } from '../../src/energy/grid/index.ts';
-import { type IslandEnergyOutlook, planRun } from '../../src/energy/schedule/index.ts';
+import { syntheticGrid } from '../../src/energy/grid/synthetic.ts';
+import { zoneOf } from '../../src/energy/grid/zones.ts';
+import { type IslandEnergyOutlook, planRun } from '../../src/energy/schedule/run-plan.ts';
 import { HOUR_MS, type Series, valueAt } from '../../src/energy/series.ts';
 import type { Figure } from '../figures.ts';
 import { type Losses, lossesOf } from './curtail-training.ts';

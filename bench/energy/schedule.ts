@@ -1,10 +1,12 @@
 import { batteryOf } from '../../src/energy/home/index.ts';
-import { type LpSolver, type PlanJob, planGreedy } from '../../src/energy/schedule/index.ts';
+import { planGreedy } from '../../src/energy/schedule/greedy.ts';
+import type { PlanJob } from '../../src/energy/schedule/types.ts';
 import { HOUR_MS } from '../../src/energy/series.ts';
 import { randomIslands, reachOf, seeded } from '../../test/energy/schedule/islands.ts';
 import { type Figure, median } from '../figures.ts';
 import type { Section } from './section.ts';
 import { planBattery } from './solvers/battery.ts';
+import type { LpSolver } from './solvers/lp-solver.ts';
 import { loadHighs, planMilp } from './solvers/milp.ts';
 
 const HOURS = 24;

@@ -1,7 +1,7 @@
 import path from 'node:path';
+import { openCorpus } from '../../deprecated/open-corpus.ts';
 import { type Batch, type BatchSource, batchesOf, evaluationBatches } from '../../src/data/batches.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
-import { openCorpus } from '../../src/data/text/corpus.ts';
 import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { streamOf, type TokenStream } from '../../src/data/token-stream.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';

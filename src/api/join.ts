@@ -11,6 +11,7 @@ import type { DataAccess } from '../island/core/data-access.ts';
 import { answeredIn } from '../island/node/federation/answer-log.ts';
 import { AuditFile } from '../island/node/federation/audit-log.ts';
 import { readContract } from '../island/node/federation/contract-file.ts';
+import { type FetchResultOptions, fetchResult } from '../island/node/federation/fetch-result.ts';
 import { runIsland } from '../island/node/run-island.ts';
 import { siteFolder, stateFolder } from '../island/node/storage/state-folder.ts';
 import { routesOf } from '../island/node/transport/routes.ts';
@@ -34,8 +35,37 @@ import { readClock } from '../simulate/homes/site-clock.ts';
 import { HelioError } from '../util/errors.ts';
 import { VERSION } from '../util/package.ts';
 import type { OperationContext } from './context.ts';
-import { saveResult } from './site-result.ts';
 import type { JoinResult } from './types.ts';
+
+/**
+ * Download timeout. The host writes the model after it announces the end of the run, which takes minutes for a large
+ * model.
+ */
+const RESULT_TIMEOUT_S = 900;
+
+/**
+ * Downloads the result at the end of `join`. A failed download is reported but is not an error: training is complete.
+ *
+ * @returns the folder of the result, or null
+ */
+export async function saveResult(
+  options: Omit<FetchResultOptions, 'patienceS'>,
+  say: (sentence: string) => void,
+): Promise<string | null> {
+  const { out, signal } = options;
+  try {
+    const files = await fetchResult({ ...options, patienceS: RESULT_TIMEOUT_S });
+    if (files.includes('answer.json')) say(`the answer is in ${out}`);
+    else say(`the trained model is downloaded; to evaluate it: heliotrope eval ${out} --data YOUR_DATA`);
+    if (files.includes('preparation.json')) say(`to use it: heliotrope predict ${out} --data NEW_DATA`);
+    return out;
+  } catch (error) {
+    if (!signal.aborted && !(error instanceof HelioError)) throw error;
+    const why = signal.aborted ? 'The result was not downloaded.' : (error as HelioError).message;
+    say(`${why} To try again: heliotrope site fetch LINK`);
+    return null;
+  }
+}
 
 export interface JoinOptions extends LinkOptions {
   readonly name?: string;

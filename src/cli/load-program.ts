@@ -2,15 +2,40 @@
  * Builds the command-line parser. Each file in `commands/` registers its own options and action. Only the file of the
  * command that is invoked is loaded, so `--help` and `--version` load none.
  */
+
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { Command } from 'commander';
 import { withCommandPrefix } from '../util/command-prefix.ts';
-import { VERSION } from '../util/package.ts';
+import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { JSON_OPTION, withJson } from './common/arguments.ts';
 import type { Registrar } from './common/context.ts';
-import { useIncludedExamples } from './common/package-files.ts';
+import { tell } from './common/context.ts';
 import { groupCommands } from './help-groups.ts';
+
+/** Options whose value is a file that is read. */
+const INPUT_OPTIONS = ['homes', 'islands'];
+
+/** The path of an included example, where `named` is like `examples/minimal.yaml` and the current folder lacks it. */
+function includedExample(named: unknown): string | undefined {
+  if (typeof named !== 'string' || existsSync(named)) return undefined;
+  const [folder] = path.normalize(named).split(path.sep);
+  const included = path.join(PACKAGE_FOLDER, named);
+  if (folder !== 'examples' || !named.endsWith('.yaml') || !existsSync(included)) return undefined;
+  tell(`Using the included example ${included}`);
+  return included;
+}
+
+/** A `preAction` hook: replaces arguments that name an included example by its path. */
+export function useIncludedExamples(_: Command, command: Command): void {
+  if (command.name() === 'path') return;
+  command.processedArgs = command.processedArgs.map((value) => includedExample(value) ?? value);
+  for (const name of INPUT_OPTIONS) {
+    const included = includedExample(command.getOptionValue(name));
+    if (included !== undefined) command.setOptionValueWithSource(name, included, 'cli');
+  }
+}
 
 type Register = (registrar: Registrar) => void;
 

@@ -6,8 +6,11 @@ import { configReader } from '../ml/models/config-reader.ts';
 import { isLanguage, type LanguageConfig, readModelConfig } from '../ml/models/model.ts';
 import { AVERAGINGS } from '../outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
+import { STRATEGIES } from '../outer/strategies.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
+import type { AnalyticsJob } from '../protocol/run-file/job.ts';
 import { isQuestion } from '../protocol/run-file/job.ts';
+import type { Question } from '../protocol/run-file/question.ts';
 import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
@@ -15,8 +18,39 @@ import { resolveInner } from './defaults/inner-defaults.ts';
 import { resolveOuter, shortRoundIntervals, suitsTwoBits } from './defaults/outer-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
 import { placeOfModel, resolveModelName } from './hub/model.ts';
-import { questionFile, questionJob } from './question-file.ts';
 import { readSource } from './source-file.ts';
+
+/**
+ * Expresses a federated query as a one-round run in which each site uploads its statistics as an update. It is then
+ * masked, merged, recovered and logged like any run.
+ */
+export function questionJob(file: RunFile, question: Question, name: string): Job {
+  const rounds = STRATEGIES.fedavg({ islands: file.islands, steps: 1, inner: 'sgd' });
+  return jobSchema.parse({
+    ...file,
+    name: file.name ?? name,
+    model: { architecture: 'question' },
+    data: { private: true },
+    context: 2,
+    inner: { ...file.inner, optimizer: 'sgd', rate: 1, adamRate: 1, warmUpSteps: 0 },
+    stop: { steps: 1 },
+    outer: {
+      strategy: 'fedavg',
+      ...rounds,
+      innerSteps: 1,
+      secureAggregation: { minSites: question.minSites, range: 1, whole: true },
+    },
+  });
+}
+
+/** The keys of a federated query that its author sets. */
+export const questionFile = ({ name, question, islands, energy, seed }: AnalyticsJob): object => ({
+  name,
+  question,
+  islands,
+  energy,
+  seed,
+});
 
 /**
  * Reads and validates a run file, and fills in all defaults.

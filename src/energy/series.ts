@@ -62,10 +62,3 @@ export function resampled(series: Series, startMs: number, stepMs: number, lengt
   for (let i = 0; i < length; i++) values[i] = meanOver(series, startMs + i * stepMs, startMs + (i + 1) * stepMs);
   return { startMs, stepMs, values, origin: series.origin };
 }
-
-/** Share of the values that are gaps. */
-export function gapShare({ values }: Series): number {
-  let gaps = 0;
-  for (const value of values) if (Number.isNaN(value)) gaps++;
-  return values.length === 0 ? 1 : gaps / values.length;
-}

@@ -2,6 +2,7 @@ import { X509Certificate } from 'node:crypto';
 import { request as httpRequest } from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import { connect } from 'node:tls';
+import { tryParseJson } from '../util/attempt.ts';
 import { ERROR_CODES, type ErrorCode, HelioError } from '../util/errors.ts';
 
 /** A JSON client for a Heliotrope host's API. The host's errors are rethrown with their codes. */
@@ -121,9 +122,5 @@ export async function requestJson<T>(
 
 /** A proxy may return a body that is not JSON. */
 function parsed(text: string): unknown {
-  try {
-    return JSON.parse(text) ?? {};
-  } catch {
-    return {};
-  }
+  return tryParseJson(text) ?? {};
 }

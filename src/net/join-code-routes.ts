@@ -1,5 +1,6 @@
 import { getConnInfo } from '@hono/node-server/conninfo';
 import { createRoute, type OpenAPIHono, z } from '@hono/zod-openapi';
+import { json } from './openapi.ts';
 
 /** The two HTTP routes for joining by code on a local network. `lan/opaque-server.ts` implements the exchange. */
 
@@ -31,10 +32,6 @@ export const CODE_PATHS = { begin: '/v1/lan/begin', finish: '/v1/lan/finish' } a
 const message = z.string().regex(/^[A-Za-z0-9_-]{1,1024}$/);
 const attempt = z.string().regex(/^[A-Za-z0-9_-]{16,64}$/);
 const problem = z.object({ error: z.string() });
-const json = <T extends z.ZodType>(schema: T, description: string) => ({
-  description,
-  content: { 'application/json': { schema } },
-});
 const body = <T extends z.ZodType>(schema: T) => ({
   body: { content: { 'application/json': { schema } }, required: true },
 });

@@ -1,6 +1,7 @@
 import { createServer, type Server as HttpServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { createServer as createSecureServer, Server as SecureServer } from 'node:https';
 import type { Socket } from 'node:net';
+import { type EventLoopUtilization, performance } from 'node:perf_hooks';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { MAX_FRAME_BYTES } from '../protocol/frame.ts';
@@ -9,12 +10,24 @@ import { STREAMS } from '../protocol/streams.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { Bundling } from './bundling.ts';
 import { ConnectionGuard, type RejectionReason } from './connection-guard.ts';
-import { EventLoopLoad } from './event-loop-load.ts';
 import { type ConnectionLimits, connectionLimits } from './limits.ts';
 import { checkOrigin, type KnownNames } from './origin-check.ts';
 import { coordinatorRoute, islandRoute, pathOf } from './paths.ts';
 import { addressOfRequest, isProxied, markProxied } from './request-address.ts';
 import { StreamBundle } from './stream-bundle.ts';
+
+/** Measures event loop utilization, including time in which other processes kept this one from running. */
+export class EventLoopLoad {
+  #before: EventLoopUtilization = performance.eventLoopUtilization();
+
+  /** Utilization since the last call, from 0 to 1. */
+  share(): number {
+    const now = performance.eventLoopUtilization();
+    const { utilization } = performance.eventLoopUtilization(now, this.#before);
+    this.#before = now;
+    return utilization;
+  }
+}
 
 export interface ListenerOptions {
   readonly host: string;

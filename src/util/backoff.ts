@@ -1,6 +1,8 @@
 /** Exponential backoff: `firstMs` for attempt 0, doubled for each further attempt, and at most `maxMs`. */
 export const backoffMs = (attempt: number, firstMs: number, maxMs: number = Number.POSITIVE_INFINITY): number =>
   Math.min(maxMs, firstMs * 2 ** attempt);
+/** {@link backoffMs} for delays in seconds. */
+export const backoffS: (attempt: number, firstS: number, maxS?: number) => number = backoffMs;
 
 /**
  * Scales a delay to between half and all of its length, so that many clients do not retry at the same time.

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
-import { linkFinding } from '../../src/cli/doctor/link-finding.ts';
+import { linkFinding } from '../../src/cli/commands/doctor.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-link-'));
 afterEach(() => rmSync(folder, { recursive: true, force: true }));

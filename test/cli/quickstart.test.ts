@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { openCorpus } from '../../deprecated/open-corpus.ts';
 import { exampleWithSteps } from '../../src/cli/commands/quickstart.ts';
 import { withStages } from '../../src/cli/live/stages.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
-import { openCorpus } from '../../src/data/text/corpus.ts';
 import { secondsPerStep, stepsThatFit } from '../../src/run/estimate/quickstart-length.ts';
 
 describe("the quickstart's length", () => {

@@ -3,12 +3,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { openCorpus } from '../../deprecated/open-corpus.ts';
 import { batchesOf, documentBatchesOf, evaluationBatches } from '../../src/data/batches.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { blockShuffle, permutation } from '../../src/data/permutation.ts';
-import { openCorpus } from '../../src/data/text/corpus.ts';
-import { tokenize, tokenizePassages } from '../../src/data/text/tokenized-text.ts';
-import { TokenFile } from '../../src/data/token-file.ts';
+import { TokenFile, tokenize, tokenizePassages } from '../../src/data/text/tokenized-text.ts';
 import { encodeTokens, MASKED, streamOf } from '../../src/data/token-stream.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { endOfTextOf } from '../../src/data/tokenizer/end-of-text.ts';
+import { endOfTextOf } from '../../src/data/tokenizer.ts';
 
 const vocabularyOf = (...tokens: readonly string[]) => ({
   tokens,

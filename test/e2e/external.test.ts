@@ -1,8 +1,8 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
+import { encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
-import { encodeSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { takePart } from '../run/model-upload/scripted-island.ts';
 import { type Running, reportIn, run, scratch, start } from './command.ts';

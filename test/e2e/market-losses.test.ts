@@ -1,7 +1,7 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { MergedTokens } from '../../src/market/agents/tenant/merged-tokens.ts';
+import { MergedTokens } from '../../src/market/agents/tenant/settlement.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { Receipt } from '../../src/protocol/receipts.ts';
 import { answersOf, httpDevice } from '../services/http-device.ts';

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { gapShare, meanOver, resampled, seriesOf, valueAt } from '../../src/energy/series.ts';
+import { gapShare } from '../../deprecated/energy-helpers.ts';
+import { meanOver, resampled, seriesOf, valueAt } from '../../src/energy/series.ts';
 
 const origin = { quality: 'assumed', method: 'a test' } as const;
 const hours = (...values: number[]) => seriesOf(0, 10, values, origin);

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { Command } from 'commander';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { isOnnxFileNeeded, nodePackage, ONNX_PLATFORMS } from '../../bin/runtime.mjs';
-import { useIncludedExamples } from '../../src/cli/common/package-files.ts';
+import { useIncludedExamples } from '../../src/cli/load-program.ts';
 import { filesIn, ROOT } from './installed-copy.ts';
 
 /** Every text file that a user may read, and the code that writes messages and deployment files. */

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
-import { codecFor, decodeAll } from '../../src/outer/codecs/index.ts';
+import { decodeAll } from '../../src/outer/codecs/codec.ts';
+import { codecFor } from '../../src/outer/codecs/index.ts';
 import { packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
 import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';

@@ -3,15 +3,14 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { decodeSafetensors, encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import type { FragmentClock } from '../../src/island/core/fragment-clock.ts';
-import { checkpointFolder } from '../../src/island/node/storage/checkpoint-folder.ts';
+import { checkpointFolder } from '../../src/island/node/trainer/platform.ts';
 import {
   type IslandCheckpoint,
   openIslandCheckpoint,
   saveIslandCheckpoint,
 } from '../../src/island/trainer/checkpoint.ts';
-import { decodeSafetensors } from '../../src/ml/tensor/safetensors.ts';
-import { encodeSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 
 const folder = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-island-'));
 const numbers = fc

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { lossIn } from '../../src/island/node/transport/packet-loss.ts';
+import { lossIn } from '../../src/island/node/transport/web-socket-wire.ts';
 
 // Output of `ss -ti` (iproute2).
 it.each([

@@ -9,7 +9,7 @@ import { FileBlobs } from '../../src/coordinator/store/file-blobs.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
-import { checkpointFolder } from '../../src/island/node/storage/checkpoint-folder.ts';
+import { checkpointFolder } from '../../src/island/node/trainer/platform.ts';
 import { openIslandCheckpoint, saveIslandCheckpoint } from '../../src/island/trainer/checkpoint.ts';
 import { maxDownloadBytes } from '../../src/island/transport/download-limits.ts';
 import { encodeGguf } from '../../src/ml/gguf/gguf.ts';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { csvOf } from '../../src/market/core/ledger/csv.ts';
+import { csvOf } from '../../src/market/core/ledger/statement.ts';
 import { screenAll, screeningSentences } from '../../src/market/core/matching/screen.ts';
 import { deploymentStatus } from '../../src/market/core/status.ts';
 import { OFFER, WANTS, World } from './world.ts';

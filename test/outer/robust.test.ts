@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { average } from '../../src/outer/average.ts';
 import type { Fragment } from '../../src/outer/fragments/fragments.ts';
-import { normFactors } from '../../src/outer/norm-bound.ts';
+import { normFactors } from '../../src/outer/merge.ts';
 import { freshFragment, outerStep } from '../../src/outer/outer-optimizer.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { federate } from './attackers.ts';

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { epsilonOf, noiseFor } from '../../src/privacy/differential/accountant.ts';
 import { DiscreteGaussian } from '../../src/privacy/differential/discrete-gaussian.ts';
 import { fixedPointOf, meanOf } from '../../src/privacy/secure-sum/fixed-point.ts';
-import { toNoisyWords } from '../../src/privacy/secure-sum/noisy-update.ts';
+import { toNoisyWords } from '../../src/privacy/secure-sum/masked.ts';
 
 interface Reference {
   readonly noise: number;

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { type ExchangeSettings, FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
-import { codecFor, decodeAll } from '../../src/outer/codecs/index.ts';
+import { decodeAll } from '../../src/outer/codecs/codec.ts';
+import { codecFor } from '../../src/outer/codecs/index.ts';
 import { packUpdate, packWhole } from '../../src/outer/encoded-fragment.ts';
 import { fragmentsIn } from '../../src/outer/fragments/fragments.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';

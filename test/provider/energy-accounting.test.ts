@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
-import { type EnergyInterval, intervalSchema, reportOf, totalOf } from '../../src/energy/accounting/index.ts';
+import { type EnergyInterval, reportOf, totalOf } from '../../src/energy/accounting/index.ts';
+import { intervalSchema } from '../../src/energy/accounting/interval.ts';
 import type { Origin } from '../../src/energy/figure.ts';
 import type { Decision, SiteNow } from '../../src/energy/policy/index.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';

@@ -18,7 +18,7 @@ import {
 } from '../../src/energy/accounting/index.ts';
 import type { Decision, SiteNow } from '../../src/energy/policy/index.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
-import { EnergyReporter } from '../../src/island/features/energy/energy-reporter.ts';
+import { EnergyReporter } from '../../src/island/features/energy/feature.ts';
 import type { EnergyTotals } from '../../src/protocol/energy.ts';
 import { type IslandMessage, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
 import { explainedStatus } from '../../src/protocol/status.ts';

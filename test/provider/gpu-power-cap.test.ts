@@ -3,8 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { thisSystem } from '../../src/meters/machine/system.ts';
-import { GpuPower } from '../../src/provider/gpu/power-cap.ts';
-import { drawnWith, limitsFor, PowerCurve } from '../../src/provider/gpu/power-limits.ts';
+import { drawnWith, GpuPower, limitsFor, PowerCurve } from '../../src/provider/gpu/power-cap.ts';
 
 const ONE = [{ index: 0, leastW: 100, mostW: 350, usualW: 350 }];
 

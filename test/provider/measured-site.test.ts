@@ -1,7 +1,8 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { decide, newMemory } from '../../src/energy/policy/index.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
-import { MeterSet, openMeter, overlapNotes, readTemplate, type Settings } from '../../src/meters/index.ts';
+import { MeterSet, overlapNotes, readTemplate, type Settings } from '../../src/meters/index.ts';
+import { openMeter } from '../../src/meters/meter.ts';
 import { MeasuredSite } from '../../src/provider/inputs/measured-site.ts';
 import { httpDevice } from '../services/http-device.ts';
 

@@ -22,7 +22,7 @@ import { allIslands, islandOf } from '../../src/coordinator/core/roster.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import { unpackRun } from '../../src/run/archive/archive-file.ts';
-import { withoutKeys } from '../../src/run/archive/archive-history.ts';
+import { withoutKeys } from '../../src/run/archive/run-archive.ts';
 import { findSecrets, secretFile } from '../../src/run/folder/run-secrets.ts';
 import { openStores } from '../../src/run/folder/stores.ts';
 import { seededRandom } from '../../src/util/random.ts';

@@ -1,7 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { syntheticSky, weatherUnder, ZONES } from '../../../src/energy/grid/index.ts';
 import { hash, noise } from '../../../src/energy/grid/noise.ts';
+import { syntheticSky, weatherUnder } from '../../../src/energy/grid/weather.ts';
+import { ZONES } from '../../../src/energy/grid/zones.ts';
 import { type Series, seriesOf } from '../../../src/energy/series.ts';
 import { plantPower, solarPlant } from '../../../src/energy/sun/index.ts';
 import { CLIMATE_OF } from '../simulation/draw-fleet.ts';

@@ -1,13 +1,8 @@
-import type { Climate } from '../../../src/energy/grid/index.ts';
-import {
-  CLIMATES,
-  syntheticGrid,
-  syntheticSky,
-  weatherUnder,
-  ZONES,
-  type Zone,
-} from '../../../src/energy/grid/index.ts';
 import { hash, noise, seedOf } from '../../../src/energy/grid/noise.ts';
+import { syntheticGrid } from '../../../src/energy/grid/synthetic.ts';
+import type { Climate } from '../../../src/energy/grid/weather.ts';
+import { CLIMATES, syntheticSky, weatherUnder } from '../../../src/energy/grid/weather.ts';
+import { ZONES, type Zone } from '../../../src/energy/grid/zones.ts';
 import { batteryOf, checkHome, type Home, householdShare, NO_BATTERY } from '../../../src/energy/home/index.ts';
 import { localTime } from '../../../src/energy/policy/local-time.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';

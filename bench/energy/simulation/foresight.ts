@@ -1,4 +1,5 @@
-import { balanceInto, computeWh, emptyFlows, emptyStep, importWh } from '../../../src/energy/home/index.ts';
+import { computeWh } from '../../../src/energy/home/balance.ts';
+import { balanceInto, emptyFlows, emptyStep, importWh } from '../../../src/energy/home/index.ts';
 import { type Fleet, type FleetHome, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
 
 /**

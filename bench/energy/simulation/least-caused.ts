@@ -1,6 +1,9 @@
 import { LIFECYCLE_G_PER_KWH } from '../../../src/energy/accounting/index.ts';
-import { DEFAULT_POLICY, type Policy } from '../../../src/energy/policy/index.ts';
-import { HomeAhead, type PlanIsland, planGreedy } from '../../../src/energy/schedule/index.ts';
+import type { Policy } from '../../../src/energy/policy/index.ts';
+import { DEFAULT_POLICY } from '../../../src/energy/policy/policy-schema.ts';
+import { HomeAhead } from '../../../src/energy/schedule/caused.ts';
+import { planGreedy } from '../../../src/energy/schedule/greedy.ts';
+import type { PlanIsland } from '../../../src/energy/schedule/types.ts';
 import { HOUR_MS, seriesOf } from '../../../src/energy/series.ts';
 import { type Fleet, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
 import { decidedW } from '../../../src/energy/simulate/hourly-decision.ts';

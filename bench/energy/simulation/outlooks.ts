@@ -1,4 +1,4 @@
-import type { Outlook } from '../../../src/energy/schedule/index.ts';
+import type { Outlook } from '../../../src/energy/schedule/caused.ts';
 import { type Band, HOUR_MS, type Series, seriesOf } from '../../../src/energy/series.ts';
 import { type Fleet, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
 import { FORECAST_ERRORS, forecastFrom } from './forecast.ts';

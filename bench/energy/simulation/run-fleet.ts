@@ -1,12 +1,7 @@
 import type { StoredCarbon } from '../../../src/energy/accounting/stored-carbon.ts';
-import {
-  balanceInto,
-  type ComputeMayUse,
-  computeWh,
-  emptyFlows,
-  type PvOrder,
-} from '../../../src/energy/home/index.ts';
-import { participationBalance } from '../../../src/energy/schedule/index.ts';
+import { type ComputeMayUse, computeWh, type PvOrder } from '../../../src/energy/home/balance.ts';
+import { balanceInto, emptyFlows } from '../../../src/energy/home/index.ts';
+import { participationBalance } from '../../../src/energy/schedule/run-plan.ts';
 import { type Fleet, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
 import {
   addHomeHour,

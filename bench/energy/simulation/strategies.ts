@@ -1,5 +1,5 @@
 import { LIFECYCLE_G_PER_KWH } from '../../../src/energy/accounting/index.ts';
-import { DEFAULT_POLICY } from '../../../src/energy/policy/index.ts';
+import { DEFAULT_POLICY } from '../../../src/energy/policy/policy-schema.ts';
 import type { FleetHome } from '../../../src/energy/simulate/fleet.ts';
 import { decidedW } from '../../../src/energy/simulate/hourly-decision.ts';
 import { exclusionAfterRound, type Participation } from '../fedzero/exclusion.ts';

@@ -1,5 +1,5 @@
 import type { Home } from '../../../src/energy/home/index.ts';
-import type { LpSolver } from '../../../src/energy/schedule/types.ts';
+import type { LpSolver } from './lp-solver.ts';
 
 /** Forecast of a home. All series have the same length. */
 export interface HomeOutlook {

@@ -1,5 +1,6 @@
 import { infeasible, problemOf } from '../../../src/energy/schedule/problem.ts';
-import type { LpSolver, PlanIsland, PlanJob, PlanResult } from '../../../src/energy/schedule/types.ts';
+import type { PlanIsland, PlanJob, PlanResult } from '../../../src/energy/schedule/types.ts';
+import type { LpSolver } from './lp-solver.ts';
 
 /**
  * Exact scheduler: FedZero's client selection (Wiesner et al. 2024, section 4) as a mixed-integer linear program. x is

@@ -1,9 +1,10 @@
-import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs';
+import { accessSync, constants, existsSync, readFileSync, statfsSync, statSync } from 'node:fs';
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
 import { siteFolder } from '../../island/node/storage/state-folder.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeProviders } from '../../ml/engine/node-runtime.ts';
+import { bitRate } from '../../protocol/link-quality.ts';
 import { measureMachine } from '../../run/estimate/benchmark.ts';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { bytes, integer } from '../../util/format.ts';
@@ -11,7 +12,31 @@ import { PIP_INSTALL, VERSION } from '../../util/package.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 import { energyFindings } from '../doctor/energy-findings.ts';
 import type { Finding } from '../doctor/finding.ts';
-import { linkFinding } from '../doctor/link-finding.ts';
+
+/** A typical intercontinental round-trip time. */
+const ROUND_TRIP_S = 0.08;
+/** Measured share of one TCP send buffer that is in flight (`npm run bench planet -- --only links`). */
+const IN_FLIGHT_SHARE = 0.6;
+const ENOUGH_BITS_PER_S = 1e9;
+
+/**
+ * The throughput limit of one TCP connection at high latency: one send buffer per round trip. Empty if the system does
+ * not report the buffer size.
+ */
+export function linkFinding(file = '/proc/sys/net/ipv4/tcp_wmem'): readonly Finding[] {
+  let bytes: number;
+  try {
+    bytes = Number(readFileSync(file, 'utf8').trim().split(/\s+/)[2]);
+  } catch {
+    return [];
+  }
+  if (!(bytes > 0)) return [];
+  const bitsPerS = (8 * IN_FLIGHT_SHARE * bytes) / ROUND_TRIP_S;
+  const found = `one TCP connection sends at most about ${bitRate(bitsPerS)} at a round-trip time of ${1000 * ROUND_TRIP_S} ms`;
+  if (bitsPerS >= ENOUGH_BITS_PER_S) return [{ name: 'TCP throughput', ok: true, found }];
+  const fix = "On a faster link: join or relay with --streams 4; or sysctl -w net.ipv4.tcp_wmem='4096 16384 67108864'";
+  return [{ name: 'TCP throughput', ok: true, found, fix }];
+}
 
 export function registerDoctor({ command, finish, context }: Registrar): void {
   command('doctor', 'check what this machine has for training, and report what is missing', '  heliotrope doctor')

@@ -31,8 +31,7 @@ import {
 import { exitStatusOf } from '../common/exit-status.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { announceMarket } from '../market/serve.ts';
-import { joinCluster } from '../serve/cluster.ts';
-import { standBy } from '../serve/standby.ts';
+import { joinCluster, standBy } from '../serve/standby.ts';
 
 export function registerServe({ command, finish, context }: Registrar): void {
   const serving = command(

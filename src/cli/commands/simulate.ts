@@ -1,12 +1,13 @@
 import { readWorldSource, type SimulateOptions, simulateSource } from '../../api/simulate.ts';
 import { SIMULATED_WORLD } from '../../report/api/simulation-label.ts';
+import { describeRecord } from '../../report/describe-record.ts';
+import type { LiveRecord } from '../../report/records.ts';
 import { worldLines } from '../../report/simulation-text.ts';
 import type { SimulationProgress } from '../../simulate/simulation.ts';
-import type { CurvePoint } from '../../simulate/world/description.ts';
-import { bytes, duration, integer, percent, roughly } from '../../util/format.ts';
+import type { CurvePoint, SimulationObserver } from '../../simulate/world/description.ts';
+import { bytes, count, duration, integer, percent, roughly } from '../../util/format.ts';
 import { whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';
-import { paced } from '../live/world-pace.ts';
 
 export function registerSimulate({ command, finish, context }: Registrar): void {
   command(
@@ -65,4 +66,37 @@ const MIN_ISLANDS_FOR_MEMORY = 1_000;
 export function evaluationLine({ merges, loss, accuracy }: CurvePoint): string {
   const accuracyText = accuracy === undefined ? '' : `   accuracy ${(100 * accuracy).toFixed(2)} %`;
   return `merge ${String(merges).padStart(5)}   loss ${loss.toFixed(4)}${accuracyText}`;
+}
+
+/** Slows a simulation to `speed` times real time and prints its events. @param next also receives every event */
+export function paced(speed: number, next: SimulationObserver | undefined): SimulationObserver {
+  const startedMs = performance.now();
+  const sleepCell = new Int32Array(new SharedArrayBuffer(4));
+  return {
+    recorded(record, atMs, bytes) {
+      next?.recorded(record, atMs, bytes);
+      const text = describeEvent({ ...record, atS: atMs / 1_000 });
+      if (text === undefined) return;
+      // Blocking is safe: the simulation is one synchronous loop, and the process has no other work.
+      Atomics.wait(sleepCell, 0, 0, Math.max(0, startedMs + atMs / speed - performance.now()));
+      tell(`${duration(atMs / 1_000).padStart(12)}  ${text}`);
+    },
+    lived: (home, record) => next?.lived(home, record),
+    used: (home, record) => next?.used(home, record),
+  };
+}
+
+/** No model is trained, so losses are omitted. */
+function describeEvent(record: LiveRecord): string | undefined {
+  switch (record.kind) {
+    case 'merge':
+      return `step ${record.runStep}: ${count(record.contributions.length, 'island')} merged`;
+    case 'island':
+    case 'link':
+    case 'relay-link':
+    case 'downlink':
+      return describeRecord(record);
+    default:
+      return undefined;
+  }
 }

@@ -1,19 +1,33 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
+import { type ColumnReport, reportTable } from '../../data/tables/column-report.ts';
 import { type Contract, contractText } from '../../island/core/contract.ts';
+import { withOwnData } from '../../island/core/data-access.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
+import { openOwnExamples } from '../../island/node/data/run-data.ts';
+import { answeredIn, describeAnswered, readAnswered } from '../../island/node/federation/answer-log.ts';
 import { type AuditEntry, readAudit } from '../../island/node/federation/audit-log.ts';
 import { readContract } from '../../island/node/federation/contract-file.ts';
+import { type FirstRound, trainFirstRound } from '../../island/node/federation/dry-run.ts';
+import { ownNumbers } from '../../island/node/federation/question-data.ts';
+import { type RunOffer, readModel, readTerms } from '../../island/node/federation/read-terms.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
+import { writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
+import { type AnalyticsJob, isQuestion } from '../../protocol/run-file/job.ts';
 import { auditHtml } from '../../report/audit-html.ts';
+import { columnLines } from '../../report/column-text.ts';
 import { contractLines } from '../../report/contract-text.ts';
+import { numberLines } from '../../report/question-terms.ts';
 import { csvRow } from '../../util/csv.ts';
-import { writeFileAtomic } from '../../util/files.ts';
+import { HelioError } from '../../util/errors.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
 import { collect, number, retryOption, whole } from '../common/arguments.ts';
-import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
-import { type DryRunOptions, dryRun } from './dry-run.ts';
-import { type ReviewOptions, review } from './review.ts';
+import { type CommandContext, print, printJson, type Registrar, stopSignal } from '../common/context.ts';
+import { type PreviewOptions, previewConnection, previewIdentity } from '../common/run-preview.ts';
 import { type FetchOptions, fetchRun } from './share.ts';
 
 export function registerSite({ command, finish, context }: Registrar): void {
@@ -149,3 +163,111 @@ export async function audit(
 
 const csvLine = ({ atS, sent, bytes: sentBytes, sha256 = '' }: AuditEntry): string =>
   csvRow([new Date(1000 * atS).toISOString(), sent.kind, sentBytes, sha256, json(sent)]);
+
+export interface DryRunOptions extends PreviewOptions {
+  readonly data: readonly string[];
+  readonly out: string;
+  readonly threads?: number;
+}
+
+/** `site dry-run`: trains the site's first round and saves the update for review instead of uploading it. */
+export async function dryRun(options: DryRunOptions, context: CommandContext): Promise<number> {
+  const identity = await previewIdentity(options, context);
+  const offer = await readModel(identity, previewConnection(options, identity.say), stopSignal());
+  if (offer === undefined) return 130;
+  if (isQuestion(offer.job))
+    throw new HelioError(
+      'HELIO-1006',
+      'This run is a federated query and trains no model.',
+      'To see the exact values that this site would upload: heliotrope site review LINK --data FILE',
+    );
+  const files = options.data.map((file) => path.resolve(file));
+  const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-dry-run-'));
+  try {
+    const round = await trainFirstRound(offer, options.name, files, scratch, options.threads ?? availableParallelism());
+    const written = writeRound(round, options.out);
+    if (context.json) printJson({ steps: round.steps, tokens: round.tokens, loss: round.loss, files: written });
+    else for (const line of linesOf(round, options.out)) print(sanitized(line));
+  } finally {
+    rmSync(scratch, { recursive: true, force: true });
+  }
+  return 0;
+}
+
+function writeRound({ sent, update }: FirstRound, folder: string): readonly string[] {
+  makeFolder(folder);
+  const at = (name: string): string => path.join(folder, name);
+  const updates = sent.map((_, i) => (sent.length === 1 ? 'update.bin' : `update-${i}.bin`));
+  for (const [i, { payload }] of sent.entries()) writeFileAtomic(at(updates[i]!), payload);
+  const messages = sent.flatMap(({ content, shares }) => [content, ...(shares === undefined ? [] : [shares])]);
+  writeFileAtomic(at('messages.json'), `${json(messages, 2)}\n`);
+  writeSafetensors(at('moved.safetensors'), update);
+  return [...updates, 'messages.json', 'moved.safetensors'].map(at);
+}
+
+function linesOf({ steps, loss, sent }: FirstRound, folder: string): readonly string[] {
+  const size = sent.reduce((sum, { payload }) => sum + payload.length, 0);
+  const isMasked = sent.some(({ shares }) => shares !== undefined);
+  return [
+    `Trained ${count(steps, 'step')} on your data here: the loss went from ${loss[0].toFixed(4)} to ${loss[1].toFixed(4)}. Nothing was sent.`,
+    '',
+    `In ${folder}:`,
+    `  update*.bin         the exact upload of one round: ${bytes(size)}${isMasked ? ', hidden by masks' : ''}`,
+    '  messages.json       the metadata that would be sent with it',
+    `  moved.safetensors   the change of each parameter: ${isMasked ? 'hidden by the masks, and never uploaded' : 'WHAT THE HOST CAN READ in update.bin'}`,
+  ];
+}
+
+export interface ReviewOptions extends PreviewOptions {
+  readonly data?: readonly string[];
+  readonly out: string;
+}
+
+/** `site review`: prints a run's terms and saves them as a contract to approve. It trains and uploads nothing. */
+export async function review(options: ReviewOptions, context: CommandContext): Promise<number> {
+  const identity = await previewIdentity(options, context);
+  const offer = await readTerms(identity, previewConnection(options, identity.say), stopSignal());
+  if (offer === undefined) return 130;
+  const contract: Contract = { terms: offer.terms, approval: null };
+  writeFileAtomic(options.out, `${JSON.stringify(contract, null, 2)}\n`);
+  if (!context.json) for (const line of contractLines(offer.terms)) print(line);
+  const more = options.data === undefined ? {} : await checkOwnData(offer, options, context);
+  if (context.json) printJson({ ...contract, ...more });
+  else print(`\nThe full terms are in ${options.out}. If this site agrees: heliotrope site approve ${options.out}`);
+  return 0;
+}
+
+/** Checks the site's data against the run, and prints the findings. */
+async function checkOwnData(offer: RunOffer, { data, state }: ReviewOptions, context: CommandContext): Promise<object> {
+  const files = data!.map((file) => path.resolve(file));
+  const { job } = offer;
+  if (isQuestion(job)) return previewAnswer(job, files, answeredIn(state ?? stateFolder(context.environment)), context);
+  const preparation = JSON.parse(offer.preparation) as Preparation;
+  // Text has no columns.
+  if (preparation.kind === 'text') return {};
+  let columns: readonly ColumnReport[] = [];
+  if (preparation.kind === 'table') {
+    columns = await reportTable(files, preparation.layout, preparation.scaling);
+    if (!context.json) for (const line of columnLines(columns)) print(sanitized(line));
+  }
+  // Fails with the same errors as `join` if the data cannot be trained on.
+  const { rows, notices = [] } = await openOwnExamples(withOwnData(job, files), preparation, files);
+  const form = preparation.kind === 'table' ? 'with the columns' : 'with the size and classes';
+  if (!context.json) print(`${'your data'.padEnd(14)} ${count(rows.length, 'example')}, ${form} that the run reads`);
+  if (!context.json) for (const notice of notices) print(sanitized(notice));
+  return { examples: rows.length, columns, notices };
+}
+
+async function previewAnswer(
+  { question }: AnalyticsJob,
+  files: readonly string[],
+  answered: string,
+  { json: asJson }: CommandContext,
+): Promise<object> {
+  const own = await ownNumbers(question, files, () => {});
+  if (asJson) return { numbers: [...own.numbers] };
+  print(`\nSums over ${count(own.rows, 'row')} of your data, before noise and masking. Only these would be uploaded:`);
+  for (const line of [...numberLines(question, own.numbers), ...own.notes]) print(sanitized(line));
+  print(`\nEarlier queries: ${describeAnswered(readAnswered(answered))}.`);
+  return {};
+}

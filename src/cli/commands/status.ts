@@ -5,7 +5,9 @@ import type { RunEnergy } from '../../coordinator/features/energy/run-energy.ts'
 import { siteFolder } from '../../island/node/storage/state-folder.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
-import { readSiteStatus } from '../../provider/status-file.ts';
+import { readOverride } from '../../provider/inputs/manual-override.ts';
+import { readSiteFile } from '../../provider/site-file.ts';
+import { isRunning, readSiteStatus, type SiteStatus } from '../../provider/status-file.ts';
 import type { Run } from '../../report/api/runs.ts';
 import { describeJoinRequest, type JoinRequest } from '../../report/describe-record.ts';
 import { qualityShares, sourceShares } from '../../report/energy-text.ts';
@@ -24,7 +26,6 @@ import { abbreviatedList, count, duration, gramsCO2e, integer, watthours } from 
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, colorful, print, printJson, type Registrar } from '../common/context.ts';
 import { askAboutRun, askCoordinator, askHost, askOtherHost, type Status } from '../common/host-client.ts';
-import { printProviderStatus, printUnstartedProviderStatus } from '../common/provider-status.ts';
 
 /** Maximum displayed length of an island's own status text. */
 const MAX_STATUS_CHARS = 200;
@@ -187,5 +188,43 @@ export async function admit(
   });
   if (context.json) printJson({ run, island, letIn });
   else print(letIn ? `${island} may join.` : `${island} was declined.`);
+  return 0;
+}
+
+/** Prints a provider's status. Returns 1 if its island is not running. */
+export function printProviderStatus(shown: SiteStatus, folder: string, { json }: CommandContext): number {
+  const nowMs = Date.now();
+  const agoS = Math.max(0, (nowMs - shown.atMs) / 1000);
+  const isActive = isRunning(shown, nowMs) && shown.hasEnded !== true;
+  const { standing, powerW, site, gridOperator } = shown;
+  if (json) {
+    printJson({ ...shown, isRunning: isActive, override: readOverride(folder) });
+    return isActive ? 0 : 1;
+  }
+  if (!isActive) print(`${site}: not running. Its last state, ${duration(agoS)} ago:`);
+  const power = standing.state === 'training' ? ` · ${Math.round(powerW)} W limit` : '';
+  print(`${isActive ? `${site}: ` : '  '}${sanitized(standing.state)}${power} · ${standing.reason}`);
+  if (standing.next !== null) print(`  ${sanitized(standing.next.what, 300)}`);
+  if (gridOperator !== undefined && !gridOperator.isHeard)
+    print(`  no signal from the grid operator: ${sanitized(gridOperator.problem ?? 'none received yet', 300)}`);
+  const fix = isActive ? standing.fix : `heliotrope join LINK --site ${path.join(folder, 'site.yaml')}`;
+  if (fix !== null) print(`  ${sanitized(fix, 500)}`);
+  return isActive ? 0 : 1;
+}
+
+/** The status of a home that is set up, but whose island has never run. */
+export function printUnstartedProviderStatus(siteFile: string, { json }: CommandContext): number {
+  const { name, policy } = readSiteFile(siteFile);
+  const override = readOverride(path.dirname(siteFile));
+  if (json) printJson({ site: name, siteFile, mode: policy.mode, standing: null, isRunning: false, override });
+  else
+    print(
+      [
+        `${name}: set up, not started · mode ${policy.mode}`,
+        '  It trains once it has joined a run. LINK is the invitation from the host of that run.',
+        `  Start it:     heliotrope join LINK --site ${siteFile}`,
+        '  As a service: heliotrope provide LINK --install',
+      ].join('\n'),
+    );
   return 0;
 }

@@ -1,6 +1,6 @@
 import { describeLeaseEnergy } from '../../market/agents/lease-energy.ts';
-import { csvOf } from '../../market/core/ledger/csv.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
+import { csvOf } from '../../market/core/ledger/statement.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
 import { count, integer } from '../../util/format.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';

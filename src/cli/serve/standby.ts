@@ -2,13 +2,12 @@ import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
 import type { SharedStores } from '../../api/host-options.ts';
 import { readRunFile } from '../../config/run-file.ts';
-import type { Cluster } from '../../host/failover/cluster.ts';
+import { Cluster } from '../../host/failover/cluster.ts';
 import { standByRun } from '../../host/failover/standby.ts';
 import { findRun } from '../../run/folder/run-folder.ts';
 import { isHosted } from '../../run/folder/run-lock.ts';
 import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
 import { type CommandContext, tell } from '../common/context.ts';
-import { joinCluster } from './cluster.ts';
 
 const POLL_MS = 500;
 
@@ -47,4 +46,16 @@ export async function standBy(
   await cluster.end();
   if (outcome === 'over') tell(`${name} is over; nothing to do`);
   return { kind: outcome === 'over' ? 'over' : 'stopped' };
+}
+
+/**
+ * Joins the cluster of hosts that share a PostgreSQL database and a blob store. Returns undefined if either store is
+ * local.
+ */
+export async function joinCluster(
+  { store, blobs, mostRuns = 1_000, reachedAt = [] }: SharedStores,
+  { runs }: CommandContext,
+): Promise<Cluster | undefined> {
+  if (store === undefined || blobs === undefined || !/^postgres(ql)?:\/\//.test(store)) return undefined;
+  return Cluster.join({ store, blobs, runs, mostRuns, reachedAt, say: tell });
 }

@@ -3,17 +3,66 @@ import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
+import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts';
 import { HelioError } from '../../util/errors.ts';
 import { butterflyRules } from './butterfly-checks.ts';
 import { examplePrivacyRules } from './example-privacy-checks.ts';
-import { personalRules, scaffoldRules } from './federated-checks.ts';
-import { sharedMomentumRules, slowMomentumRules } from './momentum-checks.ts';
+import { personalRules, samplingRules, scaffoldRules } from './federated-checks.ts';
 import type { Rule } from './rule.ts';
-import { samplingRules } from './sampling-checks.ts';
 
 /** Checks the `outer` settings. Conflicts are errors and surprises are notices. Nothing is changed silently. */
+
+export const slowMomentumRules = (job: Job): readonly Rule[] =>
+  job.inner.slowMomentum === undefined ? [] : needsMuon(job, 'inner.slowMomentum');
+
+export function sharedMomentumRules(job: Job): readonly Rule[] {
+  const { outer, model } = job;
+  if (outer.shareMomentumEvery === undefined) return [];
+  const setting = 'outer.shareMomentumEvery';
+  const sparse = sparseCodecOf(outer);
+  const against = (broken: boolean, why: string): Rule => ({
+    broken,
+    what: `${setting} ${why}.`,
+    remedy: 'Choose one of them.',
+  });
+  return [
+    ...needsMuon(job, setting),
+    against(
+      outer.secureAggregation !== undefined,
+      'needs a second sum, but outer.secureAggregation reveals only one per round',
+    ),
+    against(
+      model.personal !== undefined,
+      'sends gradients of all matrices, but model.personal keeps one layer private',
+    ),
+    against(
+      outer.sampling !== undefined,
+      'needs every island to train every round, but outer.sampling selects only some',
+    ),
+    against(outer.pull === 'due', 'averages over islands, but outer.pull due merges them one at a time'),
+    against(
+      outer.maxStaleness > 0,
+      `needs differences from a common average, but outer.maxStaleness is ${outer.maxStaleness}`,
+    ),
+    against(sparse !== undefined, `needs the whole momentum at once, but the codec ${sparse} holds most of it back`),
+    against(outer.fragments === 1_000, 'needs one extra fragment, but outer.fragments 1000 is already the maximum'),
+  ];
+}
+
+const needsMuon = (job: Job, setting: string): readonly Rule[] => [
+  {
+    broken: isExternal(job),
+    what: `${setting} configures the inner optimizer, but with model.architecture external the islands run their own.`,
+    remedy: `Remove ${setting}.`,
+  },
+  {
+    broken: job.inner.optimizer !== 'muon',
+    what: `${setting} configures Muon's momentum, but inner.optimizer is ${job.inner.optimizer}.`,
+    remedy: `Set inner.optimizer to muon, or remove ${setting}.`,
+  },
+];
 
 /** @throws HelioError HELIO-1001 for the first conflict */
 export function checkOuter(job: Job): void {

@@ -1,11 +1,12 @@
 import { readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
 import path from 'node:path';
+import { orUndefined } from '../../util/attempt.ts';
 import { aliasesOf, type HubModel } from './names.ts';
 
 /**
  * Reads the login token and the download cache of Hugging Face's own tools, and never writes to them. Variables and
- * layout follow `huggingface_hub` (constants.py).
+ * layout follow `huggingface_hub` (constants.py). An unreadable file counts as absent, as another program owns it.
  */
 
 /** A file at the top of a repository. */
@@ -19,22 +20,13 @@ export interface RepoFile {
 const HASH = /^(?:[0-9a-f]{40}|[0-9a-f]{64})$/;
 
 const isTrue = (value: string | undefined): boolean => /^(1|on|yes|true)$/i.test(value ?? '');
-const expanded = (file: string): string => file.replace(/^~(?=$|[/\\])/, () => ifReadable(homedir) ?? '/nonexistent');
+const expanded = (file: string): string => file.replace(/^~(?=$|[/\\])/, () => orUndefined(homedir) ?? '/nonexistent');
 
 const homeOf = ({ HF_HOME, XDG_CACHE_HOME }: NodeJS.ProcessEnv): string =>
   expanded(HF_HOME || path.join(XDG_CACHE_HOME || '~/.cache', 'huggingface'));
 
 export const isOffline = (environment: NodeJS.ProcessEnv): boolean =>
   isTrue(environment.HF_HUB_OFFLINE || environment.TRANSFORMERS_OFFLINE);
-
-/** These files belong to another program, so an unreadable one counts as absent. */
-function ifReadable<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch {
-    return undefined;
-  }
-}
 
 export interface HubToken {
   readonly value: string;
@@ -47,7 +39,7 @@ export function tokenOf(environment: NodeJS.ProcessEnv): HubToken | undefined {
   if (given) return { value: given, isStored: false };
   if (isTrue(environment.HF_HUB_DISABLE_IMPLICIT_TOKEN)) return undefined;
   const file = expanded(environment.HF_TOKEN_PATH || path.join(homeOf(environment), 'token'));
-  const stored = ifReadable(() => readFileSync(file, 'utf8').trim());
+  const stored = orUndefined(() => readFileSync(file, 'utf8').trim());
   return stored ? { value: stored, isStored: true } : undefined;
 }
 
@@ -68,20 +60,20 @@ export class HubCache {
   candidates(file: RepoFile): readonly string[] {
     const places = this.#repos.flatMap((repo) => {
       const snapshots = path.join(repo, 'snapshots');
-      return (ifReadable(() => readdirSync(snapshots)) ?? []).map((commit) => path.join(snapshots, commit, file.path));
+      return (orUndefined(() => readdirSync(snapshots)) ?? []).map((commit) => path.join(snapshots, commit, file.path));
     });
-    const fitting = places.filter((place) => ifReadable(() => statSync(place).size) === file.size);
+    const fitting = places.filter((place) => orUndefined(() => statSync(place).size) === file.size);
     return [...new Set(fitting.map((place) => realpathSync(place)))];
   }
 
   /** The files of this revision as it was last downloaded, which may be only some of them. */
   snapshot(): readonly (RepoFile & { readonly source: string })[] {
     for (const repo of this.#repos) {
-      const ref = ifReadable(() => readFileSync(path.join(repo, 'refs', this.#revision), 'utf8').trim());
+      const ref = orUndefined(() => readFileSync(path.join(repo, 'refs', this.#revision), 'utf8').trim());
       const commit = ref ?? this.#revision;
       const folder = path.join(repo, 'snapshots', commit);
-      const names = HASH.test(commit) ? ifReadable(() => readdirSync(folder)) : undefined;
-      if (names !== undefined) return names.flatMap((name) => ifReadable(() => snapshotFile(folder, name)) ?? []);
+      const names = HASH.test(commit) ? orUndefined(() => readdirSync(folder)) : undefined;
+      if (names !== undefined) return names.flatMap((name) => orUndefined(() => snapshotFile(folder, name)) ?? []);
     }
     return [];
   }
@@ -91,7 +83,7 @@ export class HubCache {
 function snapshotFile(folder: string, name: string): (RepoFile & { readonly source: string }) | undefined {
   const link = path.join(folder, name);
   const stats = statSync(link);
-  const blob = path.basename(ifReadable(() => readlinkSync(link)) ?? '');
+  const blob = path.basename(orUndefined(() => readlinkSync(link)) ?? '');
   const hash = HASH.test(blob) ? blob : undefined;
   return stats.isFile() ? { path: name, size: stats.size, hash, source: realpathSync(link) } : undefined;
 }

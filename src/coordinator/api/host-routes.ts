@@ -1,8 +1,10 @@
 import { createRoute, type OpenAPIHono, z } from '@hono/zod-openapi';
+import { json } from '../../net/openapi.ts';
 import { receiptSchema } from '../../protocol/receipts.ts';
 import { keysOf } from '../core/persistent-map.ts';
 import { countOf } from '../core/roster.ts';
 import type { RunState } from '../core/state.ts';
+import type { ServerOptions } from '../server/options.ts';
 import type { SignedReceipt } from '../store/receipts.ts';
 
 /** The host's routes for invitations and receipts. */
@@ -16,10 +18,6 @@ const id = z.string().regex(/^[A-Za-z0-9_-]{1,32}$/);
 const invitationSchema = z.object({ invitation: id, islands: z.int(), revoked: z.boolean() }).openapi('Invitation');
 const signedSchema = z.object({ receipt: receiptSchema, signature: z.string() }).openapi('SignedReceipt');
 const island = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/);
-const json = <T extends z.ZodType>(schema: T, description: string) => ({
-  description,
-  content: { 'application/json': { schema } },
-});
 const body = z.strictObject({ islands: z.boolean().default(false) });
 
 const ROUTES = {
@@ -76,5 +74,26 @@ function described({ islands, revoked = {} }: RunState, invitation: string): z.o
     invitation,
     islands: countOf(islands.byInvitation, invitation),
     revoked: Object.hasOwn(revoked, invitation),
+  };
+}
+
+/** How long an answer is cached. */
+const CACHE_MS = 1_000;
+
+/** Creates the readiness check, which pings both stores. It returns the problem, without any address, or null. */
+export function readiness({
+  store,
+  blobs,
+  nowMs,
+}: Pick<ServerOptions, 'store' | 'blobs' | 'nowMs'>): () => Promise<string | null> {
+  let asked: { readonly atMs: number; readonly answer: Promise<string | null> } | undefined;
+  const ask = async (): Promise<string | null> => {
+    const [events, tensors] = await Promise.allSettled([store.ping(), blobs.ping()]);
+    if (events.status === 'rejected') return 'the event store does not respond';
+    return tensors.status === 'rejected' ? 'the blob store does not respond' : null;
+  };
+  return () => {
+    if (asked === undefined || nowMs() - asked.atMs > CACHE_MS) asked = { atMs: nowMs(), answer: ask() };
+    return asked.answer;
   };
 }

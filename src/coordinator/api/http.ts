@@ -1,12 +1,13 @@
-import { timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { createRoute, OpenAPIHono, type RouteHandler, z } from '@hono/zod-openapi';
 import { bearerAuth } from 'hono/bearer-auth';
 import { bodyLimit } from 'hono/body-limit';
 import { codeRoutes, type JoinCodeServer } from '../../net/join-code-routes.ts';
+import { json } from '../../net/openapi.ts';
 import { type LinkQuality, linkQualitySchema } from '../../protocol/link-quality.ts';
 import { explainedStatusSchema } from '../../protocol/status.ts';
+import { isSameSecret } from '../../util/constant-time.ts';
 import { HelioError } from '../../util/errors.ts';
 import { allIslands } from '../core/roster.ts';
 import { siteQualitySchema } from '../core/site-quality.ts';
@@ -60,10 +61,6 @@ export interface HttpOptions {
 
 const problem = z.object({ error: z.string() }).openapi('Problem');
 const text = (description: string) => ({ description, content: { 'text/plain': { schema: z.string() } } });
-const json = <T extends z.ZodType>(schema: T, description: string) => ({
-  description,
-  content: { 'application/json': { schema } },
-});
 
 const statusSchema = z
   .object({
@@ -178,7 +175,7 @@ export function coordinatorApi(options: HttpOptions): OpenAPIHono {
   const host = bearerAuth({
     verifyToken: (token, c) => {
       const { incoming } = (c.env ?? {}) as { readonly incoming?: IncomingMessage };
-      if (!isEqual(token, adminToken) && options.isAdminToken?.(token, incoming) !== true) return false;
+      if (!isSameSecret(token, adminToken) && options.isAdminToken?.(token, incoming) !== true) return false;
       if (incoming !== undefined) options.isHost(incoming.socket);
       return true;
     },
@@ -275,9 +272,3 @@ const shown = ({ name, key, invitation, status, progress, past, offences }: Isla
   tokens: (progress?.tokens ?? 0) + (past?.tokens ?? 0),
   offences,
 });
-
-/** Compares in constant time. */
-function isEqual(given: string, expected: string): boolean {
-  const [a, b] = [Buffer.from(given), Buffer.from(expected)];
-  return a.length === b.length && timingSafeEqual(a, b);
-}

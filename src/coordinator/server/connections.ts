@@ -2,7 +2,6 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
-import { closeAll } from '../../net/close-all.ts';
 import type { ConnectionGuard } from '../../net/connection-guard.ts';
 import { messageLimit } from '../../net/limits.ts';
 import type { Reception } from '../../protocol/frame.ts';
@@ -17,6 +16,20 @@ import { faultOf, internalError } from './fault.ts';
 import type { ServerFeature } from './feature.ts';
 import { Handshake, OWN_VERSIONS, requireVersion } from './handshake.ts';
 import { newPeer, type Peer } from './peer.ts';
+
+/** The timeout of the closing handshake. */
+const CLOSE_MS = 2_000;
+
+/** Closes WebSockets, and terminates those that do not respond in time. */
+export async function closeAll(sockets: ReadonlySet<WebSocket>, code: number): Promise<void> {
+  const closing = [...sockets].map((socket) => new Promise((resolve) => socket.once('close', resolve)));
+  for (const socket of sockets) socket.close(code);
+  const timer = setTimeout(() => {
+    for (const socket of sockets) socket.terminate();
+  }, CLOSE_MS);
+  await Promise.all(closing);
+  clearTimeout(timer);
+}
 
 /** A connection that sends no hello within this time is closed. */
 const HELLO_TIMEOUT_MS = 10_000;

@@ -1,14 +1,45 @@
 import { BandwidthMeter } from '../../net/bandwidth-meter.ts';
 import { type Traffic, TrafficCounter } from '../../net/traffic-counter.ts';
+import type { PartialTransfer } from '../../protocol/frame.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { Reason } from '../../protocol/status.ts';
 import { type Delivery, deliveryOver, mergeBytesOf } from '../core/download-time.ts';
 import type { ControlMessage } from '../core/events.ts';
 import { Leases, timeoutReason } from '../core/leases.ts';
 import { relaySumName } from '../core/weights.ts';
-import { InterruptedTransfers } from './interrupted-transfers.ts';
 import type { ServerOptions } from './options.ts';
 import { isReceiving, isStuck, type Machine, type Peer, trafficOn } from './peer.ts';
+
+/** Total memory for partial uploads, one per island. The oldest are dropped first. */
+const MAX_BYTES = 256 * 2 ** 20;
+
+/** Keeps partial uploads from broken connections, so that islands can resume them. */
+export class InterruptedTransfers {
+  readonly #byIsland = new Map<string, PartialTransfer>();
+  #bytes = 0;
+
+  /** Stores an island's partial upload, if there is room. */
+  keep(island: string, beginnings: readonly PartialTransfer[]): void {
+    this.take(island);
+    const broken = beginnings.findLast(({ payload, received }) => received < payload.length);
+    if (broken === undefined || broken.payload.length > MAX_BYTES) return;
+    this.#byIsland.set(island, broken);
+    this.#bytes += broken.payload.length;
+    for (const oldest of this.#byIsland.keys()) {
+      if (this.#bytes <= MAX_BYTES) return;
+      this.take(oldest);
+    }
+  }
+
+  /** Removes and returns an island's partial upload. */
+  take(island: string): readonly PartialTransfer[] {
+    const broken = this.#byIsland.get(island);
+    if (broken === undefined) return [];
+    this.#byIsland.delete(island);
+    this.#bytes -= broken.payload.length;
+    return [broken];
+  }
+}
 
 export interface PeersContext {
   /** Whether the run knows this name. Nothing is stored for unknown names, since any client can invent them. */

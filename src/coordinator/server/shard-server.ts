@@ -3,7 +3,6 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
-import { byteRange } from '../../net/byte-range.ts';
 import { TokenBucket } from '../../net/limits.ts';
 import type { RequestHandler } from '../../net/listener.ts';
 import { DATA_PATH, type DataOffer, type WebFile } from '../../protocol/delivery.ts';
@@ -238,4 +237,22 @@ function send(
     ...(range === 'all' ? {} : { 'content-range': `bytes ${begin}-${end - 1}/${all.length}` }),
   });
   response.end(all.subarray(begin, end));
+}
+
+/**
+ * Parses a single byte range (RFC 9110, 14.1.2) into [begin, end). Multiple or malformed ranges yield `all`, as the RFC
+ * permits; an unsatisfiable range yields `none`.
+ */
+export function byteRange(header: string | undefined, length: number): 'all' | 'none' | readonly [number, number] {
+  const match = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '');
+  if (match === null || (match[1] === '' && match[2] === '')) return 'all';
+  const [first, last] = [match[1]!, match[2]!];
+  if (first === '') {
+    const count = Math.min(length, Number(last));
+    return count === 0 ? 'none' : [length - count, length];
+  }
+  const begin = Number(first);
+  const end = last === '' ? length : Math.min(length, Number(last) + 1);
+  if (last !== '' && Number(last) < begin) return 'all';
+  return begin < length ? [begin, end] : 'none';
 }

@@ -1,5 +1,6 @@
 import type { RunRecord } from '../core/events.ts';
 import type { Row, Transaction } from './database.ts';
+import { insertRows } from './database.ts';
 import {
   type Bucket,
   bucketOf,
@@ -10,7 +11,6 @@ import {
   type ResolutionS,
   RUN_RESOLUTIONS,
 } from './downsample.ts';
-import { insertRows } from './rows.ts';
 
 /** Stores and queries a run's history records and time series. Both are limited in age, row count and row size. */
 

@@ -2,10 +2,10 @@ import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../core/events.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
 import type { Database, Row, Transaction } from './database.ts';
+import { insertRows } from './database.ts';
 import type { Bucket } from './downsample.ts';
 import { migrate } from './migrations.ts';
 import { insertReceipts, purgeReceipts, type SignedReceipt, selectReceipts, selectReceiptsAfter } from './receipts.ts';
-import { insertRows } from './rows.ts';
 import type {
   Checkpoint,
   CommittedMerge,

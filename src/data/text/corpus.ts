@@ -1,7 +1,7 @@
 import { HelioError } from '../../util/errors.ts';
 import { heldOutOfFirst, isHeldOut } from '../examples.ts';
 import { ReadingReport } from '../reading-report.ts';
-import { type CorpusKind, filesOf, kindOf } from './corpus-files.ts';
+import { type CorpusKind, kindOf } from './corpus-files.ts';
 import { beginsWithRecords, type NormalizedFile, normalizeFile } from './normalize-file.ts';
 import { COMMENTS_SKIPPED, type Document, documentOf, type RecordOptions } from './records.ts';
 import { documentOfV1 } from './records-v1.ts';
@@ -46,18 +46,6 @@ export interface Corpus {
   /** Shard `index` of `count` of the training text. Shards have nearly equal sizes in bytes. */
   shard(index: number, count: number): Passages;
 }
-
-/**
- * Opens the files that match `patterns`; see {@link openFiles}.
- *
- * @param base the folder that relative patterns start from
- * @throws HelioError HELIO-1003 if a pattern matches nothing, or a file is empty, unreadable or not text
- */
-export const openCorpus = (patterns: readonly string[], base: string, share: number): Corpus =>
-  openFiles(
-    patterns.flatMap((pattern) => filesOf(pattern, base)),
-    share,
-  );
 
 /**
  * Opens text files and JSON Lines, and splits them into training and validation data.
@@ -105,10 +93,6 @@ export function openFiles(
     shard,
   };
 }
-
-/** All documents of the matching files, without a validation split. */
-export const openDocuments = (patterns: readonly string[], base: string): Passages =>
-  openWhole(patterns.flatMap((pattern) => filesOf(pattern, base)));
 
 /** All documents of the given files (literal paths, not globs), without a validation split. */
 export function openWhole(places: readonly (string | TextFile)[], field?: string, options: ReadOptions = {}): Passages {

@@ -1,9 +1,8 @@
 import { ALL_SOURCES, balance, type Home, type HomeStep } from '../home/balance.ts';
-import { type Battery, type BatteryState, NO_BATTERY } from '../home/battery.ts';
+import type { Battery, BatteryState } from '../home/battery.ts';
 import type { AverageIntensity } from './intensity.ts';
-import type { EnergyInterval } from './interval.ts';
 import { type MeasuredHome, splitMeasured } from './measured-split.ts';
-import { type Flows, type RecordMetadata, recordOf, sourcesOf } from './record.ts';
+import { type Flows, type RecordMetadata, sourcesOf } from './record.ts';
 import { anchored, type StoredCarbon, storedAt } from './stored-carbon.ts';
 
 /**
@@ -22,14 +21,6 @@ export const openAccount = (energyWh: number, average: AverageIntensity): HomeAc
   shadow: { energyWh },
   stored: storedAt(energyWh, average.gPerKWh),
 });
-
-/** A grid-only site, such as a coordinator in a data center or the network. */
-export const GRID_ONLY: Home = {
-  battery: NO_BATTERY,
-  reserveWh: 0,
-  exportLimitW: Number.POSITIVE_INFINITY,
-  importLimitW: Number.POSITIVE_INFINITY,
-};
 
 /** Power flows of a home and its machine during one time step. */
 export interface MeteredStep {
@@ -56,28 +47,6 @@ export const gridStep = (computeW: number): IntervalInput['step'] => ({
   gridChargeW: 0,
   gridConnected: true,
 });
-
-/**
- * Computes the attributional and the counterfactual emissions of one interval.
- *
- * Attributional: the household gets solar power first; compute's energy from each source × that source's intensity.
- * Counterfactual: grid import with compute − import without. Training on solar surplus can leave the battery emptier in
- * the evening, so an interval without compute can have counterfactual emissions.
- *
- * @throws HelioError HELIO-1010 or HELIO-1012 for out-of-range values
- */
-export function accountInterval(
-  home: Home,
-  account: HomeAccount,
-  input: IntervalInput,
-): { readonly account: HomeAccount; readonly record: EnergyInterval } {
-  const { startMs, endMs, average, measured, measuredBatteryWh } = input;
-  const before = withMeter(account, home.battery, measuredBatteryWh, average);
-  const step = { ...input.step, hours: (endMs - startMs) / 3_600_000 };
-  const flows = flowsOf(home, before, measured === undefined ? { step } : { step, measured });
-  const { stored, record } = recordOf(home.battery, before.stored, flows, input);
-  return { account: accountAfter(flows, stored), record };
-}
 
 /** The account after an interval. Battery energy comes from the model; stored carbon follows the meters, if any. */
 export const accountAfter = ({ actual, shadow }: Flows, { energyWh, grams }: StoredCarbon): HomeAccount => ({

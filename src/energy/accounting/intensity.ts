@@ -78,6 +78,3 @@ export const ROOFTOP_PV: AverageIntensity = {
   zone: 'home',
   origin: { quality: 'assumed', method: 'median of rooftop PV, IPCC AR5 WG3 annex III', vintage: '2014' },
 };
-
-/** Converts from lb/MWh, the unit of WattTime and US grid data. */
-export const gPerKWhFromPoundsPerMWh = (poundsPerMWh: number): number => poundsPerMWh * 0.45359237;

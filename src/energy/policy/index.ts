@@ -1,9 +1,9 @@
 /** The energy policy: a pure function that decides when a site's machine trains or pauses. */
-export { countdown, type Decision, decide, type Policies } from './decide.ts';
+export { type Decision, decide } from './decide.ts';
 export { type LinkCaps, linkCapsAt, lowerCaps, NO_CAPS } from './link-caps.ts';
 export { clockTime } from './local-time.ts';
 export { shareOf } from './plan-forecast.ts';
-export { DEFAULT_POLICY, type Hours, MODES, type Mode, type Policy, policySchema } from './policy-schema.ts';
+export { MODES, type Mode, type Policy, policySchema } from './policy-schema.ts';
 export {
   newMemory,
   type Override,
@@ -14,4 +14,4 @@ export {
   type SiteNow,
   type Vehicle,
 } from './site-now.ts';
-export { FULL_PERCENT, surplusW } from './surplus.ts';
+export { FULL_PERCENT } from './surplus.ts';

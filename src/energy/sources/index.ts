@@ -1,7 +1,10 @@
 import type { RawTable } from '../../formats/raw-table.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Origin } from '../figure.ts';
-import { priceSeries, syntheticGrid, syntheticSky, weatherUnder, ZONES, type Zone, zoneOf } from '../grid/index.ts';
+import { syntheticGrid } from '../grid/synthetic.ts';
+import { priceSeries } from '../grid/tariff.ts';
+import { syntheticSky, weatherUnder } from '../grid/weather.ts';
+import { ZONES, type Zone, zoneOf } from '../grid/zones.ts';
 import { HOUR_MS, type Series } from '../series.ts';
 import type { IntensityConfig, TariffConfig, WeatherConfig } from '../site/sources-schema.ts';
 import { clearSkyWeather, type Place, type Weather } from '../sun/index.ts';

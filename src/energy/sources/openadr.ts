@@ -116,7 +116,7 @@ interface TimedInterval extends Span {
   readonly shiftMs: number;
   readonly payloads: readonly z.output<typeof payload>[];
 }
-type Report = (what: string) => void;
+export type Report = (what: string) => void;
 
 /** A repeating event is expanded to about this many entries; a caller expands it again as time passes. */
 const MAX_REPEATED_ENTRIES = 2_000;
@@ -169,13 +169,6 @@ export function timelineOf(
     }
   }
   return entries;
-}
-
-/** The limits of one event: {@link timelineOf} without the times of normal operation. */
-export function windowsOf(event: AdrEvent, share: number, misunderstood: Report): readonly EventWindow[] {
-  return timelineOf(event, share, misunderstood).flatMap(({ event, startMs, endMs, wish }) =>
-    wish === null ? [] : [{ event, startMs, endMs, wish }],
-  );
 }
 
 /** The entries in force at `nowMs`. Where events overlap with one payload type, those of the highest priority count. */

@@ -4,7 +4,6 @@ export { pressurePa, relativeAirMass } from './air.ts';
 export { CELL_MODELS, type CellModel, cellTemperatureC, FAIMAN } from './cell-temperature.ts';
 export { DEFAULT_LINKE_TURBIDITY, haurwitzWPerM2, type Irradiance, ineichenPerez } from './clear-sky.ts';
 export { clearSkyWeather } from './clear-sky-weather.ts';
-export { horizonAtDeg, skyViewShare } from './horizon.ts';
 export { exportWithin, type InverterPower, inverterPower } from './inverter.ts';
 export { completeIrradiance, erbsDiffuseShare, extraterrestrialWPerM2 } from './irradiance.ts';
 export { combinedLossPercent, DEFAULT_LOSS_PERCENT, dcPowerW, LOSSES_PERCENT, PER_DEGREE } from './panel.ts';
@@ -13,10 +12,12 @@ export {
   ashraeIncidenceFactor,
   effectiveWPerM2,
   glassIncidenceFactor,
+  horizonAtDeg,
   onPlane,
   type Plane,
   type PlaneIrradiance,
   planeOf,
+  skyViewShare,
   totalWPerM2,
 } from './plane.ts';
 export { type Place, type SunPosition, sunPosition } from './position.ts';

@@ -1,13 +1,16 @@
+import type { ServerResponse } from 'node:http';
+import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import { OpenAPIHono, z } from '@hono/zod-openapi';
+import type { Context, MiddlewareHandler } from 'hono';
 import { HTTPException } from 'hono/http-exception';
+import { isProxied } from '../../net/request-address.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Api, ApiEnvironment, ApiOptions } from './context.ts';
-import { Guard, socketOf } from './guard.ts';
+import { Guard, incomingOf, socketOf } from './guard.ts';
 import { addMarketRoutes, PUBLIC_MARKET_ROUTES } from './market-handlers.ts';
 import { addOtherRoutes } from './other-handlers.ts';
 import { addPages } from './pages.ts';
 import { problem, problemOf } from './problem.ts';
-import { addProxyRoutes } from './proxy-middleware.ts';
 import { addReadRoutes } from './read-handlers.ts';
 import { visitorOf } from './sign-in.ts';
 import { EventStreams } from './streams.ts';
@@ -96,4 +99,23 @@ export function hostApi(options: ApiOptions): HostApi {
   addPages(app, options.pages);
   app.notFound((c) => problem(c, 404, 'No such route. See /v1/openapi.json.'));
   return { app, close: () => streams.close() };
+}
+
+/** Proxies requests about a run to the host that owns it. The visitor is authenticated on this host first. */
+export function addProxyRoutes(app: Api, options: ApiOptions, guard: Guard): void {
+  const { elsewhere } = options;
+  if (elsewhere === undefined) return;
+  const proxy: MiddlewareHandler = async (c: Context, next) => {
+    const run = c.req.param('run') ?? c.req.query('run');
+    const isNew = c.req.method === 'POST' && c.req.path === '/v1/runs';
+    const incoming = incomingOf(c);
+    if ((run === undefined && !isNew) || incoming === undefined || isProxied(incoming)) return next();
+    const forward = await elsewhere(run);
+    if (forward === undefined) return next();
+    const visitor = visitorOf(c, options, guard);
+    if (visitor instanceof Response) return visitor;
+    await forward(incoming, (c.env as { readonly outgoing: ServerResponse }).outgoing, visitor ?? null);
+    return RESPONSE_ALREADY_SENT;
+  };
+  for (const path of ['/v1/runs/:run', '/v1/runs/:run/*', '/v1/runs', '/v1/events']) app.use(path, proxy);
 }

@@ -15,7 +15,8 @@ import {
   statementSchema,
   windowsSchema,
 } from '../../market/server/schema.ts';
-import { body, ERROR_RESPONSES, get, json } from './routes.ts';
+import { json } from '../../net/openapi.ts';
+import { body, ERROR_RESPONSES, get } from './routes.ts';
 
 /**
  * OpenAPI definitions of the market routes. Public data needs no authentication. A participant's data needs a signature

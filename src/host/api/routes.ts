@@ -1,6 +1,7 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { RECORD_KINDS } from '../../coordinator/store/series.ts';
 import { rentalSchema } from '../../market/server/schema.ts';
+import { json } from '../../net/openapi.ts';
 import { MAX_INVITATION_CHARS } from '../../protocol/invitation.ts';
 import {
   invitationTermsSchema,
@@ -32,10 +33,6 @@ import { runLineSchema, runSchema, streamSchema } from '../../report/api/runs.ts
 
 /** OpenAPI definitions of the host's routes: parameters, responses and errors. */
 
-export const json = <T extends z.ZodType>(schema: T, description: string) => ({
-  description,
-  content: { 'application/json': { schema } },
-});
 const problem = (description: string) => ({
   description,
   content: { 'application/problem+json': { schema: problemSchema } },

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { digest, hex } from '../../protocol/hash.ts';
 import { type Identity, isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../../protocol/identity.ts';
+import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Command, commandSchema } from './model/commands.ts';
 
@@ -66,7 +67,7 @@ export async function readMessage(message: Message, market: string, nowS: number
       `The message was not signed by ${by}.`,
       'Sign it with the private key that belongs to `key`.',
     );
-  const content = contentSchema.safeParse(parsed(signed));
+  const content = contentSchema.safeParse(tryParseJson(signed));
   if (!content.success)
     throw new HelioError(
       'HELIO-7001',
@@ -82,14 +83,6 @@ export async function readMessage(message: Message, market: string, nowS: number
     );
   requireNow(atS, nowS);
   return { by, id: hex(await digest(new TextEncoder().encode(`${by}\n${signed}`))).slice(0, 20), command };
-}
-
-function parsed(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 function requireNow(atS: number, nowS: number): void {

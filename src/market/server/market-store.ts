@@ -1,5 +1,6 @@
 import type { Database, Row, Transaction } from '../../coordinator/store/database.ts';
-import { insertRows } from '../../coordinator/store/rows.ts';
+import { insertRows } from '../../coordinator/store/database.ts';
+import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import {
   type ChainHead,
@@ -159,11 +160,7 @@ function changeOf({ kind, id, value }: Row, place: string): MarketChange {
 }
 
 function rowOf(text: string): object | undefined {
-  try {
-    return JSON.parse(text) as object;
-  } catch {
-    return undefined;
-  }
+  return tryParseJson(text) as object | undefined;
 }
 
 const recordOf = (row: Row): StoredJournalRecord => ({

@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { orUndefined } from '../../util/attempt.ts';
 
 /** The attributes of one device in Linux's sysfs. An attribute that is absent or unreadable is undefined. */
 export interface SysfsDevice {
@@ -23,12 +24,4 @@ export function sysfsDevices(root: string, className: string): readonly SysfsDev
     };
     return { has: (attribute) => existsSync(file(attribute)), text, number };
   });
-}
-
-function orUndefined<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch {
-    return undefined;
-  }
 }

@@ -1,5 +1,6 @@
 import { WebSocket } from 'ws';
 import { z } from 'zod';
+import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { meterRefused, meterTimeout, unreachable, unusableResponse, within } from '../core/fault.ts';
 import { webSocketUrls } from './home-assistant-address.ts';
@@ -170,7 +171,7 @@ export class HomeAssistantClient {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.#pending.set(0, { resolve: () => resolve(), reject });
     this.#socket.on('message', (data) => {
-      const parsed = message.safeParse(jsonOf(String(data)));
+      const parsed = message.safeParse(tryParseJson(String(data)));
       if (!parsed.success) {
         this.#fail(
           unusableResponse(this.#device, 'the server does not speak the Home Assistant protocol', 'Check the address.'),
@@ -267,11 +268,3 @@ const unitIn = (attributes: Readonly<Record<string, unknown>> | undefined): stri
   const unit = attributes?.unit_of_measurement;
   return typeof unit === 'string' ? unit : undefined;
 };
-
-function jsonOf(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}

@@ -1,12 +1,72 @@
-import { randomBytes } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
+import http from 'node:http';
+import https from 'node:https';
+import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
-import { MissingValue, meterRefused, unusableResponse } from '../core/fault.ts';
+import { MissingValue, meterRefused, meterTimeout, unreachable, unusableResponse } from '../core/fault.ts';
 import { numberInText } from '../template/evaluate.ts';
 import { at, parsePath } from '../template/json-path.ts';
 import type { TemplateOf, TermOf } from '../template/schema.ts';
-import { digestAnswer } from './digest.ts';
-import { type Answer, request } from './request.ts';
 import type { Transport } from './transport.ts';
+
+export interface Answer {
+  readonly status: number;
+  readonly headers: http.IncomingHttpHeaders;
+  readonly body: string;
+}
+
+export interface Request {
+  readonly method: 'GET' | 'POST';
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body?: string;
+  readonly timeoutMs: number;
+  readonly selfSigned: boolean;
+}
+
+/** Maximum response size. */
+const MAX_RESPONSE_BYTES = 2 ** 20;
+
+/**
+ * Sends one HTTP request to a local device, without following redirects or using a proxy.
+ *
+ * @throws HelioError HELIO-6101 or HELIO-6105
+ */
+export function request(device: string, url: URL, options: Request): Promise<Answer> {
+  const { method, headers, body, timeoutMs, selfSigned } = options;
+  const { promise, resolve, reject } = Promise.withResolvers<Answer>();
+  const send = url.protocol === 'https:' ? https.request : http.request;
+  const sent = send(
+    url,
+    { method, headers, agent: false, ...(selfSigned ? { rejectUnauthorized: false } : {}) },
+    (response) => {
+      const pieces: Buffer[] = [];
+      let bytes = 0;
+      response.on('data', (piece: Buffer) => {
+        bytes += piece.length;
+        if (bytes > MAX_RESPONSE_BYTES)
+          sent.destroy(new Error(`its answer is longer than ${MAX_RESPONSE_BYTES} bytes`));
+        else pieces.push(piece);
+      });
+      response.on('end', () =>
+        resolve({
+          status: response.statusCode ?? 0,
+          headers: response.headers,
+          body: Buffer.concat(pieces).toString('utf8'),
+        }),
+      );
+      response.on('error', (error) => reject(unreachable(device, url.host, error)));
+    },
+  );
+  // A total timeout, not an idle timeout, so that a slow trickle of bytes cannot block forever.
+  const timer = setTimeout(() => {
+    reject(meterTimeout(device, url.host, `answer ${url.pathname}`, timeoutMs));
+    sent.destroy();
+  }, timeoutMs);
+  sent.on('error', (error) => reject(unreachable(device, url.host, error)));
+  sent.on('close', () => clearTimeout(timer));
+  sent.end(body);
+  return promise;
+}
 
 type Template = TemplateOf<'http'>;
 
@@ -33,7 +93,7 @@ export function openHttp(template: Template): Transport<TermOf<'http'>> {
     if (answer.status >= 400) throw meterRefused(name, base.host, `login returned HTTP ${answer.status}`, REMEDY);
     const headers: Record<string, string> = {};
     if (token !== undefined) {
-      const found = at(jsonOf(answer.body), parsePath(token)!);
+      const found = at(tryParseJson(answer.body), parsePath(token)!);
       if (typeof found !== 'string') throw unusableResponse(name, `the login response has no ${token}`);
       headers.authorization = `Bearer ${found}`;
     }
@@ -138,10 +198,47 @@ function staticAuthHeaders(authorization: Template['authorization']): Record<str
   return { authorization: `Bearer ${authorization.token}` };
 }
 
-function jsonOf(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
+/**
+ * Responds to an HTTP digest challenge (RFC 7616 §3.4, `qop=auth`), as used by Shelly devices.
+ *
+ * @param challenge the `WWW-Authenticate` header
+ * @param clientNonce a unique string
+ * @param nonceCount number of requests that have used the server's nonce, including this one
+ * @returns the `Authorization` header; undefined for an unsupported challenge
+ */
+export function digestAnswer(
+  challenge: string,
+  credentials: { readonly user: string; readonly password: string },
+  method: string,
+  path: string,
+  clientNonce: string,
+  nonceCount = 1,
+): string | undefined {
+  if (!/^digest /i.test(challenge)) return undefined;
+  const field = (name: string): string | undefined => {
+    const [, quoted, bare] = new RegExp(`[ ,]${name}=(?:"([^"]*)"|([^\\s,]+))`, 'i').exec(challenge) ?? [];
+    return quoted ?? bare;
+  };
+  const realm = field('realm');
+  const nonce = field('nonce');
+  const algorithm = field('algorithm') ?? 'MD5';
+  const name = { 'SHA-256': 'sha256', MD5: 'md5' }[algorithm.toUpperCase()];
+  if (realm === undefined || nonce === undefined || name === undefined) return undefined;
+  const hash = (text: string): string => createHash(name).update(text).digest('hex');
+  const count = nonceCount.toString(16).padStart(8, '0');
+  const secret = hash(`${credentials.user}:${realm}:${credentials.password}`);
+  const response = hash(`${secret}:${nonce}:${count}:${clientNonce}:auth:${hash(`${method}:${path}`)}`);
+  const opaque = field('opaque');
+  return [
+    `Digest username="${credentials.user}"`,
+    `realm="${realm}"`,
+    `nonce="${nonce}"`,
+    `uri="${path}"`,
+    `algorithm=${algorithm}`,
+    `response="${response}"`,
+    'qop=auth',
+    `nc=${count}`,
+    `cnonce="${clientNonce}"`,
+    ...(opaque === undefined ? [] : [`opaque="${opaque}"`]),
+  ].join(', ');
 }

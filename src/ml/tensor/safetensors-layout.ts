@@ -1,11 +1,5 @@
 import { elementsOf } from './parameters.ts';
-import { inMemory, type TensorSource } from './tensor-source.ts';
-
-/** An in-memory tensor. */
-export interface StoredTensor {
-  readonly shape: readonly number[];
-  readonly data: Float32Array;
-}
+import type { TensorSource } from './tensor-source.ts';
 
 /** Maximum bytes per piece; a multiple of 4. */
 const PIECE_BYTES = 2 ** 26;
@@ -102,16 +96,4 @@ function bytesOf(source: TensorSource, begin: number, end: number): Uint8Array {
   const first = Math.floor(begin / 4);
   const data = source.read(first, Math.ceil(end / 4));
   return new Uint8Array(data.buffer, data.byteOffset, data.byteLength).subarray(begin - 4 * first, end - 4 * first);
-}
-
-/** Encodes tensors into one array. */
-export function encodeSafetensors(
-  tensors: ReadonlyMap<string, StoredTensor>,
-  metadata?: Readonly<Record<string, string>>,
-): Uint8Array {
-  const layout = layOutSafetensors(
-    new Map([...tensors].map(([name, { shape, data }]) => [name, inMemory(shape, data)])),
-    metadata,
-  );
-  return layout.subarray(0, layout.length);
 }

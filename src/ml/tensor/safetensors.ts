@@ -1,7 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
 import { bfloat16ToFloat32, float16ToFloat32 } from './half.ts';
 import { elementsOf } from './parameters.ts';
-import type { StoredTensor } from './safetensors-layout.ts';
 import type { TensorSource } from './tensor-source.ts';
 
 /** Reads safetensors from any byte source. `safetensors-layout.ts` writes them; `safetensors-file.ts` adds files. */
@@ -46,20 +45,6 @@ export const readSafetensors = (file: Uint8Array, source: string): Safetensors =
     { length: file.length, read: (begin, end) => new Uint8Array(file.subarray(begin, end)), close: () => {} },
     source,
   );
-
-/**
- * Decodes all tensors of an in-memory file.
- *
- * @throws HelioError as {@link readSafetensors}
- */
-export function decodeSafetensors(
-  file: Uint8Array,
-  source: string,
-): { tensors: ReadonlyMap<string, StoredTensor>; metadata: Readonly<Record<string, string>> } {
-  const opened = readSafetensors(file, source);
-  const tensors = new Map([...opened.shapes].map(([name, shape]) => [name, { shape, data: opened.read(name) }]));
-  return { tensors, metadata: opened.metadata };
-}
 
 /** Random access to the bytes of a file. */
 export interface ByteSource {

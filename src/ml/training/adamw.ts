@@ -1,3 +1,4 @@
+import { loadWasm } from '../../util/wasm.ts';
 import { KERNELS_BASE64 } from './adamw-wasm.ts';
 
 /** Elements copied into kernel memory at a time; small enough to stay in the CPU cache. */
@@ -26,12 +27,6 @@ interface Kernel {
   plainSgd(count: number, ...scalars: readonly number[]): void;
   readonly places: AdamwArrays;
 }
-
-/** The subset of the WebAssembly API used here. TypeScript declares it only in the DOM library. */
-declare const WebAssembly: {
-  readonly Module: new (bytes: Uint8Array) => object;
-  readonly Instance: new (module: object) => { readonly exports: Readonly<Record<string, unknown>> };
-};
 
 let shared: Kernel | undefined;
 
@@ -102,20 +97,17 @@ export function updateSgd(
 }
 
 function instantiate(): Kernel {
-  const bytes = Uint8Array.from(atob(KERNELS_BASE64), (character) => character.charCodeAt(0));
-  const { exports } = new WebAssembly.Instance(new WebAssembly.Module(bytes));
-  const { buffer } = exports.memory as { readonly buffer: ArrayBuffer };
-  const place = (name: string): Float32Array =>
-    new Float32Array(buffer, (exports[name] as { readonly value: number }).value, CHUNK);
+  const { exports, buffer, place } = loadWasm(KERNELS_BASE64);
+  const floats = (name: string): Float32Array => new Float32Array(buffer, place(name), CHUNK);
   return {
     adamw: exports.adamw as Kernel['adamw'],
     sgd: exports.sgd as Kernel['sgd'],
     plainSgd: exports.plainSgd as Kernel['plainSgd'],
     places: {
-      parameter: place('PARAMETER'),
-      gradient: place('GRADIENT'),
-      mean: place('MEAN'),
-      square: place('SQUARE'),
+      parameter: floats('PARAMETER'),
+      gradient: floats('GRADIENT'),
+      mean: floats('MEAN'),
+      square: floats('SQUARE'),
     },
   };
 }

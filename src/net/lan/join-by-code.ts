@@ -1,10 +1,75 @@
+import { request as httpRequest } from 'node:http';
+import { request as httpsRequest } from 'node:https';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type InvitationLink, readLink } from '../../protocol/invitation.ts';
+import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { beginAnswerSchema, CODE_PATHS, finishAnswerSchema } from '../join-code-routes.ts';
 import { joinerBegins, joinerFinishes } from './opaque-messages.ts';
-import { postJson } from './post-json.ts';
 import { unseal } from './sealed.ts';
+
+export interface Answer {
+  readonly status: number;
+  /** The Retry-After header in seconds, if present. */
+  readonly retryAfterS: number | undefined;
+  /** The parsed JSON; undefined if the body is invalid or too long. */
+  readonly body: unknown;
+}
+
+const ANSWER_MS = 15_000;
+const MAX_ANSWER_BYTES = 16_384;
+
+/**
+ * Posts JSON to an unverified host, with limits on time and size. The certificate is not checked, because OPAQUE
+ * authenticates the messages.
+ *
+ * @param address HOST:PORT
+ * @throws Error if the host does not respond in time
+ */
+export function postJson(
+  address: string,
+  secure: boolean,
+  path: string,
+  body: unknown,
+  signal: AbortSignal,
+): Promise<Answer> {
+  const url = new URL(`${secure ? 'https' : 'http'}://${address}${path}`);
+  const payload = JSON.stringify(body);
+  const options = {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', 'content-length': Buffer.byteLength(payload) },
+    agent: false as const,
+    // The timeout covers the whole exchange, including a response that trickles.
+    signal: AbortSignal.any([signal, AbortSignal.timeout(ANSWER_MS)]),
+  };
+  return new Promise((resolve, reject) => {
+    const request = secure
+      ? httpsRequest(url, { ...options, rejectUnauthorized: false, checkServerIdentity: () => undefined })
+      : httpRequest(url, options);
+    request.on('error', reject);
+    request.on('response', (response) => {
+      const pieces: Buffer[] = [];
+      let bytes = 0;
+      response.on('data', (piece: Buffer) => {
+        bytes += piece.length;
+        if (bytes <= MAX_ANSWER_BYTES) return void pieces.push(piece);
+        // A response this large comes from some other program.
+        resolve({ status: response.statusCode ?? 0, retryAfterS: undefined, body: undefined });
+        request.destroy();
+      });
+      response.on('error', reject);
+      response.on('end', () => {
+        const after = Number(response.headers['retry-after']);
+        resolve({
+          status: response.statusCode ?? 0,
+          retryAfterS: Number.isFinite(after) && after > 0 ? after : undefined,
+          body: tryParseJson(Buffer.concat(pieces).toString()),
+        });
+      });
+    });
+    request.end(payload);
+  });
+}
 
 /** A host that was found on the network and not verified yet. */
 export interface Candidate {

@@ -1,4 +1,5 @@
 import * as opaque from '@serenity-kit/opaque';
+import { orUndefined } from '../../util/attempt.ts';
 
 /**
  * Uses the join code as an OPAQUE password (RFC 9807, via opaque-ke): both sides prove that they know it, and derive a
@@ -42,7 +43,8 @@ export async function registerCode(code: string): Promise<HostSecrets> {
 
 /** @returns undefined if the message is malformed */
 export const hostBegins = ({ setup, record }: HostSecrets, request: string) =>
-  attempted(() => {
+  // Here and below: the library throws on messages that it cannot read.
+  orUndefined(() => {
     const { serverLoginState, loginResponse } = opaque.server.startLogin({
       serverSetup: setup,
       registrationRecord: record,
@@ -55,7 +57,7 @@ export const hostBegins = ({ setup, record }: HostSecrets, request: string) =>
 
 /** @returns the session key; undefined when the other side does not know the code */
 export const hostFinishes = (state: string, request: string): string | undefined =>
-  attempted(
+  orUndefined(
     () =>
       opaque.server.finishLogin({ serverLoginState: state, finishLoginRequest: request, identifiers: IDENTIFIERS })
         .sessionKey,
@@ -69,7 +71,7 @@ export async function joinerBegins(code: string): Promise<{ readonly state: stri
 
 /** @returns undefined when the other side does not know the code */
 export const joinerFinishes = (code: string, state: string, response: string) =>
-  attempted(() => {
+  orUndefined(() => {
     const done = opaque.client.finishLogin({
       clientLoginState: state,
       loginResponse: response,
@@ -79,12 +81,3 @@ export const joinerFinishes = (code: string, state: string, response: string) =>
     });
     return done === undefined ? undefined : { request: done.finishLoginRequest, sessionKey: done.sessionKey };
   });
-
-/** The library throws on messages that it cannot read. */
-function attempted<T>(work: () => T): T | undefined {
-  try {
-    return work();
-  } catch {
-    return undefined;
-  }
-}

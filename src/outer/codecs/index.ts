@@ -24,7 +24,7 @@ import { numberCodec } from './numbers.ts';
 import { topCodec } from './top.ts';
 import { withStatisticsCodec } from './with-statistics.ts';
 
-export { type Codec, decodeAll, malformed, type Sent, type Update } from './codec.ts';
+export { type Codec, malformed, type Update } from './codec.ts';
 export { addChunk, addDifference, differenceTo, squaresOf } from './sums.ts';
 
 /** Creates the named codec for a fragment. */

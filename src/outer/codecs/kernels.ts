@@ -1,3 +1,4 @@
+import { loadWasm } from '../../util/wasm.ts';
 import { KERNELS_BASE64 } from './kernels-wasm.ts';
 
 /** Elements per kernel call: a multiple of the block size that fits the CPU cache. */
@@ -40,12 +41,6 @@ export interface Loops {
   decodeSign(count: number): void;
 }
 
-/** The subset of the WebAssembly API used here. TypeScript declares it only in the DOM library. */
-declare const WebAssembly: {
-  readonly Module: new (bytes: Uint8Array) => object;
-  readonly Instance: new (module: object) => { readonly exports: Readonly<Record<string, unknown>> };
-};
-
 let shared: Kernels | undefined;
 
 /** Returns this thread's kernels, compiling them on first use. */
@@ -55,10 +50,7 @@ export function kernels(): Kernels {
 }
 
 function instantiate(): Kernels {
-  const bytes = Uint8Array.from(atob(KERNELS_BASE64), (character) => character.charCodeAt(0));
-  const { exports } = new WebAssembly.Instance(new WebAssembly.Module(bytes));
-  const { buffer } = exports.memory as { readonly buffer: ArrayBuffer };
-  const place = (name: string): number => (exports[name] as { readonly value: number }).value;
+  const { exports, buffer, place } = loadWasm(KERNELS_BASE64);
   const floats = (name: string): Float32Array => new Float32Array(buffer, place(name), CHUNK);
   return {
     loops: exports as unknown as Loops,

@@ -1,3 +1,4 @@
+import { loadWasm } from '../../util/wasm.ts';
 import { KERNELS_BASE64 } from './masks-wasm.ts';
 
 /** A pseudorandom mask: the keystream of a seed, added or subtracted. */
@@ -19,23 +20,14 @@ interface Kernel {
   readonly words: Uint32Array;
 }
 
-/** The subset of the WebAssembly API used here. TypeScript declares it only in the DOM library. */
-declare const WebAssembly: {
-  readonly Module: new (bytes: Uint8Array) => object;
-  readonly Instance: new (module: object) => { readonly exports: Readonly<Record<string, unknown>> };
-};
-
 let shared: Kernel | undefined;
 
 function instantiate(): Kernel {
-  const bytes = Uint8Array.from(atob(KERNELS_BASE64), (character) => character.charCodeAt(0));
-  const { exports } = new WebAssembly.Instance(new WebAssembly.Module(bytes));
-  const { buffer } = exports.memory as { readonly buffer: ArrayBuffer };
-  const placeOf = (name: string): number => (exports[name] as { readonly value: number }).value;
+  const { exports, buffer, place } = loadWasm(KERNELS_BASE64);
   return {
     mask: exports.mask as Kernel['mask'],
-    seed: new Uint8Array(buffer, placeOf('SEED'), 32),
-    words: new Uint32Array(buffer, placeOf('WORDS'), MASK_CHUNK),
+    seed: new Uint8Array(buffer, place('SEED'), 32),
+    words: new Uint32Array(buffer, place('WORDS'), MASK_CHUNK),
   };
 }
 

@@ -16,28 +16,148 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { create } from 'tar';
+import { z } from 'zod';
 import { hubNameOf } from '../../config/hub/model.ts';
 import { storedJobOf } from '../../config/run-file.ts';
+import { recover } from '../../coordinator/recovery.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
-import type { History } from '../../coordinator/store/run-store.ts';
+import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
+import type { History, RunStore } from '../../coordinator/store/run-store.ts';
 import { namedData } from '../../island/core/data-access.ts';
 import { isHubDataset } from '../../island/node/data/hub-dataset-files.ts';
+import { isGenuine } from '../../protocol/receipts.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { RECEIPTS_FILE } from '../../report/receipts-file.ts';
+import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-file.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { adminTokenOf } from '../folder/admin-token.ts';
 import { createRunFolder } from '../folder/run-folder.ts';
 import { runIdentity } from '../folder/run-identity.ts';
-import { runKeyOf } from '../folder/run-key.ts';
+import { runKeyOf, runPublicKeyOf } from '../folder/run-key.ts';
 import { refuseIfHosted } from '../folder/run-lock.ts';
 import { isRunSecret, secretFile } from '../folder/run-secrets.ts';
 import { openStores } from '../folder/stores.ts';
 import { BLOBS, HISTORY, isArchivedFile, unpackRun } from './archive-file.ts';
-import { blobsOf, readHistory, withoutKeys } from './archive-history.ts';
-import { importReceipts, receiptsOf } from './archive-receipts.ts';
+
+// Archives include receipts, so that they can be verified wherever the run is imported.
+
+/** Streams a run's receipts as JSON lines. */
+export async function receiptsOf(store: RunStore, folder: string): Promise<Readable> {
+  const publicKey = await runPublicKeyOf(folder);
+  return Readable.from(
+    (async function* () {
+      for await (const page of store.allReceipts())
+        yield page.map((each) => `${JSON.stringify(receiptLine(each, publicKey))}\n`).join('');
+    })(),
+  );
+}
+
+/** Imports the receipts signed with this run's key into the store. Those of another host stay in the run folder. */
+export async function importReceipts(folder: string, store: RunStore): Promise<void> {
+  const file = path.join(folder, RECEIPTS_FILE);
+  if (!existsSync(file)) return;
+  const publicKey = await runPublicKeyOf(folder);
+  const others: string[] = [];
+  let page: SignedReceipt[] = [];
+  for await (const { receipt, signature, host } of readReceipts(file, () => {})) {
+    if (host === publicKey && (await isGenuine(receipt, signature, publicKey))) {
+      page.push({ receipt, signature });
+      if (page.length < RECEIPTS_PAGE) continue;
+      await store.addReceipts(page);
+      page = [];
+    } else others.push(`${JSON.stringify({ ...receipt, signature, host })}\n`);
+  }
+  if (page.length > 0) await store.addReceipts(page);
+  if (others.length === 0) rmSync(file);
+  else writeFileAtomic(file, others.join(''));
+}
+
+const RECEIPTS_PAGE = 1_000;
+
+// A run's history in an untrusted archive. Its schema is validated, and its events must replay to its merges.
+
+const count = z.int().min(0);
+const hash = z.string().regex(/^[0-9a-f]{64}$/);
+const name = z.string().min(1).max(64);
+const contribution = z.looseObject({
+  island: name,
+  key: z.string().max(200),
+  round: count,
+  steps: count,
+  tokens: count,
+  weight: z.number().min(0),
+  sha256: z.string().max(64),
+});
+const historySchema = z.object({
+  checkpoint: z
+    .object({
+      id: name,
+      seq: count,
+      state: z.looseObject({}),
+      blobs: z.record(z.string().regex(/^[a-z0-9.-]{1,64}$/i), hash),
+      islandsSaved: z.boolean().default(true),
+      missing: z.array(name).default([]),
+    })
+    .optional(),
+  events: z.array(z.object({ seq: count, atMs: z.number(), event: z.looseObject({ kind: z.string() }) })),
+  merges: z.array(
+    z.object({
+      seq: count,
+      fragment: count,
+      version: count,
+      blob: hash,
+      what: z
+        .object({ contributions: z.array(contribution), runStep: count, progress: z.number(), nextStep: count })
+        .nullable()
+        .default(null),
+    }),
+  ),
+  sessions: z.array(z.object({ seq: count, settings: z.looseObject({}) })).min(1),
+});
+
+/** @throws HelioError HELIO-3001 if the history is malformed or does not replay to the recorded merges */
+export function readHistory(file: string): History {
+  const invalid = (why: string): HelioError =>
+    new HelioError(
+      'HELIO-3001',
+      `The archive is not an exported run: its history ${why}.`,
+      'Pass the complete file that `heliotrope runs export` wrote.',
+    );
+  let json: unknown;
+  try {
+    json = JSON.parse(readFileSync(file, 'utf8'));
+  } catch {
+    throw invalid('is not JSON');
+  }
+  const { data, error } = historySchema.safeParse(json);
+  if (error !== undefined) throw invalid(`is malformed: ${z.prettifyError(error).slice(0, 500)}`);
+  const history = data as unknown as History;
+  try {
+    recover(history);
+  } catch (cause) {
+    // Events are only loosely validated, so the state machine may throw any error.
+    throw invalid(`cannot be replayed: ${cause instanceof HelioError ? cause.what : 'it contains invalid events'}`);
+  }
+  return history;
+}
+
+/**
+ * Appends an event that clears the islands' keys, so that their names can be reused at the new host. Events that a
+ * replay would skip are dropped first.
+ */
+export function withoutKeys(history: History): History {
+  const recovery = recover(history);
+  if (recovery === undefined) return history;
+  const events = history.events.filter(({ seq }) => seq <= recovery.seq);
+  const event = { kind: 'keys-forgotten' } as const;
+  return { ...history, events: [...events, { seq: recovery.seq + 1, atMs: events.at(-1)?.atMs ?? 0, event }] };
+}
+
+export const blobsOf = ({ checkpoint, merges }: History): ReadonlySet<string> =>
+  new Set([...Object.values(checkpoint?.blobs ?? {}), ...merges.map(({ blob }) => blob)]);
 
 export interface ExportOptions {
   readonly out?: string;

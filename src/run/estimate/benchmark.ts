@@ -2,7 +2,6 @@ import type { Batch } from '../../data/batches.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { inputShapeOf, isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameters } from '../../ml/tensor/parameters.ts';
-import type { InnerOptimizer } from '../../ml/training/optimizer.ts';
 import { Trainer, type TrainerOptions } from '../../ml/training/trainer.ts';
 import { targetShapeOf } from '../../ml/training/training-graph.ts';
 import { seededRandom } from '../../util/random.ts';
@@ -24,22 +23,6 @@ export function randomBatch(model: ModelConfig, batchSize: number): Batch {
     weights: new Float32Array(targetShape[0]!).fill(1),
     count: targetShape[0]!,
   };
-}
-
-/** A trainer with seeded initial parameters. */
-export function benchmarkTrainer(
-  model: ModelConfig,
-  optimizer: InnerOptimizer,
-  batchSize: number,
-  threads: number,
-  more: Partial<TrainerOptions> = {},
-): Promise<Trainer> {
-  const schedule = { warmUpSteps: 10, totalSteps: 1000, finalShare: 1 };
-  const parameters = initializeParameters(parametersOf(model), 1);
-  return Trainer.create(
-    { runtime: nodeRuntime(), model, optimizer, schedule, batchSize, clipNorm: 1, threads, ...more },
-    parameters,
-  );
 }
 
 /** Trains a few steps on random data. @returns the median throughput, in tokens or examples per second */

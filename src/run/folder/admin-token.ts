@@ -1,8 +1,9 @@
-import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import { createHmac, randomBytes } from 'node:crypto';
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import { addressOfRequest } from '../../net/request-address.ts';
+import { isSameSecret } from '../../util/constant-time.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { LOCAL_TOKEN_PREFIX, secretFile } from './run-secrets.ts';
 
@@ -45,9 +46,9 @@ export function isAdminToken(folder: string, token: string, request: IncomingMes
   try {
     const known = readAdminToken(folder);
     if (known.length < MIN_TOKEN_CHARS) return false;
-    if (isEqual(token, known)) return true;
+    if (isSameSecret(token, known)) return true;
     if (request === undefined || !isFromThisMachine(request)) return false;
-    return isEqual(token, localTokenOf(known)) && isEqual(token, readFileSync(localFile(folder), 'utf8'));
+    return isSameSecret(token, localTokenOf(known)) && isSameSecret(token, readFileSync(localFile(folder), 'utf8'));
   } catch {
     return false;
   }
@@ -57,11 +58,6 @@ function isFromThisMachine(request: IncomingMessage): boolean {
   if (PROXY_HEADERS.some((header) => request.headers[header] !== undefined)) return false;
   const address = addressOfRequest(request);
   return address === request.socket.localAddress || /^(::1$|(::ffff:)?127\.)/.test(address);
-}
-
-function isEqual(a: string, b: string): boolean {
-  const [left, right] = [Buffer.from(a), Buffer.from(b)];
-  return left.length === right.length && timingSafeEqual(left, right);
 }
 
 /** The operator token for the run's HTTP API. It is created on first use and stored with the run's secrets. */

@@ -38,7 +38,7 @@ import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
 import { frozenFile } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
-import { writeRecipients } from '../result/recipients.ts';
+import { writeRecipients } from '../result/result-downloads.ts';
 import { startVerification, type Verification } from '../verification/start-verification.ts';
 import { conclude } from './conclude.ts';
 import { CostCounter, type CostOrigin, earlierCosts, hasCosts } from './costs.ts';

@@ -10,6 +10,7 @@ import { createInterface } from 'node:readline';
 import { joinTraces } from '../../island/node/storage/trace-file.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
+import { tryParseJson } from '../../util/attempt.ts';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
@@ -181,11 +182,7 @@ class CoordinatorSupervisor {
 
 /** A killed coordinator may leave a partial line. */
 function parseLine(text: string): ServeLine | undefined {
-  try {
-    return JSON.parse(text) as ServeLine;
-  } catch {
-    return undefined;
-  }
+  return tryParseJson(text) as ServeLine | undefined;
 }
 
 /** The remedy is to resume: repeating the original command would start a new run. */

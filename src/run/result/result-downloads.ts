@@ -6,12 +6,33 @@ import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { storedJobOf } from '../../config/run-file.ts';
+import { joinRejection, totalProgress } from '../../coordinator/core/membership.ts';
+import { allIslands } from '../../coordinator/core/roster.ts';
+import type { RunState } from '../../coordinator/core/state.ts';
 import { RESULT_FILE, resultSigner } from '../../protocol/result.ts';
 import { HelioError } from '../../util/errors.ts';
+import { readJson, writeFileAtomic } from '../../util/files.ts';
 import { runIdentity } from '../folder/run-identity.ts';
 import { Refused } from '../network/refused.ts';
-import { readRecipients } from './recipients.ts';
 import { type ResultFile, resultFiles } from './result-files.ts';
+
+/** The public keys that may download a run's result. They are in a file because the coordinator has ended by then. */
+const fileIn = (folder: string): string => path.join(folder, 'recipients.json');
+
+/** Records the islands that joined, except those that were banned or removed, or that only reviewed the run. */
+export function writeRecipients(folder: string, state: RunState): void {
+  const keys = allIslands(state.islands)
+    .filter(({ name, key }) => key !== '' && joinRejection(state, { island: name, key, invitation: null }) === null)
+    .filter((island) => island.left !== 'reviewed' || island.status !== 'gone' || totalProgress(island) !== null)
+    .map(({ key }) => key);
+  writeFileAtomic(fileIn(folder), `${JSON.stringify([...new Set(keys)])}\n`);
+}
+
+/** Undefined for a run that has not ended, or whose data are not private. */
+export function readRecipients(folder: string): readonly string[] | undefined {
+  const keys = readJson<readonly string[]>(fileIn(folder));
+  return Array.isArray(keys) ? keys : undefined;
+}
 
 export interface ResultDownloadsOptions {
   /** Directory that contains the run folders. */

@@ -1,8 +1,8 @@
 import { costName } from '../../coordinator/api/run-totals.ts';
+import { joinPoints, type Point, type ResolutionS, RUN_RESOLUTIONS } from '../../coordinator/store/downsample.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import type { Curve, EnergyCurve } from '../../report/api/history.ts';
 import { siteClockOf } from '../folder/stored-homes.ts';
-import { growth, runSeries, sums } from './run-series.ts';
 import type { RunSource } from './run-source.ts';
 
 /** The run's curves in columns. Any cumulative column can be the x-axis. */
@@ -56,4 +56,79 @@ export async function energyCurveOf(source: RunSource, points: number): Promise<
     attributionalG: growth(rows, 'attributionalG'),
     counterfactualG: growth(rows, 'counterfactualG'),
   };
+}
+
+// Reads a run's time series in a bounded number of rows. All curves are drawn from it.
+
+/** A time bucket: its start, and the values in it. */
+export interface SeriesRow {
+  readonly atS: number;
+  readonly points: Readonly<Record<string, Point>>;
+}
+
+/**
+ * The series at the finest stored resolution that fits, oldest first.
+ * @param maxRows rows cover equal spans of hosted time, so a month-long pause does not distort the curve
+ */
+export async function runSeries(
+  source: RunSource,
+  names: readonly string[],
+  maxRows: number,
+): Promise<readonly SeriesRow[]> {
+  const { wallS } = source.now();
+  const coarse = RUN_RESOLUTIONS.findLastIndex(({ resolutionS }) => (2 * wallS) / resolutionS >= maxRows);
+  let rows: SeriesRow[] = [];
+  let untilS = Number.MAX_SAFE_INTEGER;
+  // Older data, as from before a long pause, exists only at coarser resolutions.
+  for (const { resolutionS } of RUN_RESOLUTIONS.slice(Math.max(0, coarse))) {
+    const older = await rowsOf(source, [...new Set([...names, 'wallS'])], resolutionS, untilS);
+    rows = [...older, ...rows];
+    untilS = rows[0]?.atS ?? untilS;
+  }
+  return rows.length <= maxRows ? rows : downsample(rows, wallS / maxRows, maxRows);
+}
+
+async function rowsOf(
+  { history }: RunSource,
+  names: readonly string[],
+  resolutionS: ResolutionS,
+  untilS: number,
+): Promise<SeriesRow[]> {
+  const rows = new Map<number, Record<string, Point>>();
+  const found = await history.series({ names, islands: [''], fromS: 0, toS: untilS, resolutionS });
+  for (const { name, atS, count, min, max, sum, last } of found) {
+    if (atS + resolutionS > untilS) continue;
+    const points = rows.get(atS) ?? {};
+    points[name] = [count, min, max, sum, last];
+    rows.set(atS, points);
+  }
+  return [...rows].sort(([a], [b]) => a - b).map(([atS, points]) => ({ atS, points }));
+}
+
+function downsample(rows: readonly SeriesRow[], eachS: number, maxRows: number): readonly SeriesRow[] {
+  const joined: SeriesRow[] = [];
+  let bucket = -1;
+  for (const [i, wallS] of sums(rows, 'wallS', 0).entries()) {
+    const own = Math.min(maxRows - 1, Math.floor(wallS / eachS));
+    const { atS, points } = rows[i]!;
+    if (own > bucket) joined.push({ atS, points });
+    else joined.push({ atS, points: joinPoints(joined.pop()!.points, points) });
+    bucket = Math.max(bucket, own);
+  }
+  return joined;
+}
+
+/** Values of a cumulative series, carried forward over gaps. `missing` is used before the first value. */
+export function sums<T>(rows: readonly SeriesRow[], name: string, missing: T): (number | T)[] {
+  let last: number | T = missing;
+  return rows.map(({ points }) => {
+    last = points[name]?.[4] ?? last;
+    return last;
+  });
+}
+
+/** The increase of a cumulative series in each row. */
+export function growth(rows: readonly SeriesRow[], name: string): number[] {
+  const values = sums(rows, name, 0);
+  return values.map((value, i) => value - (values[i - 1] ?? 0));
 }

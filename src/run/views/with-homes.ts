@@ -1,12 +1,58 @@
 import { type RunEnergy, withHost } from '../../coordinator/features/energy/run-energy.ts';
 import type { SeriesPoint } from '../../coordinator/store/series.ts';
-import { type EnergyInterval, NO_TOTALS, sumOfTotals, totalsOfRecord } from '../../energy/accounting/index.ts';
+import { type EnergyInterval, NO_TOTALS, sumOfTotals, totalOf, totalsOfRecord } from '../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { IslandView } from '../../report/api/islands.ts';
 import { siteMs } from '../../simulate/homes/site-clock.ts';
 import { readHomeIntervals, readStoredHomes, type StoredHomes } from '../folder/stored-homes.ts';
-import { cumulativeEnergy, ENERGY_SERIES } from './cumulative-energy.ts';
 import type { RunSource } from './run-source.ts';
+
+/** The energy series of a run. Each is cumulative. */
+export const ENERGY_SERIES = [
+  'energyWh',
+  'sunWh',
+  'batteryWh',
+  'gridWh',
+  'unallocatedWh',
+  'attributionalG',
+  'counterfactualG',
+] as const;
+export type EnergySums = Readonly<Record<(typeof ENERGY_SERIES)[number], number>>;
+
+const sumsOf = ({ computeWh, attributionalG, counterfactual }: EnergyInterval): EnergySums => ({
+  energyWh: totalOf(computeWh),
+  sunWh: computeWh.pv,
+  batteryWh: computeWh.battery,
+  gridWh: computeWh.grid,
+  unallocatedWh: computeWh.unallocated,
+  attributionalG: totalOf(attributionalG),
+  counterfactualG: counterfactual.averageG,
+});
+
+/**
+ * Cumulative energy and emissions at each time, interpolated linearly within an interval.
+ * @param intervals one home's energy log, oldest first
+ * @param momentsMs times in ascending order
+ */
+export function cumulativeEnergy(
+  intervals: readonly EnergyInterval[],
+  momentsMs: readonly number[],
+): readonly EnergySums[] {
+  const before: Record<string, number> = Object.fromEntries(ENERGY_SERIES.map((name) => [name, 0]));
+  let next = 0;
+  return momentsMs.map((atMs) => {
+    for (; next < intervals.length && intervals[next]!.endMs <= atMs; next++) {
+      const own = sumsOf(intervals[next]!);
+      for (const name of ENERGY_SERIES) before[name]! += own[name];
+    }
+    const open = intervals[next];
+    const share = open === undefined ? 0 : Math.max(0, (atMs - open.startMs) / (open.endMs - open.startMs));
+    const part = open === undefined || share === 0 ? undefined : sumsOf(open);
+    return Object.fromEntries(
+      ENERGY_SERIES.map((name) => [name, before[name]! + share * (part?.[name] ?? 0)]),
+    ) as unknown as EnergySums;
+  });
+}
 
 /** How often the energy logs of a live run's homes are reread. */
 const FRESH_MS = 5_000;

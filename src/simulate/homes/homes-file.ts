@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { ZONES } from '../../energy/grid/index.ts';
+import { ZONES } from '../../energy/grid/zones.ts';
 import { parseSite } from '../../energy/site/site-file.ts';
 import { siteSchema } from '../../energy/site/site-schema.ts';
 import { parseYaml } from '../../formats/yaml-document.ts';

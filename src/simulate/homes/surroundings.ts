@@ -1,5 +1,8 @@
 import type { AverageIntensity } from '../../energy/accounting/index.ts';
-import { pricePerKWhAt, type Sky, syntheticGrid, syntheticSky, weatherUnder, zoneOf } from '../../energy/grid/index.ts';
+import { syntheticGrid } from '../../energy/grid/synthetic.ts';
+import { pricePerKWhAt } from '../../energy/grid/tariff.ts';
+import { type Sky, syntheticSky, weatherUnder } from '../../energy/grid/weather.ts';
+import { zoneOf } from '../../energy/grid/zones.ts';
 import type { SiteForecast } from '../../energy/policy/index.ts';
 import { HOUR_MS, type Series, valueAt } from '../../energy/series.ts';
 import { clearSkyWeather } from '../../energy/sun/index.ts';

@@ -1,15 +1,10 @@
 import { describe, expect, it } from 'vitest';
+import { accountInterval } from '../../../bench/energy/account-interval.ts';
 import { drawFleet } from '../../../bench/energy/simulation/draw-fleet.ts';
 import { leastCaused } from '../../../bench/energy/simulation/least-caused.ts';
 import { runFleet, type Strategy } from '../../../bench/energy/simulation/run-fleet.ts';
 import { alwaysOn, fedZeroLike, greedyGreen, sunOnly } from '../../../bench/energy/simulation/strategies.ts';
-import {
-  type AverageIntensity,
-  accountInterval,
-  gridStep,
-  openAccount,
-  reportOf,
-} from '../../../src/energy/accounting/index.ts';
+import { type AverageIntensity, gridStep, openAccount, reportOf } from '../../../src/energy/accounting/index.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { type Fleet, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
 import { seeded } from '../../energy/schedule/islands.ts';

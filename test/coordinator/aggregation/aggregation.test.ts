@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts';
-import { codecFor, decodeAll } from '../../../src/outer/codecs/index.ts';
+import { decodeAll } from '../../../src/outer/codecs/codec.ts';
+import { codecFor } from '../../../src/outer/codecs/index.ts';
 import { packUpdate } from '../../../src/outer/encoded-fragment.ts';
 import type { Fragment } from '../../../src/outer/fragments/fragments.ts';
 import { STRATEGIES, type Strategy } from '../../../src/outer/strategies.ts';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { Queue } from '../../../src/coordinator/server/queue.ts';
+import { Queue } from '../../../src/coordinator/server/effect-executor.ts';
 
 describe('a queue', () => {
   it('returns items in order, however adds and takes alternate', () => {

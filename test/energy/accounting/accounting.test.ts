@@ -2,18 +2,17 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { accountInterval, GRID_ONLY } from '../../../bench/energy/account-interval.ts';
 import {
-  accountInterval,
-  GRID_ONLY,
   gridStep,
   intervalLine,
-  intervalSchema,
   type MarginalIntensity,
   openAccount,
   readInterval,
   reportOf,
   totalOf,
 } from '../../../src/energy/accounting/index.ts';
+import { intervalSchema } from '../../../src/energy/accounting/interval.ts';
 import { batteryOf } from '../../../src/energy/home/index.ts';
 import { exampleDay, GRID, HOME, inputOf } from './example.ts';
 

@@ -1,11 +1,11 @@
+import { accountInterval } from '../../../bench/energy/account-interval.ts';
+import type { IntervalInput } from '../../../src/energy/accounting/home-account.ts';
 import {
   type AverageIntensity,
-  accountInterval,
   type EnergyInterval,
   gridStep,
   type HomeAccount,
   INTERVAL_MS,
-  type IntervalInput,
   openAccount,
 } from '../../../src/energy/accounting/index.ts';
 import { batteryOf, type Home } from '../../../src/energy/home/index.ts';

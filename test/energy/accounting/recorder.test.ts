@@ -1,16 +1,16 @@
 import { expect, test } from 'vitest';
+import { accountInterval } from '../../../bench/energy/account-interval.ts';
 import {
   accountAfter,
-  accountInterval,
   type EnergyInterval,
   flowsOf,
   INTERVAL_MS,
   IntervalRecorder,
-  intervalSchema,
   openAccount,
   reportOf,
   totalOf,
 } from '../../../src/energy/accounting/index.ts';
+import { intervalSchema } from '../../../src/energy/accounting/interval.ts';
 import { GRID, HOME, inputOf } from './example.ts';
 
 const MINUTE_MS = 60_000;

@@ -1,17 +1,16 @@
 import { expect, test } from 'vitest';
+import { accountInterval } from '../../../bench/energy/account-interval.ts';
+import { energyBetween } from '../../../deprecated/energy-counter.ts';
 import {
   type AverageIntensity,
-  accountInterval,
-  averageG,
-  energyBetween,
   intervalLine,
   type MarginalIntensity,
-  marginalG,
   openAccount,
   readInterval,
   reportOf,
-  splitMeasured,
 } from '../../../src/energy/accounting/index.ts';
+import { averageG, marginalG } from '../../../src/energy/accounting/intensity.ts';
+import { splitMeasured } from '../../../src/energy/accounting/measured-split.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { exampleDay, GRID, HOME, inputOf } from './example.ts';
 

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest';
+import { gPerKWhFromPoundsPerMWh } from '../../../deprecated/energy-helpers.ts';
+import { providerScore } from '../../../deprecated/provider-score.ts';
 import {
-  embodiedG,
-  gPerKWhFromPoundsPerMWh,
   networkEnergy,
-  providerScore,
   SUSTAINABLE_WEB_DESIGN,
   softwareCarbonIntensity,
 } from '../../../src/energy/accounting/index.ts';
+import { embodiedG } from '../../../src/energy/accounting/sci.ts';
 
 test('embodied: 1000 kg over 4 years are 28.5 g an hour (Green Software Foundation, SCI specification)', () => {
   const hour = { totalG: 1_000_000, lifeHours: 4 * 365.25 * 24, reservedHours: 1, share: 1 };

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { FORECAST_ERRORS, forecastFrom } from '../../../bench/energy/simulation/forecast.ts';
-import { syntheticGrid, ZONES, zoneOf } from '../../../src/energy/grid/index.ts';
+import { syntheticGrid } from '../../../src/energy/grid/synthetic.ts';
+import { ZONES, zoneOf } from '../../../src/energy/grid/zones.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 
 const FROM = Date.UTC(2024, 0, 1);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { pricePerKWhAt, priceSeries, type Tariff } from '../../../src/energy/grid/index.ts';
+import { pricePerKWhAt, priceSeries, type Tariff } from '../../../src/energy/grid/tariff.ts';
 import { HOUR_MS, seriesOf } from '../../../src/energy/series.ts';
 
 const ORIGIN = { quality: 'assumed', method: 'typed' } as const;

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { CLIMATES, type Climate, syntheticSky, weatherUnder } from '../../../src/energy/grid/index.ts';
+import { CLIMATES, type Climate, syntheticSky, weatherUnder } from '../../../src/energy/grid/weather.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 
 const FROM = Date.UTC(2025, 0, 1);

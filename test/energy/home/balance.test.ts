@@ -1,15 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import {
-  balance,
-  batteryOf,
-  computeWh,
-  type Home,
-  type HomeFlows,
-  type HomeStep,
-  importWh,
-  NO_BATTERY,
-} from '../../../src/energy/home/index.ts';
+import { computeWh, type HomeFlows, type HomeStep } from '../../../src/energy/home/balance.ts';
+import { balance, batteryOf, type Home, importWh, NO_BATTERY } from '../../../src/energy/home/index.ts';
 
 const BATTERY = batteryOf(10_000, 5000, 5000, 0.81);
 const HOME: Home = { battery: BATTERY, reserveWh: 2000, exportLimitW: Infinity, importLimitW: Infinity };

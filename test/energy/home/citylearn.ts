@@ -1,15 +1,15 @@
 /** Fifteen real homes over a year: for the test and for `npm run bench energy -- --only homes`. */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { accountInterval } from '../../../bench/energy/account-interval.ts';
 import {
   type AverageIntensity,
-  accountInterval,
   type EnergyInterval,
-  type EnergyReport,
   gridStep,
   openAccount,
   reportOf,
 } from '../../../src/energy/accounting/index.ts';
+import type { EnergyReport } from '../../../src/energy/accounting/report.ts';
 import { batteryOf, type Home } from '../../../src/energy/home/index.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 

@@ -1,13 +1,7 @@
 import { expect, test } from 'vitest';
-import {
-  balance,
-  batteryOf,
-  checkBattery,
-  hoursLeft,
-  NO_BATTERY,
-  reserveWh,
-  runHome,
-} from '../../../src/energy/home/index.ts';
+import { runHome } from '../../../deprecated/run-home.ts';
+import { checkBattery } from '../../../src/energy/home/battery.ts';
+import { balance, batteryOf, hoursLeft, NO_BATTERY, reserveWh } from '../../../src/energy/home/index.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 
 const BATTERY = batteryOf(10_000, 5000, 4000, 0.81);

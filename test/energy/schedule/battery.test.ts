@@ -1,16 +1,16 @@
 import fc from 'fast-check';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type BatteryPlan, planBattery } from '../../../bench/energy/solvers/battery.ts';
+import type { LpSolver } from '../../../bench/energy/solvers/lp-solver.ts';
 import { loadHighs } from '../../../bench/energy/solvers/milp.ts';
+import { runHome } from '../../../deprecated/run-home.ts';
 import {
   batteryOf,
   type FlowsBuffer,
   type Home,
   importWh as importOf,
   NO_BATTERY,
-  runHome,
 } from '../../../src/energy/home/index.ts';
-import type { LpSolver } from '../../../src/energy/schedule/index.ts';
 
 let solve: LpSolver;
 beforeAll(async () => {

@@ -1,4 +1,4 @@
-import type { PlanIsland } from '../../../src/energy/schedule/index.ts';
+import type { PlanIsland } from '../../../src/energy/schedule/types.ts';
 import { HOUR_MS, seriesOf } from '../../../src/energy/series.ts';
 
 /** Mulberry32. */

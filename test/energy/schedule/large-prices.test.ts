@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { z } from 'zod';
 import { shareOf } from '../../../src/energy/policy/plan-forecast.ts';
 import { policySchema } from '../../../src/energy/policy/policy-schema.ts';
-import { planRun } from '../../../src/energy/schedule/index.ts';
+import { planRun } from '../../../src/energy/schedule/run-plan.ts';
 import { HOUR_MS, seriesOf } from '../../../src/energy/series.ts';
 import { islandForecastSchema } from '../../../src/protocol/forecast.ts';
 

@@ -1,14 +1,9 @@
 import { beforeAll, describe, expect, it } from 'vitest';
+import type { LpSolver } from '../../../bench/energy/solvers/lp-solver.ts';
 import { loadHighs, planMilp } from '../../../bench/energy/solvers/milp.ts';
 import { budgetCurves } from '../../../deprecated/budget-curves.ts';
-import {
-  type LpSolver,
-  type PlanIsland,
-  type PlanJob,
-  type Planned,
-  type PlanResult,
-  planGreedy,
-} from '../../../src/energy/schedule/index.ts';
+import { planGreedy } from '../../../src/energy/schedule/greedy.ts';
+import type { PlanIsland, PlanJob, Planned, PlanResult } from '../../../src/energy/schedule/types.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { islandOf, randomIslands, reachOf } from './islands.ts';
 

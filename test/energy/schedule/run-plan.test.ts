@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { gridPlanOf, type IslandEnergyOutlook, planRun, type RunGoal } from '../../../src/energy/schedule/index.ts';
+import { gridPlanOf, type IslandEnergyOutlook, planRun, type RunGoal } from '../../../src/energy/schedule/run-plan.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { type IslandForecast, islandForecastSchema } from '../../../src/protocol/forecast.ts';
 

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { exclusionAfterRound } from '../../../bench/energy/fedzero/exclusion.ts';
 import { scaleByCarbon } from '../../../deprecated/scale-by-carbon.ts';
-import { participationBalance } from '../../../src/energy/schedule/index.ts';
+import { participationBalance } from '../../../src/energy/schedule/run-plan.ts';
 import { seeded } from './islands.ts';
 
 const RETURNS = [0, 1, 1.7, 2.1];

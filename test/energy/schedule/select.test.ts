@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { type PlanIsland, type PlanJob, type Planned, planGreedy } from '../../../src/energy/schedule/index.ts';
-import { kthLargest, marginalPriceBracket } from '../../../src/energy/schedule/select.ts';
+import { kthLargest, marginalPriceBracket, planGreedy } from '../../../src/energy/schedule/greedy.ts';
+import type { PlanIsland, PlanJob, Planned } from '../../../src/energy/schedule/types.ts';
 import { HOUR_MS } from '../../../src/energy/series.ts';
 import { islandOf, randomIslands, reachOf, seeded } from './islands.ts';
 

@@ -3,9 +3,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { windowsOf } from '../../../deprecated/energy-helpers.ts';
 import { type GridOperatorConfig, gridOperatorSchema } from '../../../src/energy/site/grid-operator-schema.ts';
 import { GridOperator } from '../../../src/energy/sources/grid-operator.ts';
-import { durationMs, eventSchema, windowsOf } from '../../../src/energy/sources/openadr.ts';
+import { durationMs, eventSchema } from '../../../src/energy/sources/openadr.ts';
 import { adrEvent, type LocalVtn, localVtn } from '../../services/vtn.ts';
 
 const NOON = Date.parse('2026-03-10T12:00:00Z');

@@ -3,9 +3,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { windowsOf } from '../../../deprecated/energy-helpers.ts';
 import { gridOperatorSchema } from '../../../src/energy/site/grid-operator-schema.ts';
 import { GridOperator } from '../../../src/energy/sources/grid-operator.ts';
-import { eventSchema, windowsOf } from '../../../src/energy/sources/openadr.ts';
+import { eventSchema } from '../../../src/energy/sources/openadr.ts';
 import { type HttpDevice, httpDevice, type Said } from '../../services/http-device.ts';
 import { adrEvent } from '../../services/vtn.ts';
 

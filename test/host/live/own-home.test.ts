@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { OwnHome } from '../../../src/host/live/own-home.ts';
+import { OwnHome } from '../../../src/host/live/live-run.ts';
 import { explainedStatus } from '../../../src/protocol/status.ts';
 import { readOverride } from '../../../src/provider/inputs/manual-override.ts';
 import { readSiteStatus, type SiteStatus } from '../../../src/provider/status-file.ts';

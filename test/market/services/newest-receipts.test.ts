@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { newestReceipts } from '../../../src/market/agents/tenant/merged-tokens.ts';
+import { newestReceipts } from '../../../src/market/agents/tenant/settlement.ts';
 import { receiptOf } from '../world.ts';
 
 it('selects the receipts that the market lacks, oldest first', () => {

@@ -2,7 +2,7 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { scriptPriceMicro } from '../../../src/market/agents/provider/price-script.ts';
+import { scriptPriceMicro } from '../../../src/market/agents/provider/prices.ts';
 
 /** Writes an executable price script in JavaScript. */
 function script(body: string): string {

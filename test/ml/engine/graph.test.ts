@@ -4,8 +4,8 @@ import { Graph } from '../../../src/ml/engine/graph.ts';
 import { sumAll } from '../../../src/ml/engine/ir/functions.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { toOnnx } from '../../../src/ml/engine/onnx.ts';
-import { recomputed } from '../../../src/ml/engine/recompute.ts';
 import { floatsOf, floatTensor } from '../../../src/ml/engine/session.ts';
+import { recomputed } from '../../../src/ml/training/training-graph.ts';
 
 describe('graph', () => {
   it('names the incompatible shapes', () => {

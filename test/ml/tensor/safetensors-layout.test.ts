@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { decodeSafetensors } from '../../../src/ml/tensor/safetensors.ts';
+import { decodeSafetensors, encodeSafetensors, type StoredTensor } from '../../../deprecated/safetensors-in-memory.ts';
 import { openSafetensors, writeSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
-import { encodeSafetensors, layOutSafetensors, type StoredTensor } from '../../../src/ml/tensor/safetensors-layout.ts';
+import { layOutSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory, joinArrays, LazyArrays, lazySources, sourceOf } from '../../../src/ml/tensor/tensor-source.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-layout-'));

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
+import { decodeSafetensors, encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { Aggregation, type AggregationSettings } from '../../../src/coordinator/aggregation/aggregation.ts';
 import {
   type AggregationState,
@@ -14,8 +15,6 @@ import {
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
 import { hashOf } from '../../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
-import { decodeSafetensors } from '../../../src/ml/tensor/safetensors.ts';
-import { encodeSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
 import { packUpdate } from '../../../src/outer/encoded-fragment.ts';
 import { type Fragment, shapeOf, type TensorLayout } from '../../../src/outer/fragments/fragments.ts';
 import { STRATEGIES, type Strategy } from '../../../src/outer/strategies.ts';

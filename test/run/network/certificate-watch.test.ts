@@ -6,7 +6,7 @@ import { connect, type TLSSocket } from 'node:tls';
 import { generate } from 'selfsigned';
 import { afterEach, expect, it } from 'vitest';
 import { WebSocket } from 'ws';
-import { watchCertificate } from '../../../src/run/network/certificate-watch.ts';
+import { watchCertificate } from '../../../src/run/network/port.ts';
 import { readPair } from '../../../src/run/network/tls.ts';
 import { hosted } from '../../coordinator/hosted.ts';
 

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { encodeSafetensors } from '../../../deprecated/safetensors-in-memory.ts';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
-import { encodeSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
 import {
   cutIntoFragments,
   fragmentsIn,

@@ -17,7 +17,7 @@ import { pack } from '../../../src/outer/fragments/fragments.ts';
 import { frozenFile, initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { type PreparedRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import type { Judgement } from '../../../src/run/verification/judge.ts';
-import { RoundRecomputer } from '../../../src/run/verification/round-recomputer.ts';
+import { RoundRecomputer } from '../../../src/run/verification/start-verification.ts';
 import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../../..');

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { type EnergyInterval, readInterval } from '../../../src/energy/accounting/index.ts';
-import { cumulativeEnergy } from '../../../src/run/views/cumulative-energy.ts';
+import { cumulativeEnergy } from '../../../src/run/views/with-homes.ts';
 
 /** A 15-minute interval of a home's energy log. */
 function quarter(startMs: number, computeWh: EnergyInterval['computeWh']): EnergyInterval {

@@ -4,7 +4,7 @@ import {
   planRun,
   type RunGoal,
   type RunPlan,
-} from '../../../energy/schedule/index.ts';
+} from '../../../energy/schedule/run-plan.ts';
 import { HOUR_MS } from '../../../energy/series.ts';
 import { isMomentum } from '../../../outer/shared-momentum.ts';
 import type { GridPlan, IslandForecast } from '../../../protocol/forecast.ts';

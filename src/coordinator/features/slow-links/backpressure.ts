@@ -1,5 +1,6 @@
 import { type OuterSettings, sendsWhole } from '../../../outer/settings.ts';
 import { explainedStatus } from '../../../protocol/status.ts';
+import { backoffMs } from '../../../util/backoff.ts';
 import { releaseEvaluation } from '../../core/evaluation.ts';
 import { leave } from '../../core/membership.ts';
 import { keysOf } from '../../core/persistent-map.ts';
@@ -59,10 +60,10 @@ export function handleDownloadFinished(tx: Transition, { name, sent, downlink, f
   if (fellBehind === 0 || isNeeded) return forceReconnect(tx, name);
   const { nowMs } = tx;
   const triedMs = nowMs - downlink!.sinceMs;
-  const backoffMs = Math.min(MAX_BACKOFF_MS, 2 ** (fellBehind - 1) * Math.max(MIN_BACKOFF_MS, 4 * triedMs));
-  const what = `${WHY}. It pauses for ${Math.round(backoffMs / 60_000)} min and then retries. ${HELP}`;
+  const pauseMs = backoffMs(fellBehind - 1, Math.max(MIN_BACKOFF_MS, 4 * triedMs), MAX_BACKOFF_MS);
+  const what = `${WHY}. It pauses for ${Math.round(pauseMs / 60_000)} min and then retries. ${HELP}`;
   const told = explainedStatus('away', 'thin-downlink', what);
-  const rest = { sinceMs: nowMs, untilMs: nowMs + backoffMs, connected: true, isOrdered: true } as const;
+  const rest = { sinceMs: nowMs, untilMs: nowMs + pauseMs, connected: true, isOrdered: true } as const;
   // Keeping `downlink` excludes the island from broadcasts and pulls.
   tx.island(name, { status: 'away', told, rest, downlink });
   releaseEvaluation(tx, name);

@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import { tryParseJson } from '../../../util/attempt.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { type Contract, contractSchema } from '../../core/contract.ts';
 
@@ -10,15 +11,7 @@ export function readContract(file: string): Contract {
   } catch (error) {
     throw explainSystemError(error, `read ${file}`);
   }
-  const contract = contractSchema.safeParse(parsed(text));
+  const contract = contractSchema.safeParse(tryParseJson(text));
   if (contract.success) return contract.data;
   throw new HelioError('HELIO-1006', `${file} is not a valid contract.`, 'Create one: heliotrope site review LINK');
-}
-
-function parsed(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }

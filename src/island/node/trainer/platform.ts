@@ -1,11 +1,18 @@
+import { readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
+import { stringify } from 'yaml';
 import { nodeRuntime } from '../../../ml/engine/node-runtime.ts';
 import type { Provider, Runtime } from '../../../ml/engine/session.ts';
+import { saveWeights } from '../../../ml/models/hugging-face.ts';
+import { inOriginalUnits } from '../../../ml/models/mlp.ts';
 import type { ModelConfig } from '../../../ml/models/model.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { readSafetensors, type Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { writeFileAtomic, writePiecesAtomic } from '../../../util/files.ts';
+import { namedData, withData, withOwnData } from '../../core/data-access.ts';
 import type { DataSizes } from '../../core/layout.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';
 import type { LoadedData } from '../../data/delivered-data.ts';
@@ -15,9 +22,22 @@ import type { Route } from '../../transport/route-search.ts';
 import { openIslandData } from '../data/island-data.ts';
 import { PieceFiles, piecesIn } from '../data/piece-files.ts';
 import { type Preparation, tokenizerOf } from '../data/preparation.ts';
-import { checkpointFolder } from '../storage/checkpoint-folder.ts';
+import { isWebFile } from '../data/web-files.ts';
 import { DataRequests } from '../transport/data-requests.ts';
-import { saveOwnModel } from './personal-model.ts';
+
+/** Checkpoint store in a folder, which need not exist yet. */
+export const checkpointFolder = (folder: string): IslandCheckpointStore => ({
+  async names() {
+    try {
+      return readdirSync(folder);
+    } catch {
+      return [];
+    }
+  },
+  write: async (name, file) => writePiecesAtomic(path.join(folder, name), file.pieces()),
+  open: async (name) => openSafetensors(path.join(folder, name)),
+  remove: async (name) => rmSync(path.join(folder, name), { force: true }),
+});
 
 /** Settings for downloading and caching training data from the coordinator. */
 export interface Delivery {
@@ -106,3 +126,37 @@ const sizesOf = (preparation: Preparation): DataSizes =>
   preparation.kind === 'text'
     ? { kind: 'text', vocabularySize: tokenizerOf(preparation).vocabularySize }
     : { kind: 'examples', shape: preparation.shape, outputs: preparation.outputs };
+
+/**
+ * Saves a site's personalized model in the layout of a finished run, which `eval` and `export` can open. Its run file
+ * points to the site's own data and omits `model.personal`, because the model is complete.
+ * @returns the folder
+ */
+export function saveOwnModel(
+  { stateFolder, job, data, preparation: text }: Assignment,
+  model: ModelConfig,
+  parameters: ParameterArrays,
+): string {
+  const folder = path.join(stateFolder, 'model');
+  const preparation = JSON.parse(text) as Preparation;
+  const scaling = preparation.kind === 'table' ? preparation.targetScaling : undefined;
+  const inUnits = scaling !== undefined && model.architecture === 'mlp';
+  saveWeights(folder, { model, parameters: inUnits ? inOriginalUnits(model, parameters, scaling) : parameters });
+  writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
+  const { personal: _, ...whole } = job.model;
+  writeFileAtomic(path.join(folder, 'run.yaml'), stringify({ ...withFiles(job, data.access), model: whole }));
+  return folder;
+}
+
+/** The job with absolute paths to the files that this site trained on. */
+function withFiles(job: Job, access: Assignment['data']['access']): Job {
+  if (access.kind === 'delivered') return job;
+  const [named, from] =
+    access.kind === 'own'
+      ? [withOwnData(job, access.paths), process.cwd()]
+      : [{ ...job, data: access.data }, access.folder];
+  return withData(
+    named,
+    namedData(named).map((file) => (isWebFile(file) ? file : path.resolve(from, file))),
+  );
+}

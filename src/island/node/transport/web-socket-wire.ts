@@ -1,18 +1,101 @@
+import { execFile } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
+import { request as plainRequest } from 'node:http';
+import { type RequestOptions, request as secureRequest } from 'node:https';
 import type { Socket } from 'node:net';
 import { HttpsProxyAgent } from 'https-proxy-agent';
 import { getProxyForUrl } from 'proxy-from-env';
 import { WebSocket } from 'ws';
 import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import { BandwidthMeter } from '../../../net/bandwidth-meter.ts';
-import { type StreamBundle, streamsOf } from '../../../net/stream-bundle.ts';
+import { StreamBundle, streamsOf } from '../../../net/stream-bundle.ts';
 import { overWebSocket } from '../../../protocol/channel.ts';
 import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
+import { STREAMS, writeStreamHeader } from '../../../protocol/streams.ts';
 import type { Wire, WireHandlers } from '../../transport/coordinator-socket.ts';
 import type { Route } from '../../transport/route-search.ts';
-import { openStreams, StreamsRefused } from './open-streams.ts';
-import { PacketLoss } from './packet-loss.ts';
 import { certificateOf, OTHER_CERTIFICATE, routeErrorOf } from './route-errors.ts';
+
+/** Below this many segments, the loss rate is too noisy to report. */
+const MIN_SEGMENTS = 500;
+const MIN_BYTES = 1e6;
+const POLL_MS = 10_000;
+
+/** Measures a connection's TCP retransmission rate by running `ss`, because Node does not expose it. Linux only. */
+export class PacketLoss {
+  /** Undefined until enough data was sent, or if `ss` is unavailable. */
+  share: number | undefined;
+
+  constructor(socket: Socket) {
+    if (process.platform !== 'linux' || socket.localAddress === socket.remoteAddress) return;
+    const args = ['-tinH', `sport = :${socket.localPort} and dport = :${socket.remotePort}`];
+    let nextBytes = MIN_BYTES;
+    const timer = setInterval(() => {
+      if (socket.bytesWritten < nextBytes) return;
+      // Spawning is slow from a large process, so sample at growing intervals.
+      nextBytes = 1.5 * socket.bytesWritten;
+      try {
+        execFile('ss', args, { timeout: POLL_MS }, (_, output) => {
+          this.share = lossIn(output) ?? this.share;
+        });
+      } catch {
+        // There is not enough memory to spawn a process. Stop measuring rather than disturb training.
+        clearInterval(timer);
+      }
+    }, POLL_MS).unref();
+    socket.once('close', () => clearInterval(timer));
+  }
+}
+
+/** @param output of `ss -ti` for one connection, which omits `retrans` if there were no retransmissions */
+export function lossIn(output: string): number | undefined {
+  const sent = Number(/\bdata_segs_out:(\d+)/.exec(output)?.[1] ?? 0);
+  return sent < MIN_SEGMENTS ? undefined : Number(/\bretrans:\d+\/(\d+)/.exec(output)?.[1] ?? 0) / sent;
+}
+
+/** The server responded, but did not accept the upgrade. */
+export class StreamsRefused extends Error {
+  readonly answer: IncomingMessage;
+
+  constructor(answer: IncomingMessage) {
+    super(`HTTP ${answer.statusCode}`);
+    this.answer = answer;
+  }
+}
+
+/**
+ * Opens parallel TCP connections to a WebSocket address and bundles them into one stream.
+ * @param signal closes all of them, including those that opened before another failed
+ */
+export async function openStreams(
+  url: string,
+  count: number,
+  options: RequestOptions,
+  signal: AbortSignal,
+): Promise<StreamBundle> {
+  const request = url.startsWith('wss:') ? secureRequest : plainRequest;
+  const bundle = randomBytes(16).toString('hex');
+  const ends: (() => void)[] = [];
+  const open = (index: number): Promise<Socket> =>
+    new Promise((opened, failed) => {
+      const headers = {
+        connection: 'Upgrade',
+        upgrade: STREAMS,
+        [STREAMS]: writeStreamHeader({ bundle, index, count }),
+      };
+      // Use no shared agent: a resumed TLS session presents no certificate.
+      const asking = request(url.replace(/^ws/, 'http'), { agent: false, ...options, headers });
+      asking.on('upgrade', (_, socket) => opened(socket.on('error', failed)));
+      asking.on('response', (answer) => failed(new StreamsRefused(answer)));
+      asking.on('error', failed).end();
+      ends.push(() => asking.destroy().socket?.destroy());
+    });
+  signal.addEventListener('abort', () => {
+    for (const end of ends) end();
+  });
+  return new StreamBundle(await Promise.all(Array.from({ length: count }, (_, index) => open(index))));
+}
 
 /**
  * Opens a Node WebSocket, with optional local address, proxy and certificate pinned by the invitation.

@@ -1,6 +1,7 @@
 import { existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
+import { backoffS } from '../../../util/backoff.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { integer } from '../../../util/format.ts';
 import { formatCredits } from '../../core/ledger/money.ts';
@@ -285,7 +286,9 @@ export class Provider {
 
   #mayBid(order: string, nowS: number): boolean {
     const before = this.#bids.get(order);
-    return before === undefined || nowS >= before.atS + REBID_BACKOFF_S * 2 ** Math.min(before.times - 1, 6);
+    return (
+      before === undefined || nowS >= before.atS + backoffS(before.times - 1, REBID_BACKOFF_S, 64 * REBID_BACKOFF_S)
+    );
   }
 }
 

@@ -1,4 +1,5 @@
 import type { ExplainedStatus } from '../../../protocol/status.ts';
+import { backoffS } from '../../../util/backoff.ts';
 import type { HealthState, LeaseHealth } from '../../core/model/health.ts';
 import type { LeaseView } from '../../server/schema.ts';
 
@@ -146,6 +147,6 @@ export class LeaseMonitor {
   /** Whether it is too early to replace a stalled lease with a bid from this provider. */
   isCoolingDown(provider: string, nowS: number): boolean {
     const last = this.#replacements.get(provider);
-    return last !== undefined && nowS < last.atS + Math.min(COOLDOWN_S * 2 ** (last.count - 1), MAX_COOLDOWN_S);
+    return last !== undefined && nowS < last.atS + backoffS(last.count - 1, COOLDOWN_S, MAX_COOLDOWN_S);
   }
 }

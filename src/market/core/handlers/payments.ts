@@ -1,11 +1,39 @@
+import { costMicro } from '../ledger/money.ts';
 import { updateReputation } from '../matching/reputation.ts';
 import type { CommandOf } from '../model/commands.ts';
 import { PAYMENT, type PaymentEnd } from '../model/lifecycles.ts';
-import type { GenuineReceipt, LeasedIsland, Market, Objection, Payment } from '../model/state.ts';
+import type { GenuineReceipt, Lease, LeasedIsland, Market, Objection, Payment } from '../model/state.ts';
 import { closed, invalidState, moved } from '../model/transitions.ts';
-import { countedTokens, totalCostMicro } from './billing.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
 import { hold, refundEscrow, release } from './escrow.ts';
+
+/**
+ * Without an hourly cap, billing is limited to this multiple of the promised throughput, so inflated claims do not pay.
+ */
+const MAX_SPEED_FACTOR = 2;
+
+const elapsedS = ({ life, beganS }: Lease, nowS: number): number =>
+  Math.max(0, (life.state === 'closed' ? life.sinceS : nowS) - beganS);
+
+/** The billable part of the tokens that receipts prove. */
+export function countedTokens(lease: Lease, provenTokens: number, nowS: number): number {
+  if (lease.price.maxPerHourMicro !== undefined) return Math.max(lease.tokens, provenTokens);
+  const plausible = Math.ceil(MAX_SPEED_FACTOR * lease.tokensPerS * lease.islands * (elapsedS(lease, nowS) + 60));
+  return Math.max(lease.tokens, Math.min(provenTokens, plausible));
+}
+
+/**
+ * The lower of the token price and the hourly cap. Training time is measured by the market's clock, minus the idle time
+ * that the provider reported: the tenant cannot shorten it, and the provider cannot extend it beyond the lease.
+ */
+export function totalCostMicro(lease: Lease, nowS: number): number {
+  const { tokens, price, islands, idleS = 0 } = lease;
+  const forTokens = costMicro(tokens, price.perMTokensMicro, 1e6);
+  if (price.maxPerHourMicro === undefined) return forTokens;
+  // The clock has a resolution of one second, so any work takes at least one.
+  const trainingS = Math.max(1, Math.round(islands * elapsedS(lease, nowS) - idleS));
+  return Math.min(forTokens, costMicro(trainingS, price.maxPerHourMicro, 3_600));
+}
 
 /** How long after a lease closes its receipts are still accepted, for updates that were in flight. */
 export const LATE_RECEIPTS_S = 1_800;

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
+import { tryParseJson } from '../../../util/attempt.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { enter, imbalanceOf, type JournaledEntry, type Ledger, newLedger, pruneTransfers } from './ledger.ts';
 
@@ -71,7 +72,7 @@ const untrustedRecordSchema = z.object({
 });
 
 function readUntrusted(number: number, text: string): z.output<typeof untrustedRecordSchema> {
-  const { success, data, error } = untrustedRecordSchema.safeParse(parsed(text));
+  const { success, data, error } = untrustedRecordSchema.safeParse(tryParseJson(text));
   if (!success)
     throw corruptJournal(
       number,
@@ -79,14 +80,6 @@ function readUntrusted(number: number, text: string): z.output<typeof untrustedR
     );
   if (data.number !== number) throw corruptJournal(number, `its content has the record number ${data.number}`);
   return data;
-}
-
-function parsed(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 /** Completed transfers are pruned every this many records. */

@@ -55,7 +55,7 @@ export interface Builder {
    * of the inputs; the nodes in between are not differentiated.
    */
   withGradient(value: Value, inputs: readonly Value[], rule: (dValue: Value) => readonly (Value | undefined)[]): Value;
-  /** Marks a subgraph whose activations may be recomputed in the backward pass instead of stored (`recompute.ts`). */
+  /** Marks a subgraph whose activations may be recomputed in the backward pass instead of stored (`recomputed`). */
   segment(kind: SegmentKind, inputs: readonly Value[], build: Build): Value;
 }
 

@@ -3,6 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { elementsOf } from '../../../ml/tensor/parameters.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import type { ModelDescription, SavedTensor } from '../../../protocol/model-description.ts';
+import { tryParseJson } from '../../../util/attempt.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { abbreviatedList } from '../../../util/format.ts';
 import type { Weights } from './open-model.ts';
@@ -138,11 +139,7 @@ function requireSameAdapter({ files }: ModelDescription, { beside }: Weights): v
 
 /** Empty for anything but a JSON object. */
 export function jsonObjectOf(text: string): Readonly<Record<string, unknown>> {
-  try {
-    return Object(JSON.parse(text)) as Readonly<Record<string, unknown>>;
-  } catch {
-    return {};
-  }
+  return Object(tryParseJson(text)) as Readonly<Record<string, unknown>>;
 }
 
 /** Elements or bytes hashed before yielding to the event loop. */

@@ -1,4 +1,4 @@
-import { HelioError } from '../../util/errors.ts';
+import { HelioError } from '../src/util/errors.ts';
 
 /** One reading of a meter's cumulative energy counter. */
 export interface CounterReading {

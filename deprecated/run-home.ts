@@ -1,4 +1,3 @@
-import { HelioError } from '../../util/errors.ts';
 import {
   ALL_SOURCES,
   balanceInto,
@@ -8,8 +7,9 @@ import {
   type FlowsBuffer,
   type Home,
   type PvOrder,
-} from './balance.ts';
-import { checkStored } from './battery.ts';
+} from '../src/energy/home/balance.ts';
+import { checkStored } from '../src/energy/home/battery.ts';
+import { HelioError } from '../src/util/errors.ts';
 
 /** PV and load time series with a common step length. */
 export interface HomeTraces {

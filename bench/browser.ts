@@ -4,7 +4,7 @@ import { openPage } from '../test/browser/browser.ts';
 import { type Outcome, train, type Work } from '../test/browser/training.ts';
 import { type Figure, median } from './figures.ts';
 
-/** The engine in a browser's WebAssembly beside Node's, on the same model and as many threads, in turn. */
+/** Training throughput of browser WebAssembly vs. Node, with the same model and thread count, in alternating rounds. */
 export async function browserFigures(rounds: number): Promise<readonly Figure[]> {
   const random = seededRandom(1);
   const work: Work = {
@@ -17,23 +17,23 @@ export async function browserFigures(rounds: number): Promise<readonly Figure[]>
   const page = await openPage();
   const figures: Figure[] = [];
   for (const threads of [1, 2]) {
-    const here: number[] = [];
-    const there: number[] = [];
+    const nodeRates: number[] = [];
+    const browserRates: number[] = [];
     for (let i = 0; i < rounds; i++) {
-      here.push((await train(nodeRuntime(), work, threads)).tokensPerS);
-      there.push((await page.work<Outcome>({ ...work, provider: 'wasm', threads })).tokensPerS);
+      nodeRates.push((await train(nodeRuntime(), work, threads)).tokensPerS);
+      browserRates.push((await page.work<Outcome>({ ...work, provider: 'wasm', threads })).tokensPerS);
     }
     const id = (what: string): string => `engine.gpt2-0.9m.${threads}-threads.${what}`;
     const plain = { target: null, met: null, note: '' };
     figures.push(
-      { id: id('browser-wasm-per-s'), value: median(there), unit: 'tokens/s', ...plain },
-      { id: id('node-per-s'), value: median(here), unit: 'tokens/s', ...plain },
+      { id: id('browser-wasm-per-s'), value: median(browserRates), unit: 'tokens/s', ...plain },
+      { id: id('node-per-s'), value: median(nodeRates), unit: 'tokens/s', ...plain },
       {
         id: id('browser-wasm-ratio-to-node'),
-        value: median(there) / median(here),
+        value: median(browserRates) / median(nodeRates),
         unit: '×',
         ...plain,
-        note: `Chromium ${page.version}, WebAssembly SIMD; medians of ${rounds} rounds of ${work.steps} steps, in turn`,
+        note: `Chromium ${page.version}, WebAssembly SIMD; medians of ${rounds} rounds of ${work.steps} steps, alternating`,
       },
     );
   }

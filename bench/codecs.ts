@@ -5,7 +5,7 @@ import type { Fragment } from '../src/outer/fragments/fragments.ts';
 import { type CodecName, NUMBER_CODECS, type NumberCodecName } from '../src/protocol/codec-names.ts';
 import { type Figure, median, publish } from './figures.ts';
 
-/** Bytes of float32 numbers that codecs take and give a second, beside a plain copy of the same numbers in memory. */
+/** Codec throughput in float32 bytes per second, relative to a memory copy. These are the target ratios. */
 
 const TARGETS: Readonly<Partial<Record<NumberCodecName, number>>> = {
   f32: 0.5,
@@ -41,7 +41,7 @@ export async function codecs({
   const figures: Figure[] = [];
   for (const name of NUMBER_CODECS) {
     const payload = new Uint8Array(encodedBytes(name, elements));
-    const times = takeTurns(rounds, {
+    const times = timeInterleaved(rounds, {
       copy: () => copy.set(numbers),
       encode: () => encodeInto(name, numbers, payload),
       decode: () => readNumbers(name, elements, payload, (chunk, offset) => copy.set(chunk, offset)),
@@ -55,14 +55,15 @@ export async function codecs({
         unit: '×',
         target: share === null ? null : `≥ ${share} ×`,
         met: share === null ? null : ratio >= share,
-        note: `${gigabytes(times[way]).toFixed(1)} GB/s beside ${gigabytes(times.copy).toFixed(1)} GB/s`,
+        note: `${gigabytes(times[way]).toFixed(1)} GB/s vs. ${gigabytes(times.copy).toFixed(1)} GB/s`,
       });
     }
   }
   for (const name of ['int4', ...COMPOUND] as const) {
     const rates = sendAndRead(name, numbers, short || name.startsWith('low') ? 3 : 5);
     for (const way of ['send', 'read'] as const) {
-      const note = way === 'send' ? `difference, error feedback and all; ${rates.bits.toFixed(2)} bits a number` : '';
+      const note =
+        way === 'send' ? `including subtraction and error feedback; ${rates.bits.toFixed(2)} bits per value` : '';
       figures.push({
         id: `codecs.${name}.${way}`,
         value: rates[way],
@@ -77,18 +78,21 @@ export async function codecs({
   return true;
 }
 
-/** Numbers of one deviation, as pseudo-gradients of a tensor are. python/bench/codecs.py has the same. */
+/** Values of uniform scale, like the pseudo-gradient of one tensor. python/bench/codecs.py uses the same values. */
 export const measuredNumbers = (): Float32Array =>
   Float32Array.from({ length: elements }, (_, i) => Math.sin(i * 12.9898) * 0.01);
 
-/** GB/s that a codec takes of an island's parameters, with difference and error feedback, and gives of what came; and its bits a number. */
+/**
+ * A codec's encode throughput (including subtraction and error feedback) and decode throughput in GB/s, and its bits
+ * per value.
+ */
 export function sendAndRead(name: CodecName, numbers: Float32Array, rounds: number) {
   const codec = codecFor(name, fragment);
   const memory = new Float32Array(codec.memoryElements);
   const [base, residual, sum] = [numbers.map((x) => 0.9 * x), new Float32Array(elements), new Float32Array(elements)];
   const update = { parameters: numbers, base, residual, sign: -1, memory } as const;
   const { payload } = codec.send(update);
-  const times = takeTurns(rounds, {
+  const times = timeInterleaved(rounds, {
     send: () => codec.send(update),
     read: () => sum.set(decodeAll(codec, payload)),
   });
@@ -97,8 +101,8 @@ export function sendAndRead(name: CodecName, numbers: Float32Array, rounds: numb
 
 const gigabytes = (seconds: readonly number[]): number => (4 * elements) / median(seconds) / 1e9;
 
-/** Seconds of this thread for each, one after the other in every round, so that a noisy neighbour disturbs all alike. */
-function takeTurns<K extends string>(rounds: number, work: Readonly<Record<K, () => void>>): Record<K, number[]> {
+/** Thread CPU seconds of each task. Tasks are interleaved so that background load affects all equally. */
+function timeInterleaved<K extends string>(rounds: number, work: Readonly<Record<K, () => void>>): Record<K, number[]> {
   const names = Object.keys(work) as K[];
   const seconds = Object.fromEntries(names.map((name) => [name, [] as number[]])) as Record<K, number[]>;
   for (let round = -1; round < rounds; round++) {
@@ -106,7 +110,7 @@ function takeTurns<K extends string>(rounds: number, work: Readonly<Record<K, ()
       const before = process.threadCpuUsage();
       work[name]();
       const { user, system } = process.threadCpuUsage(before);
-      // The first round compiles and touches memory.
+      // The first round is a warm-up.
       if (round >= 0) seconds[name].push((user + system) / 1e6);
     }
   }

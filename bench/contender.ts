@@ -3,17 +3,17 @@ import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
 
 export interface Round {
-  /** Tokens or examples a second. */
+  /** Throughput in tokens or examples per second. */
   readonly perS: number;
-  /** The same for each second that its threads computed: what other work on the machine takes away is left out. */
+  /** Throughput per second of thread CPU time, which excludes the effect of other load on the machine. */
   readonly perProcessorS: number;
   readonly peakMemoryBytes: number;
 }
 
-/** Time for the others' idle threads to fall asleep. */
+/** Pause between rounds, so that the previous process's spinning threads go to sleep. */
 const REST_MS = 500;
 
-/** A process that trains when it is told to, and rests while the others do. */
+/** A benchmarked process that trains on command and idles while the others run. */
 export class Contender {
   readonly version: string;
   readonly #child: ChildProcess;
@@ -44,19 +44,19 @@ export class Contender {
   }
 
   async end(): Promise<void> {
-    const gone = new Promise((resolve) => this.#child.once('exit', resolve));
+    const exited = new Promise((resolve) => this.#child.once('exit', resolve));
     this.#child.stdin!.end();
-    await gone;
+    await exited;
   }
 }
 
-async function nextLine(lines: AsyncIterator<string>, who: string): Promise<string> {
+async function nextLine(lines: AsyncIterator<string>, name: string): Promise<string> {
   const { value, done } = await lines.next();
-  if (done === true) throw new Error(`${who} ended before it answered; its error is above`);
+  if (done === true) throw new Error(`${name} exited before responding; see its error above`);
   return value;
 }
 
-/** All contenders in turn, A B C A B C …, after one round each that does not count. */
+/** Runs the contenders interleaved (A B C A B C …) after one warm-up round each. */
 export async function inTurn(
   contenders: readonly Contender[],
   rounds: number,

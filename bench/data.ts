@@ -6,7 +6,7 @@ import { loadTokenizer } from '../src/data/tokenizer.ts';
 import { type Figure, median, publish } from './figures.ts';
 import { tableFigures } from './table-reading.ts';
 
-/** How fast a tokenizer is learned and text becomes tokens, on six novels; and how fast tables are read. */
+/** Throughput of tokenizer training and encoding on six novels, and of table parsing. */
 export async function data({
   short,
   json,

@@ -16,7 +16,7 @@ const ISLANDS = 4;
 const HOME: Link = { bitsPerS: 20e6, roundTripMs: 80, loss: 0 };
 const FOREVER_MS = 3_600_000;
 
-/** What an island is sent of a corpus, and how long it waits for its first batch, on loopback and over a link as a home has it. */
+/** Data delivery to an island: bytes downloaded and time to first batch, over loopback and over a home link. */
 export async function delivery({
   short,
   json,
@@ -32,8 +32,8 @@ export async function delivery({
   const job = resolveJob(parseRunFile(JSON.stringify(run), 'bench.yaml'), 'bench');
   const { preparation } = await prepareData(job, home);
   const folder = path.join(home, 'delivery');
-  const shards = new DeliveredShards({ job, preparation, dataFolder: home, folder }, (sentence) =>
-    console.error(sentence),
+  const shards = new DeliveredShards({ job, preparation, dataFolder: home, folder }, (message) =>
+    console.error(message),
   );
   const host = await hosted({ job, data: shards }, { islands: ISLANDS, leaseMs: FOREVER_MS });
   const figures: Figure[] = [];
@@ -45,23 +45,28 @@ export async function delivery({
     const { data: offer } = await island.hears('welcome');
     if (offer.kind === 'private') throw new TypeError('private');
     for (const { name, link, note } of [
-      { name: 'cold', link: undefined, note: `the host has first to tokenize a quarter of ${megabytes} MB` },
-      { name: 'loopback', link: undefined, note: 'its pieces are made' },
+      { name: 'cold', link: undefined, note: `the host must first tokenize a quarter of ${megabytes} MB` },
+      { name: 'loopback', link: undefined, note: 'the shard is already tokenized' },
       { name: 'home', link: HOME, note: `the same over ${HOME.bitsPerS / 1e6} Mbit/s and ${HOME.roundTripMs} ms` },
     ]) {
-      const way = link && (await ThrottledLink.open(link, { host: '127.0.0.1', port: host.server.port }));
-      const around = surroundings(way?.port ?? host.server.port, path.join(home, name));
+      const proxy = link && (await ThrottledLink.open(link, { host: '127.0.0.1', port: host.server.port }));
+      const platform = dataPlatform(proxy?.port ?? host.server.port, path.join(home, name));
       const startMs = performance.now();
-      const opened = await openDelivered(offer, job, 1, false, around);
+      const opened = await openDelivered(offer, job, 1, false, platform);
       await opened.data.batches(0);
       add(`${name}.first-batch`, (performance.now() - startMs) / 1000, 's', note);
-      add(`${name}.first-batch-bytes`, around.bytes() / 1e6, 'MB', 'index and pieces that were there by then');
+      add(
+        `${name}.first-batch-bytes`,
+        platform.bytes() / 1e6,
+        'MB',
+        'index and data pieces downloaded before the first batch',
+      );
       if (name === 'loopback') {
         for (let step = 1; step < 1_000; step++) await opened.data.batches(step);
-        add(`${name}.all-bytes`, around.bytes() / 1e6, 'MB', "after 1,000 steps: the island's whole shard");
+        add(`${name}.all-bytes`, platform.bytes() / 1e6, 'MB', "after 1,000 steps: the island's whole shard");
       }
-      around.close();
-      await way?.close();
+      platform.close();
+      await proxy?.close();
     }
     island.close();
   } finally {
@@ -73,7 +78,7 @@ export async function delivery({
   return true;
 }
 
-/** Novels, over and over, each time with other first letters: no two pieces are the same. */
+/** Repeats the novels with a different prefix each time, so that no two data pieces are identical. */
 function writeCorpus(home: string, megabytes: number): string {
   const folder = path.resolve(import.meta.dirname, '../data/austen');
   const novels = readdirSync(folder)
@@ -89,7 +94,7 @@ function writeCorpus(home: string, megabytes: number): string {
   return 'corpus.txt';
 }
 
-function surroundings(port: number, folder: string): DataPlatform & { bytes(): number; close(): void } {
+function dataPlatform(port: number, folder: string): DataPlatform & { bytes(): number; close(): void } {
   const requests = new DataRequests([
     { url: `ws://127.0.0.1:${port}/v1/run`, fingerprint: undefined, localAddress: undefined },
   ]);
@@ -102,7 +107,7 @@ function surroundings(port: number, folder: string): DataPlatform & { bytes(): n
     },
     store: new PieceFiles(folder, 4e9, () => {}),
     say: () => {},
-    // What is fetched ahead ends soon after the host: a host that tokenizes answers, too.
+    // Short timeout, so that prefetching stops soon after the host closes. A host that is tokenizing still responds.
     patienceMs: 10_000,
     bytes: () => bytes,
     close: () => requests.close(),

@@ -1,6 +1,6 @@
 import type { ModelConfig } from '../src/ml/models/model.ts';
 
-/** A model that both sides of `npm run bench engine` train. */
+/** A model that `npm run bench engine` trains in both Heliotrope and PyTorch. */
 export interface Work {
   readonly name: string;
   readonly model: ModelConfig;

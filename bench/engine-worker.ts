@@ -1,6 +1,6 @@
 /**
- * Our side of `npm run bench engine`: the contract of engine_pytorch.py. Arguments: the same JSON object, then options
- * of the trainer as JSON.
+ * Heliotrope's side of `npm run bench engine`, with the same protocol as engine_pytorch.py. Arguments: the same JSON
+ * object, then trainer options as JSON.
  */
 import { createInterface } from 'node:readline';
 import type { ModelConfig } from '../src/ml/models/model.ts';

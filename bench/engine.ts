@@ -17,14 +17,14 @@ import { Kept } from './kept.ts';
 import { describeMachine, thisMachine } from './machine.ts';
 import { blasEnvironment, compiles, findPyTorch } from './pytorch.ts';
 
-/** Speed, memory and start-up of the engine beside PyTorch's, in turn, on the same machine, threads and optimizer. */
+/** Compares the engine's throughput, memory and start-up time with PyTorch's, using the same threads and optimizer. */
 
 export interface EngineOptions {
   readonly short: boolean;
   readonly json: string | undefined;
-  /** Print where the time of a step goes, and nothing else. */
+  /** Only print a per-operator profile of a step. */
   readonly profile: boolean;
-  /** Names of models, when not all are wanted. */
+  /** Models to benchmark; all if empty. */
   readonly only: readonly string[];
 }
 
@@ -37,8 +37,8 @@ export async function engine({ short, json, profile, only }: EngineOptions): Pro
   }
   const python = findPyTorch();
   if (python === undefined) {
-    console.error('PyTorch was not found, so there is nothing to compare with. Install it: npm run pytorch');
-    console.error('or name a Python that has it: HELIOTROPE_PYTHON=/path/to/python npm run bench engine');
+    console.error('PyTorch is required as the baseline and was not found. Install it: npm run pytorch');
+    console.error('or select a Python that has it: HELIOTROPE_PYTHON=/path/to/python npm run bench engine');
     return false;
   }
   const withCompiler = !short && compiles(python);
@@ -59,20 +59,20 @@ export async function engine({ short, json, profile, only }: EngineOptions): Pro
     await part(`${name}, memory`, () => memory(python, work));
   }
   const [smallest] = works;
-  // Four times the tokens: what orthogonalizing costs does not grow with them.
+  // Four times the batch size: the cost of orthogonalization is independent of it.
   if (smallest !== undefined && isLanguage(smallest.model))
     await part(`${smallest.name}, muon, larger batches`, () =>
       muonCost({ ...smallest, batch: 4 * smallest.batch, steps: 2 }),
     );
   await part('start-up', startUp);
   if (findChromium() === undefined)
-    console.error('No Chromium: the browser was not measured (node scripts/chromium.mjs).');
+    console.error('Chromium was not found; skipping the browser benchmark. Install it: node scripts/chromium.mjs');
   else await part('browser', () => browserFigures(short ? 3 : 5));
   publish('engine', startedAt, figures, json);
   return true;
 }
 
-/** The fewest from which a median is taken (DESIGN, section 9). */
+/** Minimum number of rounds for a median. */
 const rounds = 5;
 
 const worker = path.join(import.meta.dirname, 'engine-worker.ts');
@@ -107,7 +107,7 @@ async function compare(python: string, withCompiler: boolean, work: Work, thread
   const unit = isLanguage(work.model) ? 'tokens/s' : 'examples/s';
   const id = (what: string): string => `engine.${work.name}.${threads}-threads.${what}`;
   const fastest = modes[others.indexOf(best)];
-  const note = `PyTorch ${version}, the faster of ${modes.join(' and ')} (${fastest}); medians of ${rounds} rounds of ${work.steps} steps, in turn`;
+  const note = `PyTorch ${version}, the faster of ${modes.join(' and ')} (${fastest}); medians of ${rounds} rounds of ${work.steps} steps, alternating`;
   return [
     { id: id('per-s'), value: mine, unit, ...plain },
     ...modes.map((mode, i) => ({ id: id(`pytorch-${mode}-per-s`), value: others[i]!, unit, ...plain })),
@@ -124,14 +124,14 @@ async function compare(python: string, withCompiler: boolean, work: Work, thread
       value: own! / Math.max(...theirOwn),
       unit: '×',
       ...plain,
-      note: 'for each second that threads computed: where the machine has other work, the ratio to go by',
+      note: 'per second of CPU time; use this ratio if the machine has other load',
     },
     {
       id: id('share-of-gemm-peak'),
       value: share,
       unit: '',
       ...plain,
-      note: `${(flops / 1e9).toFixed(1)} GFLOP of products a step; a large product alone runs at ${(peak / 1e9).toFixed(0)} GFLOP/s here`,
+      note: `${(flops / 1e9).toFixed(1)} GFLOP of matmuls per step; a large GEMM reaches ${(peak / 1e9).toFixed(0)} GFLOP/s on this machine`,
     },
     { id: id('peak-memory'), value: memory / 1e6, unit: 'MB', ...plain },
     { id: id('pytorch-peak-memory'), value: otherMemory / 1e6, unit: 'MB', ...plain },
@@ -146,7 +146,7 @@ async function compare(python: string, withCompiler: boolean, work: Work, thread
   ];
 }
 
-/** What Muon costs over AdamW, in our own engine. */
+/** Step time with Muon relative to AdamW, in our engine. */
 async function muonCost(work: Work): Promise<readonly Figure[]> {
   const threads = availableParallelism() > 1 ? 2 : 1;
   const [adamw, muon] = (
@@ -160,12 +160,12 @@ async function muonCost(work: Work): Promise<readonly Figure[]> {
       unit: '×',
       target: '≤ 1.1 ×',
       met: adamw / muon <= 1.1,
-      note: `three Newton–Schulz steps on every matrix, once a step of ${tokens} tokens`,
+      note: `three Newton–Schulz steps on every matrix, once per step of ${tokens} tokens`,
     },
   ];
 }
 
-/** Peak memory with activations computed again, beside keeping them and beside PyTorch, each in a process of its own. */
+/** Peak memory with activation recomputation, without it, and in PyTorch, each in its own process. */
 async function memory(python: string, work: Work): Promise<readonly Figure[]> {
   const threads = availableParallelism() > 1 ? 2 : 1;
   const measure = async (contender: Contender): Promise<Round> => {
@@ -175,18 +175,18 @@ async function memory(python: string, work: Work): Promise<readonly Figure[]> {
     return round;
   };
   const kept = await measure(await ours(work, threads, 'adamw'));
-  const again = await measure(await ours(work, threads, 'adamw', { recompute: true }));
+  const recomputed = await measure(await ours(work, threads, 'adamw', { recompute: true }));
   const other = await measure(await theirs(python, work, threads, 'eager'));
   const megabytes = ({ peakMemoryBytes }: Round): string => `${(peakMemoryBytes / 1e6).toFixed(0)} MB`;
   const id = (what: string): string => `engine.${work.name}.recompute.${what}`;
-  const ratio = again.peakMemoryBytes / other.peakMemoryBytes;
+  const ratio = recomputed.peakMemoryBytes / other.peakMemoryBytes;
   return [
     {
       id: id('peak-memory'),
-      value: again.peakMemoryBytes / 1e6,
+      value: recomputed.peakMemoryBytes / 1e6,
       unit: 'MB',
       ...plain,
-      note: `${megabytes(kept)} without`,
+      note: `${megabytes(kept)} without recomputation`,
     },
     {
       id: id('memory-ratio-to-pytorch'),
@@ -198,15 +198,15 @@ async function memory(python: string, work: Work): Promise<readonly Figure[]> {
     },
     {
       id: id('speed-ratio'),
-      value: again.perS / kept.perS,
+      value: recomputed.perS / kept.perS,
       unit: '×',
       ...plain,
-      note: 'what computing them again costs',
+      note: 'throughput with recomputation relative to without',
     },
   ];
 }
 
-/** From nothing to graphs that can run, and once more for the same model. */
+/** Time to build and compile the graphs: the first time, and repeated for the same model. */
 async function startUp(): Promise<readonly Figure[]> {
   const work = WORKS.find(({ name }) => name === 'gpt2-29m')!;
   const threads = availableParallelism();
@@ -227,7 +227,7 @@ async function startUp(): Promise<readonly Figure[]> {
       unit: 's',
       target: '≤ 2 s',
       met: seconds[0]! <= 2,
-      note: `graphs built, written and compiled; again in the same process ${median(seconds.slice(1)).toFixed(2)} s, so nothing is cached`,
+      note: `graphs built, written and compiled; ${median(seconds.slice(1)).toFixed(2)} s when repeated in the same process (no cache)`,
     },
   ];
 }
@@ -242,7 +242,7 @@ const gradientGraphOf = ({ model, batch }: Work): Graph =>
     accumulate: false,
   }).graph;
 
-/** Multiplications and additions of all products and convolutions that a step needs. */
+/** FLOPs of all matrix multiplications and convolutions in a step. */
 function flopsOf(graph: Graph): number {
   let flops = 0;
   for (const { op, inputs, outputs, attributes } of graph.nodes) {
@@ -254,7 +254,7 @@ function flopsOf(graph: Graph): number {
   return flops;
 }
 
-/** Speed of one large product in ONNX Runtime, in FLOP/s: the best of several. */
+/** Peak FLOP/s of a large GEMM in ONNX Runtime: the best of 20 runs. */
 async function gemmPeak(threads: number): Promise<number> {
   const side = 1024;
   const graph = new Graph();
@@ -279,7 +279,7 @@ interface TraceEvent {
   readonly args?: { readonly op_name?: string };
 }
 
-/** Where the time of a step goes: ONNX Runtime's own profile of the gradient graph, by operator, and the update. */
+/** Prints ONNX Runtime's profile of the gradient graph, by operator. */
 async function printProfile({ name, model, batch }: Work): Promise<void> {
   const threads = availableParallelism();
   const prefix = path.join(tmpdir(), `heliotrope-profile-${process.pid}`);
@@ -301,7 +301,7 @@ async function printProfile({ name, model, batch }: Work): Promise<void> {
   }
   const rows = [...byOp].toSorted(([, a], [, b]) => b.ms - a.ms);
   const total = rows.reduce((sum, [, { ms }]) => sum + ms, 0);
-  console.log(`\n${name}: loss and gradients, ${threads} threads, ${total.toFixed(1)} ms in kernels a step`);
+  console.log(`\n${name}: loss and gradients, ${threads} threads, ${total.toFixed(1)} ms in kernels per step`);
   for (const [op, { ms, count }] of rows.filter(([, { ms: m }]) => m > total / 500))
     console.log(
       `  ${op.padEnd(28)}${ms.toFixed(2).padStart(9)} ms${((100 * ms) / total).toFixed(1).padStart(7)} %${count.toFixed(0).padStart(6)} nodes`,

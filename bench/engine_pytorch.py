@@ -1,7 +1,7 @@
-"""The other side of `npm run bench engine`: the same model, optimizer and clipping in PyTorch, written as one would.
+"""PyTorch baseline for `npm run bench engine`: the same model, optimizer and gradient clipping in idiomatic PyTorch.
 
-Arguments: a JSON object {model, batch, threads, optimizer} as bench/engine-models.ts has it, then "eager" or "compile".
-Reads "go STEPS" lines on stdin, trains, and answers each with tokens (or examples) per second and peak memory.
+Arguments: a JSON object {model, batch, threads, optimizer} as in bench/engine-models.ts, then "eager" or "compile".
+For each "go STEPS" line on stdin, trains and prints tokens (or examples) per second and peak memory.
 """
 import json
 import math
@@ -80,14 +80,14 @@ class LlamaBlock(nn.Module):
     def forward(self, x, cos, sin):
         b, s, c = x.shape
 
-        def turn(t):
+        def rotate(t):
             half = t.shape[-1] // 2
             a, d = t[..., :half], t[..., half:]
             return torch.cat([a * cos - d * sin, d * cos + a * sin], -1)
 
         h = self.n1(x)
-        q = turn(self.q(h).view(b, s, self.H, self.w).transpose(1, 2))
-        k = turn(self.k(h).view(b, s, self.K, self.w).transpose(1, 2)).repeat_interleave(self.H // self.K, 1)
+        q = rotate(self.q(h).view(b, s, self.H, self.w).transpose(1, 2))
+        k = rotate(self.k(h).view(b, s, self.K, self.w).transpose(1, 2)).repeat_interleave(self.H // self.K, 1)
         v = self.v(h).view(b, s, self.K, self.w).transpose(1, 2).repeat_interleave(self.H // self.K, 1)
         x = x + self.o(attention(q, k, v).transpose(1, 2).reshape(b, s, c))
         h = self.n2(x)

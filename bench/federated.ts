@@ -5,7 +5,10 @@ import { secureSums } from './federated/secure-sum.ts';
 import { type Figure, publish } from './figures.ts';
 import { Kept } from './kept.ts';
 
-/** What privacy costs; with `--only PART` what many clients learn, in a simulated world. */
+/**
+ * Measures the overhead of secure aggregation and DP-SGD. `--only PART` runs a simulated federated learning experiment
+ * instead.
+ */
 export async function federated({
   short,
   json,
@@ -23,12 +26,12 @@ export async function federated({
 }
 
 async function partsOf(only: readonly string[]): Promise<readonly Figure[]> {
-  const kept = new Kept(path.resolve(import.meta.dirname, '../.heliotrope/federated.jsonl'));
+  const cache = new Kept(path.resolve(import.meta.dirname, '../.heliotrope/federated.jsonl'));
   const figures: Figure[] = [];
   for (const part of only) {
     const measure = PARTS[part];
-    if (measure === undefined) throw new Error(`there is no part ${part}: choose ${Object.keys(PARTS).join(', ')}`);
-    figures.push(...(await kept.of(part, measure)));
+    if (measure === undefined) throw new Error(`Unknown part ${part}. Choose one of: ${Object.keys(PARTS).join(', ')}`);
+    figures.push(...(await cache.of(part, measure)));
   }
   return figures;
 }

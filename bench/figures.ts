@@ -1,9 +1,9 @@
 import { writeFileAtomic } from '../src/util/files.ts';
 import { describeMachine, thisMachine } from './machine.ts';
 
-/** One figure that the docs may quote (DESIGN, section 9). */
+/** One benchmark result that the docs may quote. */
 export interface Figure {
-  /** Dotted and stable. */
+  /** Stable, dot-separated identifier. */
   readonly id: string;
   readonly value: number;
   readonly unit: string;
@@ -12,7 +12,7 @@ export interface Figure {
   readonly note: string;
 }
 
-/** Draws the table of a benchmark and, where asked, writes it as data. */
+/** Prints a benchmark's table, and writes it to `json` if given. */
 export function publish(bench: string, startedAt: Date, figures: readonly Figure[], json: string | undefined): void {
   const rows = figures.map((f) => [
     f.id,

@@ -9,8 +9,9 @@ import { PACKAGE_FOLDER } from '../src/util/package.ts';
 import { type Figure, publish } from './figures.ts';
 
 /**
- * `npm run bench finetune`: what the default rates do to a base, and one rate on either side. The quickstart's model goes on with its own text, which it must not
- * unlearn, and with another author's, which it is to learn; whole and with adapters. docs/design/decisions.md rests on it.
+ * `npm run bench finetune`: compares the default fine-tuning learning rates with a higher and a lower one, for full
+ * fine-tuning and LoRA. The quickstart model continues on its own text (to detect forgetting) and on another author's.
+ * docs/design/decisions.md relies on the results.
  */
 
 interface Trial {
@@ -18,7 +19,7 @@ interface Trial {
   readonly text: 'own' | 'other';
   readonly optimizer: 'muon' | 'adamw';
   readonly steps: number;
-  /** Undefined: the default. */
+  /** Learning rate; undefined for the default. */
   readonly rate?: number;
 }
 
@@ -38,7 +39,7 @@ function trials(short: boolean): readonly Trial[] {
       texts.flatMap((text) =>
         (short ? [undefined] : [undefined, ...RATES[kind][optimizer]]).flatMap((rate): readonly Trial[] => [
           ...(short ? [] : [{ kind, optimizer, text, steps: 200, ...(rate === undefined ? {} : { rate }) }]),
-          // What a short run does to the own text, at the default.
+          // Also check forgetting in a short run at the default learning rate.
           ...(rate === undefined && (short || text === 'own') ? [{ kind, optimizer, text, steps: 40 }] : []),
         ]),
       ),
@@ -54,7 +55,7 @@ export async function finetune({ short, json }: { readonly short: boolean; reado
     return JSON.parse((await promisify(execFile)(process.execPath, args, { maxBuffer: 2 ** 26 })).stdout) as Summary;
   };
   try {
-    console.error('the base: the quickstart …');
+    console.error('training the base model (quickstart) …');
     await train(QUICKSTART);
     const figures: Figure[] = [];
     for (const { kind, text, optimizer, steps, rate } of trials(short)) {
@@ -70,19 +71,19 @@ export async function finetune({ short, json }: { readonly short: boolean; reado
         stop: { steps },
         evaluation: { everyMerges: 1, tokens: 16_384 },
       };
-      // JSON is YAML as well.
+      // JSON is valid YAML.
       writeFileSync(file, JSON.stringify(job));
       const { validationLoss } = await train(file);
       const { before, after } = validationLoss;
       const isDefault = rate === undefined;
-      const unlearns = text === 'own' && isDefault;
+      const checksForgetting = text === 'own' && isDefault;
       figures.push({
         id: `finetune.${name}`,
         value: after! - before!,
         unit: 'nats/token',
-        target: unlearns ? '≤ 0.02' : null,
-        met: unlearns ? after! - before! <= 0.02 : null,
-        note: `${before!.toFixed(3)} → ${after!.toFixed(3)}${isDefault ? `, rate ${rateOf(path.join(folder, name))}` : ''}`,
+        target: checksForgetting ? '≤ 0.02' : null,
+        met: checksForgetting ? after! - before! <= 0.02 : null,
+        note: `${before!.toFixed(3)} → ${after!.toFixed(3)}${isDefault ? `, learning rate ${rateOf(path.join(folder, name))}` : ''}`,
       });
       console.error(`  ${name}: ${figures.at(-1)!.note}`);
     }

@@ -10,28 +10,28 @@ interface Line {
 }
 
 /**
- * Figures of a benchmark that takes long, kept part by part: one that was stopped goes on where it was, on the same machine and the same sources.
- * With sources that are not committed nothing is taken over.
+ * Caches a long benchmark's figures part by part, so that an interrupted run resumes on the same machine and commit.
+ * Disabled when the sources have uncommitted changes.
  */
 export class Kept {
   readonly #file: string;
-  readonly #about: string | undefined;
+  readonly #keySuffix: string | undefined;
 
   constructor(file: string) {
     this.#file = file;
     const commit = commitOf();
-    this.#about = commit === undefined ? undefined : `${commit} ${describeMachine(thisMachine())}`;
+    this.#keySuffix = commit === undefined ? undefined : `${commit} ${describeMachine(thisMachine())}`;
   }
 
-  /** What `measure` found, now or before; each figure is printed as it comes. */
+  /** Returns the cached figures of `part`, or measures them, and prints each one. */
   async of(part: string, measure: () => Promise<readonly Figure[]>): Promise<readonly Figure[]> {
-    const key = `${part} ${this.#about}`;
-    const before = this.#about === undefined ? undefined : this.#read().find((line) => line.key === key);
-    if (before !== undefined) console.error(`${part}: as measured before (delete ${this.#file} to measure it again)`);
+    const key = `${part} ${this.#keySuffix}`;
+    const before = this.#keySuffix === undefined ? undefined : this.#read().find((line) => line.key === key);
+    if (before !== undefined) console.error(`${part}: using cached figures (delete ${this.#file} to measure again)`);
     const figures = before?.figures ?? (await measure());
     for (const { id, value, unit, met } of figures)
       console.error(`  ${id}: ${Number(value.toPrecision(4))} ${unit}${met === false ? '  MISSED' : ''}`);
-    if (before === undefined && this.#about !== undefined) {
+    if (before === undefined && this.#keySuffix !== undefined) {
       const lines = [...this.#read(), { key, figures }].map((line) => `${JSON.stringify(line)}\n`);
       writeFileAtomic(this.#file, lines.join(''));
     }
@@ -46,7 +46,7 @@ export class Kept {
   }
 }
 
-/** Undefined where there is no git, or something is not committed. */
+/** The current commit; undefined without git or with uncommitted changes. */
 function commitOf(): string | undefined {
   const git = (...args: readonly string[]): string =>
     execFileSync('git', args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] }).trim();

@@ -4,15 +4,15 @@ import { chosen } from './sections.ts';
 import { type Link, WINDOW_MS } from './throttle.ts';
 
 /**
- * Share of time that islands compute when each is behind a thin link of its own: real processes, the real protocol, a throttle
- * between them. What is measured is the islands' own timeline (`heliotrope join --trace`).
+ * Compute utilization of islands on slow links, with real processes and a throttling proxy per island. It is read from
+ * the islands' traces (`heliotrope join --trace`).
  */
 
-/** A home's. */
+/** A typical home uplink. */
 export const LINK: Link = { bitsPerS: 20e6, roundTripMs: 80, loss: 0.01 };
 const ISLANDS = 2;
 
-/** Fragments travel while their islands train on. */
+/** Overlaps communication with computation. */
 export const overlapped = {
   strategy: 'decoupled',
   innerSteps: 40,
@@ -22,7 +22,7 @@ export const overlapped = {
   downCodec: 'int4',
 };
 const SETUPS = [
-  // What a run file without `outer` gets: for 240 steps, int2 in rounds of 5 steps.
+  // The default without an `outer` section: for 240 steps, int2 and 5 steps per round.
   { id: 'default', steps: 240, outer: {} },
   { id: 'decoupled', steps: 240, outer: { ...overlapped, quorum: 2, graceS: 5 } },
   {
@@ -44,7 +44,7 @@ const SETUPS = [
     },
   },
   { id: 'rounds', steps: 240, outer: { innerSteps: 40, upCodec: 'int4', downCodec: 'int4' } },
-  // What data-parallel exchanges: float32 up and down in every step, and nobody goes on before it is there.
+  // Data-parallel baseline: a blocking float32 upload and download in every step.
   { id: 'every-step', steps: 24, outer: { strategy: 'fedavg', innerSteps: 1 } },
 ] as const;
 
@@ -55,7 +55,7 @@ export async function link({
 }: {
   readonly short: boolean;
   readonly json: string | undefined;
-  /** Ids of setups; all when empty. */
+  /** Setups to run; all if empty. */
   readonly only: readonly string[];
 }): Promise<boolean> {
   const setups = chosen(SETUPS, only);

@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { arch, availableParallelism, cpus, platform, totalmem } from 'node:os';
 
-/** What figures were measured on: a ratio without its processor is no figure. */
+/** The hardware on which figures were measured. */
 export interface Machine {
   readonly cpu: string;
-  /** What its kernels may use, as far as the system says: avx2, avx512f, amx-tile … */
+  /** SIMD extensions that the OS reports: avx2, avx512f, amx_tile, … */
   readonly vectors: readonly string[];
   readonly threads: number;
   readonly memoryBytes: number;
@@ -27,7 +27,7 @@ export const thisMachine = (): Machine => ({
 export const describeMachine = ({ cpu, vectors, threads, memoryBytes, system, node }: Machine): string =>
   `${cpu}${vectors.length === 0 ? '' : ` (${vectors.join(' ')})`}, ${threads} threads, ${(memoryBytes / 2 ** 30).toFixed(0)} GiB, ${system}, Node ${node}`;
 
-/** With family and model where the name alone does not tell generations apart, as a virtual machine's may not. */
+/** CPU name with family and model number, because a virtual machine's CPU name may not identify the generation. */
 function processor(): string {
   const name = cpus()[0]?.model.trim() ?? 'unknown processor';
   const [family, model] = [field('cpu family'), field('model')];
@@ -37,7 +37,7 @@ function processor(): string {
 const vectors = (): readonly string[] =>
   [...new Set((field('flags') ?? field('Features') ?? '').split(/\s+/))].filter((each) => VECTORS.test(each));
 
-/** Of the first processor in Linux's list; other systems have none. */
+/** A field of the first CPU in /proc/cpuinfo; undefined on other systems. */
 function field(name: string): string | undefined {
   try {
     const lines = readFileSync('/proc/cpuinfo', 'utf8').split('\n');

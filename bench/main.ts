@@ -1,4 +1,4 @@
-/** `npm run bench NAME -- [--short] [--json FILE]`: every figure that the docs quote. */
+/** `npm run bench NAME -- [--short] [--json FILE]`: produces every figure that the docs quote. */
 import { parseArgs } from 'node:util';
 import { codecs } from './codecs.ts';
 import { coordinator } from './coordinator/index.ts';
@@ -69,7 +69,7 @@ if (bench === undefined) {
     `Usage: npm run bench NAME -- [--short] [--json FILE]; NAME is one of ${Object.keys(benches).join(', ')}.`,
   );
   console.error(
-    'For engine also: --profile (where the time goes); --only MODEL, for quality, energy, link and planet --only SECTION, for coordinator and torch --only PART, for hospital --only DEAL, for federated --only peers, iid, shards, skew, stragglers, clients or epsilon, for sizes --only ROAD (may be repeated); for energy --data FOLDER with real traces; for quality --row PATTERN, rows whose name has it, --one-seed, the first seed of each, and --rule NAME, one rule beside the default.',
+    '\nOptions:\n  --only PART    Run only this part; may be repeated. PART is a model for engine, a split seed for hospital, a\n                 section for quality, energy, link, planet, coordinator, torch, market and sizes, and for\n                 federated one of peers, iid, shards, skew, stragglers, clients or epsilon.\n  --profile      engine: print the time per operator.\n  --data FOLDER  energy: use the real traces in this folder.\n  --row PATTERN  quality: run only the rows whose name matches.\n  --one-seed     quality: run only the first seed of each row.\n  --rule NAME    quality: compare one averaging rule or outer optimizer with the default.',
   );
   process.exitCode = 2;
 } else process.exitCode = (await bench()) ? 0 : 1;

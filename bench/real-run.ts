@@ -10,7 +10,7 @@ import { type Link, ThrottledLink } from './throttle.ts';
 const ROOT = path.resolve(import.meta.dirname, '..');
 const MAIN = path.join(ROOT, 'src/cli/main.ts');
 
-/** Something that an island did, on its own timeline (`heliotrope join --trace`). */
+/** A span from an island's trace (`heliotrope join --trace`). */
 export interface RealSpan {
   readonly name: string;
   readonly beganMs: number;
@@ -19,23 +19,23 @@ export interface RealSpan {
 
 export interface RealRun {
   readonly merges: number;
-  /** Of all fragments together: each has those of its own contributions. */
+  /** Summed over fragments, so a token is counted once per fragment. */
   readonly mergedTokens: number;
-  /** From the beginning of training to the last merge. */
+  /** From the start of training to the last merge. */
   readonly trainedS: number;
   readonly summary: Summary;
   readonly islands: readonly {
     readonly spans: readonly RealSpan[];
-    /** Through its link, since the run trains. */
+    /** Bytes uploaded since training started. */
     readonly upBytes: number;
-    /** All that went up through it, by windows of `WINDOW_MS`. */
+    /** All uploaded bytes, per `WINDOW_MS` window. */
     readonly up: readonly number[];
-    /** That had an update of it. */
+    /** Merges that included an update from this island. */
     readonly merges: number;
   }[];
 }
 
-/** A small model on real text, which does little besides training. @returns a run file without `islands` */
+/** A small model on real text, with minimal evaluation and checkpointing. @returns a run file without `islands` */
 export const smallRun = (steps: number, outer: object) => ({
   data: path.join(ROOT, 'data/austen/*.txt'),
   model: { layers: 5, width: 128, heads: 4 },
@@ -47,10 +47,9 @@ export const smallRun = (steps: number, outer: object) => ({
 });
 
 /**
- * Real islands and a real coordinator on this machine, each island behind a throttled link of its own.
- *
+ * Runs a real coordinator and real islands locally, each island behind its own throttled link.
  * @param runFile without `islands`
- * @param join by island, what its owner says beside the invitation
+ * @param join additional `join` flags for each island
  */
 export async function realRun(
   runFile: object,
@@ -64,7 +63,7 @@ export async function realRun(
   const islands: ReturnType<typeof start>[] = [];
   const throttled: ThrottledLink[] = [];
   const traceOf = (m: number): string => path.join(folder, `trace-${m}.json`);
-  // Islands that lose their coordinator look for it for a long time.
+  // Kill the children on exit: orphaned islands would keep reconnecting for a long time.
   const end = (): void => {
     for (const child of [serve, ...islands]) child.kill();
   };
@@ -99,9 +98,9 @@ export async function realRun(
       if (line.kind !== 'serving') continue;
       for (const [m, link] of links.entries()) {
         const url = new URL(line.invitation);
-        const between = await ThrottledLink.open(link, { host: url.hostname, port: Number(url.port) });
-        throttled.push(between);
-        url.port = String(between.port);
+        const proxy = await ThrottledLink.open(link, { host: url.hostname, port: Number(url.port) });
+        throttled.push(proxy);
+        url.port = String(proxy.port);
         const own = ['--threads', '1', '--name', `island-${m + 1}`, '--state', path.join(folder, `island-${m}`)];
         const island = start(['join', url.href, ...own, '--quiet', '--trace', traceOf(m), ...(join[m] ?? [])]);
         exits.push(new Promise((resolve) => island.once('exit', resolve)));
@@ -109,7 +108,7 @@ export async function realRun(
       }
     }
     await Promise.all(exits);
-    if (summary === undefined) throw new Error('the run has no result');
+    if (summary === undefined) throw new Error('the run ended without a result');
     return {
       merges,
       mergedTokens,
@@ -137,7 +136,7 @@ const start = (args: readonly string[]) =>
     stdio: ['ignore', 'pipe', 'inherit'],
   });
 
-/** What an island has written of its time. */
+/** Reads the spans of an island's trace file. */
 export function spansIn(trace: string): readonly RealSpan[] {
   const text = readFileSync(trace, 'utf8').replace(/,\s*$/, '\n]');
   const spans = JSON.parse(text) as readonly { ph: string; name: string; ts: number; dur: number }[];
@@ -147,7 +146,7 @@ export function spansIn(trace: string): readonly RealSpan[] {
     .toSorted((a, b) => a.beganMs - b.beganMs);
 }
 
-/** Time in steps, from the beginning of the first to the end of the last. The wait for the others to end is not the link's. */
+/** Fraction of time spent in steps, from the first step to the last. Excludes the final wait for other islands. */
 export function computingShare(spans: readonly RealSpan[]): number {
   const steps = spans.filter(({ name }) => name === 'step');
   const begin = Math.min(...steps.map(({ beganMs }) => beganMs));

@@ -4,17 +4,20 @@ import { type Figure, publish } from './figures.ts';
 
 const ATTACKS = ['sign-flip', 'scaling', 'noise', 'label-flip'] as const;
 const [ISLANDS, ATTACKERS] = [12, 3];
-const AGAINST_LIES = ['median', 'trimmed-mean', 'krum', 'multi-krum', 'geometric-median'];
+const ROBUST_RULES = ['median', 'trimmed-mean', 'krum', 'multi-krum', 'geometric-median'];
 const UNBOUNDED = 1e9;
 
-/** Every rule of merging against every attack by a quarter of the islands: held-out loss over that of an undisturbed run. */
+/**
+ * Every averaging rule against every attack by a quarter of the islands: held-out loss relative to a run without
+ * attackers.
+ */
 export async function robust({ json }: { readonly json: string | undefined }): Promise<boolean> {
   const startedAt = new Date();
   const undisturbed = federate({ normBound: UNBOUNDED }, 'none', 0, ISLANDS);
   const figures = ATTACKS.flatMap((attack) => [
     ...AVERAGINGS.names.map((averaging): Figure => {
       const value = federate({ averaging, normBound: UNBOUNDED }, attack, ATTACKERS, ISLANDS) / undisturbed;
-      const fails = !AGAINST_LIES.includes(averaging);
+      const fails = !ROBUST_RULES.includes(averaging);
       const target = fails ? null : '≤ 1.15 ×';
       return {
         id: `robust.${attack}.${averaging}`,
@@ -31,7 +34,7 @@ export async function robust({ json }: { readonly json: string | undefined }): P
       unit: '×',
       target: null,
       met: null,
-      note: `${ATTACKERS} of ${ISLANDS} islands lie in every one of 30 rounds; loss over that without them`,
+      note: `${ATTACKERS} of ${ISLANDS} islands attack in all 30 rounds; loss relative to no attack`,
     },
   ]);
   publish('robust', startedAt, figures, json);

@@ -2,17 +2,17 @@ import { draw, type SamplingOptions } from '../src/ml/inference/sampling.ts';
 import { seededRandom } from '../src/util/random.ts';
 import { type Figure, median, publish } from './figures.ts';
 
-/** `npm run bench sampling`: what choosing the next token costs, beside what the model takes to say how likely each is. */
+/** `npm run bench sampling`: CPU time of sampling the next token from the logits, excluding the forward pass. */
 
 const VOCABULARY = 49_152;
-const WAYS: Readonly<Record<string, SamplingOptions>> = {
+const METHODS: Readonly<Record<string, SamplingOptions>> = {
   greedy: { temperature: 0 },
   temperature: { temperature: 0.8 },
   'top-k-40': { temperature: 0.8, topK: 40 },
   'top-p-0.9': { temperature: 0.8, topP: 0.9 },
   'top-k-5000-top-p-0.95': { temperature: 0.8, topK: 5_000, topP: 0.95 },
 };
-/** Spread of the logits: of a model that knows nothing, and of one that is sure. */
+/** Standard deviation of the logits for a flat and a peaked distribution. */
 const SPREADS = { unsure: 0.5, sure: 4 } as const;
 
 export async function sampling({ short, json }: { readonly short: boolean; readonly json: string | undefined }) {
@@ -22,18 +22,18 @@ export async function sampling({ short, json }: { readonly short: boolean; reado
     const random = seededRandom(1);
     const logits = Float32Array.from({ length: VOCABULARY }, () => spread * random.normal());
     const known = new Uint8Array(VOCABULARY).fill(1);
-    for (const [way, options] of Object.entries(WAYS)) {
+    for (const [method, options] of Object.entries(METHODS)) {
       const rounds = Array.from({ length: short ? 5 : 15 }, () =>
         cpuMs(() => draw(logits, { ...options, known }, random.uniform())),
       );
       const ms = median(rounds);
       figures.push({
-        id: `sampling.${VOCABULARY}.${name}.${way}`,
+        id: `sampling.${VOCABULARY}.${name}.${method}`,
         value: ms,
         unit: 'ms',
         target: '≤ 1 ms',
         met: ms <= 1,
-        note: 'of a processor, a token',
+        note: 'CPU time per token',
       });
     }
   }

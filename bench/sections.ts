@@ -1,4 +1,7 @@
-/** Sections of a benchmark that were asked for by `--only`; all where none are named. @returns undefined for a name that there is not, which is said */
+/**
+ * The sections selected by `--only`, or all if it is empty. @returns undefined after printing an error for an unknown
+ * name
+ */
 export function chosen<Section extends { readonly id: string }>(
   sections: readonly Section[],
   only: readonly string[],
@@ -6,6 +9,6 @@ export function chosen<Section extends { readonly id: string }>(
   const known = sections.map(({ id }) => id);
   const unknown = only.filter((id) => !known.includes(id));
   if (unknown.length === 0) return sections.filter(({ id }) => only.length === 0 || only.includes(id));
-  console.error(`No section ${unknown.join(', ')}: --only takes ${known.join(', ')}.`);
+  console.error(`Unknown section ${unknown.join(', ')}: --only takes ${known.join(', ')}.`);
   return undefined;
 }

@@ -13,7 +13,7 @@ const SHAPES = {
 /** Twice the linear ratio allows for garbage collection; quadratic reading would give 100. */
 const MAX_RATIO = 20;
 
-/** Of five columns, three have numbers with gaps, one categories and one dates. */
+/** Of every five columns, three are numeric with missing values, one is categorical and one has dates. */
 function tableText({ rows, columns }: { readonly rows: number; readonly columns: number }): string {
   const cell = (row: number, column: number): string => {
     const n = (row * 7_919 + column * 104_729) % 100_003;

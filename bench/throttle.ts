@@ -1,29 +1,28 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { seededRandom } from '../src/util/random.ts';
 
-/** A link as a home has it. */
+/** Parameters of an emulated network link. */
 export interface Link {
   readonly bitsPerS: number;
-  /** From one end to the other and back. */
   readonly roundTripMs: number;
-  /** Share of segments that are lost. */
+  /** Fraction of segments lost. */
   readonly loss: number;
 }
 
-/** Bytes that passed in one direction, by windows of {@link WINDOW_MS} since the first. */
+/** Bytes forwarded in one direction, per {@link WINDOW_MS} window since the first byte. */
 export interface Flow {
   readonly windows: readonly number[];
 }
 
 export const WINDOW_MS = 250;
-/** What travels in one packet of Ethernet. */
+/** TCP payload of one Ethernet frame. */
 const SEGMENT_BYTES = 1_460;
-/** A sender is held back when so much waits for the link, as a full send buffer would. */
+/** Queue size at which the sender is paused, like a full send buffer. */
 const QUEUE_BYTES = 256 * 1024;
 
 /**
- * A link in user space: a TCP proxy that lets bytes through at the link's rate and after its delay. A lost segment holds up all
- * that is behind it by one round trip, as TCP's own retransmission does; that a sender then also slows down is left out.
+ * A TCP proxy that emulates a link's bandwidth and latency in user space. A lost segment delays all later data by one
+ * round trip, like a TCP retransmission. Congestion control is not modeled.
  */
 export class ThrottledLink {
   #link: Link;
@@ -58,7 +57,7 @@ export class ThrottledLink {
     return { windows: this.#down };
   }
 
-  /** Lets bytes through as another link would, from now on. */
+  /** Switches to new link parameters. */
   change(link: Link): void {
     this.#link = link;
   }
@@ -75,25 +74,25 @@ export class ThrottledLink {
       socket.on('error', () => socket.destroy());
       this.#sockets.add(socket);
     }
-    this.#carry(island, coordinator, this.#up);
-    this.#carry(coordinator, island, this.#down);
+    this.#forward(island, coordinator, this.#up);
+    this.#forward(coordinator, island, this.#down);
   }
 
-  #carry(from: Socket, to: Socket, windows: number[]): void {
-    // When the link is free again for the next byte, and when the last byte so far comes out of it.
+  #forward(from: Socket, to: Socket, windows: number[]): void {
+    // When the link can accept the next byte, and when the last queued byte is delivered.
     let [freeMs, outMs, queued] = [0, 0, 0];
-    const inside: { readonly segment: Buffer; readonly outMs: number }[] = [];
+    const inFlight: { readonly segment: Buffer; readonly outMs: number }[] = [];
     let timer: NodeJS.Timeout | undefined;
     const deliver = (): void => {
       timer = undefined;
-      while (inside.length > 0 && inside[0]!.outMs <= performance.now()) {
-        const { segment } = inside.shift()!;
+      while (inFlight.length > 0 && inFlight[0]!.outMs <= performance.now()) {
+        const { segment } = inFlight.shift()!;
         queued -= segment.length;
         this.#count(windows, segment.length);
         to.write(segment);
       }
       if (from.isPaused() && queued < QUEUE_BYTES / 2) from.resume();
-      if (inside.length > 0) timer = setTimeout(deliver, Math.max(1, inside[0]!.outMs - performance.now()));
+      if (inFlight.length > 0) timer = setTimeout(deliver, Math.max(1, inFlight[0]!.outMs - performance.now()));
     };
     from.on('data', (data: Buffer) => {
       const { bitsPerS, roundTripMs, loss } = this.#link;
@@ -103,10 +102,10 @@ export class ThrottledLink {
         const lostMs = this.#random.uniform() < loss ? roundTripMs : 0;
         outMs = Math.max(outMs, freeMs + roundTripMs / 2 + lostMs);
         queued += segment.length;
-        inside.push({ segment, outMs });
+        inFlight.push({ segment, outMs });
       }
       if (queued > QUEUE_BYTES) from.pause();
-      if (timer === undefined) timer = setTimeout(deliver, Math.max(1, inside[0]!.outMs - performance.now()));
+      if (timer === undefined) timer = setTimeout(deliver, Math.max(1, inFlight[0]!.outMs - performance.now()));
     });
     from.on('close', () => setTimeout(() => to.destroy(), Math.max(0, outMs - performance.now()) + 50));
   }

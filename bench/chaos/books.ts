@@ -1,14 +1,14 @@
 import type { LiveRecord } from '../../src/report/records.ts';
 import { streamMetrics } from '../../src/run/folder/metrics-file.ts';
 
-/** A run's books, checked from what it has written down. */
+/** Consistency checks on the merge records in a run's metrics log. */
 export interface Books {
   readonly merges: number;
-  /** Versions of a fragment that are missing or came twice: outer steps that were lost or doubled. */
+  /** Missing or duplicate fragment versions, that is, outer steps that were lost or applied twice. */
   readonly wrongVersions: number;
-  /** Rounds of an island's work that were merged twice. */
+  /** Island rounds that were merged twice. */
   readonly doubledRounds: number;
-  /** Tokens that were merged, of whole rounds over all fragments. */
+  /** Merged tokens, averaged over fragments. */
   readonly mergedTokens: number;
 }
 

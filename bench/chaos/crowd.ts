@@ -3,22 +3,23 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { STRANGER_KINDS, strangers } from '../coordinator/strangers.ts';
 
 /**
- * `node crowd.ts PORT PER_SECOND`: connections by strangers, so many a second, of every kind in turn and from many addresses of the loopback network. Each stays some seconds, if it is
- * let. Ends when it is killed; tells its parent every second how many it has sent.
+ * `node crowd.ts PORT PER_SECOND`: opens unauthenticated connections of every kind at the given rate, from many
+ * loopback addresses. Each stays open for a few seconds unless the server closes it. Reports the total to the parent
+ * process every second, and runs until killed.
  */
 const [port, perSecond] = process.argv.slice(2).map(Number) as [number, number];
 const STAY_MS = 4_000;
 const ADDRESSES = 64;
 const each = Math.max(1, Math.ceil(perSecond / STRANGER_KINDS.length));
 
-// They would be on machines of their own: here they take what the run leaves, and come as fast as that allows.
+// Real attackers use their own CPUs. Lower the priority so that this process does not starve the run.
 setPriority(10);
 
-// Whoever wanted them is gone.
+// Exit with the parent process.
 process.once('disconnect', () => process.exit());
 
 let sent = 0;
-const come = async (kind: (typeof STRANGER_KINDS)[number]): Promise<void> => {
+const sendWave = async (kind: (typeof STRANGER_KINDS)[number]): Promise<void> => {
   const crowd = await strangers(kind, '127.0.0.1', port, each, { addresses: ADDRESSES });
   sent += each;
   await sleep(STAY_MS);
@@ -26,9 +27,9 @@ const come = async (kind: (typeof STRANGER_KINDS)[number]): Promise<void> => {
 };
 setInterval(() => process.send?.({ kind: 'crowd', sent }), 1_000);
 for (;;) {
-  // All kinds within a second, one after the other.
+  // Cycle through all kinds once per second.
   for (const kind of STRANGER_KINDS) {
-    void come(kind);
+    void sendWave(kind);
     await sleep(1_000 / STRANGER_KINDS.length);
   }
 }

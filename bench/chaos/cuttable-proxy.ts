@@ -1,6 +1,6 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 
-/** An island's way to the coordinator, which can be cut: a TCP proxy that passes everything on until then. */
+/** TCP proxy between an island and the coordinator. `cut()` simulates a network partition. */
 export class CuttableProxy {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();

@@ -2,15 +2,15 @@ import { connect, createServer, type Server, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 /**
- * A TCP proxy that harms what passes through it: real sockets before a real database or blob store. What it does to a connection counts
- * for those that are open and those that come, until it is told otherwise.
+ * Fault-injecting TCP proxy for a real database or blob store. A fault applies to open and new connections until it is
+ * cleared or replaced.
  */
 export class FaultProxy {
   readonly #server: Server;
-  readonly #lines = new Set<Line>();
+  readonly #connections = new Set<ProxiedConnection>();
   #fault: Fault = { kind: 'none' };
   #trap: Trap | undefined;
-  #sprung = 0;
+  #firedCount = 0;
   connections = 0;
 
   private constructor(host: string, port: number) {
@@ -21,15 +21,15 @@ export class FaultProxy {
         client.destroy();
         return;
       }
-      const line = new Line(client, connect({ port, host, allowHalfOpen: true }), this);
-      this.#lines.add(line);
-      client.once('close', () => this.#lines.delete(line));
+      const line = new ProxiedConnection(client, connect({ port, host, allowHalfOpen: true }), this);
+      this.#connections.add(line);
+      client.once('close', () => this.#connections.delete(line));
     });
-    // A proxy that cannot take a connection has refused it.
+    // Treat an accept error as a refused connection.
     this.#server.on('error', () => {});
   }
 
-  /** @param target where whole connections go: 127.0.0.1:PORT of what is harmed */
+  /** Starts a proxy that forwards to `host:port`. */
   static async before(port: number, host = '127.0.0.1'): Promise<FaultProxy> {
     const proxy = new FaultProxy(host, port);
     await new Promise<void>((resolve) => proxy.#server.listen(0, '127.0.0.1', resolve));
@@ -44,59 +44,59 @@ export class FaultProxy {
     return this.#fault;
   }
 
-  /** How often a trap has done its harm. */
+  /** Number of one-shot faults that have fired. */
   get sprung(): number {
-    return this.#sprung;
+    return this.#firedCount;
   }
 
-  /** All is well from now on. */
+  /** Clears all faults. */
   mend(): void {
     this.#fault = { kind: 'none' };
     this.#trap = undefined;
   }
 
-  /** Every connection is reset, once. */
+  /** Resets every open connection. */
   cut(): void {
-    for (const line of this.#lines) line.reset();
+    for (const line of this.#connections) line.reset();
   }
 
-  /** Every connection is ended in good order, as a server does that has had enough of idle ones. */
+  /** Closes every connection gracefully, like a server's idle timeout. */
   halfClose(): void {
-    for (const line of this.#lines) line.halfClose();
+    for (const line of this.#connections) line.halfClose();
   }
 
-  /** Nothing gets through, and whoever comes is sent away. */
+  /** Simulates an outage: resets open connections and rejects new ones. */
   away(): void {
     this.#fault = { kind: 'away' };
     this.cut();
   }
 
-  /** Connections are taken, and nothing is passed on or answered any more. */
+  /** Accepts connections but forwards no data. */
   stall(): void {
     this.#fault = { kind: 'stall' };
   }
 
-  /** Whatever passes takes so long, in both directions. */
+  /** Adds latency in both directions. */
   delay(ms: number): void {
     this.#fault = { kind: 'delay', ms };
   }
 
-  /** The next request with these words arrives whole and is carried out; its answer is lost, and the connection with it. */
+  /** Delivers the next request that contains `words`, then drops the response and resets the connection. */
   loseAnswerTo(words: string): void {
     this.#trap = { kind: 'answer', words: Buffer.from(words) };
   }
 
-  /** The next request with these words does not arrive; the connection is cut. */
+  /** Drops the next request that contains `words` and resets the connection. */
   loseRequest(words: string): void {
     this.#trap = { kind: 'request', words: Buffer.from(words) };
   }
 
-  /** The connection over which so many more bytes have passed is cut there, in the middle of whatever it is. */
+  /** Resets the connection after `bytes` more bytes in the given direction, even in the middle of a message. */
   cutAfter(bytes: number, way: 'up' | 'down'): void {
     this.#trap = { kind: 'bytes', way, left: bytes };
   }
 
-  judge(bytes: Buffer, way: 'up' | 'down', line: Line): Judgement {
+  judge(bytes: Buffer, way: 'up' | 'down', line: ProxiedConnection): Decision {
     const trap = this.#trap;
     if (trap === undefined) return { pass: bytes.length, after: 'go on' };
     if (trap.kind === 'bytes') {
@@ -105,19 +105,19 @@ export class FaultProxy {
         this.#trap = { ...trap, left: trap.left - bytes.length };
         return { pass: bytes.length, after: 'go on' };
       }
-      this.#spring();
+      this.#fire();
       return { pass: trap.left, after: 'reset' };
     }
     if (way === 'up' && !line.awaited && line.isHeard(trap.words, bytes)) {
       if (trap.kind === 'answer') line.awaited = true;
       else {
-        this.#spring();
+        this.#fire();
         return { pass: 0, after: 'reset' };
       }
     }
     if (way === 'down' && line.awaited) {
-      // It was carried out: this is the answer.
-      this.#spring();
+      // The server executed the request; drop its response.
+      this.#fire();
       return { pass: 0, after: 'reset' };
     }
     return { pass: bytes.length, after: 'go on' };
@@ -128,33 +128,33 @@ export class FaultProxy {
     await new Promise<void>((resolve) => this.#server.close(() => resolve()));
   }
 
-  #spring(): void {
+  #fire(): void {
     this.#trap = undefined;
-    this.#sprung++;
+    this.#firedCount++;
   }
 }
 
-/** How much of some bytes passes, and what becomes of the connection then. */
-interface Judgement {
+/** How many bytes of a chunk to forward, and what to do with the connection afterwards. */
+interface Decision {
   readonly pass: number;
   readonly after: 'go on' | 'reset';
 }
 
 type Fault = { readonly kind: 'none' | 'away' | 'stall' } | { readonly kind: 'delay'; readonly ms: number };
 
-/** Harm that is done once. */
+/** A one-shot fault. */
 type Trap =
   | { readonly kind: 'answer' | 'request'; readonly words: Buffer }
   | { readonly kind: 'bytes'; readonly way: 'up' | 'down'; readonly left: number };
 
-/** One connection: two sockets, each with an end of its own. */
-class Line {
-  /** Whether the next bytes down are an answer that is to be lost. */
+/** One proxied connection. Its two sockets can close independently. */
+class ProxiedConnection {
+  /** Whether the next downstream bytes are the response to drop. */
   awaited = false;
   readonly #client: Socket;
   readonly #server: Socket;
   readonly #proxy: FaultProxy;
-  /** The last bytes that went up: words may lie across two packets. */
+  /** The last upstream bytes, because a pattern may span two chunks. */
   #tail = Buffer.alloc(0);
 
   constructor(client: Socket, server: Socket, proxy: FaultProxy) {
@@ -167,9 +167,9 @@ class Line {
   }
 
   isHeard(words: Buffer, bytes: Buffer): boolean {
-    const heard = Buffer.concat([this.#tail, bytes]);
-    this.#tail = heard.subarray(Math.max(0, heard.length - words.length + 1));
-    return heard.includes(words);
+    const received = Buffer.concat([this.#tail, bytes]);
+    this.#tail = received.subarray(Math.max(0, received.length - words.length + 1));
+    return received.includes(words);
   }
 
   reset(): void {
@@ -182,7 +182,7 @@ class Line {
     this.#server.end();
   }
 
-  /** One packet after the other: what comes while it waits stays in the sockets, as it does in a network. */
+  /** Forwards one chunk at a time, so that a delay causes backpressure as on a real network. */
   async #pump(from: Socket, to: Socket, way: 'up' | 'down'): Promise<void> {
     try {
       for await (const bytes of from as AsyncIterable<Buffer>) {
@@ -199,7 +199,7 @@ class Line {
       }
       to.end();
     } catch {
-      // This end was reset; the other one hears of it the same way.
+      // This side was reset; propagate the failure to the other side.
       to.destroy();
     }
   }

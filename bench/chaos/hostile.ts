@@ -6,9 +6,9 @@ import { startPostgres } from '../../test/services/postgres.ts';
 import { FaultProxy } from './fault-proxy.ts';
 import type { Processes } from './processes.ts';
 
-/** What a coordinator on the open internet has to live with: connections by strangers, and a database behind a line that fails. */
+/** Faults for a coordinator on the public internet: unauthenticated connections and an unreliable database link. */
 
-/** Strangers a second, of every kind, until the run is over. @returns tells how many came */
+/** Opens `perSecond` unauthenticated connections per second until the run ends. @returns a getter for the total */
 export async function crowd(processes: Processes, perSecond: number): Promise<() => number> {
   while (processes.port === undefined && !processes.over) await sleep(50);
   const child = fork(path.join(import.meta.dirname, 'crowd.ts'), [String(processes.port), String(perSecond)], {
@@ -26,14 +26,14 @@ export async function crowd(processes: Processes, perSecond: number): Promise<()
   return () => sent;
 }
 
-/** A PostgreSQL of its own, behind a proxy. */
+/** A temporary PostgreSQL server behind a fault-injecting proxy. */
 export interface Database {
   readonly url: string;
   readonly proxy: FaultProxy;
   stop(): Promise<void>;
 }
 
-/** @returns undefined where PostgreSQL is not installed */
+/** @returns undefined if PostgreSQL is not installed */
 export async function databaseBehindProxy(): Promise<Database | undefined> {
   const server = await startPostgres();
   if (server === undefined) return undefined;
@@ -50,18 +50,21 @@ export async function databaseBehindProxy(): Promise<Database | undefined> {
   };
 }
 
-/** The line to the database is cut, is slow, is silent, and loses answers to what was carried out, whichever the seed says. @returns how often */
+/**
+ * Injects seeded random faults into the database link: resets, latency, stalls, outages and lost COMMIT responses.
+ * @returns the number of faults
+ */
 export async function harm(
   { proxy }: Database,
   processes: Processes,
   random: Random,
   everyMs: number,
 ): Promise<number> {
-  let harms = 0;
+  let faults = 0;
   while (!processes.over) {
     await sleep(everyMs * (0.5 + random.uniform()));
     if (processes.over) break;
-    harms++;
+    faults++;
     const forMs = 200 + random.integer(2_000);
     switch (random.integer(6)) {
       case 0:
@@ -86,5 +89,5 @@ export async function harm(
     proxy.mend();
   }
   proxy.mend();
-  return harms;
+  return faults;
 }

@@ -8,8 +8,9 @@ import { crowd, type Database, databaseBehindProxy, harm } from './hostile.ts';
 import { Processes, type Setup } from './processes.ts';
 
 /**
- * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART]`: real processes are killed, stopped and cut off while they train. N is how
- * long one undisturbed run takes, and there are ten runs. Exit status 1 when a merge was lost or doubled.
+ * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART]`: kills, suspends and disconnects real
+ * processes during training. There are ten runs; N is the duration of an undisturbed one. Exits with status 1 if a
+ * merge was lost or duplicated.
  */
 const { values } = parseArgs({
   options: {
@@ -28,17 +29,17 @@ const DECOUPLED = {
   innerSteps: 10,
   fragments: FRAGMENTS,
   overlapSteps: 4,
-  // An island that is ahead of a merge by its overlap waits for the coordinator to come back, and does not drift apart.
+  // An island that has used up its overlap steps waits for the coordinator to return, so islands do not drift apart.
   graceS: 5,
   rate: 0.9,
   momentum: 0.3,
   upCodec: 'int4',
   downCodec: 'int4',
 };
-/** For goodput: nothing that is trained while a fragment is merged is dropped, and rounds are long beside what a merge takes. */
-const FRUGAL = { ...DECOUPLED, innerSteps: 20, overlapSteps: 10, carryOver: true };
+/** Settings for goodput: steps trained during a merge are kept, and rounds are long relative to a merge. */
+const HIGH_GOODPUT = { ...DECOUPLED, innerSteps: 20, overlapSteps: 10, carryOver: true };
 const ROUNDS = {
-  ...FRUGAL,
+  ...HIGH_GOODPUT,
   strategy: 'diloco',
   quorum: 'all',
   fragments: 1,
@@ -46,25 +47,25 @@ const ROUNDS = {
   carryOver: false,
   graceS: 600,
 };
-/** Between two disturbances: as the issue has it, and in short runs so that there are some. */
+/** Mean time between faults; shorter in short runs so that some occur. */
 const EVERY_MS = Math.min(15_000, MINUTES * 12_000);
 
-/** Between two kills of the coordinator, on average: so often that there are a hundred in a run of seven minutes. */
+/** Mean time between coordinator kills: about 100 kills in a run of seven minutes or more. */
 const MEAN_KILL_MS = Math.max(4_000, (60_000 * MINUTES) / 100);
 
-/** Connections by strangers, in all, and the most memory that they may cost the coordinator. */
-const STRANGERS_PER_S = MINUTES < 1 ? 300 : 1_000;
-const MOST_BYTES = 1_500e6;
+/** Rate of unauthenticated connections, and the coordinator's memory target under that load. */
+const CONNECTIONS_PER_S = MINUTES < 1 ? 300 : 1_000;
+const MAX_BYTES = 1_500e6;
 
 type Disturb = (processes: Processes, random: ReturnType<typeof seededRandom>) => Promise<void>;
 
-/** Every so often an island is killed, stopped or cut off, whichever the seed says. */
+/** Periodically kills, suspends or disconnects a random island. */
 const islands: Disturb = async (processes, random) => {
   while (!processes.over) {
     await sleep(EVERY_MS * (0.5 + random.uniform()));
-    const there = processes.members;
-    if (there.length === 0 || processes.over) continue;
-    const name = there[random.integer(there.length)]!;
+    const alive = processes.members;
+    if (alive.length === 0 || processes.over) continue;
+    const name = alive[random.integer(alive.length)]!;
     const awayMs = 1_000 + random.integer(5_000);
     const kind = ['kill', 'pause', 'cut'][random.integer(3)];
     console.error(`  ${kind} ${name} for ${(awayMs / 1000).toFixed(1)} s`);
@@ -75,24 +76,27 @@ const islands: Disturb = async (processes, random) => {
 };
 
 /**
- * The coordinator is killed at random instants, also while it comes back; but where it did not get to a merge so many times, as the machine
- * is slow, it is let be until it has.
+ * Kills the coordinator at random times, including during recovery. After several kills without a merge in between (a
+ * slow machine), waits for a merge first.
  */
 const coordinator =
   (meanMs: number): Disturb =>
   async (processes, random) => {
-    let inVain = 0;
+    let killsWithoutMerge = 0;
     while (!processes.over) {
       await sleep(meanMs * 2 * random.uniform());
-      inVain = processes.isMerging ? 0 : inVain + 1;
-      while (inVain >= MOST_IN_VAIN && !processes.isMerging && !processes.over) await sleep(200);
+      killsWithoutMerge = processes.isMerging ? 0 : killsWithoutMerge + 1;
+      while (killsWithoutMerge >= MAX_KILLS_WITHOUT_MERGE && !processes.isMerging && !processes.over) await sleep(200);
       processes.killCoordinator();
     }
   };
-const MOST_IN_VAIN = 5;
+const MAX_KILLS_WITHOUT_MERGE = 5;
 
-/** The coordinator is killed at random instants, once it has merged since the last time: so that a slow machine gets anywhere. */
-const coordinatorAtWork =
+/**
+ * Kills the coordinator at a random time after its first merge since the last kill, so that a slow machine makes
+ * progress.
+ */
+const coordinatorAfterMerge =
   (meanMs: number): Disturb =>
   async (processes, random) => {
     while (!processes.over) {
@@ -102,10 +106,13 @@ const coordinatorAtWork =
     }
   };
 
-/** Each island fails with 5 % every 10 to 20 s, and is away 10 to 30 s; in runs of less than five minutes all of it in fewer seconds. */
+/**
+ * Every 10 to 20 s, each island fails with probability 5 % for 10 to 30 s. Runs under five minutes scale these times
+ * down.
+ */
 const SPEED_UP = Math.max(1, 5 / MINUTES);
 const failures: Disturb = async (processes, random) => {
-  const lives = async (name: string): Promise<void> => {
+  const failRepeatedly = async (name: string): Promise<void> => {
     while (!processes.over) {
       await sleep((10_000 + random.integer(10_000)) / SPEED_UP);
       if (processes.over || random.uniform() >= 0.05) continue;
@@ -113,7 +120,7 @@ const failures: Disturb = async (processes, random) => {
     }
   };
   while (processes.members.length < ISLANDS && !processes.over) await sleep(100);
-  await Promise.all(processes.members.map(lives));
+  await Promise.all(processes.members.map(failRepeatedly));
 };
 
 interface Outcome {
@@ -123,7 +130,7 @@ interface Outcome {
   readonly seconds: number;
 }
 
-async function live(name: string, setup: Partial<Setup>, disturb?: Disturb): Promise<Outcome> {
+async function runScenario(name: string, setup: Partial<Setup>, disturb?: Disturb): Promise<Outcome> {
   console.error(`${name} …`);
   const whole = { name, islands: ISLANDS, steps: 100, outer: DECOUPLED, leaseS: 4, ...setup };
   const processes = new Processes(whole);
@@ -134,13 +141,13 @@ async function live(name: string, setup: Partial<Setup>, disturb?: Disturb): Pro
   const seconds = (performance.now() - startMs) / 1000;
   const books = await checkBooks(processes.runFolder, Number(whole.outer.fragments));
   console.error(
-    `  ${seconds.toFixed(0)} s, loss ${summary.validationLoss.after?.toFixed(4)}, ${books.merges} merges, ${books.wrongVersions} lost or doubled, ${books.doubledRounds} rounds twice`,
+    `  ${seconds.toFixed(0)} s, loss ${summary.validationLoss.after?.toFixed(4)}, ${books.merges} merges, ${books.wrongVersions} lost or duplicated, ${books.doubledRounds} rounds merged twice`,
   );
   processes.forget();
   return { summary, books, processes, seconds };
 }
 
-/** Share of the time that islands were there (from `training` to `gone`) whose tokens were merged. */
+/** Goodput: the fraction of island uptime (from `training` to `gone`) spent computing tokens that were merged. */
 function goodput({ processes, summary, books }: Outcome): { readonly share: number; readonly note: string } {
   const since = new Map<string, number>();
   let aliveMs = 0;
@@ -162,7 +169,7 @@ function goodput({ processes, summary, books }: Outcome): { readonly share: numb
   );
   const merged = books.mergedTokens / tokens;
   const computing = Math.min(1, (1000 * computeS) / aliveMs);
-  const note = `${(100 * merged).toFixed(1)} % of what was trained was merged; ${(100 * computing).toFixed(1)} % of living time computing`;
+  const note = `${(100 * merged).toFixed(1)} % of trained tokens merged; ${(100 * computing).toFixed(1)} % of uptime spent computing`;
   return { share: merged * computing, note };
 }
 
@@ -177,114 +184,131 @@ const figure = (
   note = '',
 ): void => {
   figures.push({ id: `chaos.${id}`, value, unit, target, met, note });
-  // As it goes: a run of many minutes may be stopped.
+  // Print each figure immediately, because a long run may be interrupted.
   console.error(`  ${id}: ${Number(value.toPrecision(4))} ${unit}${target === null ? '' : ` (${target})`}  ${note}`);
 };
 const wanted = (part: string): boolean => values.only.length === 0 || values.only.includes(part);
 let wrong = 0;
 
-console.error(`seed ${SEED}; one undisturbed run is to take ${MINUTES} min`);
-const pace = await live('pace', { steps: 150 });
-const training = pace.summary.islandDetails.reduce((most, island) => Math.max(most, island.computeS), 0) / 150;
+console.error(`seed ${SEED}; target duration of an undisturbed run: ${MINUTES} min`);
+const pace = await runScenario('pace', { steps: 150 });
+const training = pace.summary.islandDetails.reduce((max, island) => Math.max(max, island.computeS), 0) / 150;
 const steps = Math.max(60, Math.round((60 * MINUTES) / training));
-console.error(`${(1000 * training).toFixed(0)} ms a step: ${steps} steps`);
+console.error(`${(1000 * training).toFixed(0)} ms per step: ${steps} steps`);
 
-const calm = await live('undisturbed', { steps });
+const baseline = await runScenario('undisturbed', { steps });
 figure(
   'undisturbed.loss',
-  calm.summary.validationLoss.after!,
+  baseline.summary.validationLoss.after!,
   'nats/token',
   null,
   null,
-  `${steps} steps, ${calm.seconds.toFixed(0)} s`,
+  `${steps} steps, ${baseline.seconds.toFixed(0)} s`,
 );
 
-/** @param calm the undisturbed run of as many steps */
-function report(id: string, outcome: Outcome, calm: Outcome): void {
+/** @param baseline the undisturbed baseline with the same number of steps */
+function report(id: string, outcome: Outcome, baseline: Outcome): void {
   const { books, summary, processes } = outcome;
-  // A merge that the run counts and that nobody wrote down is lost as well.
+  // A merge that the summary counts but the log lacks also counts as lost.
   const lost = books.wrongVersions + books.doubledRounds + Math.abs(books.merges - summary.merges);
   wrong += lost;
-  const gap = summary.validationLoss.after! / calm.summary.validationLoss.after! - 1;
+  const gap = summary.validationLoss.after! / baseline.summary.validationLoss.after! - 1;
   figure(`${id}.lost-or-doubled`, lost, 'merges', lost === 0, '0', `of ${books.merges}`);
-  const isShort = summary.steps < calm.summary.steps;
+  const isShort = summary.steps < baseline.summary.steps;
   const loss = `loss ${summary.validationLoss.after!.toFixed(4)}`;
-  const short = `${loss}; the run was short, ${summary.steps} of ${calm.summary.steps} steps: no comparison`;
+  const short = `${loss}; not comparable: the run completed only ${summary.steps} of ${baseline.summary.steps} steps`;
   figure(`${id}.loss-gap`, 100 * gap, '%', isShort ? null : gap <= 0.01, '≤ 1 %', isShort ? short : loss);
   const times = processes.recoveriesMs.toSorted((a, b) => a - b);
   if (times.length === 0) return;
   const at = (share: number): number => times[Math.min(times.length - 1, Math.floor(share * times.length))]! / 1000;
-  const spread = `least ${at(0).toFixed(1)}, 90 % ${at(0.9).toFixed(1)}, most ${at(1).toFixed(1)} s`;
-  figure(`${id}.kills`, processes.coordinatorKills, 'kills of the coordinator', null, null);
+  const spread = `min ${at(0).toFixed(1)}, p90 ${at(0.9).toFixed(1)}, max ${at(1).toFixed(1)} s`;
+  figure(`${id}.kills`, processes.coordinatorKills, 'coordinator kills', null, null);
   figure(`${id}.recovery`, at(0.5), 's to the next merge', null, null, spread);
 }
 
-/** One of five islands lies, strangers are at the door, the line to the database fails, and the coordinator is killed, all at once. */
+/** All faults at once: one Byzantine island in five, unauthenticated clients, database faults and coordinator kills. */
 async function hostile(database: Database): Promise<void> {
-  // How far it comes depends on what strangers leave of the processor: on two cores a fifth. It is compared with a run of as many steps.
+  // The connection flood leaves training about a fifth of two cores, so use a shorter run and a baseline of equal
+  // length.
   const hostileSteps = Math.min(steps, Math.max(120, Math.round(steps / 5)));
-  const undisturbed = await live('undisturbed-as-short', { steps: hostileSteps });
-  let strangersSent = (): number => 0;
-  let harms = Promise.resolve(0);
+  const undisturbed = await runScenario('undisturbed-as-short', { steps: hostileSteps });
+  let connectionsOpened = (): number => 0;
+  let faults = Promise.resolve(0);
   const everything: Disturb = async (processes, random) => {
-    harms = harm(database, processes, random, EVERY_MS / 2);
-    strangersSent = await crowd(processes, STRANGERS_PER_S);
-    await coordinatorAtWork(Math.max(10_000, EVERY_MS))(processes, random);
+    faults = harm(database, processes, random, EVERY_MS / 2);
+    connectionsOpened = await crowd(processes, CONNECTIONS_PER_S);
+    await coordinatorAfterMerge(Math.max(10_000, EVERY_MS))(processes, random);
   };
   try {
     const setup = { steps: hostileSteps, islands: ISLANDS + 1, liars: 1, store: database.url, leaseS: 8 };
-    const outcome = await live('hostile', setup, everything);
+    const outcome = await runScenario('hostile', setup, everything);
     const minutes = outcome.seconds / 60;
     report('hostile', outcome, undisturbed);
-    reportLiars('hostile', outcome);
+    reportByzantine('hostile', outcome);
     const { mostBytes } = outcome.processes;
-    const beside = `${(mostBytes / undisturbed.processes.mostBytes).toFixed(2)} × that of the undisturbed run`;
-    figure('hostile.strangers', strangersSent() / (60 * minutes), 'a second', null, null, 'of sixteen kinds');
-    figure('hostile.database-harmed', await harms, 'times', null, null, 'cut, ended, slow, silent, away, answers lost');
-    figure('hostile.memory', mostBytes / 1e6, 'MB', mostBytes <= MOST_BYTES, `≤ ${MOST_BYTES / 1e6} MB`, beside);
+    const comparison = `${(mostBytes / undisturbed.processes.mostBytes).toFixed(2)} × the undisturbed run`;
+    figure(
+      'hostile.strangers',
+      connectionsOpened() / (60 * minutes),
+      'connections/s',
+      null,
+      null,
+      'unauthenticated, 16 kinds',
+    );
+    figure(
+      'hostile.database-harmed',
+      await faults,
+      'faults',
+      null,
+      null,
+      'reset, close, latency, stall, outage, lost response',
+    );
+    figure('hostile.memory', mostBytes / 1e6, 'MB', mostBytes <= MAX_BYTES, `≤ ${MAX_BYTES / 1e6} MB`, comparison);
   } finally {
     await database.stop();
   }
 }
 
-function reportLiars(id: string, outcome: Outcome): void {
-  const told = outcome.processes.records.map(({ record }) => record);
-  const honest = told.filter((r) => r.kind === 'offence' && r.island !== `island-${ISLANDS + 1}`).length;
-  const out = told.filter((r) => r.kind === 'left-out').length;
-  const doubted = told.filter((r) => r.kind === 'doubted').length;
+function reportByzantine(id: string, outcome: Outcome): void {
+  const records = outcome.processes.records.map(({ record }) => record);
+  const honest = records.filter((r) => r.kind === 'offence' && r.island !== `island-${ISLANDS + 1}`).length;
+  const out = records.filter((r) => r.kind === 'left-out').length;
+  const doubted = records.filter((r) => r.kind === 'doubted').length;
   wrong += honest;
-  const note = `${out} contributions left out, ${doubted} doubts`;
+  const note = `${out} updates excluded, ${doubted} flagged as suspect`;
   figure(`${id}.honest-offences`, honest, 'offences', honest === 0, '0', note);
 }
 
-if (wanted('islands')) report('islands', await live('islands', { steps }, islands), calm);
-if (wanted('coordinator')) report('coordinator', await live('coordinator', { steps }, coordinator(MEAN_KILL_MS)), calm);
+if (wanted('islands')) report('islands', await runScenario('islands', { steps }, islands), baseline);
+if (wanted('coordinator'))
+  report('coordinator', await runScenario('coordinator', { steps }, coordinator(MEAN_KILL_MS)), baseline);
 if (wanted('both')) {
   const both: Disturb = async (processes, random) => {
-    // A coordinator takes some three seconds to come back: killed much more often than that, it does nothing else.
+    // A coordinator needs about 3 s to recover. With much more frequent kills it makes no progress.
     await Promise.all([islands(processes, random), coordinator(Math.max(10_000, EVERY_MS))(processes, random)]);
   };
-  report('both', await live('both', { steps }, both), calm);
+  report('both', await runScenario('both', { steps }, both), baseline);
 }
 if (wanted('liars')) {
-  // One of five: the four others are those of the undisturbed run.
-  const outcome = await live('liars', { steps, islands: ISLANDS + 1, liars: 1 });
-  report('liars', outcome, calm);
-  reportLiars('liars', outcome);
+  // One Byzantine island is added to the four of the undisturbed run.
+  const outcome = await runScenario('liars', { steps, islands: ISLANDS + 1, liars: 1 });
+  report('liars', outcome, baseline);
+  reportByzantine('liars', outcome);
 }
 if (wanted('hostile')) {
   const database = await databaseBehindProxy();
-  if (database === undefined) console.error('hostile: left out, as PostgreSQL is not installed (npm test installs it)');
+  if (database === undefined)
+    console.error('hostile: skipped because PostgreSQL is not installed (npm test installs it)');
   else await hostile(database);
 }
 if (wanted('goodput')) {
-  const decoupled = await live('decoupled', { steps, outer: FRUGAL, leaseS: 4 }, failures);
-  const rounds = await live('rounds', { steps, outer: ROUNDS, leaseS: 4 }, failures);
-  const [undisturbed, withFailures, inRounds] = [calm, decoupled, rounds].map((outcome) => goodput(outcome));
-  figure('goodput.undisturbed', 100 * undisturbed!.share, '% of living time', null, null, undisturbed!.note);
+  const decoupled = await runScenario('decoupled', { steps, outer: HIGH_GOODPUT, leaseS: 4 }, failures);
+  const rounds = await runScenario('rounds', { steps, outer: ROUNDS, leaseS: 4 }, failures);
+  const [undisturbed, withFailures, inRounds] = [baseline, decoupled, rounds].map((outcome) => goodput(outcome));
+  figure('goodput.undisturbed', 100 * undisturbed!.share, '% of uptime', null, null, undisturbed!.note);
   const { share, note } = withFailures!;
-  figure('goodput.decoupled', 100 * share, '% of living time', share >= 0.95, '≥ 95 %', note);
-  figure('goodput.rounds', 100 * inRounds!.share, '% of living time', null, null, inRounds!.note);
+  figure('goodput.decoupled', 100 * share, '% of uptime', share >= 0.95, '≥ 95 %', note);
+  figure('goodput.rounds', 100 * inRounds!.share, '% of uptime', null, null, inRounds!.note);
 }
 
 publish('chaos', startedAt, figures, values.json);

@@ -9,28 +9,28 @@ import { seededRandom } from '../../src/util/random.ts';
 import { LIES, type Lie, type LieName } from '../../test/coordinator/liars.ts';
 import { LyingConnection } from '../../test/island/lying-connection.ts';
 
-/** An island as `heliotrope join` is one, which lies: about something else every few seconds. */
+/** A Byzantine island: runs like `heliotrope join`, but switches to a random attack every few seconds. */
 const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
     name: { type: 'string' },
     state: { type: 'string' },
     seed: { type: 'string', default: '1' },
-    /** One lie for all the time. */
+    /** Use this one attack throughout. */
     lie: { type: 'string' },
   },
 });
 const EVERY_MS = 5_000;
-const log = (sentence: string): void => void process.stderr.write(`${values.name}: ${sentence}\n`);
+const log = (message: string): void => void process.stderr.write(`${values.name}: ${message}\n`);
 const random = seededRandom(Number(values.seed));
-// What no honest island does gets it banned, and a model of nothing is another attack (`outer.averaging`).
+// Skip non-finite updates, which get the island banned, and near-zero models, which `outer.averaging` handles.
 const names = (Object.keys(LIES) as LieName[]).filter((lie) => lie !== 'is not finite' && lie !== 'is tiny');
 const chosen = (): LieName => (values.lie as LieName | undefined) ?? names[random.integer(names.length)]!;
 let [name, sinceMs] = [chosen(), performance.now()];
 const lie = (): Lie => {
   if (performance.now() - sinceMs > EVERY_MS) {
     [name, sinceMs] = [chosen(), performance.now()];
-    log(`from now on one that ${name}`);
+    log(`switching to attack: ${name}`);
   }
   return LIES[name];
 };

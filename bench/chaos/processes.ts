@@ -9,24 +9,27 @@ import type { Summary } from '../../src/report/summary.ts';
 import { readJson } from '../../src/util/files.ts';
 import { CuttableProxy } from './cuttable-proxy.ts';
 
-/** A coordinator and its islands as processes of their own, as a user has them, for whoever wants to harm them. */
+/** Runs a coordinator and its islands as separate CLI processes, with methods to inject faults. */
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const MAIN = path.join(ROOT, 'src/cli/main.ts');
-/** Killed again while it comes back, a coordinator may be away for minutes on a busy machine: that is no reason for an island to end. */
-const PATIENCE_S = '1200';
-const LIAR = path.join(import.meta.dirname, 'liar.ts');
+/**
+ * Reconnect timeout. Repeated kills can keep the coordinator down for minutes on a busy machine, and islands must
+ * outlast that.
+ */
+const RECONNECT_TIMEOUT_S = '1200';
+const BYZANTINE_ISLAND = path.join(import.meta.dirname, 'liar.ts');
 
 export interface Setup {
   readonly name: string;
   readonly islands: number;
   readonly steps: number;
   readonly outer: Readonly<Record<string, unknown>>;
-  /** Seconds of silence after which an island counts as gone. */
+  /** Heartbeat timeout after which an island is considered gone. */
   readonly leaseS: number;
-  /** How many of the islands lie, the last ones. */
+  /** Number of Byzantine islands; the last islands take this role. */
   readonly liars?: number;
-  /** postgres://… instead of a file. */
+  /** A postgres:// URL to use instead of SQLite. */
   readonly store?: string;
 }
 
@@ -47,12 +50,12 @@ export class Processes {
   #serve: ChildProcess | undefined;
   #served: (ServeLine & { readonly kind: 'serving' }) | undefined;
   #over = false;
-  /** When the coordinator was killed and not yet heard of again. */
+  /** Time of the earliest coordinator kill that no merge has followed yet. */
   #killedMs: number | undefined;
-  /** Milliseconds from a kill of the coordinator to its next merge. */
+  /** Time from each coordinator kill to the next merge. */
   readonly recoveriesMs: number[] = [];
   coordinatorKills = 0;
-  /** Most memory that the coordinator had. */
+  /** Peak resident memory of the coordinator. */
   mostBytes = 0;
 
   constructor(setup: Setup) {
@@ -83,16 +86,16 @@ export class Processes {
     return this.#over;
   }
 
-  /** Resolves with the run's summary once it is over, and all processes are gone. */
+  /** Resolves with the run's summary when it ends, and kills all processes. */
   async run(): Promise<Summary> {
     this.#startServe(['run.yaml', '--port', '0']);
-    const look = setInterval(() => {
+    const memoryPoll = setInterval(() => {
       this.mostBytes = Math.max(this.mostBytes, this.coordinatorBytes);
     }, 250);
     try {
       return await this.#done.promise;
     } finally {
-      clearInterval(look);
+      clearInterval(memoryPoll);
       this.#over = true;
       for (const { child, proxy } of this.#members) {
         child?.kill('SIGKILL');
@@ -110,7 +113,7 @@ export class Processes {
     return this.#members.filter(({ child, stopped }) => child !== undefined && !stopped).map(({ name }) => name);
   }
 
-  /** Ends an island's process at once, and starts it again after a while. */
+  /** Kills an island with SIGKILL and restarts it after `awayMs`. */
   async killIsland(name: string, awayMs: number): Promise<void> {
     const member = this.#member(name);
     const { child } = member;
@@ -120,7 +123,7 @@ export class Processes {
     if (!this.#over) this.#startIsland(member);
   }
 
-  /** Stops an island's process in the middle of whatever it does. */
+  /** Suspends an island with SIGSTOP for `forMs`. */
   async pauseIsland(name: string, forMs: number): Promise<void> {
     const member = this.#member(name);
     const { child } = member;
@@ -138,17 +141,17 @@ export class Processes {
     proxy.mend();
   }
 
-  /** Whether the coordinator has merged since it was killed last, or began. */
+  /** Whether the coordinator has merged since it last started. */
   get isMerging(): boolean {
     return this.#killedMs === undefined && this.records.some(({ record }) => record.kind === 'merge');
   }
 
-  /** Where the coordinator listens; undefined until it does. */
+  /** The coordinator's port; undefined until it is listening. */
   get port(): number | undefined {
     return this.#served?.port;
   }
 
-  /** Memory of the coordinator's process now, in bytes; 0 where the system does not say, or it is away. */
+  /** Current resident memory of the coordinator; 0 if it is down or /proc is unavailable. */
   get coordinatorBytes(): number {
     try {
       const status = readFileSync(`/proc/${this.#serve?.pid}/status`, 'utf8');
@@ -158,7 +161,7 @@ export class Processes {
     }
   }
 
-  /** Kills the coordinator, and starts it again at once. */
+  /** Kills the coordinator, which then restarts immediately. */
   killCoordinator(): void {
     if (this.#served === undefined || this.#over) return;
     this.coordinatorKills++;
@@ -180,19 +183,19 @@ export class Processes {
     this.#serve = serve;
     const lines = createInterface({ input: serve.stdout! });
     lines.on('line', (text) => {
-      // A process that is killed may leave half a line.
-      if (text.endsWith('}')) this.#heard(JSON.parse(text) as ServeLine);
+      // A killed process may leave a truncated line.
+      if (text.endsWith('}')) this.#onLine(JSON.parse(text) as ServeLine);
     });
     serve.once('exit', (code, signal) => {
       if (this.#over) return;
       if (signal === 'SIGKILL' && this.#served !== undefined)
         return this.#startServe(['--resume', this.#setup.name, '--port', String(this.#served.port)]);
-      // The last lines may still be on their way.
-      setTimeout(() => this.#done.reject(new Error(`the coordinator ended with ${signal ?? code}`)), 1_000);
+      // Wait for output that is still buffered.
+      setTimeout(() => this.#done.reject(new Error(`the coordinator exited with ${signal ?? code}`)), 1_000);
     });
   }
 
-  #heard(line: ServeLine): void {
+  #onLine(line: ServeLine): void {
     switch (line.kind) {
       case 'serving': {
         const first = this.#served === undefined;
@@ -209,7 +212,7 @@ export class Processes {
       case 'result':
         return this.#done.resolve(line.summary);
       case 'error': {
-        // One that was killed in its last moment had written its report, and told nobody.
+        // A coordinator killed at the very end may have written its summary without printing the result.
         const summary = readJson<Summary>(path.join(this.runFolder, 'summary.json'));
         if (summary?.status === 'finished') return this.#done.resolve(summary);
         return this.#done.reject(new Error(`${line.code}: ${line.what}`));
@@ -239,7 +242,9 @@ export class Processes {
     mkdirSync(state, { recursive: true });
     const log = openSync(path.join(state, 'island.log'), 'a');
     const args = [link.href, '--name', name, '--state', state];
-    const program = lies ? [LIAR, ...args] : [MAIN, 'join', ...args, '--threads', '1', '--patience', PATIENCE_S];
+    const program = lies
+      ? [BYZANTINE_ISLAND, ...args]
+      : [MAIN, 'join', ...args, '--threads', '1', '--patience', RECONNECT_TIMEOUT_S];
     const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ...program], {
       cwd: this.folder,
       stdio: ['ignore', 'ignore', log],
@@ -249,9 +254,9 @@ export class Processes {
     child.once('exit', (code) => {
       if (this.#over || member.child !== child || code === 0) return;
       if (lies) return void setTimeout(() => this.#over || this.#startIsland(member), 1_000);
-      // An island that ends by itself when it should not is what we are here to find.
+      // An unexpected island exit fails the benchmark.
       this.#done.reject(
-        new Error(`${name} ended by itself with status ${code}; see ${path.join(state, 'island.log')}`),
+        new Error(`${name} exited unexpectedly with status ${code}; see ${path.join(state, 'island.log')}`),
       );
     });
   }

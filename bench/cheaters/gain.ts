@@ -6,38 +6,40 @@ import {
 } from '../../src/market/core/verification-rate.ts';
 import type { Random } from '../../src/util/random.ts';
 
-/** What a provider earns who cheats, by the market's own rules of how often work is looked at and how long its pay is held. */
+/** Simulates a cheating provider's profit under the market's spot-check rate and payment hold. */
 
-/** What an honest round costs its provider, of what it is paid: power and wear. */
+/** Cost of an honest round (electricity and wear) as a fraction of its payment. */
 const COST = 0.6;
 
 export interface Way {
-  /** Share of the work that he does where he cheats. */
+  /** Fraction of the honest work that the provider does when cheating. */
   readonly costs: number;
-  /** Chance that a check finds it. */
+  /** Probability that a spot check detects the cheat. */
   readonly found: number;
-  /** He is honest until so many checks have stood, which he sees from being asked; infinite: always. */
+  /**
+   * Number of spot checks to pass honestly before cheating (a provider sees when it is checked). Infinity: never
+   * cheats.
+   */
   readonly honestFor: number;
 }
 
 /**
- * Mean gain of a contribution, its pay being 1. Whoever is found out loses what is held, and begins again with a new key: nothing else is taken from him, not even the better price
- * that a reputation brings.
- *
- * @param rate how many times as often work is looked at as by default
+ * Mean profit per update, where one update pays 1. A detected provider forfeits its held payments and restarts with a
+ * new key. No other penalty is modeled, not even the loss of a reputation's price premium.
+ * @param rate spot-check frequency as a multiple of the default
  */
 export function gainOf({ costs, found, honestFor }: Way, rate: number, contributions: number, random: Random) {
-  let [gain, held, stood, isFirst, looks] = [0, 0, 0, true, 0];
+  let [gain, held, passed, isFirst, looks] = [0, 0, 0, true, 0];
   for (let i = 0; i < contributions; i++) {
-    const cheats = stood >= honestFor;
+    const cheats = passed >= honestFor;
     gain -= COST * (cheats ? costs : 1);
     held++;
-    const looked =
-      rate > 0 && (isFirst || random.uniform() < rate * chanceAfter(chanceOfCheck(NEWCOMER_RELIABILITY), stood));
+    const isChecked =
+      rate > 0 && (isFirst || random.uniform() < rate * chanceAfter(chanceOfCheck(NEWCOMER_RELIABILITY), passed));
     isFirst = false;
-    if (looked) looks++;
-    if (looked && cheats && random.uniform() < found) [held, stood, isFirst] = [0, 0, true];
-    else if (looked) stood++;
+    if (isChecked) looks++;
+    if (isChecked && cheats && random.uniform() < found) [held, passed, isFirst] = [0, 0, true];
+    else if (isChecked) passed++;
     if (held <= PAYMENT_HOLD.rounds) continue;
     held--;
     gain++;

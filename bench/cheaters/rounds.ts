@@ -15,25 +15,25 @@ import { type PreparedRun, prepareRun } from '../../src/run/prepare/prepare-run.
 import { type Judgement, judge, toleranceOf } from '../../src/run/verification/judge.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
-/** Real rounds of honest islands and of cheats, and the check that a host makes of them. */
+/** Trains real rounds with honest and cheating islands, and applies the host's spot check to them. */
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const STEPS = 20;
 
-/** What a cheat hands in instead of its own work, and the share of the work that this costs him. */
+/** A cheating strategy: the update it submits, and the fraction of the honest work that this costs. */
 export interface Cheat {
   readonly name: string;
   readonly costs: number;
   readonly handsIn: (round: Round) => Promise<Float32Array>;
 }
 
-/** What a cheat can know when a round is over. */
+/** Information available to a cheater at the end of a round. */
 interface Round {
-  /** Global parameters that it began with. */
+  /** Global parameters at the start of the round. */
   readonly global: Float32Array;
-  /** Where he comes to with so many of its steps, and such a part of each batch. */
+  /** Parameters after training only `steps` steps on the fraction `ofBatch` of each batch. */
   readonly trained: (steps: number, ofBatch?: number) => Promise<Float32Array>;
-  /** Where another island came to, and where he was a round ago, with the parameters that it began with. */
+  /** Another island's result. `before` holds the previous round's global parameters and own result. */
   readonly other: Float32Array;
   readonly before: { readonly global: Float32Array; readonly own: Float32Array };
 }
@@ -79,8 +79,8 @@ export const CHEATS: readonly Cheat[] = [
   { name: 'one-step-less', costs: 1 - 1 / STEPS, handsIn: ({ trained }) => trained(STEPS - 1) },
 ];
 
-/** A trainer that may look at a part of each batch alone. */
-class Machine extends NodeTrainerPlatform {
+/** A trainer platform that can mask out part of each batch. */
+class PartialBatchPlatform extends NodeTrainerPlatform {
   ofBatch = 1;
 
   override async openData(...args: Parameters<NodeTrainerPlatform['openData']>) {
@@ -99,7 +99,7 @@ export interface Checked {
   readonly cheats: ReadonlyMap<string, readonly Judgement[]>;
 }
 
-/** Trains some rounds with two islands, and checks in each what the first one and every cheat in its place hand in. */
+/** Trains two islands and spot-checks each round: the first island's honest update, and every cheat in its place. */
 export async function checkedRounds(rounds: number): Promise<Checked> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-cheaters-'));
   const yaml = JSON.stringify({
@@ -115,7 +115,7 @@ export async function checkedRounds(rounds: number): Promise<Checked> {
   const prepared = await prepareRun(resolveRunFile(yaml, 'cheaters.yaml', folder), folder);
   const first = pack(prepared.fragments[0]!, initializeParameters(parametersOf(prepared.model), 1));
   const open = async (island: number) => {
-    const machine = new Machine();
+    const machine = new PartialBatchPlatform();
     const trainer = new LocalTrainer(machine);
     await trainer.prepare(assignmentOf(prepared, island, folder), [first]);
     return { machine, trainer };
@@ -152,7 +152,7 @@ export async function checkedRounds(rounds: number): Promise<Checked> {
         );
       };
       honest.push(check(mine.own));
-      // In the first round there is nothing to hand in again.
+      // The replay cheat needs a previous round.
       if (round > 0)
         for (const cheat of CHEATS)
           cheats.get(cheat.name)!.push(check(await cheat.handsIn({ global, trained, other: other.own, before })));

@@ -6,7 +6,7 @@ import { STRATEGIES } from '../../src/outer/strategies.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
 
-/** An aggregation with one fragment of so many numbers, and contributions to it. */
+/** Creates an aggregation with a single fragment of `elements` parameters. */
 export function aggregationOf(elements: number, codec: CodecName, newBuffer?: () => PayloadBuffer) {
   const fragment: Fragment = {
     index: 0,
@@ -24,7 +24,7 @@ export function aggregationOf(elements: number, codec: CodecName, newBuffer?: ()
   return { aggregation, fragment, parameters };
 }
 
-/** An island's contribution: where it is, a little away from `base`. */
+/** An island's encoded update: a small perturbation of `base`. */
 export function contribution(
   fragment: Fragment,
   base: Float32Array,
@@ -34,7 +34,7 @@ export function contribution(
   const own = base.map((x, i) => x + 1e-3 * Math.cos(i * (island + 1)));
   if (codec === 'f32') return packWhole(own);
   const coder = codecFor(codec, fragment);
-  const nothing = new Float32Array(fragment.elements);
+  const zeros = new Float32Array(fragment.elements);
   const memory = new Float32Array(coder.memoryElements);
-  return packUpdate(coder, { parameters: own, base, residual: nothing, sign: -1, memory }).encoded;
+  return packUpdate(coder, { parameters: own, base, residual: zeros, sign: -1, memory }).encoded;
 }

@@ -3,12 +3,12 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 import { FRESH, helloOf } from '../../test/coordinator/hosted.ts';
 
 /**
- * `node idle-clients.ts PORT COUNT FIRST INVITATION`: so many islands that are there and do nothing, with heartbeats every two seconds. They
- * come from many addresses of the loopback network, as from many homes. Prints how long joining took, and then every second the times that a ping took.
+ * `node idle-clients.ts PORT COUNT FIRST INVITATION`: connects COUNT idle islands from many loopback addresses, each
+ * with a heartbeat every 2 s. Reports the total join time to the parent process, then ping round-trip times.
  */
 const [port, count, first, invitation] = process.argv.slice(2) as [string, string, string, string];
 const HEARTBEAT_MS = 2_000;
-const AT_ONCE = 8;
+const CONCURRENCY = 8;
 
 function join(number: number): Promise<WebSocket> {
   return new Promise((resolve, reject) => {
@@ -31,7 +31,7 @@ function join(number: number): Promise<WebSocket> {
 
 const startMs = performance.now();
 const sockets: WebSocket[] = [];
-// Heartbeats spread evenly over their period.
+// Spread heartbeats evenly over their interval.
 const slices = 100;
 let slice = 0;
 setInterval(() => {
@@ -41,7 +41,7 @@ setInterval(() => {
 let next = Number(first);
 const end = next + Number(count);
 await Promise.all(
-  Array.from({ length: AT_ONCE }, async () => {
+  Array.from({ length: CONCURRENCY }, async () => {
     while (next < end) sockets.push(await join(next++));
   }),
 );

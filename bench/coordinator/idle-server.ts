@@ -2,7 +2,7 @@ import { allIslands } from '../../src/coordinator/core/roster.ts';
 import { hosted } from '../../test/coordinator/hosted.ts';
 import { wideLimits } from './wide-limits.ts';
 
-/** A coordinator in a process of its own, for `idle-clients.ts`. Tells its port and invitation, and every second what it uses. */
+/** Coordinator process for `idle-clients.ts`. Reports its port and invitation, then its resource usage every second. */
 const run = await hosted({ connectionLimits: wideLimits() });
 process.send!({
   kind: 'serving',

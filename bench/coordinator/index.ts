@@ -15,7 +15,10 @@ import { large } from './large.ts';
 import { strangerCost } from './stranger-cost.ts';
 import { training } from './training.ts';
 
-/** What a coordinator can take: sums beside memory's speed, memory of a merge, islands that do nothing, joining, an outer step of a large model, strangers. */
+/**
+ * Coordinator benchmarks: aggregation throughput, merge memory, idle islands, join latency, large outer steps and
+ * unauthenticated clients.
+ */
 const here = (name: string): string => path.join(import.meta.dirname, name);
 const MAIN = path.resolve(import.meta.dirname, '../../src/cli/main.ts');
 const run = promisify(execFile);
@@ -48,7 +51,7 @@ export async function coordinator({ short, json, only }: Options): Promise<boole
   return true;
 }
 
-/** Float32 numbers added up a second, beside a plain copy of as many, in turns. */
+/** Aggregation throughput relative to a memory copy of the same float32 values, measured interleaved. */
 async function sums(short: boolean): Promise<readonly Figure[]> {
   const elements = 4 * 2 ** 20;
   const rounds = short ? 3 : 5;
@@ -77,9 +80,9 @@ async function sums(short: boolean): Promise<readonly Figure[]> {
       const copyGBPerS = (4 * elements) / median(times.copy) / 1e9;
       for (const kind of ['take', 'merge'] as const) {
         const gigabytes = (4 * elements * contributors) / median(times[kind]) / 1e9;
-        const note = `${gigabytes.toFixed(1)} GB/s beside ${copyGBPerS.toFixed(1)} GB/s; ${WHAT[kind]}`;
+        const note = `${gigabytes.toFixed(1)} GB/s vs. ${copyGBPerS.toFixed(1)} GB/s; ${NOTES[kind]}`;
         const id = `coordinator.${kind}.${codec}.${contributors}`;
-        figures.push({ id, value: gigabytes / copyGBPerS, unit: '× a copy', target: null, met: null, note });
+        figures.push({ id, value: gigabytes / copyGBPerS, unit: '× memcpy', target: null, met: null, note });
       }
     }
     const copyGBPerS = (4 * elements) / median(copies) / 1e9;
@@ -87,18 +90,18 @@ async function sums(short: boolean): Promise<readonly Figure[]> {
     figures.push({
       id: `coordinator.add.${codec}`,
       value: more / copyGBPerS,
-      unit: '× a copy',
+      unit: '× memcpy',
       target: '≥ 0.5 ×',
       met: more / copyGBPerS >= 0.5,
-      note: `${more.toFixed(1)} GB/s beside ${copyGBPerS.toFixed(1)} GB/s: what each further contribution takes`,
+      note: `${more.toFixed(1)} GB/s vs. ${copyGBPerS.toFixed(1)} GB/s; marginal throughput per additional update`,
     });
   }
   return figures;
 }
 
-const WHAT = {
-  take: 'checked and measured as it comes',
-  merge: 'added up, with the outer step and packing',
+const NOTES = {
+  take: 'validation and norm computation on arrival',
+  merge: 'summation, outer step and encoding',
 } as const;
 
 function seconds(work: () => void): number {
@@ -107,13 +110,13 @@ function seconds(work: () => void): number {
   return (performance.now() - startMs) / 1000;
 }
 
-/** Most memory of a merge with few and with many contributors to a model of 400 MB. */
+/** Peak memory of a merge of a 400 MB model, with few and with many contributors. */
 async function memory(short: boolean): Promise<readonly Figure[]> {
   const elements = short ? 25_000_000 : 100_000_000;
-  const most = 256;
+  const manyContributors = 256;
   const peaks: number[] = [];
-  // As many as fit into the gibibyte of contributions that wait in memory, and far more.
-  for (const contributors of [short ? 84 : 21, most]) {
+  // First as many updates as fit in the 1 GiB in-memory buffer, then far more.
+  for (const contributors of [short ? 84 : 21, manyContributors]) {
     const { stdout } = await run(process.execPath, [
       '--disable-warning=ExperimentalWarning',
       here('memory.ts'),
@@ -125,31 +128,31 @@ async function memory(short: boolean): Promise<readonly Figure[]> {
   const value = peaks[1]! / peaks[0]!;
   return [
     {
-      id: `coordinator.memory.${most}-over-few`,
+      id: `coordinator.memory.${manyContributors}-over-few`,
       value,
       unit: '×',
       target: '≤ 1.1 ×',
       met: value <= 1.1,
-      note: `${(peaks[1]! / 1e9).toFixed(2)} GB beside ${(peaks[0]! / 1e9).toFixed(2)} GB; ${(4 * elements) / 1e6} MB of parameters, int4`,
+      note: `${(peaks[1]! / 1e9).toFixed(2)} GB vs. ${(peaks[0]! / 1e9).toFixed(2)} GB; ${(4 * elements) / 1e6} MB of parameters, int4`,
     },
   ];
 }
 
-/** Islands that are there and send heartbeats, on both cores together with whoever plays them. */
+/** Cost of idle islands that only send heartbeats. The simulated clients share the machine with the coordinator. */
 async function idle(short: boolean): Promise<readonly Figure[]> {
   const count = short ? 1_000 : 10_000;
   const server = fork(here('idle-server.ts'), {
     execArgv: ['--disable-warning=ExperimentalWarning'],
     stdio: 'inherit',
   });
-  const { port, invitation } = await heard<{ port: number; invitation: string }>(server, 'serving');
+  const { port, invitation } = await nextMessage<{ port: number; invitation: string }>(server, 'serving');
   const arguments_ = [String(port), String(count), '0', invitation];
   const clients = fork(here('idle-clients.ts'), arguments_, {
     execArgv: ['--disable-warning=ExperimentalWarning'],
     stdio: 'inherit',
   });
   try {
-    const { seconds: joinS } = await heard<{ seconds: number }>(clients, 'joined');
+    const { seconds: joinS } = await nextMessage<{ seconds: number }>(clients, 'joined');
     const pongs: number[] = [];
     const usages: { islands: number; cpuShare: number; rssBytes: number }[] = [];
     clients.on('message', (message: { kind: string; ms: number }) => message.kind === 'pong' && pongs.push(message.ms));
@@ -159,17 +162,17 @@ async function idle(short: boolean): Promise<readonly Figure[]> {
         message.kind === 'usage' && usages.push(message),
     );
     await new Promise((resolve) => setTimeout(resolve, short ? 6_000 : 20_000));
-    const there = Math.min(...usages.map((usage) => usage.islands));
+    const connected = Math.min(...usages.map((usage) => usage.islands));
     const sorted = pongs.toSorted((a, b) => a - b);
     const at = (share: number): number => sorted[Math.floor(share * (sorted.length - 1))]!;
     const id = `coordinator.idle.${count}`;
     return [
       {
         id: `${id}.there`,
-        value: there,
+        value: connected,
         unit: 'islands',
         target: `${count}`,
-        met: there === count,
+        met: connected === count,
         note: `joined in ${joinS.toFixed(1)} s`,
       },
       {
@@ -194,7 +197,7 @@ async function idle(short: boolean): Promise<readonly Figure[]> {
         unit: 'ms',
         target: null,
         met: null,
-        note: `there and back; 99 % ${at(0.99).toFixed(1)} ms`,
+        note: `round trip; p99 ${at(0.99).toFixed(1)} ms`,
       },
     ];
   } finally {
@@ -203,14 +206,14 @@ async function idle(short: boolean): Promise<readonly Figure[]> {
   }
 }
 
-function heard<T>(child: ChildProcess, kind: string): Promise<T> {
+function nextMessage<T>(child: ChildProcess, kind: string): Promise<T> {
   return new Promise((resolve, reject) => {
     child.on('message', (message: { kind: string }) => message.kind === kind && resolve(message as T));
-    child.once('exit', (code) => reject(new Error(`ended with status ${code}`)));
+    child.once('exit', (code) => reject(new Error(`exited with status ${code}`)));
   });
 }
 
-/** From a connection to training, of a second island of a run: by the coordinator's records. */
+/** Time from connecting to training for a run's second island, from the coordinator's records. */
 async function join(): Promise<readonly Figure[]> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-join-'));
   const file = path.join(folder, 'run.yaml');
@@ -247,11 +250,11 @@ async function join(): Promise<readonly Figure[]> {
           unit: 's',
           target: '< 2 s',
           met: value < 2,
-          note: 'a second island, while the first trains; its own data and graph included',
+          note: 'second island, while the first trains; includes loading its data and graph',
         },
       ];
     }
-    throw new Error('the run ended');
+    throw new Error('the run ended before the second island started training');
   } finally {
     for (const child of [...islands, serve]) child.kill('SIGKILL');
     rmSync(folder, { recursive: true, force: true, maxRetries: 5, retryDelay: 200 });
@@ -259,7 +262,7 @@ async function join(): Promise<readonly Figure[]> {
 }
 let invitation = '';
 
-/** An outer step with eight islands, beside the time that the same bytes take over the same loopback alone. */
+/** Duration of an outer step with eight islands, relative to a raw loopback transfer of the same bytes. */
 async function step(short: boolean): Promise<readonly Figure[]> {
   const elements = short ? 10_000_000 : 100_000_000;
   const islands = 8;
@@ -286,7 +289,7 @@ async function step(short: boolean): Promise<readonly Figure[]> {
     ];
     const { stdout } = await run(process.execPath, ['--disable-warning=ExperimentalWarning', ...args]);
     const { seconds: stepS } = JSON.parse(stdout) as { seconds: number };
-    const rawS = await raw(2 * islands * bytes);
+    const rawS = await rawTransferS(2 * islands * bytes);
     return [
       {
         id: 'coordinator.step.ratio-to-transfer',
@@ -294,7 +297,7 @@ async function step(short: boolean): Promise<readonly Figure[]> {
         unit: '×',
         target: null,
         met: null,
-        note: `${stepS.toFixed(1)} s beside ${rawS.toFixed(1)} s: ${islands} islands, ${(4 * elements) / 1e6} MB of parameters, ${codec} both ways, ${((2 * islands * bytes) / 1e6).toFixed(0)} MB in all`,
+        note: `${stepS.toFixed(1)} s vs. ${rawS.toFixed(1)} s: ${islands} islands, ${(4 * elements) / 1e6} MB of parameters, ${codec} both ways, ${((2 * islands * bytes) / 1e6).toFixed(0)} MB in total`,
       },
     ];
   } finally {
@@ -302,8 +305,8 @@ async function step(short: boolean): Promise<readonly Figure[]> {
   }
 }
 
-/** Seconds that so many bytes take through one TCP connection on the loopback. */
-function raw(bytes: number): Promise<number> {
+/** Seconds to send `bytes` over one loopback TCP connection. */
+function rawTransferS(bytes: number): Promise<number> {
   const piece = Buffer.alloc(2 ** 20);
   return new Promise((resolve) => {
     const server = createServer((socket) => {

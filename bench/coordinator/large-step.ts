@@ -5,8 +5,8 @@ import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 
 /**
- * `node large-step.ts FRAGMENTS ELEMENTS CONTRIBUTORS PAYLOAD`: one outer step of every fragment of a model, in turn, in a process of its own; prints
- * what it keeps and the most memory that it had. Contributions come encoded in int4, from a file.
+ * `node large-step.ts FRAGMENTS ELEMENTS CONTRIBUTORS PAYLOAD`: runs one outer step per fragment, sequentially, and
+ * prints the state sizes and peak memory. PAYLOAD is a file with an int4-encoded update.
  */
 const [count, elements, contributors] = process.argv.slice(2, 5).map(Number) as [number, number, number];
 const payload = new Uint8Array(readFileSync(process.argv[5]!));
@@ -31,15 +31,15 @@ for (const { index } of fragments) {
   encodedBytes = encoded.payload.byteLength;
   deltaBytes = delta.byteLength;
 }
-const kept = (part: 'parameters' | 'velocity' | 'second' | 'residual' | 'memory'): number =>
+const stateBytes = (part: 'parameters' | 'velocity' | 'second' | 'residual' | 'memory'): number =>
   fragments.reduce((sum, { index }) => sum + aggregation.array(part, index).byteLength, 0);
 console.log(
   JSON.stringify({
     s: (performance.now() - startMs) / 1000,
     peakBytes: process.resourceUsage().maxRSS * 1024,
-    parameters: kept('parameters'),
-    velocity: kept('velocity'),
-    rest: kept('second') + kept('residual') + kept('memory'),
+    parameters: stateBytes('parameters'),
+    velocity: stateBytes('velocity'),
+    rest: stateBytes('second') + stateBytes('residual') + stateBytes('memory'),
     deltaBytes,
     encodedBytes,
     waitingBytes: contributors * payload.length,

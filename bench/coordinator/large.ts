@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import type { Figure } from '../figures.ts';
 import { aggregationOf, contribution } from './aggregate.ts';
 
-/** A model of a billion parameters: the memory of its outer step, and of every path that its states go through. */
+/** Peak memory with a billion-parameter model: the outer step, and every code path that saves, sends or exports it. */
 
 const run = promisify(execFile);
 const STEP = path.join(import.meta.dirname, 'large-step.ts');
@@ -18,7 +18,10 @@ export async function large(short: boolean): Promise<readonly Figure[]> {
   return [...(await outerStep(short ? 15_625_000 : 125_000_000)), ...(await walk(short ? 9 : 16))];
 }
 
-/** θ, v and Δ in float32; contributions wait encoded. A second moment, a residual or a codec's memory are 4 bytes a parameter each. */
+/**
+ * θ, v and Δ are float32; buffered updates stay encoded. A second moment, a residual and codec state each add 4 bytes
+ * per parameter.
+ */
 async function outerStep(elements: number): Promise<readonly Figure[]> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-large-step-'));
   try {
@@ -28,17 +31,17 @@ async function outerStep(elements: number): Promise<readonly Figure[]> {
     const of = JSON.parse(stdout) as Record<string, number>;
     const gb = (name: string): string => `${(of[name]! / 1e9).toFixed(2)} GB`;
     const parameters = FRAGMENTS * elements;
-    const made = `θ ${gb('parameters')}, v ${gb('velocity')}, other state ${gb('rest')}; of the fragment that is merged Δ ${gb('deltaBytes')}, encoded ${gb('encodedBytes')}, ${CONTRIBUTORS} contributions ${gb('waitingBytes')}`;
-    const model = `${(parameters / 1e9).toFixed(2)} B parameters in ${FRAGMENTS} fragments in turn`;
+    const breakdown = `θ ${gb('parameters')}, v ${gb('velocity')}, other state ${gb('rest')}; current fragment: Δ ${gb('deltaBytes')}, encoded ${gb('encodedBytes')}, ${CONTRIBUTORS} updates ${gb('waitingBytes')}`;
+    const model = `${(parameters / 1e9).toFixed(2)} B parameters in ${FRAGMENTS} fragments, merged sequentially`;
     const bytes = of.peakBytes!;
     return [
       {
         id: 'coordinator.large.step-memory',
         value: bytes / 1e9,
         unit: 'GB',
-        target: '≤ 16 bytes a parameter',
+        target: '≤ 16 bytes per parameter',
         met: bytes <= 16 * parameters,
-        note: `${model}: ${made}`,
+        note: `${model}: ${breakdown}`,
       },
       { id: 'coordinator.large.step', value: of.s!, unit: 's', target: null, met: null, note: model },
     ];
@@ -47,13 +50,16 @@ async function outerStep(elements: number): Promise<readonly Figure[]> {
   }
 }
 
-/** Made here, so that the process that is measured has never held what it is made of. */
+/** Encoded in the parent process, so that the source arrays do not count toward the measured peak memory. */
 function payloadOf(elements: number): Uint8Array {
   const { fragment, parameters } = aggregationOf(elements, 'int4');
   return contribution(fragment, parameters, 'int4', 0).payload;
 }
 
-/** Hashed as a base, saved in shards, in a run's and an island's checkpoint, as one blob, and exported; and read again. */
+/**
+ * Writes and reads back the model through each path: hash, transfer, shards, run and island checkpoints, blob and
+ * exports.
+ */
 async function walk(layers: number): Promise<readonly Figure[]> {
   const paths = ['hash', 'travel', 'shards', 'checkpoint', 'island', 'blob', 'onnx', 'gguf'];
   const { stdout } = await run(process.execPath, [WALK, String(layers), ...paths]);

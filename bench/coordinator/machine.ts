@@ -4,7 +4,10 @@ import type { RunState } from '../../src/coordinator/core/state.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import { settingsFor } from '../../test/coordinator/world.ts';
 
-/** The pure machine alone, with islands that do what they should: milliseconds of a round of due, contributions and a merge. */
+/**
+ * Median milliseconds that the state machine alone needs for one round (due, contributed, merge) with well-behaved
+ * islands.
+ */
 export function roundMs(islands: number, rounds = 3): number {
   const settings = settingsFor(
     { innerSteps: 10, graceS: 60, quorum: islands, fragments: 1 },
@@ -12,15 +15,15 @@ export function roundMs(islands: number, rounds = 3): number {
   );
   let state: RunState = initialState(settings);
   let nowMs = 0;
-  const happens = (event: Event): readonly Effect[] => {
+  const dispatch = (event: Event): readonly Effect[] => {
     const step = transition(settings, state, event, nowMs);
     ({ state } = step);
     return step.effects;
   };
   const names = Array.from({ length: islands }, (_, i) => `island-${i + 1}`);
   for (const island of names)
-    happens({ kind: 'joined', island, key: island, invitation: { id: 'i', uses: 1e6 }, holds: [] });
-  const evaluating = names.flatMap((island) => happens({ kind: 'ready', island, restored: null }));
+    dispatch({ kind: 'joined', island, key: island, invitation: { id: 'i', uses: 1e6 }, holds: [] });
+  const evaluating = names.flatMap((island) => dispatch({ kind: 'ready', island, restored: null }));
   answer(evaluating);
   const tookMs: number[] = [];
   for (let round = 1; round <= rounds; round++) {
@@ -28,10 +31,11 @@ export function roundMs(islands: number, rounds = 3): number {
     const version = round - 1;
     const startMs = performance.now();
     let effects: readonly Effect[] = [];
-    for (const island of names) effects = happens({ kind: 'due', island, fragment: 0, version, slackMs: 0 });
-    if (effects.filter((effect) => effect.kind === 'send').length !== islands) throw new Error('nobody was asked');
+    for (const island of names) effects = dispatch({ kind: 'due', island, fragment: 0, version, slackMs: 0 });
+    if (effects.filter((effect) => effect.kind === 'send').length !== islands)
+      throw new Error('the coordinator did not request an update from every island');
     for (const island of names)
-      effects = happens({
+      effects = dispatch({
         kind: 'contributed',
         island,
         fragment: 0,
@@ -42,7 +46,7 @@ export function roundMs(islands: number, rounds = 3): number {
         length: 1,
       });
     tookMs.push(performance.now() - startMs);
-    if (!effects.some((effect) => effect.kind === 'merge')) throw new Error('nothing was merged');
+    if (!effects.some((effect) => effect.kind === 'merge')) throw new Error('the round ended without a merge');
     answer(effects);
   }
   return tookMs.toSorted((a, b) => a - b)[tookMs.length >> 1]!;
@@ -52,7 +56,7 @@ export function roundMs(islands: number, rounds = 3): number {
       if (effect.kind !== 'send' || effect.message.kind !== 'evaluate') continue;
       const { evaluation, parts } = effect.message;
       for (const part of parts)
-        answer(happens({ kind: 'evaluated', island: effect.island, evaluation, part, lossSum: 3, tokens: 1 }));
+        answer(dispatch({ kind: 'evaluated', island: effect.island, evaluation, part, lossSum: 3, tokens: 1 }));
     }
   }
 }

@@ -2,8 +2,8 @@ import { SpillBuffer } from '../../src/coordinator/aggregation/spill-buffer.ts';
 import { aggregationOf, contribution } from './aggregate.ts';
 
 /**
- * `node memory.ts ELEMENTS CONTRIBUTORS`: contributions to a model of so many numbers, one after the other, in a process of its own; prints the most memory
- * that it had. They come as they would over the network, encoded, and wait encoded for their merge.
+ * `node memory.ts ELEMENTS CONTRIBUTORS`: submits updates one at a time, merges them and prints the peak memory. As in
+ * a real run, updates arrive encoded and stay encoded until the merge.
  */
 const [elements, contributors] = process.argv.slice(2).map(Number) as [number, number];
 const { aggregation, fragment, parameters } = aggregationOf(elements, 'int4', () => new SpillBuffer(2 ** 30));

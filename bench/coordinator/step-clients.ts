@@ -6,8 +6,8 @@ import { newIdentity, updateText } from '../../src/protocol/identity.ts';
 import { FRESH, helloOf } from '../../test/coordinator/hosted.ts';
 
 /**
- * `node step-clients.ts PORT ISLANDS RUN BYTES CODEC INVITATION`: islands that hand in a contribution of so many bytes when they are asked, and take what was
- * merged. Prints how long it took from the first pull to the last byte of the last merged fragment.
+ * `node step-clients.ts PORT ISLANDS RUN BYTES CODEC INVITATION`: fake islands that upload an update of BYTES bytes on
+ * request and download the merge result. Prints the time from the first pull to the last byte downloaded.
  */
 const [port, islands, run, bytes, codec, invitation] = process.argv.slice(2) as [
   string,
@@ -21,7 +21,7 @@ const payload = new Uint8Array(Number(bytes));
 const hash = await contentHash(payload);
 let firstPullMs = Number.POSITIVE_INFINITY;
 
-const lives = Array.from({ length: Number(islands) }, async (_, m) => {
+const finishTimes = Array.from({ length: Number(islands) }, async (_, m) => {
   const identity = await newIdentity();
   const island = `step-${m}`;
   const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/run`, {
@@ -30,7 +30,7 @@ const lives = Array.from({ length: Number(islands) }, async (_, m) => {
     generateMask: (mask) => void mask.fill(0),
   });
   const wire = overWebSocket(socket);
-  const say = (message: object): void => socket.send(JSON.stringify(message));
+  const send = (message: object): void => socket.send(JSON.stringify(message));
   return new Promise<number>((resolve, reject) => {
     let mergedBytes = 0;
     socket.on('error', reject);
@@ -54,17 +54,17 @@ const lives = Array.from({ length: Number(islands) }, async (_, m) => {
       };
       switch (message.kind) {
         case 'challenge':
-          return say(await helloOf(island, identity, message.nonce, invitation));
+          return send(await helloOf(island, identity, message.nonce, invitation));
         case 'admitted':
-          return say(FRESH);
+          return send(FRESH);
         case 'welcome':
-          return say({ kind: 'ready', restored: null });
+          return send({ kind: 'ready', restored: null });
         case 'evaluate':
           for (const part of message.parts)
-            say({ kind: 'evaluated', evaluation: message.evaluation, part, lossSum: 3, tokens: 1 });
+            send({ kind: 'evaluated', evaluation: message.evaluation, part, lossSum: 3, tokens: 1 });
           return;
         case 'start':
-          return say({ kind: 'due', fragment: 0, version: 0, slackMs: 0 });
+          return send({ kind: 'due', fragment: 0, version: 0, slackMs: 0 });
         case 'pull': {
           firstPullMs = Math.min(firstPullMs, performance.now());
           const update = { fragment: 0, version: 0, round: 1, steps: 5, tokens: 50, form: 'update', codec } as const;
@@ -79,6 +79,6 @@ const lives = Array.from({ length: Number(islands) }, async (_, m) => {
     });
   });
 });
-const endMs = Math.max(...(await Promise.all(lives)));
+const endMs = Math.max(...(await Promise.all(finishTimes)));
 console.log(JSON.stringify({ seconds: (endMs - firstPullMs) / 1000 }));
 process.exit(0);

@@ -8,21 +8,23 @@ import { type Figure, median } from '../figures.ts';
 import type { Used } from './stranger-server.ts';
 import { type Crowd, STRANGER_KINDS, type StrangerKind, strangers, WRONG_HELLOS } from './strangers.ts';
 
-/** What a stranger can cost: a crowd of each kind at a coordinator of its own, while honest islands come from elsewhere. */
+/**
+ * Cost of unauthenticated clients: each kind floods a fresh coordinator while honest islands join from another address.
+ */
 
-/** Strangers come from a few addresses, as a botnet would that knows what is counted; honest islands from another. */
+/** Attackers use several addresses, like a botnet that evades per-address rate limits. Honest islands use another. */
 const ADDRESSES = 16;
 const HONEST = '127.0.9.1';
-/** An island that is not in by then was kept out. */
+/** Join timeout: an island that takes longer counts as locked out. */
 const JOIN_MS = 10_000;
 
 interface Cost extends Used {
-  /** How long honest islands took to be let in, each; {@link JOIN_MS} for one that was kept out. */
+  /** Join latency of each honest island; {@link JOIN_MS} if it was locked out. */
   readonly joinMs: readonly number[];
-  /** Strangers that were still connected at the end. */
+  /** Unauthenticated clients still connected at the end. */
   readonly held: number;
   readonly stayMs: number;
-  /** How it ended, if it did: which is the most that a stranger can cost. */
+  /** The error message, if the coordinator crashed. */
   readonly ended?: string;
 }
 
@@ -39,10 +41,10 @@ export async function strangerCost(short: boolean): Promise<readonly Figure[]> {
 
 function figuresOf(kind: StrangerKind | 'all', count: number, idleMs: number, cost: Cost): readonly Figure[] {
   const id = `coordinator.strangers.${kind}`;
-  const out = cost.joinMs.filter((ms) => ms >= JOIN_MS).length;
+  const lockedOut = cost.joinMs.filter((ms) => ms >= JOIN_MS).length;
   const value = median(cost.joinMs);
   if (cost.ended !== undefined)
-    return [{ id: `${id}.join`, value: JOIN_MS, unit: 'ms', target: 'all get in', met: false, note: cost.ended }];
+    return [{ id: `${id}.join`, value: JOIN_MS, unit: 'ms', target: 'all admitted', met: false, note: cost.ended }];
   const hellos = kind === 'wrong-hellos' ? `; ${WRONG_HELLOS} hellos each` : '';
   return [
     {
@@ -51,7 +53,7 @@ function figuresOf(kind: StrangerKind | 'all', count: number, idleMs: number, co
       unit: 'MB per 1,000',
       target: null,
       met: null,
-      note: `${count} strangers from ${ADDRESSES} addresses; ${cost.sockets} sockets open at most, ${cost.held} strangers still there after ${cost.stayMs / 1_000} s`,
+      note: `${count} unauthenticated clients from ${ADDRESSES} addresses; peak ${cost.sockets} sockets, ${cost.held} clients still connected after ${cost.stayMs / 1_000} s`,
     },
     {
       id: `${id}.cpu`,
@@ -59,43 +61,43 @@ function figuresOf(kind: StrangerKind | 'all', count: number, idleMs: number, co
       unit: 'ms each',
       target: null,
       met: null,
-      note: `honest islands meanwhile included${hellos}`,
+      note: `includes concurrent honest islands${hellos}`,
     },
     {
       id: `${id}.join`,
       value,
       unit: 'ms',
-      target: 'all get in',
-      met: out === 0,
-      note: `an honest island, until it is welcome (${idleMs.toFixed(0)} ms without strangers); ${cost.joinMs.length - out} of ${cost.joinMs.length} got in, the slowest in ${Math.max(...cost.joinMs).toFixed(0)} ms`,
+      target: 'all admitted',
+      met: lockedOut === 0,
+      note: `join latency of an honest island (${idleMs.toFixed(0)} ms without the flood); ${cost.joinMs.length - lockedOut} of ${cost.joinMs.length} admitted, max ${Math.max(...cost.joinMs).toFixed(0)} ms`,
     },
   ];
 }
 
-/** Sends so many of each kind, and islands one after the other until they have been there for a while. */
+/** Opens `count` clients of each kind and keeps them for `stayMs`, while honest islands join one at a time. */
 async function measured(kinds: readonly StrangerKind[], count: number, stayMs: number): Promise<Cost> {
   const server = fork(path.join(import.meta.dirname, 'stranger-server.ts'), {
     execArgv: ['--disable-warning=ExperimentalWarning', '--expose-gc'],
     stdio: 'inherit',
   });
-  // A coordinator that is gone hears nothing more: that is seen by its status.
+  // Ignore IPC errors: a crashed coordinator is detected by its exit status.
   server.on('error', () => {});
-  const { port, invitation } = await heard<{ port: number; invitation: string }>(server, 'serving');
+  const { port, invitation } = await nextMessage<{ port: number; invitation: string }>(server, 'serving');
   const islands = honestIslands(port, invitation);
   const crowds: Crowd[] = [];
   try {
-    // The first costs what is loaded once.
+    // Warm-up: the first join includes one-time loading.
     await sleep(500);
     islands.forget();
     server.send('begin');
-    await heard(server, 'begun');
+    await nextMessage(server, 'begun');
     crowds.push(
       ...(await Promise.all(kinds.map((kind) => strangers(kind, '127.0.0.1', port, count, { addresses: ADDRESSES })))),
     );
     await sleep(stayMs);
     const held = crowds.reduce((sum, { open }) => sum + open, 0);
     server.send('end');
-    const used = await heard<Used>(server, 'used');
+    const used = await nextMessage<Used>(server, 'used');
     const joinMs = await islands.end();
     return { ...used, joinMs, held, stayMs };
   } catch (error) {
@@ -107,9 +109,9 @@ async function measured(kinds: readonly StrangerKind[], count: number, stayMs: n
   }
 }
 
-function heard<T>(child: ChildProcess, kind: string): Promise<T> {
+function nextMessage<T>(child: ChildProcess, kind: string): Promise<T> {
   return new Promise((resolve, reject) => {
-    const ended = (code: number | null): void => reject(new Error(`the coordinator ended with status ${code}`));
+    const ended = (code: number | null): void => reject(new Error(`the coordinator exited with status ${code}`));
     const listen = (message: { kind: string }): void => {
       if (message.kind !== kind) return;
       child.off('message', listen).off('exit', ended);
@@ -120,11 +122,11 @@ function heard<T>(child: ChildProcess, kind: string): Promise<T> {
   });
 }
 
-/** Honest islands that join one after the other, with an invitation, and leave again. */
+/** Honest islands that join with an invitation and leave, one at a time. */
 function honestIslands(port: number, invitation: string) {
   const joinMs: number[] = [];
   let [isOver, number] = [false, 0];
-  const coming = (async () => {
+  const joinLoop = (async () => {
     do {
       joinMs.push(await join(port, `honest-${number++}`, invitation));
       await sleep(100);
@@ -132,27 +134,27 @@ function honestIslands(port: number, invitation: string) {
   })();
   return {
     forget: (): void => void joinMs.splice(0),
-    /** At least one has come since {@link forget}. */
+    /** Returns at least one measurement taken since {@link forget}. */
     async end(): Promise<readonly number[]> {
       isOver = true;
-      await coming;
+      await joinLoop;
       return joinMs.length > 0 ? joinMs : [await join(port, 'honest-last', invitation)];
     },
   };
 }
 
-/** @returns milliseconds from the connection until it is welcome */
+/** @returns milliseconds from connecting to the welcome message */
 async function join(port: number, island: string, invitation: string): Promise<number> {
   const identity = await newIdentity();
   const startMs = performance.now();
   const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/run`, { perMessageDeflate: false, localAddress: HONEST });
   return new Promise((resolve) => {
     const done = (ms: number): void => {
-      clearTimeout(late);
+      clearTimeout(timer);
       socket.terminate();
       resolve(ms);
     };
-    const late = setTimeout(() => done(JOIN_MS), JOIN_MS);
+    const timer = setTimeout(() => done(JOIN_MS), JOIN_MS);
     socket.on('error', () => done(JOIN_MS));
     socket.on('close', () => done(JOIN_MS));
     socket.on('message', (data: Buffer, isBinary) => {

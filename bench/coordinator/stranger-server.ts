@@ -1,11 +1,11 @@
 import { hosted } from '../../test/coordinator/hosted.ts';
 
 /**
- * A coordinator in a process of its own, for `stranger-cost.ts`. It tells its port and an invitation, and from `begin` to `end` looks what it uses: most memory, most
- * sockets, time of the processor.
+ * Coordinator process for `stranger-cost.ts`. Reports its port and an invitation, then measures peak memory, peak
+ * sockets and CPU time between the `begin` and `end` messages.
  */
 const run = await hosted({});
-const LOOK_MS = 50;
+const POLL_MS = 50;
 
 export interface Used {
   readonly bytes: number;
@@ -14,30 +14,30 @@ export interface Used {
 }
 
 let before = { bytes: 0, cpu: process.cpuUsage() };
-let most = { bytes: 0, sockets: 0 };
+let peak = { bytes: 0, sockets: 0 };
 let timer: NodeJS.Timeout | undefined;
 const socketsNow = (): number =>
   process.getActiveResourcesInfo().filter((resource) => resource === 'TCPSocketWrap').length;
-const look = (): void => {
-  most = {
-    bytes: Math.max(most.bytes, process.memoryUsage.rss()),
-    sockets: Math.max(most.sockets, socketsNow()),
+const poll = (): void => {
+  peak = {
+    bytes: Math.max(peak.bytes, process.memoryUsage.rss()),
+    sockets: Math.max(peak.sockets, socketsNow()),
   };
 };
 
-process.on('message', (word) => {
-  if (word === 'begin') {
+process.on('message', (command) => {
+  if (command === 'begin') {
     globalThis.gc?.();
-    most = { bytes: 0, sockets: 0 };
+    peak = { bytes: 0, sockets: 0 };
     before = { bytes: process.memoryUsage.rss(), cpu: process.cpuUsage() };
-    timer = setInterval(look, LOOK_MS);
+    timer = setInterval(poll, POLL_MS);
     process.send!({ kind: 'begun' });
   }
-  if (word === 'end') {
+  if (command === 'end') {
     clearInterval(timer);
-    look();
+    poll();
     const { user, system } = process.cpuUsage(before.cpu);
-    const used: Used = { bytes: most.bytes - before.bytes, sockets: most.sockets, cpuMs: (user + system) / 1000 };
+    const used: Used = { bytes: peak.bytes - before.bytes, sockets: peak.sockets, cpuMs: (user + system) / 1000 };
     process.send!({ kind: 'used', ...used });
   }
 });

@@ -5,8 +5,8 @@ import { RUN_PATH } from '../../src/protocol/messages.ts';
 import { helloOf } from '../../test/coordinator/hosted.ts';
 
 /**
- * Strangers of every kind, as bytes on real connections: whoever can reach a coordinator's port, and has no leave to join. They may be turned away, cut off or kept
- * waiting, and nothing that happens to one of them is an error here.
+ * Misbehaving unauthenticated clients, sent as raw bytes over real connections. The coordinator may reject, disconnect
+ * or ignore them; none of that is an error here.
  */
 export const STRANGER_KINDS = [
   'silent',
@@ -28,26 +28,26 @@ export const STRANGER_KINDS = [
 ] as const;
 export type StrangerKind = (typeof STRANGER_KINDS)[number];
 
-/** Strangers that were sent; those who were not turned away stay until they are closed. */
+/** A group of clients. Those that the coordinator does not disconnect stay until `close()`. */
 export interface Crowd {
-  /** How many are connected now. */
+  /** Number of open connections. */
   readonly open: number;
   close(): void;
 }
 
 export interface Ways {
-  /** Addresses of the loopback network that they come from, 127.0.100.1 and following; undefined: the one that the system chooses. */
+  /** Number of loopback source addresses, starting at 127.0.100.1. By default the OS chooses one. */
   readonly addresses?: number;
-  /** How many connect at the same time. */
+  /** Maximum concurrent connection attempts. */
   readonly atOnce?: number;
 }
 
-/** Hellos on one connection of kind `wrong-hellos`. */
+/** Hello messages that a `wrong-hellos` client sends on one connection. */
 export const WRONG_HELLOS = 400;
 const CONNECT_MS = 10_000;
 const MEBIBYTE = Buffer.alloc(2 ** 20, 'a');
 
-/** Sends `count` strangers of a kind. Resolves when each is connected, or was not let connect; it never rejects. */
+/** Opens `count` clients of one kind. Resolves when each has connected or been refused; never rejects. */
 export async function strangers(
   kind: StrangerKind,
   host: string,
@@ -65,7 +65,7 @@ export async function strangers(
       sent++;
       const socket = connect({ host, port, ...localAddress });
       sockets.add(socket);
-      // Whatever the coordinator does with it is what a stranger has to expect.
+      // Connection errors are expected.
       socket.on('error', () => socket.destroy());
       socket.on('close', () => sockets.delete(socket));
       if (await isConnected(socket)) SCRIPTS[kind](socket, lines);
@@ -86,9 +86,9 @@ export async function strangers(
 
 function isConnected(socket: Socket): Promise<boolean> {
   return new Promise((resolve) => {
-    const late = setTimeout(() => resolve(false), CONNECT_MS);
+    const timer = setTimeout(() => resolve(false), CONNECT_MS);
     const done = (is: boolean): void => {
-      clearTimeout(late);
+      clearTimeout(timer);
       resolve(is);
     };
     socket.once('connect', () => done(true));
@@ -96,31 +96,31 @@ function isConnected(socket: Socket): Promise<boolean> {
   });
 }
 
-/** What strangers of one crowd have in common. */
-interface Lines {
+/** Data shared by all clients of a group. */
+interface ClientContext {
   readonly at: string;
   readonly identity: Identity;
   readonly wrongHello: Buffer;
 }
 
-const SCRIPTS: Readonly<Record<StrangerKind, (socket: Socket, lines: Lines) => void>> = {
+const SCRIPTS: Readonly<Record<StrangerKind, (socket: Socket, lines: ClientContext) => void>> = {
   silent: (socket) => void socket.resume(),
-  'half-request': (socket, { at }) => say(socket, `GET /healthz HTTP/1.1\r\nHost: ${at}\r\nX-Slow: `),
+  'half-request': (socket, { at }) => send(socket, `GET /healthz HTTP/1.1\r\nHost: ${at}\r\nX-Slow: `),
   'slow-body': (socket, { at }) =>
-    say(socket, `POST /v1/join-requests/attic HTTP/1.1\r\nHost: ${at}\r\nContent-Length: 4000\r\n\r\n{`),
-  'keep-alive': (socket, { at }) => say(socket, `GET /healthz HTTP/1.1\r\nHost: ${at}\r\n\r\n`),
+    send(socket, `POST /v1/join-requests/attic HTTP/1.1\r\nHost: ${at}\r\nContent-Length: 4000\r\n\r\n{`),
+  'keep-alive': (socket, { at }) => send(socket, `GET /healthz HTTP/1.1\r\nHost: ${at}\r\n\r\n`),
   'many-requests': (socket, { at }) =>
-    say(socket, `GET /v1/openapi.json HTTP/1.1\r\nHost: ${at}\r\n\r\n`.repeat(1_000)),
-  'bad-target': (socket, { at }) => say(socket, upgrade(at, [], Math.random() < 0.5 ? '//' : 'http://[')),
+    send(socket, `GET /v1/openapi.json HTTP/1.1\r\nHost: ${at}\r\n\r\n`.repeat(1_000)),
+  'bad-target': (socket, { at }) => send(socket, upgrade(at, [], Math.random() < 0.5 ? '//' : 'http://[')),
   reset: (socket, { at }) => {
     socket.write(upgrade(at, [], '/elsewhere'));
     setTimeout(() => socket.resetAndDestroy(), 1);
   },
-  'other-origin': (socket, { at }) => say(socket, upgrade(at, ['Origin: https://page.example'])),
-  'other-host': (socket) => say(socket, upgrade('rebound.example', [])),
+  'other-origin': (socket, { at }) => send(socket, upgrade(at, ['Origin: https://page.example'])),
+  'other-host': (socket) => send(socket, upgrade('rebound.example', [])),
   'silent-websocket': upgraded(() => {}),
   'half-hello': upgraded((socket) => {
-    // The first fragment of a message that goes on, but for its last byte.
+    // A non-final WebSocket fragment, so the message never completes.
     socket.write(frame(TEXT, MEBIBYTE, MEBIBYTE.length, false));
   }),
   'huge-frame': upgraded((socket) => void socket.write(frame(BINARY, MEBIBYTE, 2 ** 40))),
@@ -139,21 +139,23 @@ const SCRIPTS: Readonly<Record<StrangerKind, (socket: Socket, lines: Lines) => v
   }),
 };
 
-function say(socket: Socket, text: string): void {
+function send(socket: Socket, text: string): void {
   socket.resume();
   socket.write(text);
 }
 
-/** Opens the WebSocket, and goes on when the challenge is there. */
-function upgraded(then: (socket: Socket, lines: Lines, nonce: string) => void): (socket: Socket, lines: Lines) => void {
+/** Performs the WebSocket upgrade and calls `then` once the challenge arrives. */
+function upgraded(
+  then: (socket: Socket, lines: ClientContext, nonce: string) => void,
+): (socket: Socket, lines: ClientContext) => void {
   return (socket, lines) => {
-    let heard = '';
+    let received = '';
     socket.on('data', (data) => {
-      if (heard.length > 10_000) return;
-      heard += data.toString('latin1');
-      const nonce = /"nonce":"([^"]+)"/.exec(heard)?.[1];
+      if (received.length > 10_000) return;
+      received += data.toString('latin1');
+      const nonce = /"nonce":"([^"]+)"/.exec(received)?.[1];
       if (nonce === undefined) return;
-      heard = ' '.repeat(10_001);
+      received = ' '.repeat(10_001);
       then(socket, lines, nonce);
     });
     socket.write(upgrade(lines.at, []));
@@ -175,7 +177,7 @@ const upgrade = (host: string, more: readonly string[], target: string = RUN_PAT
 const TEXT = 1;
 const BINARY = 2;
 
-/** A frame of RFC 6455, section 5.2, with a mask of zeros, that claims to have `length` bytes. */
+/** A zero-masked frame (RFC 6455, section 5.2) whose header declares `length` bytes. */
 function frame(opcode: number, payload: Buffer, length = payload.length, isLast = true): Buffer {
   const head = Buffer.alloc(14);
   head[0] = (isLast ? 0x80 : 0) | opcode;
@@ -184,7 +186,10 @@ function frame(opcode: number, payload: Buffer, length = payload.length, isLast 
   return Buffer.concat([head, payload]);
 }
 
-/** A hello that is well-formed, and signed for another connection: the dearest to refuse, as its signature is looked at. */
+/**
+ * A well-formed hello signed for another connection. Rejecting it is the most expensive case, as it needs a signature
+ * check.
+ */
 async function wrongHello(identity: Identity): Promise<Buffer> {
   const hello = await helloOf('stranger', identity, 'another-nonce', null);
   const signature = await identity.sign(helloText('of-yesterday', 'another', 'stranger'));

@@ -6,11 +6,12 @@ import { newIdentity, updateText } from '../../src/protocol/identity.ts';
 import { FRESH, helloOf, RUN } from '../../test/coordinator/hosted.ts';
 
 /**
- * `node training-clients.ts PORT COUNT FIRST INVITATION`: so many islands that train without computing. They are due when they have what was merged, and hand in when they are
- * asked. They come from many addresses of the loopback network, as from many homes.
+ * `node training-clients.ts PORT COUNT FIRST INVITATION`: fake islands, from many loopback addresses, that follow the
+ * protocol without computing. Each reports `due` as soon as it has the last merge result, and uploads an update on
+ * request.
  */
 const [port, count, first, invitation] = process.argv.slice(2) as [string, string, string, string];
-const AT_ONCE = 16;
+const CONCURRENCY = 16;
 const payload = new Uint8Array(Float32Array.of(1, 2, 3, 4, 5, 6).buffer);
 const hash = await contentHash(payload);
 
@@ -21,7 +22,7 @@ function join(number: number): Promise<void> {
     const localAddress = `127.0.${1 + (number % 200)}.1`;
     const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/run`, { perMessageDeflate: false, localAddress });
     const wire = overWebSocket(socket);
-    const say = (message: object): void => socket.send(JSON.stringify(message));
+    const send = (message: object): void => socket.send(JSON.stringify(message));
     let place = { version: 0, round: 0 };
     socket.on('error', reject);
     socket.on('close', (code) => process.send!({ kind: 'closed', code }));
@@ -30,7 +31,7 @@ function join(number: number): Promise<void> {
         const header = JSON.parse(data.subarray(12, 12 + data.readUInt32LE(8)).toString()) as {
           content: { kind: string };
         };
-        if (header.content.kind === 'merged') say({ kind: 'due', fragment: 0, version: place.version, slackMs: 0 });
+        if (header.content.kind === 'merged') send({ kind: 'due', fragment: 0, version: place.version, slackMs: 0 });
         return;
       }
       const message = JSON.parse(data.toString()) as {
@@ -43,21 +44,21 @@ function join(number: number): Promise<void> {
       };
       switch (message.kind) {
         case 'challenge':
-          return say(await helloOf(island, await identity, message.nonce, invitation));
+          return send(await helloOf(island, await identity, message.nonce, invitation));
         case 'admitted':
-          return say(FRESH);
+          return send(FRESH);
         case 'welcome':
-          say({ kind: 'ready', restored: null });
+          send({ kind: 'ready', restored: null });
           return resolve();
         case 'place':
           place = message;
           return;
         case 'evaluate':
           for (const part of message.parts)
-            say({ kind: 'evaluated', evaluation: message.evaluation, part, lossSum: 3, tokens: 1 });
+            send({ kind: 'evaluated', evaluation: message.evaluation, part, lossSum: 3, tokens: 1 });
           return;
         case 'start':
-          return say({ kind: 'due', fragment: 0, version: place.version, slackMs: 0 });
+          return send({ kind: 'due', fragment: 0, version: place.version, slackMs: 0 });
         case 'pull': {
           const round = place.round + 1;
           const { version } = place;
@@ -76,7 +77,7 @@ function join(number: number): Promise<void> {
           return;
         }
         case 'checkpoint':
-          return say({ kind: 'saved', checkpoint: (message as unknown as { checkpoint: string }).checkpoint });
+          return send({ kind: 'saved', checkpoint: (message as unknown as { checkpoint: string }).checkpoint });
         case 'refused':
           reject(new Error(data.toString()));
       }
@@ -87,7 +88,7 @@ function join(number: number): Promise<void> {
 let next = Number(first);
 const end = next + Number(count);
 await Promise.all(
-  Array.from({ length: AT_ONCE }, async () => {
+  Array.from({ length: CONCURRENCY }, async () => {
     while (next < end) await join(next++);
   }),
 );

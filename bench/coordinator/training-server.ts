@@ -3,8 +3,8 @@ import { hosted } from '../../test/coordinator/hosted.ts';
 import { wideLimits } from './wide-limits.ts';
 
 /**
- * `node training-server.ts ISLANDS`: a coordinator in a process of its own, whose run waits for so many islands. Tells its port and invitation, and the processor
- * time that it has used at each merge.
+ * `node training-server.ts ISLANDS`: coordinator process whose run waits for ISLANDS islands. Reports its port and
+ * invitation, then its cumulative CPU time at each merge.
  */
 const delay = monitorEventLoopDelay({ resolution: 10 });
 delay.enable();

@@ -3,12 +3,12 @@ import path from 'node:path';
 import { type Figure, median } from '../figures.ts';
 import { roundMs } from './machine.ts';
 
-/** Islands that train: what a round of all of them costs the coordinator, decided and done. */
+/** Coordinator cost of one round with many islands: the state machine alone, and the full server. */
 export async function training(short: boolean): Promise<readonly Figure[]> {
   return [...(await decisions(short)), ...(await wholeRound(short ? 1_000 : 10_000, short ? 3 : 4))];
 }
 
-/** The pure machine alone; twice as many islands should take twice as long. */
+/** The state machine alone. Its time should grow linearly with the number of islands. */
 async function decisions(short: boolean): Promise<readonly Figure[]> {
   const sizes = short ? [500, 1_000, 2_000] : [1_000, 2_000, 4_000, 8_000, 16_000];
   roundMs(sizes[0]!);
@@ -21,7 +21,7 @@ async function decisions(short: boolean): Promise<readonly Figure[]> {
       unit: 'ms',
       target: null,
       met: null,
-      note: `a round of due, contributions and a merge: ${((1000 * times[i]!) / islands).toFixed(0)} µs an island`,
+      note: `state machine only, one round: ${((1000 * times[i]!) / islands).toFixed(0)} µs per island`,
     })),
     {
       id: 'coordinator.decisions.exponent',
@@ -29,7 +29,7 @@ async function decisions(short: boolean): Promise<readonly Figure[]> {
       unit: '',
       target: '≤ 1.2',
       met: exponent <= 1.2,
-      note: 'of the number of islands: 1 is linear, 2 quadratic',
+      note: 'scaling with the number of islands: 1 is linear, 2 quadratic',
     },
   ];
 }
@@ -38,11 +38,11 @@ interface Merge {
   readonly merged: number;
   readonly cpuS: number;
   readonly rssBytes: number;
-  /** The longest time since the merge before in which the coordinator heard nobody. */
+  /** Longest event loop stall since the previous merge. */
   readonly stallMs: number;
 }
 
-/** Through the real server, over sockets of this machine, with a model of six numbers. */
+/** The real server over loopback sockets, with a six-parameter model. */
 async function wholeRound(islands: number, rounds: number): Promise<readonly Figure[]> {
   const start = (file: string, args: readonly string[]): ChildProcess =>
     fork(path.resolve(import.meta.dirname, file), args, {
@@ -52,7 +52,7 @@ async function wholeRound(islands: number, rounds: number): Promise<readonly Fig
   const server = start('training-server.ts', [String(islands)]);
   const processes: ChildProcess[] = [server];
   try {
-    const { port, invitation } = await heard<{ port: number; invitation: string }>(server, 'serving');
+    const { port, invitation } = await nextMessage<{ port: number; invitation: string }>(server, 'serving');
     const merges: Merge[] = [];
     const done = new Promise<void>((resolve, reject) => {
       server.on('message', (message: Merge & { kind: string; phase?: string }) => {
@@ -60,7 +60,7 @@ async function wholeRound(islands: number, rounds: number): Promise<readonly Fig
         if (message.kind === 'merge') merges.push(message);
         if (merges.length > rounds) resolve();
       });
-      server.once('exit', (code) => reject(new Error(`the coordinator ended with status ${code}`)));
+      server.once('exit', (code) => reject(new Error(`the coordinator exited with status ${code}`)));
     });
     const half = islands / 2;
     for (const first of [0, half])
@@ -73,10 +73,10 @@ async function wholeRound(islands: number, rounds: number): Promise<readonly Fig
       {
         id: `coordinator.round-${islands}.core-s`,
         value: cpuS,
-        unit: 's of a core',
+        unit: 'CPU s',
         target: '≤ 5 s',
         met: cpuS <= 5,
-        note: `protocol overhead only, with a model of six numbers: ${fewest} updates requested, checked, merged and sent; ${((1000 * cpuS) / islands).toFixed(2)} ms an island`,
+        note: `protocol overhead only, with a six-parameter model: ${fewest} updates requested, checked, merged and sent; ${((1000 * cpuS) / islands).toFixed(2)} ms per island`,
       },
       {
         id: `coordinator.round-${islands}.stall`,
@@ -84,7 +84,7 @@ async function wholeRound(islands: number, rounds: number): Promise<readonly Fig
         unit: 'ms',
         target: null,
         met: null,
-        note: 'the longest time of a round in which the coordinator hears nobody',
+        note: 'longest event loop stall per round',
       },
       {
         id: `coordinator.round-${islands}.memory`,
@@ -100,9 +100,9 @@ async function wholeRound(islands: number, rounds: number): Promise<readonly Fig
   }
 }
 
-function heard<T>(child: ChildProcess, kind: string): Promise<T> {
+function nextMessage<T>(child: ChildProcess, kind: string): Promise<T> {
   return new Promise((resolve, reject) => {
     child.on('message', (message: { kind: string }) => message.kind === kind && resolve(message as T));
-    child.once('exit', (code) => reject(new Error(`ended with status ${code}`)));
+    child.once('exit', (code) => reject(new Error(`exited with status ${code}`)));
   });
 }

@@ -23,7 +23,7 @@ import { EndedRuns } from '../../src/run/views/ended-runs.ts';
 import { type Figure, median, publish } from '../figures.ts';
 import { pages } from './pages.ts';
 
-/** What a week with 10,000 islands leaves on the disk, how long the API takes to answer from it, and how the pages feel. */
+/** Dashboard for a one-week run with 10,000 islands: disk usage, API latency and page performance. */
 
 const T = 1_700_000_000 - (1_700_000_000 % 600);
 const WEEK_S = 7 * 86_400;
@@ -47,7 +47,7 @@ async function measure(runs: string, short: boolean): Promise<readonly Figure[]>
   mkdirSync(folder);
   writeFileSync(path.join(runs, 'week.yaml'), `data: a\nstop: { steps: ${STEPS} }\nislands: ${ISLANDS}\n`);
   writeFileSync(path.join(folder, 'run.yaml'), writeRunFile(readRunFile(path.join(runs, 'week.yaml')).job));
-  // A tenth of the rows takes a tenth of the room.
+  // File size is proportional to the row count, so a short run extrapolates.
   const share = short ? 0.1 : 1;
   const bytes = (await writeWeek(path.join(folder, 'run.sqlite'), share)) / share;
   writeFileSync(path.join(folder, 'summary.json'), JSON.stringify(summary()));
@@ -57,12 +57,12 @@ async function measure(runs: string, short: boolean): Promise<readonly Figure[]>
     unit: 'GB',
     target: '≤ 1.5',
     met: bytes <= 1.5e9,
-    note: `a week, ${ISLANDS} islands, every limit reached${short ? '; from a tenth of the rows' : ''}`,
+    note: `one week, ${ISLANDS} islands, all retention limits reached${short ? '; extrapolated from a tenth of the rows' : ''}`,
   };
-  return [size, ...(await answers(runs)), ...(await pages(runs, short))];
+  return [size, ...(await apiLatency(runs)), ...(await pages(runs, short))];
 }
 
-/** The rows that are kept at the end: of islands the newest, of the run itself all. @returns the file's size */
+/** Writes the rows retained after a week: the newest per island, and all for the run itself. @returns the file size */
 async function writeWeek(file: string, share: number): Promise<number> {
   const store = await SqlRunStore.open(openSqlite(file), 'week');
   const endS = T + WEEK_S;
@@ -189,8 +189,8 @@ function summary() {
   };
 }
 
-/** Milliseconds until an answer is whole, the first time and then the median of five. */
-async function answers(runs: string): Promise<readonly Figure[]> {
+/** API latency: the first request, then the median of five. */
+async function apiLatency(runs: string): Promise<readonly Figure[]> {
   const ended = new EndedRuns(runs);
   const faults: unknown[] = [];
   const { app, close } = hostApi({
@@ -205,7 +205,7 @@ async function answers(runs: string): Promise<readonly Figure[]> {
     onFault: (error) => faults.push(error),
   });
   const figures: Figure[] = [];
-  const asked = {
+  const endpoints = {
     run: '',
     curve: '/curve?points=1000',
     energy: '/energy?points=1000',
@@ -215,11 +215,11 @@ async function answers(runs: string): Promise<readonly Figure[]> {
     events: '/events?most=100',
     search: '/events?search=island-9999',
   };
-  for (const [name, at] of Object.entries(asked)) {
+  for (const [name, at] of Object.entries(endpoints)) {
     const times: number[] = [];
     for (let i = 0; i < 6; i++) {
       const beganMs = performance.now();
-      // Answers are remembered for a second.
+      // Vary the query, because responses are cached for a second.
       const answer = await app.request(`http://localhost/v1/runs/week${at.replace('1000', String(1_000 - i))}`, {
         headers: { host: 'localhost' },
       });
@@ -234,7 +234,7 @@ async function answers(runs: string): Promise<readonly Figure[]> {
       unit: 'ms',
       target: '≤ 1000',
       met: value <= 1_000,
-      note: `the first ${Math.round(times[0]!)} ms`,
+      note: `first request: ${Math.round(times[0]!)} ms`,
     });
   }
   close();

@@ -5,12 +5,12 @@ import type { Page } from 'playwright-core';
 import { type OpenDashboard, openDashboard } from '../../scripts/open-dashboard.mjs';
 import { type Figure, median } from '../figures.ts';
 
-/** How the pages feel with a run of a million steps and ten thousand islands, in headless Chromium. */
+/** Page performance in headless Chromium, for a run with a million steps and 10,000 islands. */
 
 const ROUNDS = 5;
 const FRAMES = 240;
 
-/** @param runs a folder with a run `week` */
+/** @param runs a folder that contains a run named `week` */
 export async function pages(runs: string, short: boolean): Promise<readonly Figure[]> {
   const open = await openDashboard(runs);
   try {
@@ -20,16 +20,16 @@ export async function pages(runs: string, short: boolean): Promise<readonly Figu
   }
 }
 
-const figure = (id: string, value: number, unit: string, most: number, note: string): Figure => ({
+const figure = (id: string, value: number, unit: string, max: number, note: string): Figure => ({
   id,
   value,
   unit,
-  target: `≤ ${most} ${unit}`,
-  met: value <= most,
+  target: `≤ ${max} ${unit}`,
+  met: value <= max,
   note,
 });
 
-/** Scripts and styles of all pages, as they travel; each page loads a part of them. The island in a browser is a page of its own. */
+/** Gzipped size of all dashboard scripts and styles; each page loads a subset. Excludes the browser island's page. */
 function bundle(): Figure {
   const folder = path.resolve(import.meta.dirname, '../../dist/web');
   const found = new Set<string>();
@@ -43,11 +43,11 @@ function bundle(): Figure {
   };
   visit(readFileSync(path.join(folder, 'index.html'), 'utf8'));
   const kilobytes = [...found].reduce((sum, file) => sum + gzipSync(readFileSync(file)).length, 0) / 1000;
-  return figure('page.bundle', kilobytes, 'kB', 150, 'all scripts and styles, gzip; the typeface is another 35 kB');
+  return figure('page.bundle', kilobytes, 'kB', 150, 'all scripts and styles, gzip; the font adds 35 kB');
 }
 
-/** Asks what the page's thread has computed since now. */
-async function processorClock(page: Page): Promise<() => Promise<number>> {
+/** Returns a function that reads the page's main-thread CPU time since this call, in milliseconds. */
+async function cpuClock(page: Page): Promise<() => Promise<number>> {
   const session = await page.context().newCDPSession(page);
   await session.send('Performance.enable', { timeDomain: 'threadTicks' });
   const taskMs = async (): Promise<number> => {
@@ -72,8 +72,8 @@ async function opening({ open, origin }: OpenDashboard, rounds: number): Promise
     await page.context().close();
   }
   return [
-    figure('page.first-paint', median(paints), 'ms', 1_000, 'of the list of runs, nothing cached'),
-    figure('page.run-of-1M-steps', median(charts), 'ms', 1_000, 'until its loss curve is drawn, nothing cached'),
+    figure('page.first-paint', median(paints), 'ms', 1_000, 'run list, cold cache'),
+    figure('page.run-of-1M-steps', median(charts), 'ms', 1_000, 'until the loss curve is drawn, cold cache'),
   ];
 }
 
@@ -81,7 +81,7 @@ async function scrolling({ open, origin }: OpenDashboard): Promise<Figure[]> {
   const page = await open({ viewport: { width: 1280, height: 800 } });
   await page.goto(`${origin}/runs/week/islands`);
   await page.getByRole('link', { name: 'island-0', exact: true }).waitFor();
-  const sinceMs = await processorClock(page);
+  const sinceMs = await cpuClock(page);
   const times = await page.evaluate<number[]>(`new Promise((resolve) => {
     const list = document.querySelector('[role=rowgroup]');
     const times = [];
@@ -99,18 +99,12 @@ async function scrolling({ open, origin }: OpenDashboard): Promise<Figure[]> {
     .toSorted((a, b) => a - b);
   const workMs = (await sinceMs()) / FRAMES;
   await page.context().close();
-  const late = frames[Math.floor(0.95 * frames.length)]!;
+  const p95 = frames[Math.floor(0.95 * frames.length)]!;
   return [
-    figure(
-      'page.scroll-work',
-      workMs,
-      'ms',
-      60,
-      'processor time of the page for a frame, whatever else the machine does',
-    ),
-    figure('page.scroll-frame', late, 'ms', 60, `10,000 islands, 95th percentile of ${FRAMES} frames`),
+    figure('page.scroll-work', workMs, 'ms', 60, 'main-thread CPU time per frame, independent of other load'),
+    figure('page.scroll-frame', p95, 'ms', 60, `10,000 islands, 95th percentile of ${FRAMES} frames`),
     {
-      ...figure('page.scroll-frame-longest', frames.at(-1)!, 'ms', 60, 'the longest of them'),
+      ...figure('page.scroll-frame-longest', frames.at(-1)!, 'ms', 60, 'longest frame'),
       target: null,
       met: null,
     },

@@ -10,26 +10,29 @@ import { heldOut, materialOf, sourcesOf } from '../quality/material.ts';
 import { base, innerOf } from '../quality/trials.ts';
 import { runVirtually, type VirtualOutcome } from '../quality/virtual-run.ts';
 
-/** Real training of a small model by sites that come and go with their grids, in virtual time, beside one machine that is always there. */
+/**
+ * Trains a small model in virtual time on sites that pause when their grid is carbon-intensive. The baseline is one
+ * always-on machine.
+ */
 
 export interface Sites {
-  /** Marginal intensity of each, in whatever steps it is known. */
+  /** Marginal emissions of each site's grid, at any resolution. */
   readonly grids: readonly Series[];
   readonly startMs: number;
-  /** Of work in all. */
+  /** Total work, summed over sites. */
   readonly siteHours: number;
-  /** Of the small model, that stand for an hour of a site's GPUs. */
+  /** Steps of the small model that represent one hour of a site's GPUs. */
   readonly stepsPerHour: number;
-  /** A site trains below it. */
+  /** A site trains while marginal emissions are below this value, in g/kWh. */
   readonly thresholdG: number;
 }
 
 export interface Losses {
-  /** On held-out text, nats a token. */
+  /** Held-out loss in nats per token. */
   readonly sites: number;
   readonly central: number;
   readonly merges: number;
-  /** Of the tokens that were trained, those that were merged. */
+  /** Fraction of trained tokens that were merged. */
   readonly merged: number;
 }
 
@@ -38,7 +41,7 @@ export async function lossesOf(
   seed: number,
 ): Promise<Losses> {
   const steps = siteHours * stepsPerHour;
-  // A step is a second.
+  // One step takes one virtual second.
   const hourMs = 1_000 * stepsPerHour;
   const outer = chooseSettings({ islands: grids.length, steps, inner: 'muon' });
   const trial = { ...base('small', steps, grids.length, { outer }), seed };
@@ -56,7 +59,8 @@ export async function lossesOf(
           epsilon: 1e-8,
           weightDecay: 0.1,
         },
-        // Who is there decides how many steps the run counts: a rate that falls with them would fall otherwise.
+        // Constant learning rate: the run's step count depends on site availability, so a decay would differ between
+        // the two sides.
         schedule: { shape: 'constant', warmUpSteps: 20, totalSteps: steps, finalShare: 1 },
         batchSize: 8,
         clipNorm: 1,

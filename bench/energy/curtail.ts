@@ -7,35 +7,41 @@ import { type Losses, lossesOf } from './curtail-training.ts';
 import type { Section } from './section.ts';
 import { FORECAST_ERRORS, forecastFrom } from './simulation/forecast.ts';
 
-/** As curtail-llm has it (Wiesner et al. 2026, arXiv 2602.22760): three sites, of which each trains while its marginal intensity is below a threshold. */
+/**
+ * The scenario of curtail-llm (Wiesner et al. 2026, arXiv 2602.22760): three sites, each training while its marginal
+ * emissions are below a threshold.
+ */
 const ZONES = ['US-CAL-CISO', 'US-TEX-ERCO', 'AU-VIC'];
 const THRESHOLD_G = 100;
 const SITE_W = 200;
 const SITE_HOURS = 40;
 const TOKENS_PER_WH = 1_000;
-/** A run begins in each month. */
+/** One run starts in each month. */
 const STARTS = 12;
 const DAYS = 365;
 const FORECAST_HOURS = 48;
 const SEED = 11;
-/** A deadline of people who do not wait for spring. */
+/** A short deadline, which rules out waiting for a cleaner season. */
 const SOON_DAYS = 7;
-/** Real training for the runs of each fourth month, so many steps for an hour of a site. */
+/** A model is really trained for every fourth month's run, at `STEPS_PER_HOUR` steps per site-hour. */
 const TRAINED_EVERY = 4;
 const STEPS_PER_HOUR = 40;
-const NOTE = `${SITE_HOURS} hours of a site with ${SITE_W} W, mean of runs that begin in each month`;
+const NOTE = `${SITE_HOURS} site-hours at ${SITE_W} W, mean of runs starting in each month`;
 
 interface Outcome {
   readonly grams: number;
   readonly hours: number;
-  /** Of energy, used while it was below the threshold. */
+  /** Fraction of energy used below the threshold. */
   readonly inside: number;
 }
 
-/** In each hour, how much of it each site trains, 0 to 1. */
+/** Returns the fraction of the current hour (0 to 1) for which each site trains. */
 type Rule = (nowMs: number, left: number) => readonly number[];
 
-/** The same work by their rule, by ours with the same end, and always on in one place. Hours, and a marginal intensity that nobody measured: both rules see the same. */
+/**
+ * Runs the same work under their threshold rule, under our planner with the same end time, and always on in one zone.
+ * Both rules see the same synthetic hourly marginal emissions.
+ */
 export const curtail: Section = {
   id: 'curtail',
   figures: async ({ short }) => {
@@ -82,7 +88,7 @@ export const curtail: Section = {
     const best = mean(({ places }) => Math.min(...places.map((place) => place.grams)));
     const time = mean((each) => each.ours.hours / each.theirs.hours);
     const over = soon / mean((each) => each.foresight);
-    const alwaysOn = 'of always on in the best of the three places';
+    const alwaysOn = 'of always-on emissions in the cleanest of the three zones';
     const losses: Losses[] = [];
     for (const [i, startMs] of starts.filter((_, month) => month % TRAINED_EVERY === 0).entries()) {
       const grids = ZONES.map(
@@ -101,25 +107,25 @@ export const curtail: Section = {
         'threshold.days',
         mean((each) => each.theirs.hours / 24),
         'd',
-        'until its end',
+        'time to completion',
       ),
       figure('threshold.share', (100 * theirs) / best, '%', alwaysOn),
-      figure('ours.emissions', ours, 'g', 'maxIntensityGPerKWh of the sites, and a plan with that end as deadline'),
+      figure('ours.emissions', ours, 'g', 'maxIntensityGPerKWh per site, plus a plan with the same end time'),
       figure('ours.over-threshold', ours / theirs, '×', 'emissions', '≤ 1 ×', ours <= theirs * (1 + 1e-9)),
-      figure('ours.time', time, '×', 'until its end, over theirs: hours just below the threshold are passed over'),
-      figure('soon.emissions', soon, 'g', `a plan alone, done in ${SOON_DAYS} days`),
+      figure('ours.time', time, '×', 'duration relative to theirs; the plan skips hours just below the threshold'),
+      figure('soon.emissions', soon, 'g', `plan only, with a ${SOON_DAYS}-day deadline`),
       figure('soon.share', (100 * soon) / best, '%', alwaysOn),
       figure(
         'loss.sites',
         lossOf((each) => each.sites),
         'nats',
-        `three sites by their threshold: ${trained}`,
+        `three sites under the threshold rule: ${trained}`,
       ),
       figure(
         'loss.central',
         lossOf((each) => each.central),
         'nats',
-        'one machine that is always on, the same tokens',
+        'one always-on machine, same token count',
       ),
       figure(
         'loss.gap',
@@ -133,7 +139,7 @@ export const curtail: Section = {
         'soon.over-foresight',
         over,
         '×',
-        'of the cleanest hours, by forecasts that are as wrong as measured ones',
+        'emissions relative to perfect foresight, with realistic forecast errors',
       ),
     ];
   },
@@ -143,10 +149,11 @@ function run(grids: readonly Series[], startMs: number, rule: Rule): Outcome {
   let [left, grams, inside, hours] = [SITE_HOURS, 0, 0, 0];
   for (; left > 1e-9; hours++) {
     const nowMs = startMs + hours * HOUR_MS;
-    if (hours >= DAYS * 24) throw new Error(`After ${DAYS} days ${left.toFixed(1)} hours are left.`);
+    if (hours >= DAYS * 24)
+      throw new Error(`The work is unfinished after ${DAYS} days: ${left.toFixed(1)} site-hours remain.`);
     const shares = rule(nowMs, left);
     const wanted = shares.reduce((a, b) => a + b, 0);
-    // The last hour is not used whole.
+    // The last hour is only partly used.
     const used = Math.min(1, left / Math.max(1e-12, wanted));
     for (const [site, share] of shares.entries()) {
       const g = valueAt(grids[site]!, nowMs);
@@ -159,31 +166,30 @@ function run(grids: readonly Series[], startMs: number, rule: Rule): Outcome {
 }
 
 /**
- * What the coordinator would tell its islands, from what they forecast.
- *
- * @param limitG what their owners' rules let them take from the grid (`maxIntensityGPerKWh`)
+ * The schedule that the coordinator would compute from its islands' forecasts.
+ * @param limitG the owners' limit on grid carbon intensity (`maxIntensityGPerKWh`)
  */
 function planned(grids: readonly Series[], deadlineMs: number, limitG = Number.POSITIVE_INFINITY): Rule {
   return (nowMs, left) => {
     const expected = grids.map((grid, site): IslandEnergyOutlook => {
-      const said = forecastFrom(grid, {
+      const predicted = forecastFrom(grid, {
         issuedMs: nowMs,
         hours: FORECAST_HOURS,
         error: FORECAST_ERRORS.intensity,
         seed: SEED + site,
       });
-      // The present hour is known.
-      const intensityGPerKWh = [valueAt(grid, nowMs), ...said.mid.values.subarray(1)];
-      const nothing = intensityGPerKWh.map(() => 0);
+      // The current hour is known exactly.
+      const intensityGPerKWh = [valueAt(grid, nowMs), ...predicted.mid.values.subarray(1)];
+      const zeros = intensityGPerKWh.map(() => 0);
       return {
         island: ZONES[site]!,
         tokensPerWh: TOKENS_PER_WH,
         forecast: {
           startS: nowMs / 1000,
-          sunW: { low: nothing, mid: nothing, high: nothing },
+          sunW: { low: zeros, mid: zeros, high: zeros },
           gridW: intensityGPerKWh.map((g) => (g < limitG ? SITE_W : 0)),
           intensityGPerKWh,
-          pricePerKWh: nothing.map(() => null),
+          pricePerKWh: zeros.map(() => null),
           mostW: SITE_W,
           tokensPerWh: TOKENS_PER_WH,
         },
@@ -191,14 +197,14 @@ function planned(grids: readonly Series[], deadlineMs: number, limitG = Number.P
     });
     const tokensLeft = left * SITE_W * TOKENS_PER_WH;
     const plan = planRun({ tokensLeft, deadlineMs, objective: 'carbon', trust: 'mid' }, expected, nowMs);
-    // Without a plan each keeps to its owner's rules.
+    // Without a plan, each site follows its owner's policy.
     return expected.map(({ forecast }, site) =>
       plan.rule === null ? plan.islands[site]!.gridWh[0]! / SITE_W : forecast.gridW[0]! > 0 ? 1 : 0,
     );
   };
 }
 
-/** Grams of the cleanest hours of all places, known beforehand. */
+/** Emissions in grams with perfect foresight: the cleanest hours across all zones. */
 function foresight(grids: readonly Series[], hours: number): number {
   const cleanest = grids.flatMap(({ values }) => [...values.subarray(0, hours)]).sort((a, b) => a - b);
   return cleanest.slice(0, SITE_HOURS).reduce((sum, g) => sum + (SITE_W * g) / 1000, 0);

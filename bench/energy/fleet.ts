@@ -9,19 +9,19 @@ import { leastCaused } from './simulation/least-caused.ts';
 import { type FleetJob, type FleetOutcome, runFleet } from './simulation/run-fleet.ts';
 import { alwaysOn, fedZeroLike, greedyGreen, sunOnly } from './simulation/strategies.ts';
 
-/** Homes and skies that our policy was not chosen by: that was done with the seeds 7 and 101, and of real households with every other one. */
+/** A held-out seed. Our policy was tuned on seeds 7 and 101, and on the other half of the real households. */
 const SEED = 2026;
 const HOMES_PER_ZONE = 7;
-/** 20,000 tokens a second with 360 W. */
+/** 20,000 tokens/s at 360 W. */
 const TOKENS_PER_WH = 200_000;
-/** All machines, every hour, are done in half a year; who takes twice as long has a whole one. */
+/** The always-on baseline takes half a year, so a strategy that is twice as slow spans all seasons. */
 const ALWAYS_ON_HOURS = YEAR_HOURS / 2;
 const SLOWER = 2;
-/** A day or two of the year are kept back. */
+/** Leaves a margin of one or two days. */
 const DEADLINE_HOURS = SLOWER * ALWAYS_ON_HOURS * 0.995;
 const BILLION = 1e9;
 
-/** The same tokens by five strategies in the same homes, hour by hour. */
+/** Simulates five strategies hour by hour, with the same homes and token count. */
 export const fleet: Section = {
   id: 'fleet',
   figures: async (options) => {
@@ -37,12 +37,12 @@ export const fleet: Section = {
     };
     const data = options.data === undefined ? '' : '.data';
     const strategies = Object.entries(outcomes).flatMap(([id, outcome]) =>
-      figuresOf(`energy.fleet${data}.${id}`, outcome, job, WORDS[id as keyof typeof outcomes]),
+      figuresOf(`energy.fleet${data}.${id}`, outcome, job, DESCRIPTIONS[id as keyof typeof outcomes]),
     );
     return [
       {
         ...plain(`energy.fleet${data}.energy`, (job.tokens / TOKENS_PER_WH / job.tokens) * 1e6, 'kWh'),
-        note: `of 10⁹ tokens, by every strategy; ${homes.homes.length} simulated homes, ${homes.zones.length} zones, seed ${SEED}`,
+        note: `per 10⁹ tokens, for every strategy; ${homes.homes.length} simulated homes, ${homes.zones.length} zones, seed ${SEED}`,
       },
       ...strategies,
       ...targets(`energy.fleet${data}`, homes, job, outcomes),
@@ -63,14 +63,14 @@ function fleetOf({ data, short }: Options): Fleet {
 const heldOut = ({ households }: RealTraces): Pick<RealTraces, 'households'> =>
   households === undefined ? {} : { households: households.filter((_, i) => i % 2 === 1) };
 
-const WORDS = {
+const DESCRIPTIONS = {
   'always-on': 'the baseline: every machine trains every hour, on sun, battery or grid',
-  greedy: 'each hour, the half of the machines whose next kWh is cleanest',
+  greedy: 'each hour, the half of the machines with the lowest carbon intensity',
   'sun-only': 'the default policy of real islands (mode sun, battery first)',
-  fedzero: 'after FedZero: one-hour rounds on surplus solar power, at most half of the homes',
+  fedzero: 'FedZero-style: one-hour rounds on surplus solar power, at most half of the homes',
   ours: 'the leastCaused controller, which only this benchmark runs; real runs with a deadline use planRun',
 } as const;
-type Outcomes = Readonly<Record<keyof typeof WORDS, FleetOutcome>>;
+type Outcomes = Readonly<Record<keyof typeof DESCRIPTIONS, FleetOutcome>>;
 
 const plain = (id: string, value: number, unit: string): Figure => ({
   id,
@@ -81,21 +81,24 @@ const plain = (id: string, value: number, unit: string): Figure => ({
   note: '',
 });
 
-function figuresOf(id: string, { books, days, balance }: FleetOutcome, { tokens }: FleetJob, words: string) {
+function figuresOf(id: string, { books, days, balance }: FleetOutcome, { tokens }: FleetJob, description: string) {
   const per = BILLION / tokens;
   return [
-    { ...plain(`${id}.attributional`, books.attributionalG * per, 'g'), note: `of 10⁹ tokens; ${words}` },
+    { ...plain(`${id}.attributional`, books.attributionalG * per, 'g'), note: `per 10⁹ tokens; ${description}` },
     {
       ...plain(`${id}.counterfactual`, books.counterfactualG * per, 'g'),
       note: 'extra import × its average intensity',
     },
-    { ...plain(`${id}.extra-import`, (books.extraImportWh * per) / 1000, 'kWh'), note: 'of 10⁹ tokens' },
+    { ...plain(`${id}.extra-import`, (books.extraImportWh * per) / 1000, 'kWh'), note: 'per 10⁹ tokens' },
     {
       ...plain(`${id}.cost`, books.cost * per, 'units'),
-      note: 'extra import at 0.25 in the mean, lost feed-in at 0.08',
+      note: 'extra import at a mean of 0.25 per kWh, lost export at 0.08',
     },
-    { ...plain(`${id}.days`, days, 'd'), note: 'to the last token' },
-    { ...plain(`${id}.fairness`, balance, ''), note: "Jain's index of used energy over a year's own surplus" },
+    { ...plain(`${id}.days`, days, 'd'), note: 'time to completion' },
+    {
+      ...plain(`${id}.fairness`, balance, ''),
+      note: "Jain's index of each home's energy use relative to its annual surplus",
+    },
   ];
 }
 
@@ -136,12 +139,12 @@ function targets(id: string, homes: Fleet, { tokens }: FleetJob, outcomes: Outco
   const baseline = 'against the same homes always on';
   const lostExport = 'marginal intensity, lost export included';
   const [benchOnly, real] = ['leastCaused (benchmark only)', 'default policy of real islands'];
-  const overGreedy = `${benchOnly} over greedy`;
+  const overGreedy = `${benchOnly} relative to greedy`;
   return [
     noted('sun-only.less.counterfactual', byDefault.counterfactual, '%', `${real}, ${baseline}: extra grid import`),
     noted('sun-only.less.attributional', byDefault.attributional, '%', 'the same, by source'),
     noted('sun-only.less.with-lost-export', byDefault.withLostExport, '%', `the same, ${lostExport}`),
-    noted('sun-only.time', byDefault.time, '×', `${real} over always on`),
+    noted('sun-only.time', byDefault.time, '×', `${real} relative to always on`),
     atLeast('less.counterfactual', planned.counterfactual, `${benchOnly}, ${baseline}: extra grid import`),
     noted(
       'less.possible',
@@ -151,7 +154,7 @@ function targets(id: string, homes: Fleet, { tokens }: FleetJob, outcomes: Outco
     ),
     atLeast('less.attributional', planned.attributional, `${benchOnly}, ${baseline}: by source`),
     noted('less.with-lost-export', planned.withLostExport, '%', `the same, ${lostExport}`),
-    atMost('time', planned.time, SLOWER, `${benchOnly} over always on`),
+    atMost('time', planned.time, SLOWER, `${benchOnly} relative to always on`),
     atMost('over-greedy.counterfactual', ours.books.counterfactualG / greedy.books.counterfactualG, 1, overGreedy),
     atMost('over-greedy.attributional', ours.books.attributionalG / greedy.books.attributionalG, 1, overGreedy),
     atMost('over-greedy.time', ours.days / greedy.days, 1, overGreedy),

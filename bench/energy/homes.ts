@@ -13,31 +13,33 @@ import {
 import type { Figure } from '../figures.ts';
 import type { Options, Section } from './section.ts';
 
-/** What a machine in real homes causes (with `--data`), and what a year of homes costs to compute. */
+/** Emissions of a machine in real homes (requires `--data`), and the run time of simulating a year of homes. */
 export const homes: Section = {
   id: 'homes',
   figures: async (options) => [...inRealHomes(options), cost(options)],
 };
 
-const RULE_WORDS: Readonly<Record<Rule, string>> = {
+const RULE_DESCRIPTIONS: Readonly<Record<Rule, string>> = {
   always: 'always on',
-  surplus: `on where the sun leaves ${MACHINE_W} W`,
-  hysteresis: `so, and from the battery: on above 60 %, off below 30 %`,
+  surplus: `on when the solar surplus is at least ${MACHINE_W} W`,
+  hysteresis: 'on solar surplus or battery: on above 60 % charge, off below 30 %',
 };
 
 function inRealHomes({ data }: Options): readonly Figure[] {
   if (data === undefined) {
-    console.error('homes: real homes need --data FOLDER with citylearn2022/ in it; only the cost is measured.');
+    console.error(
+      "homes: real homes require --data FOLDER containing citylearn2022/; measuring only the simulation's run time.",
+    );
     return [];
   }
   const city = readCity(data);
-  return SETTINGS.flatMap((setting) => RULES.flatMap((rule) => besideBefore(city, setting, rule)));
+  return SETTINGS.flatMap((setting) => RULES.flatMap((rule) => compareWithReference(city, setting, rule)));
 }
 
-function besideBefore(city: City, setting: Setting, rule: Rule): readonly Figure[] {
+function compareWithReference(city: City, setting: Setting, rule: Rule): readonly Figure[] {
   const { duty, extraImport, counterfactualGPerKWh, attributionalGPerKWh } = outcomeOf(city, setting, rule);
   const [dutyPercent, importPercent, gPerKWh] = FOUND_BEFORE[setting.id][rule];
-  const where = `${setting.words}, ${RULE_WORDS[rule]}`;
+  const where = `${setting.words}, ${RULE_DESCRIPTIONS[rule]}`;
   const near = (id: string, value: number, unit: string, before: number, note: string): Figure => ({
     id: `energy.homes.${setting.id}.${rule}.${id}`,
     value,
@@ -49,21 +51,21 @@ function besideBefore(city: City, setting: Setting, rule: Rule): readonly Figure
   return [
     near('duty', duty * 100, '%', dutyPercent, `of the year, ${MACHINE_W} W; ${where}`),
     near('extra-import', extraImport * 100, '%', importPercent, "of the machine's energy"),
-    near('counterfactual', counterfactualGPerKWh, 'g/kWh', gPerKWh, 'extra import × intensity of its hour'),
+    near('counterfactual', counterfactualGPerKWh, 'g/kWh', gPerKWh, 'extra import × hourly carbon intensity'),
     {
       id: `energy.homes.${setting.id}.${rule}.attributional`,
       value: attributionalGPerKWh,
       unit: 'g/kWh',
       target: null,
       met: null,
-      note: 'by source, panels 41 g/kWh; the same homes in the other book',
+      note: 'attributional accounting of the same homes, with solar at 41 g/kWh',
     },
   ];
 }
 
 const STEPS = 365 * 96;
 
-/** A year of homes in steps of 15 minutes, each with compute and without. */
+/** Run time of simulating homes for a year in 15-minute steps, with and without the compute load. */
 function cost({ short }: Options): Figure {
   const count = short ? 50 : 1000;
   const { home } = SETTINGS[0]!;
@@ -85,13 +87,13 @@ function cost({ short }: Options): Figure {
     }
   }
   const seconds = (performance.now() - began) / 1000;
-  if (!Number.isFinite(extraWh)) throw new Error('The homes imported what is no number.');
+  if (!Number.isFinite(extraWh)) throw new Error('The simulated grid import is not finite.');
   return {
     id: 'energy.homes.year',
     value: seconds,
     unit: 's',
     target: short ? null : 'below 10 s',
     met: short ? null : seconds < 10,
-    note: `${count} homes, a year of 15-minute steps, with compute and without, one thread`,
+    note: `${count} homes, a year of 15-minute steps, with and without compute, one thread`,
   };
 }

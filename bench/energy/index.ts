@@ -14,7 +14,10 @@ import { training } from './training.ts';
 
 const SECTIONS: readonly Section[] = [sun, homes, schedule, fleet, fedzero, curtail, signals, returns, training];
 
-/** Energy: how near its models are to what others publish, and what they cost. `only` names sections; `data` a folder with real traces. */
+/**
+ * Energy benchmarks: accuracy against published results, and run time. `only` selects sections; `data` is a folder with
+ * real traces.
+ */
 export async function energy(options: {
   readonly short: boolean;
   readonly json: string | undefined;
@@ -26,7 +29,7 @@ export async function energy(options: {
   const sections = chosen(SECTIONS, only);
   if (sections === undefined) return false;
   if (data !== undefined && !existsSync(data)) {
-    console.error(`No folder ${data}: --data names the one with real traces, or is left out.`);
+    console.error(`Folder ${data} does not exist. Pass a folder with real traces to --data, or omit the option.`);
     return false;
   }
   const figures: Figure[] = [];

@@ -4,13 +4,16 @@ import { YEAR_HOURS } from '../../src/energy/simulate/fleet.ts';
 import { readCity } from '../../test/energy/home/citylearn.ts';
 import type { RealTraces } from './simulation/draw-fleet.ts';
 
-/** Real traces of `--data`: what a zone's grid emitted in 2024, and what fifteen homes drew. Undefined where the folder has neither. */
+/**
+ * Reads the `--data` traces: 2024 grid carbon intensity by zone, and the load of fifteen homes. Undefined if both are
+ * missing.
+ */
 export function readRealTraces(folder: string): RealTraces | undefined {
   const grids = path.join(folder, 'electricitymaps/ci_2024_hourly_lifecycle_g_per_kwh.csv');
   const city = path.join(folder, 'citylearn2022');
   const has = [grids, city].filter((file) => existsSync(file));
   if (has.length === 0) {
-    console.error(`No ${grids} and no ${city}: grids and households are synthetic.`);
+    console.error(`Found neither ${grids} nor ${city}; using synthetic grids and households.`);
     return undefined;
   }
   return {
@@ -32,7 +35,7 @@ function readTable(file: string): Table {
   return { head: head!, rows };
 }
 
-/** A gap is what was before it, as a grid is. */
+/** Gaps are filled with the previous value. */
 function gridsOf({ head, rows }: Table): (zone: string) => Float64Array | undefined {
   return (zone) => {
     const column = head.indexOf(zone);
@@ -48,7 +51,7 @@ function gridsOf({ head, rows }: Table): (zone: string) => Float64Array | undefi
   };
 }
 
-/** The files begin with the last hour of July: turned so that January 1 comes first. */
+/** The files start at the last hour of July; rotate them to start on January 1. */
 function householdsOf(folder: string): readonly Float64Array[] {
   const { head, rows } = readTable(path.join(folder, 'citylearn2022/grid_weather.csv'));
   const january = rows.findIndex((row) => row[head.indexOf('month')] === '1');

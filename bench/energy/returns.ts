@@ -6,12 +6,12 @@ import type { Section } from './section.ts';
 
 const STEPS = 200;
 const ISLANDS = [2, 4, 8, 16];
-/** How many times as long one island trains. */
+/** Multiples of `STEPS` for which the single-island baseline trains. */
 const LONGER = [1, 2, 3, 4, 6, 8, 12];
 
 /**
- * What more islands are worth: how many times as long one island alone would have to train for the loss that j islands reach together, with as many steps
- * each. Real training of the small model of `npm run bench quality`.
+ * Scaling returns: how many times longer one island must train to match the loss of j islands. Trains the small model
+ * of `npm run bench quality`.
  */
 export const returns: Section = {
   id: 'returns',
@@ -27,15 +27,15 @@ export const returns: Section = {
       if ('error' in outcome) throw new Error(`${trial.who} ${trial.islands}: ${outcome.error}`);
       losses.set(keyOf(trial), outcome.test);
     });
-    const worth = (count: number, seed: number): number => {
+    const speedup = (count: number, seed: number): number => {
       const loss = losses.get(keyOf({ who: 'islands', islands: count, seed }))!;
       return timesFor(
         loss,
         LONGER.map((times) => [times, losses.get(keyOf({ who: 'longer', islands: times, seed }))!] as const),
       );
     };
-    const curve = islands.map((count) => [count, median(seeds.map((seed) => worth(count, seed)))] as const);
-    // Of returns that grow as a power of the number of islands, through 1 at 1: least squares of the logarithms.
+    const curve = islands.map((count) => [count, median(seeds.map((seed) => speedup(count, seed)))] as const);
+    // Fit a power law through (1, 1) by least squares on the logarithms.
     const logs = curve.map(([count, value]) => [Math.log(count), Math.log(value)] as const);
     const exponent = logs.reduce((sum, [x, y]) => sum + x * y, 0) / logs.reduce((sum, [x]) => sum + x * x, 0);
     const figure = (id: string, value: number, unit: string, note: string): Figure => ({
@@ -55,7 +55,7 @@ export const returns: Section = {
           `${count} islands of ${STEPS} steps, median of ${seeds.length} seeds`,
         ),
       ),
-      figure('exponent', exponent, '', 'returns are about the number of islands to this power'),
+      figure('exponent', exponent, '', 'fitted exponent: speedup ≈ islands ^ exponent'),
     ];
   },
 };
@@ -65,7 +65,7 @@ const alone = (times: number): Omit<Trial, 'seed'> =>
 
 const keyOf = ({ who, islands, seed }: Pick<Trial, 'who' | 'islands' | 'seed'>): string => `${who} ${islands} ${seed}`;
 
-/** Between two lengths the loss is taken to fall evenly with the logarithm; beyond the longest nobody knows. */
+/** Interpolates the loss linearly in log training length. Does not extrapolate beyond the longest run. */
 function timesFor(loss: number, alone: readonly (readonly [times: number, loss: number])[]): number {
   for (let i = 1; i < alone.length; i++) {
     const [[before, higher], [after, lower]] = [alone[i - 1]!, alone[i]!];

@@ -13,7 +13,7 @@ const HOURS = 24;
 const TRIES = 9;
 const EXACT_UP_TO = 100;
 
-/** How long a choice of islands takes, and how near the fast plan is to the exact one. */
+/** Run time of the greedy island scheduler, and its gap to the exact MILP solution. */
 export const schedule: Section = {
   id: 'schedule',
   figures: async ({ short }) => {
@@ -36,14 +36,14 @@ export const schedule: Section = {
           planGreedy(islands, job);
           times.push(performance.now() - began);
         }
-        const usual = median(times);
-        const judged = count === 10_000;
+        const medianMs = median(times);
+        const hasTarget = count === 10_000;
         figures.push({
           id: `${id}.greedy`,
-          value: usual,
+          value: medianMs,
           unit: 'ms',
-          target: judged ? 'below 20 ms' : null,
-          met: judged ? usual < 20 : null,
+          target: hasTarget ? 'below 20 ms' : null,
+          met: hasTarget ? medianMs < 20 : null,
           note: `${note}; median of ${TRIES}`,
         });
         if (count > EXACT_UP_TO) continue;
@@ -52,7 +52,7 @@ export const schedule: Section = {
         const exactMs = performance.now() - began;
         const fast = planGreedy(islands, job);
         if (exact.kind !== 'plan' || fast.kind !== 'plan')
-          throw new Error(`No plan of ${count} islands where there must be one.`);
+          throw new Error(`Found no plan for a feasible problem with ${count} islands.`);
         const excess = (fast.total / exact.total - 1) * 100;
         figures.push(
           {
@@ -69,7 +69,7 @@ export const schedule: Section = {
             unit: '%',
             target: 'below 5 %',
             met: excess < 5,
-            note: `${note}; carbon beyond the exact plan's`,
+            note: `${note}; emissions above the exact plan`,
           },
         );
       }
@@ -78,7 +78,7 @@ export const schedule: Section = {
   },
 };
 
-/** A home with a battery, in quarters of an hour. */
+/** Battery dispatch for one home, in 15-minute steps. */
 function batteryFigure(steps: number, solve: LpSolver): Figure {
   const random = seeded(steps);
   const perStep = (value: (hour: number) => number): Float64Array =>
@@ -104,6 +104,6 @@ function batteryFigure(steps: number, solve: LpSolver): Figure {
     unit: 'ms',
     target: null,
     met: null,
-    note: `a home's battery and machine, ${steps} quarters of an hour; median of ${TRIES}`,
+    note: `a home's battery and machine, ${steps} steps of 15 minutes; median of ${TRIES}`,
   };
 }

@@ -1,12 +1,12 @@
 import type { Figure } from '../figures.ts';
 
 export interface Options {
-  /** Folder with real traces; undefined where none was given. */
+  /** Folder with real traces, if given. */
   readonly data: string | undefined;
   readonly short: boolean;
 }
 
-/** One file of this folder each. */
+/** A part of the energy benchmark, selected with `--only`. */
 export interface Section {
   readonly id: string;
   readonly figures: (options: Options) => Promise<readonly Figure[]>;

@@ -20,8 +20,8 @@ import type { Section } from './section.ts';
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const EVENTS = 200;
 const SEED = 11;
-const MOST_S = 30;
-/** A whole step takes a tenth of a second, more or less, and each merge comes after so many. */
+const MAX_STOP_S = 30;
+/** Sized so that a step takes about 0.1 s. */
 const RUN_FILE = {
   data: path.join(ROOT, 'data/austen/*.txt'),
   model: { layers: 4, width: 96, heads: 4 },
@@ -36,15 +36,15 @@ signals: { port: 0 }
 policy: { mode: always }
 `;
 /**
- * Between the moment at which it trains again and the event, and how long the event lasts: nobody announces either. Of one that is over before what was
- * handed in is merged, what is trained until then is in no merge.
+ * Maximum random delay from resuming to the next event, and the range of event durations. If an event ends before the
+ * uploaded update is merged, the steps trained until that merge are lost.
  */
 const TRAINS_MS = 300;
 const RESTS_MS = [400, 1_200] as const;
 
 /**
- * A grid operator's events to 0 W, unannounced: from the request at the island's HTTP switch to the end of the step that it was taking. A real coordinator
- * in a process of its own, and in this one a real island with its site, as `join --site` makes both.
+ * Response time to unannounced 0 W limits from a grid operator: from the HTTP request to the end of the current step.
+ * Runs a real coordinator in a child process, and a real island in this one, set up as by `join --site`.
  */
 export const signals: Section = {
   id: 'signals',
@@ -66,16 +66,16 @@ async function measure(folder: string, host: Host, events: number): Promise<read
   writeFileSync(siteFile, SITE);
   let port = '';
   let trained = '';
-  const log = (sentence: string): void => {
-    port = /power limit signals at (\S+)/.exec(sentence)?.[1] ?? port;
-    trained = /trained .* steps? on ([\d,]+) tokens/.exec(sentence)?.[1] ?? trained;
+  const log = (text: string): void => {
+    port = /power limit signals at (\S+)/.exec(text)?.[1] ?? port;
+    trained = /trained .* steps? on ([\d,]+) tokens/.exec(text)?.[1] ?? trained;
   };
   const site = await openSite({ site: readSiteFile(siteFile), folder: path.join(folder, 'home'), say: log });
-  const happens = new EventEmitter();
-  const leaving = new AbortController();
+  const emitter = new EventEmitter();
+  const stop = new AbortController();
   const trace = path.join(folder, 'trace.json');
   const over = runIsland({
-    rules: watchedRules(site.governor, happens),
+    rules: watchedRules(site.governor, emitter),
     books: site.books,
     onBytes: site.onBytes,
     routes: addresses.map((address) => ({
@@ -96,27 +96,27 @@ async function measure(folder: string, host: Host, events: number): Promise<read
     patienceS: 60,
     log,
     traceFile: trace,
-    signal: leaving.signal,
-    over: (inner) => watchedConnection(inner, happens),
+    signal: stop.signal,
+    over: (inner) => watchedConnection(inner, emitter),
   }).finally(() => site.close());
   const random = seeded(SEED);
   const asked: Event[] = [];
   for (let event = 0; event < events; event++) {
-    await once(happens, 'step');
+    await once(emitter, 'step');
     await sleep(TRAINS_MS * random());
-    const stops = once(happens, 'away');
-    const sleeps = once(happens, 'sleep');
+    const stops = once(emitter, 'away');
+    const sleeps = once(emitter, 'sleep');
     const askedMs = Date.now();
     await limit(port, 'PUT');
-    // An island that is just connecting again has nothing to say.
-    await Promise.race([stops, sleep(MOST_S * 1000)]);
-    // The last event stays until everything is handed in.
+    // An island that is reconnecting sends no status, hence the timeout.
+    await Promise.race([stops, sleep(MAX_STOP_S * 1000)]);
+    // The last event lasts until all work is uploaded.
     if (event === events - 1) await sleeps;
     else await sleep(RESTS_MS[0] + (RESTS_MS[1] - RESTS_MS[0]) * random());
     asked.push({ askedMs, liftedMs: Date.now() });
     if (event < events - 1) await limit(port, 'DELETE');
   }
-  leaving.abort();
+  stop.abort();
   await over;
   const tokens = Number(trained.replaceAll(',', ''));
   const steps = stepsOf(trace);
@@ -126,35 +126,35 @@ async function measure(folder: string, host: Host, events: number): Promise<read
 async function limit(url: string, method: 'PUT' | 'DELETE'): Promise<void> {
   const body = method === 'PUT' ? { body: '{"limitW": 0, "from": "The grid operator"}' } : {};
   const { status } = await fetch(`${url}/v1/limit`, { method, ...body });
-  if (status !== 200) throw new Error(`${method} of the limit was answered with ${status}.`);
+  if (status !== 200) throw new Error(`${method} /v1/limit returned HTTP ${status}.`);
 }
 
-/** The island reads how fast it may train at the end of each step. */
-function watchedRules(rules: OwnerRules, happens: EventEmitter): OwnerRules {
+/** Detects the end of each step: that is when the island reads `dutyShare`. */
+function watchedRules(rules: OwnerRules, emitter: EventEmitter): OwnerRules {
   return {
     get rest() {
       return rules.rest;
     },
     get dutyShare() {
-      happens.emit('step');
+      emitter.emit('step');
       return rules.dutyShare;
     },
     watch: (changed) => rules.watch(changed),
   };
 }
 
-/** It says that it is away once its step is done, and sleeps once all that it trained is merged. */
-function watchedConnection(inner: CoordinatorConnection, happens: EventEmitter): CoordinatorConnection {
+/** Emits `away` when the island has stopped after its step, and `sleep` when all its work is merged. */
+function watchedConnection(inner: CoordinatorConnection, emitter: EventEmitter): CoordinatorConnection {
   return {
     send(message) {
-      if (message.kind === 'standing' && message.state === 'away') happens.emit('away');
+      if (message.kind === 'standing' && message.state === 'away') emitter.emit('away');
       inner.send(message);
     },
     transfer: (packed, from) => inner.transfer(packed, from),
     next: (timeoutMs) => inner.next(timeoutMs),
     wake: () => inner.wake(),
     sleep() {
-      happens.emit('sleep');
+      emitter.emit('sleep');
       inner.sleep();
     },
     awaken: () => inner.awaken(),
@@ -165,7 +165,7 @@ function watchedConnection(inner: CoordinatorConnection, happens: EventEmitter):
   };
 }
 
-/** `heliotrope serve` in a process of its own. */
+/** `heliotrope serve` in a child process. */
 class Host {
   readonly child: ChildProcess;
   readonly link: Promise<string>;
@@ -181,7 +181,7 @@ class Host {
     });
     const { promise, resolve, reject } = Promise.withResolvers<string>();
     this.link = promise;
-    this.child.once('exit', (status) => reject(new Error(`The coordinator ended with status ${status}.`)));
+    this.child.once('exit', (status) => reject(new Error(`The coordinator exited with status ${status}.`)));
     createInterface({ input: this.child.stdout! }).on('line', (text) => {
       const line = JSON.parse(text) as ServeLine;
       if (line.kind === 'serving') resolve(line.invitation);
@@ -190,14 +190,14 @@ class Host {
     });
   }
 
-  /** Tokens that are in the model, when all that were trained are there or ten seconds are over. */
+  /** Merged tokens. Waits up to ten seconds for the count to reach `trained`. */
   async merged(trained: number): Promise<number> {
     for (let i = 0; i < 100 && this.#merged < trained; i++) await sleep(100);
     return this.#merged;
   }
 }
 
-/** From the request to the one that lifts it, by the wall's clock. */
+/** Wall-clock times at which a limit was requested and lifted. */
 interface Event {
   readonly askedMs: number;
   readonly liftedMs: number;
@@ -221,11 +221,11 @@ function stepsOf(trace: string): readonly Step[] {
     .sort((a, b) => a.beginMs - b.beginMs);
 }
 
-/** Seconds from each request to the end of the last step before the next one that begins after it was taken back; 0 where no step was under way. */
+/** Seconds from each request to the end of the last step that overlaps the limit; 0 if no step was running. */
 function stopTimes(steps: readonly Step[], events: readonly Event[]): readonly number[] {
   return events.map(({ askedMs, liftedMs }) => {
-    const under = steps.filter(({ beginMs, endMs }) => endMs > askedMs && beginMs < liftedMs);
-    return Math.max(0, ...under.map(({ endMs }) => (endMs - askedMs) / 1000));
+    const overlapping = steps.filter(({ beginMs, endMs }) => endMs > askedMs && beginMs < liftedMs);
+    return Math.max(0, ...overlapping.map(({ endMs }) => (endMs - askedMs) / 1000));
   });
 }
 
@@ -255,18 +255,13 @@ function figuresOf(
       's',
       `from the request to the end of the step; ${stopsS.length} events, seed ${SEED}`,
     ),
-    figure('stop.p99', at(0.99), 's', `99th percentile; ${during} of the events came while a step was computed`, {
-      target: `at most ${MOST_S} s`,
-      met: at(0.99) <= MOST_S,
+    figure('stop.p99', at(0.99), 's', `99th percentile; ${during} events arrived during a step`, {
+      target: `at most ${MAX_STOP_S} s`,
+      met: at(0.99) <= MAX_STOP_S,
     }),
-    figure('stop.longest', at(1), 's', 'the longest'),
-    figure(
-      'step',
-      median(stepsMs) / 1000,
-      's',
-      `a step of this training, median of ${steps.length}; it is not broken off`,
-    ),
-    figure('lost', trained - merged, 'tokens', `of ${trained} that were trained`, {
+    figure('stop.longest', at(1), 's', 'maximum'),
+    figure('step', median(stepsMs) / 1000, 's', `step time, median of ${steps.length}; a step is never interrupted`),
+    figure('lost', trained - merged, 'tokens', `of ${trained} trained`, {
       target: '0 tokens',
       met: trained === merged && trained > 0,
     }),

@@ -7,25 +7,25 @@ import { angleBetweenDeg, readThinnedYear, reference } from '../../test/energy/s
 import { type Figure, median } from '../figures.ts';
 import type { Options, Section } from './section.ts';
 
-/** How near sun and panels are to NREL's SPA, to ERFA and to PVWatts, and what a moment costs. */
+/** Accuracy of the solar position and PV models against NREL's SPA, ERFA and PVWatts, and their run time. */
 export const sun: Section = {
   id: 'sun',
-  figures: async (options) => [...positions(), ...besidePvwatts(options), cost()],
+  figures: async (options) => [...positions(), ...compareWithPvwatts(options), cost()],
 };
 
-const figure = (id: string, value: number, unit: string, note: string, most?: number): Figure => ({
+const figure = (id: string, value: number, unit: string, note: string, max?: number): Figure => ({
   id: `energy.sun.${id}`,
   value,
   unit,
-  target: most === undefined ? null : `within ${most} ${unit}`,
-  met: most === undefined ? null : Math.abs(value) < most,
+  target: max === undefined ? null : `within ${max} ${unit}`,
+  met: max === undefined ? null : Math.abs(value) < max,
   note,
 });
 
 function positions(): readonly Figure[] {
   const found = reference.positions.map((golden) => ({ golden, sun: sunPosition(golden, Date.parse(golden.at)) }));
   const worst = (of: (each: (typeof found)[number]) => number): number => Math.max(...found.map(of));
-  const places = `worst of ${found.length} places and moments, poles and equator, 1990 to 2060`;
+  const places = `worst of ${found.length} places and times, poles and equator, 1990 to 2060`;
   const times = reference.times.flatMap((golden) => {
     const { riseMs, noonMs, setMs } = sunTimes(golden, Date.parse(golden.noon));
     return [
@@ -42,46 +42,46 @@ function positions(): readonly Figure[] {
       'position.spa',
       worst(({ golden: g, sun: s }) => angleBetweenDeg(s.zenithDeg, s.azimuthDeg, g.zenithDeg, g.azimuthDeg)),
       '°',
-      `from NREL's SPA (pvlib), ${places}`,
+      `error vs. NREL's SPA (pvlib), ${places}`,
       0.05,
     ),
     figure(
       'position.erfa',
       worst(({ golden: g, sun: s }) => angleBetweenDeg(s.zenithDeg, s.azimuthDeg, g.erfaZenithDeg, g.erfaAzimuthDeg)),
       '°',
-      'from ERFA (astropy), the same',
+      'error vs. ERFA (astropy), same cases',
       0.05,
     ),
     figure(
       'position.apparent-zenith',
       worst(({ golden: g, sun: s }) => Math.abs(s.apparentZenithDeg - g.apparentZenithDeg)),
       '°',
-      "with refraction, from NREL's SPA",
+      "with refraction, error vs. NREL's SPA",
       0.05,
     ),
-    figure('rise-noon-set', Math.max(...errorsS), 's', `from NREL's SPA, worst of ${errorsS.length}`),
+    figure('rise-noon-set', Math.max(...errorsS), 's', `error vs. NREL's SPA, worst of ${errorsS.length}`),
   ];
 }
 
-function besidePvwatts({ data }: Options): readonly Figure[] {
+function compareWithPvwatts({ data }: Options): readonly Figure[] {
   const file = data === undefined ? undefined : path.join(data, 'pvlib/pvwatts_8760_rackmount.csv');
   const whole = file !== undefined && existsSync(file);
-  if (file !== undefined && !whole) console.error(`No ${file}: the excerpt of test/fixtures stands in for it.`);
+  if (file !== undefined && !whole) console.error(`${file} not found; using the excerpt in test/fixtures.`);
   const { hours, poa, acFromDc, ac, cellBiasC } = scoresOf(
     readHours(whole ? readFileSync(file, 'utf8') : readThinnedYear()),
   );
   const of = whole ? 'pvwatts-year' : 'pvwatts-excerpt';
   return [
     figure(`${of}.poa.mae`, poa.maePercent, '%', `irradiance on the panels, ${hours} hours of PVWatts v5, Denver`, 2),
-    figure(`${of}.poa.bias`, poa.biasPercent, '%', 'the same'),
-    figure(`${of}.cell.bias`, cellBiasC, 'K', 'SAPM; PVWatts has Fuentes'),
+    figure(`${of}.poa.bias`, poa.biasPercent, '%', 'irradiance on the panels'),
+    figure(`${of}.cell.bias`, cellBiasC, 'K', 'SAPM cell temperature; PVWatts uses the Fuentes model'),
     figure(`${of}.ac-from-dc.mae`, acFromDc.maePercent, '%', 'the inverter alone', 0.01),
     figure(`${of}.ac.bias`, ac.biasPercent, '%', 'from weather to AC', 5),
-    figure(`${of}.ac.mae`, ac.maePercent, '%', 'the same'),
+    figure(`${of}.ac.mae`, ac.maePercent, '%', 'from weather to AC'),
   ];
 }
 
-/** A year of hours under a clear sky, the weather's own sun included. */
+/** Run time per time step over a year of clear-sky hours, including the weather model's solar position. */
 function cost(): Figure {
   const plant = solarPlant(DENVER, SYSTEM);
   const startMs = Date.UTC(2026, 0);
@@ -100,6 +100,6 @@ function cost(): Figure {
     unit: 'µs',
     target: null,
     met: null,
-    note: 'weather and power of one home at one moment, one thread, median of 5 years',
+    note: 'weather and PV power of one home per time step, one thread, median of 5 runs',
   };
 }

@@ -12,9 +12,9 @@ const ROOT = path.resolve(import.meta.dirname, '../..');
 const TOKENS = 1_500_000;
 const SEEDS = [1, 2, 3];
 
-type Living = 'sun' | 'always';
+type Mode = 'sun' | 'always';
 
-/** Real training of the same tokens by the same five islands: in homes whose sun comes and goes, and always on. */
+/** Trains the same number of tokens on five islands, once in simulated solar homes and once always on. */
 export const training: Section = {
   id: 'training',
   figures: async ({ short }) => {
@@ -23,16 +23,16 @@ export const training: Section = {
       const seeds = short ? SEEDS.slice(0, 1) : SEEDS;
       const tokens = short ? TOKENS / 5 : TOKENS;
       const pairs = seeds.map((seed) => {
-        const [sun, always] = (['sun', 'always'] as const).map((living) => trained(folder, living, seed, tokens));
+        const [sun, always] = (['sun', 'always'] as const).map((mode) => trained(folder, mode, seed, tokens));
         return { sun: sun!, always: always! };
       });
-      const of = (living: Living, value: (outcome: Outcome) => number): number =>
-        mean(pairs.map((pair) => value(pair[living])));
+      const of = (mode: Mode, value: (outcome: Outcome) => number): number =>
+        mean(pairs.map((pair) => value(pair[mode])));
       const loss = ({ validationLoss }: Outcome): number => validationLoss.after!;
       const gap = mean(pairs.map(({ sun, always }) => 100 * (loss(sun) / loss(always) - 1)));
       const gramsPerToken = ({ homes = [], merged }: Outcome): number =>
         homes.reduce((sum, { attributionalG }) => sum + attributionalG, 0) / merged;
-      const note = `${pairs.length} seeds; ${pairs.map(({ sun, always }) => `${loss(sun).toFixed(4)} and ${loss(always).toFixed(4)}`).join('; ')}`;
+      const note = `${pairs.length} seeds; ${pairs.map(({ sun, always }) => `${loss(sun).toFixed(4)} vs. ${loss(always).toFixed(4)}`).join('; ')}`;
       const figure = (
         id: string,
         value: number,
@@ -58,9 +58,9 @@ export const training: Section = {
           '% of tokens',
           of('sun', goodput) >= 95,
           '≥ 95 %',
-          'merged, of those trained',
+          'merged tokens / trained tokens',
         ),
-        figure('goodput.always', of('always', goodput), '% of tokens', null, null, 'merged, of those trained'),
+        figure('goodput.always', of('always', goodput), '% of tokens', null, null, 'merged tokens / trained tokens'),
         figure(
           'carbon',
           100 * (1 - of('sun', gramsPerToken) / of('always', gramsPerToken)),
@@ -75,7 +75,7 @@ export const training: Section = {
           '×',
           null,
           null,
-          'from begin to end',
+          'wall time relative to always on',
         ),
       ];
     } finally {
@@ -86,20 +86,21 @@ export const training: Section = {
 
 const mean = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0) / values.length;
 
-/** A run's summary, and the tokens that are in the model. */
+/** A run's summary and its number of merged tokens. */
 type Outcome = Summary & { readonly merged: number };
 
-/** Of the tokens that islands trained. */
+/** Merged tokens as a percentage of trained tokens. */
 const goodput = ({ merged, tokens }: Outcome): number => (100 * merged) / tokens;
 
-/** As a user would: the command, and what it saved. */
-function trained(folder: string, living: Living, seed: number, tokens: number): Outcome {
-  const name = `${living}-${seed}`;
+/** Runs `heliotrope train` and reads its output files. */
+function trained(folder: string, mode: Mode, seed: number, tokens: number): Outcome {
+  const name = `${mode}-${seed}`;
   const work = path.join(folder, name);
   mkdirSync(work);
   const run = parse(readFileSync(path.join(ROOT, 'examples/quickstart-sun.yaml'), 'utf8'));
   const homes = parse(readFileSync(path.join(ROOT, 'examples/homes.yaml'), 'utf8'));
-  // A rate that falls with the steps would fall otherwise where fewer islands make a step.
+  // Constant learning rate: the step count depends on how many islands are active, so a decay would differ between
+  // modes.
   const inner = { ...run.inner, rate: 0.01, schedule: 'constant' };
   const job = {
     ...run,
@@ -109,7 +110,7 @@ function trained(folder: string, living: Living, seed: number, tokens: number): 
     data: path.join(ROOT, 'data/austen/*.txt'),
     stop: { steps: 100_000, tokens },
   };
-  if (living === 'always') for (const home of homes.homes) home.policy = { mode: 'always' };
+  if (mode === 'always') for (const home of homes.homes) home.policy = { mode: 'always' };
   writeFileSync(path.join(work, 'run.yaml'), stringify(job));
   writeFileSync(path.join(work, 'homes.yaml'), stringify(homes));
   const main = path.join(ROOT, 'src/cli/main.ts');
@@ -118,7 +119,7 @@ function trained(folder: string, living: Living, seed: number, tokens: number): 
     ['--disable-warning=ExperimentalWarning', main, 'train', 'run.yaml', '--homes', 'homes.yaml'],
     { cwd: work, encoding: 'utf8', env: { ...process.env, NO_COLOR: '1' } },
   );
-  if (status !== 0) throw new Error(`${name} ended with ${status}:\n${stderr.slice(-2_000)}`);
+  if (status !== 0) throw new Error(`${name} exited with ${status}:\n${stderr.slice(-2_000)}`);
   const read = (file: string): string => readFileSync(path.join(work, 'runs', name, file), 'utf8');
   const { outer } = parse(read('run.yaml')) as { outer: { fragments: number } };
   const merged = read('metrics.jsonl')

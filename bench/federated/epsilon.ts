@@ -8,7 +8,9 @@ import { wholeMnist } from './whole-mnist.ts';
 
 const [BATCH, STEPS] = [500, 1_200];
 
-/** What protecting each example costs in accuracy: the 2NN on MNIST with the same steps, for each ε (Abadi et al., arXiv 1607.00133, section 5.2). */
+/**
+ * DP-SGD accuracy by ε: the 2NN on MNIST with a fixed number of steps (Abadi et al., arXiv 1607.00133, section 5.2).
+ */
 export async function epsilons(): Promise<readonly Figure[]> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-epsilon-'));
   try {

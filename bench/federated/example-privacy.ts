@@ -8,7 +8,7 @@ import { countParameters, initializeParameters } from '../../src/ml/tensor/param
 import { Trainer, type TrainerOptions } from '../../src/ml/training/trainer.ts';
 import type { Figure } from '../figures.ts';
 
-/** The 2NN of McMahan et al. (arXiv 1602.05629), on as many images as MNIST has. */
+/** The 2NN of McMahan et al. (arXiv 1602.05629), on an MNIST-sized data set. */
 const MODEL: ModelConfig = {
   architecture: 'mlp',
   inputs: 784,
@@ -17,14 +17,14 @@ const MODEL: ModelConfig = {
   task: 'classification',
 };
 const [IMAGES, BATCH] = [60_000, 64];
-const NOWHERE: IslandCheckpointStore = {
+const NULL_STORE: IslandCheckpointStore = {
   names: async () => [],
   write: async () => {},
-  open: () => Promise.reject(new Error('nothing is kept')),
+  open: () => Promise.reject(new Error('this benchmark stores no checkpoints')),
   remove: async () => {},
 };
 
-/** What it costs to protect each example: a step with clipping, noise and drawing by chance, over a plain one. */
+/** DP-SGD overhead: step time with clipping, noise and Poisson sampling, relative to a plain step. */
 export async function examplePrivacy(short: boolean): Promise<readonly Figure[]> {
   const steps = short ? 50 : 300;
   const set: ExampleSet = {
@@ -50,7 +50,7 @@ export async function examplePrivacy(short: boolean): Promise<readonly Figure[]>
     job,
     examples: images,
     trained: countParameters(specs),
-    place: NOWHERE,
+    place: NULL_STORE,
     random: (into) => void crypto.getRandomValues(into),
     say: () => {},
   });
@@ -71,11 +71,11 @@ export async function examplePrivacy(short: boolean): Promise<readonly Figure[]>
   const rows = Array.from({ length: BATCH }, (_, i) => i);
   const plainStep = async (): Promise<void> => void (await plain.step(images.read(rows, BATCH)));
   const noisyStep = async (): Promise<void> => void (await noisy.step(...(await examples.draw(noisy.steps))!));
-  // In turns, so that both meet the same machine.
+  // Alternate, so that background load affects both equally.
   let [plainS, noisyS] = [0, 0];
   for (let round = 0; round < 6; round++) {
     const [own, others] = [await cpuSeconds(plainStep, steps / 5), await cpuSeconds(noisyStep, steps / 5)];
-    // The first one warms up.
+    // The first round is a warm-up.
     if (round > 0) [plainS, noisyS] = [plainS + own, noisyS + others];
   }
   await plain.release();
@@ -88,12 +88,12 @@ export async function examplePrivacy(short: boolean): Promise<readonly Figure[]>
       unit: 'times',
       target: null,
       met: null,
-      note: `DP-SGD over plain training, times as long: ${ms(noisyS)} a step and ${ms(plainS)}, of the 2NN 784-200-200-10 with batches of ${BATCH}`,
+      note: `DP-SGD step time relative to plain training: ${ms(noisyS)} vs. ${ms(plainS)}; 2NN 784-200-200-10, batch size ${BATCH}`,
     },
   ];
 }
 
-/** Of the processor: how long it takes on a core that has nothing else to do. */
+/** CPU time, which is independent of other load on the machine. */
 async function cpuSeconds(step: () => Promise<void>, times: number): Promise<number> {
   const before = process.cpuUsage();
   for (let i = 0; i < times; i++) await step();

@@ -5,37 +5,40 @@ import { trainWorld } from '../../src/simulate/simulation.ts';
 import type { CurvePoint } from '../../src/simulate/world/description.ts';
 import { wholeMnist } from './whole-mnist.ts';
 
-/** A federation that learns MNIST: McMahan et al., arXiv 1602.05629, have a hundred clients, ten of them a round, E 1 and B 10. */
+/**
+ * A federated MNIST experiment. Defaults follow McMahan et al. (arXiv 1602.05629): 100 clients, 10 per round, E = 1, B
+ * = 10.
+ */
 export interface Federation {
   readonly dealing: Partitioning;
-  /** Of the clients' SGD. */
+  /** Learning rate of the clients' SGD. */
   readonly rate: number;
   readonly rounds: number;
   readonly clients?: number;
-  /** Settings of `outer` beside the steps of a round. */
+  /** Additional `outer` settings. */
   readonly outer?: Readonly<Record<string, unknown>>;
-  /** Steps of a client in a round. */
+  /** Local steps per round. */
   readonly steps?: number;
   readonly batch?: number;
-  /** Steps a second of a client, by its number; 100 where left out. */
+  /** Steps per second of a client, by index. Default: 100. */
   readonly speedOf?: (client: number) => number;
-  /** Ends with the first round after which so many of the test's digits are right. */
+  /** Stop at the first evaluation that reaches this test accuracy. */
   readonly accuracy?: number;
-  /** Rounds between two measurements. */
+  /** Rounds between evaluations. */
   readonly every?: number;
   readonly seed?: number;
 }
 
 export interface Learned {
   readonly curve: readonly CurvePoint[];
-  /** Rounds until the accuracy that was asked for; undefined where it was not reached. */
+  /** Rounds needed to reach the target accuracy; undefined if it was not reached. */
   readonly reached: number | undefined;
-  /** Share of the test's digits that were right at last. */
+  /** Final test accuracy. */
   readonly accuracy: number;
   readonly secondsARound: number;
 }
 
-/** The model of McMahan's 2NN. */
+/** McMahan et al.'s 2NN. */
 const MODEL = { architecture: 'mlp', hidden: [200, 200] };
 
 export async function learn(federation: Federation): Promise<Learned> {
@@ -76,7 +79,7 @@ export async function learn(federation: Federation): Promise<Learned> {
     if (point.accuracy! >= accuracy) stop.abort();
     if (point.merges % 10 === 0 || stop.signal.aborted)
       console.error(
-        `  round ${point.merges}: ${(100 * point.accuracy!).toFixed(2)} % right, loss ${point.loss.toFixed(3)}`,
+        `  round ${point.merges}: ${(100 * point.accuracy!).toFixed(2)} % accuracy, loss ${point.loss.toFixed(3)}`,
       );
   };
   const beganMs = performance.now();

@@ -1,4 +1,4 @@
-"""`python flower_server.py FOLDER ADDRESS`: FedAvg over all sites; prints the accuracy of the last model as JSON."""
+"""`python flower_server.py FOLDER ADDRESS`: FedAvg over all sites; prints the final test accuracy as JSON."""
 
 import json
 import sys
@@ -9,8 +9,8 @@ from flwr.common import ndarrays_to_parameters, parameters_to_ndarrays
 from sgd import Network, accuracy
 
 
-class Kept(flwr.server.strategy.FedAvg):
-    """FedAvg that remembers the newest model."""
+class RecordingFedAvg(flwr.server.strategy.FedAvg):
+    """FedAvg that stores the latest global model."""
 
     newest = None
 
@@ -26,9 +26,9 @@ folder, address = sys.argv[1:]
 with open(f"{folder}/plan.json") as file:
     plan = json.load(file)
 model = Network()
-everybody = {"min_fit_clients": plan["sites"], "min_available_clients": plan["sites"]}
+full_participation = {"min_fit_clients": plan["sites"], "min_available_clients": plan["sites"]}
 initial = ndarrays_to_parameters([tensor.numpy() for tensor in model.state_dict().values()])
-strategy = Kept(fraction_evaluate=0, initial_parameters=initial, **everybody)
+strategy = RecordingFedAvg(fraction_evaluate=0, initial_parameters=initial, **full_participation)
 config = flwr.server.ServerConfig(num_rounds=plan["rounds"])
 flwr.server.start_server(server_address=address, config=config, strategy=strategy)
 trained = map(torch.from_numpy, parameters_to_ndarrays(strategy.newest))

@@ -1,4 +1,4 @@
-"""`python flower_site.py FOLDER ADDRESS NAME`: one site, for as long as the server has rounds."""
+"""`python flower_site.py FOLDER ADDRESS NAME`: one Flower client; runs until the server finishes."""
 
 import json
 import sys

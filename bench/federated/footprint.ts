@@ -1,39 +1,38 @@
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 
-/** What processes that this one has started take, as the kernel counts it. Linux alone has all of it. */
+/** Resource usage of all descendant processes, from /proc and `ss`. Linux only. */
 export interface Footprint {
-  /** Of all together, without waiting. */
+  /** Total CPU time. */
   readonly processorS: number;
-  /** On average; each connection is counted once, where it is sent from. */
+  /** Mean over sites; each connection is counted at its sender. */
   readonly sentBytesPerSite: number;
-  /** Of the site that had most. */
+  /** Largest peak memory of any site. */
   readonly siteMemoryBytes: number;
-  /** Of all that are no site. */
+  /** Sum of the peak memory of all other processes. */
   readonly hostMemoryBytes: number;
 }
 
-/** Each look takes some of the processor that is measured. */
+/** Poll rarely, because polling competes for the CPU being measured. */
 const EVERY_MS = 1_000;
 const TICKS_PER_S = 100;
 
 /**
- * Looks at them until it is told to end. What they do in their last second is missed.
- *
- * @param isSite by its command line
+ * Polls the processes until `end()` is called. Usage in a process's last second is missed.
+ * @param isSite classifies a process by its command line
  */
 export function watchFootprint(isSite: (command: string) => boolean): { end(): Footprint } {
   const seen = new Map<number, { readonly site: boolean; readonly ticks: number; readonly bytes: number }>();
-  /** By process and connection. */
+  /** Bytes sent, by process and connection. */
   const sent = new Map<string, number>();
-  const look = (): void => {
+  const poll = (): void => {
     for (const pid of descendants()) {
-      const known = lookAt(pid);
+      const known = readUsage(pid);
       if (known !== undefined) seen.set(pid, { ...known, site: isSite(known.command) });
     }
     for (const [connection, bytes] of sentBytes((pid) => seen.get(pid)?.site === true)) sent.set(connection, bytes);
   };
-  const timer = setInterval(look, EVERY_MS);
+  const timer = setInterval(poll, EVERY_MS);
   return {
     end() {
       clearInterval(timer);
@@ -54,7 +53,7 @@ function descendants(): readonly number[] {
   const parents = new Map<number, number>();
   for (const entry of readdirSync('/proc')) {
     const stat = /^\d+$/.test(entry) ? readProc(entry, 'stat') : undefined;
-    // The name, in parentheses, may hold anything.
+    // The process name, in parentheses, may contain any character.
     if (stat !== undefined) parents.set(Number(entry), Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[1]));
   }
   const isOurs = (pid: number): boolean => {
@@ -64,7 +63,7 @@ function descendants(): readonly number[] {
   return [...parents.keys()].filter(isOurs);
 }
 
-function lookAt(pid: number) {
+function readUsage(pid: number) {
   const [stat, status, command] = ['stat', 'status', 'cmdline'].map((file) => readProc(pid, file));
   if (stat === undefined || status === undefined || !command) return undefined;
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
@@ -79,12 +78,12 @@ function readProc(pid: number | string, file: string): string | undefined {
   try {
     return readFileSync(`/proc/${pid}/${file}`, 'utf8');
   } catch {
-    // It has ended.
+    // The process has exited.
     return undefined;
   }
 }
 
-/** Of all open connections between machines, or ports, by `ss` of iproute2. */
+/** Bytes sent on each open TCP connection of a site, from iproute2's `ss`. */
 function sentBytes(isSite: (pid: number) => boolean): readonly (readonly [connection: string, bytes: number])[] {
   const lines = execFileSync('ss', ['-tinpHO'], { encoding: 'utf8' }).split('\n');
   return lines.flatMap((line) => {

@@ -6,11 +6,11 @@ import { type Figure, publish } from '../figures.ts';
 import { dealPatients, type Hospital, type Shared } from './patients.ts';
 import { federate, heliotrope } from './processes.ts';
 
-/** Ways to deal the patients out: a hospital holds out ten to forty-six, too few for one of them to say much. */
-const DEALS = 3;
+/** Number of random data splits. A hospital holds out only 10 to 46 patients, too few for one split to be reliable. */
+const SPLITS = 3;
 const STEPS = 200;
 
-/** What all of them train, whoever has the data. */
+/** Training settings shared by the local, pooled and federated runs. */
 const TRAINING = {
   model: { architecture: 'mlp', hidden: [32] },
   batch: 16,
@@ -19,7 +19,7 @@ const TRAINING = {
   evaluation: { everyMerges: STEPS },
 };
 
-/** Patients of a hospital that a model was measured on, and how many of them it got right. */
+/** Correct predictions and number of held-out patients at one hospital. */
 interface Score {
   readonly right: number;
   readonly patients: number;
@@ -28,16 +28,16 @@ interface Score {
 interface Options {
   readonly short: boolean;
   readonly json: string | undefined;
-  /** Numbers of deals; all where none is named. */
+  /** Seeds of the data splits to run; all if empty. */
   readonly only: readonly string[];
 }
 
-/** Four hospitals and their patients: what each learns alone, what all learn together without showing them, and what they would if one had all. */
+/** Four hospitals: test accuracy of local training, federated training and training on pooled data. */
 export async function hospital({ short, json, only }: Options): Promise<boolean> {
   const startedAt = new Date();
   const scores = new Map<string, Map<string, Score>>();
-  const deals = Array.from({ length: short ? 1 : DEALS }, (_, i) => i + 1);
-  for (const seed of only.length > 0 ? only.map(Number) : deals) {
+  const splits = Array.from({ length: short ? 1 : SPLITS }, (_, i) => i + 1);
+  for (const seed of only.length > 0 ? only.map(Number) : splits) {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-hospital-'));
     try {
       await measure(folder, seed, scores);
@@ -51,14 +51,14 @@ export async function hospital({ short, json, only }: Options): Promise<boolean>
   return true;
 }
 
-/** Who trained in rows, whose held-out patients in columns. */
+/** Prints accuracy with one row per model and one column per hospital's held-out patients. */
 function draw(scores: ReadonlyMap<string, ReadonlyMap<string, Score>>): void {
   const rows = [...scores].map(([model, by]) => [
     model,
     ...[...by.values(), sumOf(by)].map(({ right, patients }) => `${((100 * right) / patients).toFixed(1)} %`),
   ]);
   const [first] = scores.values();
-  const heads = ['right, of patients of', ...first!.keys(), 'all'];
+  const heads = ['test accuracy by site', ...first!.keys(), 'all'];
   console.log('');
   for (const [name, ...cells] of [heads, ...rows])
     console.log(name!.padEnd(heads[0]!.length) + cells.map((cell) => cell.padStart(12)).join(''));
@@ -85,7 +85,7 @@ async function measure(folder: string, seed: number, scores: Map<string, Map<str
   }
 }
 
-/** What `heliotrope eval` says of several tables. */
+/** Output of `heliotrope eval` for several tables. */
 interface Measured {
   readonly files: readonly { readonly accuracy: number; readonly tokens: number }[];
 }
@@ -98,7 +98,7 @@ async function trainAll(folder: string, seed: number, { hospitals, examples }: S
     return `${name}.yaml`;
   };
   const trained = async (name: string, of: readonly Hospital[]): Promise<string> => {
-    console.error(`deal ${seed}: ${name} …`);
+    console.error(`split ${seed}: ${name} …`);
     await heliotrope<Summary>(
       [
         'train',
@@ -114,7 +114,7 @@ async function trainAll(folder: string, seed: number, { hospitals, examples }: S
   const runs: string[] = [];
   for (const each of hospitals) runs.push(await trained(`${each.name}-alone`, [each]));
   runs.push(await trained('pooled', hospitals));
-  console.error(`deal ${seed}: federated …`);
+  console.error(`split ${seed}: federated …`);
   const outer = { strategy: 'fedavg', innerSteps: 10, secureAggregation: { minSites: 3 } };
   const file = write('federated', [examples], { islands: hospitals.length, outer }, { private: true });
   mkdirSync(path.join(folder, 'home'), { recursive: true });

@@ -4,7 +4,7 @@ import type { Figure } from '../figures.ts';
 import { epsilons } from './epsilon.ts';
 import { type Federation, type Learned, learn } from './federation.ts';
 
-/** What many clients learn together, in `heliotrope simulate`. Each part is measured alone with `--only`. */
+/** Federated learning experiments in the simulator. Select each with `--only`. */
 export const PARTS: Readonly<Record<string, () => Promise<readonly Figure[]>>> = {
   iid: () => roundsTo97('iid', { kind: 'iid' }, 87, [0.1, 0.215]),
   shards: () => roundsTo97('shards', { kind: 'shards', each: 2 }, 664, [0.1]),
@@ -14,7 +14,10 @@ export const PARTS: Readonly<Record<string, () => Promise<readonly Figure[]>>> =
   epsilon: epsilons,
 };
 
-/** McMahan et al. 2017, table 1, 2NN with E 1, B 10 and C 0.1. The rate is the best of a grid, as there. */
+/**
+ * McMahan et al. 2017, table 1: 2NN with E = 1, B = 10, C = 0.1. As in the paper, the learning rate is chosen by grid
+ * search.
+ */
 async function roundsTo97(
   name: string,
   dealing: Partitioning,
@@ -23,14 +26,16 @@ async function roundsTo97(
 ): Promise<readonly Figure[]> {
   let best: { readonly rate: number; readonly rounds: number } | undefined;
   for (const rate of rates) {
-    // Whoever takes longer than the best is not the best.
+    // Stop as soon as this learning rate cannot beat the best so far.
     const rounds: number = best === undefined ? 2 * paper : best.rounds - 1;
-    console.error(`${name}, rate ${rate}: to 97 %`);
+    console.error(`${name}, learning rate ${rate}: to 97 %`);
     const { reached } = await learn({ dealing, rate, rounds, accuracy: 0.97, every: paper > 200 ? 4 : 1 });
     if (reached !== undefined) best = { rate, rounds: reached };
   }
   const note =
-    best === undefined ? 'not reached in twice as many' : `rate ${best.rate}, the best of ${rates.join(', ')}`;
+    best === undefined
+      ? 'not reached in twice the published rounds'
+      : `learning rate ${best.rate}, best of ${rates.join(', ')}`;
   return [
     {
       id: `federated.rounds-to-97.${name}`,
@@ -43,12 +48,12 @@ async function roundsTo97(
   ];
 }
 
-/** Clients that know few labels: what each rule makes of the same rounds. */
+/** Label skew: accuracy of each strategy after the same number of rounds. */
 async function skew(): Promise<readonly Figure[]> {
   const rules: Readonly<Record<string, NonNullable<Federation['outer']>>> = {
     fedavg: {},
     fedprox: { strategy: 'fedprox', proximal: 0.1 },
-    // Where this version has it.
+    // Only if the strategy is available.
     ...('scaffold' in STRATEGIES ? { scaffold: { strategy: 'scaffold' } } : {}),
   };
   const figures: Figure[] = [];
@@ -61,17 +66,19 @@ async function skew(): Promise<readonly Figure[]> {
       every: 5,
       outer,
     });
-    figures.push(accuracyOf(`skew.${rule}`, learned, 'Dir(0.1), 30 rounds of 10 of 100 clients, rate 0.05'));
+    figures.push(accuracyOf(`skew.${rule}`, learned, 'Dir(0.1), 30 rounds of 10 of 100 clients, learning rate 0.05'));
   }
   return figures;
 }
 
-/** Nine in ten clients get but a part of their steps done in time (Li et al., arXiv 1812.06127, section 5.2). */
+/**
+ * Stragglers: 90 % of the clients finish only part of their steps in time (Li et al., arXiv 1812.06127, section 5.2).
+ */
 async function stragglers(): Promise<readonly Figure[]> {
   const speedOf = (client: number): number => (client % 10 === 0 ? 100 : 9 * (client % 10));
   const inTime = { sites: 10, deadlineS: 0.7 };
   const rules = {
-    // Whoever has not finished when the first has is left out.
+    // Drop all clients that are unfinished when the first one finishes.
     dropped: { sampling: { sites: 1, spare: 9 } },
     partial: { sampling: inTime },
     fedprox: { sampling: inTime, strategy: 'fedprox', proximal: 0.1 },
@@ -87,7 +94,9 @@ async function stragglers(): Promise<readonly Figure[]> {
       outer,
       speedOf,
     });
-    figures.push(accuracyOf(`stragglers.${rule}`, learned, 'two shards, 30 rounds, 90 % of the clients are too slow'));
+    figures.push(
+      accuracyOf(`stragglers.${rule}`, learned, 'two shards, 30 rounds, 90 % of the clients are stragglers'),
+    );
   }
   return figures;
 }
@@ -101,7 +110,7 @@ const accuracyOf = (id: string, { accuracy }: Learned, note: string): Figure => 
   note,
 });
 
-/** Ten thousand clients with six digits each, a hundred of them a round. */
+/** 10,000 clients with six images each, 100 per round. */
 async function clients(): Promise<readonly Figure[]> {
   const clients = 10_000;
   const learned = await learn({
@@ -114,7 +123,7 @@ async function clients(): Promise<readonly Figure[]> {
     every: 10,
     outer: { sampling: { sites: 100 } },
   });
-  const note = `${clients} clients, 100 of them a round with 6 steps each`;
+  const note = `${clients} clients, 100 per round with 6 steps each`;
   const megabytes = process.resourceUsage().maxRSS / 1_000;
   return [
     accuracyOf('clients.accuracy', learned, `${note}; after 30 rounds`),
@@ -125,7 +134,7 @@ async function clients(): Promise<readonly Figure[]> {
       unit: 'MB',
       target: null,
       met: null,
-      note: 'at most, with MNIST',
+      note: 'peak, including the MNIST data',
     },
   ];
 }

@@ -1,4 +1,4 @@
-"""What NVFLARE runs for each site."""
+"""Training script that NVFLARE runs on each site."""
 
 import json
 import sys

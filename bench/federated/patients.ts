@@ -4,7 +4,7 @@ import { type Random, seededRandom, shuffled } from '../../src/util/random.ts';
 
 const TABLE = path.resolve(import.meta.dirname, '../../data/breast-cancer/patients.csv');
 
-/** How many patients of each kind come to a hospital: a few large ones and a small one, and each sees others. */
+/** Patients per hospital and diagnosis. Sizes and label distributions differ on purpose. */
 const HOSPITALS = {
   university: { malignant: 80, benign: 150 },
   screening: { malignant: 12, benign: 150 },
@@ -12,10 +12,10 @@ const HOSPITALS = {
   village: { malignant: 15, benign: 35 },
 } as const;
 
-/** Of five patients one is held out, and never trained on by anybody. */
+/** Every fifth patient is held out. */
 const HELD_OUT = 5;
 
-/** A hospital's two tables. */
+/** A hospital's training and held-out tables. */
 export interface Hospital {
   readonly name: string;
   readonly training: string;
@@ -25,11 +25,11 @@ export interface Hospital {
 
 export interface Shared {
   readonly hospitals: readonly Hospital[];
-  /** Twenty patients who come to none of them: what the host has, to say how the columns look. */
+  /** The twenty remaining patients, which the host uses as a sample of the table format. */
   readonly examples: string;
 }
 
-/** Deals the patients out, in another way for each seed. */
+/** Randomly partitions the patients among the hospitals. */
 export function dealPatients(folder: string, seed: number): Shared {
   const [header, ...rows] = readFileSync(TABLE, 'utf8').trimEnd().split('\n') as [string, ...string[]];
   const random = seededRandom(seed);

@@ -10,27 +10,27 @@ import { type Footprint, watchFootprint } from './footprint.ts';
 import { dealDigits, filesOf } from './mnist.ts';
 import { federate, heliotrope } from './processes.ts';
 
-/** Ours, and what of others is installed beside it. */
+/** Holds MNIST and the virtual environments of the other frameworks. */
 const CACHE = path.resolve(import.meta.dirname, '../../.heliotrope/peers');
 const PACKAGES = { flower: 'flwr==1.42.0', nvflare: 'nvflare==2.9.0' } as const;
 
-/** What all train: FedAvg with plain SGD, everybody in every round. */
+/** Settings for all frameworks: FedAvg with plain SGD and full participation. */
 const PLAN = { sites: 10, rounds: 20, steps: 50, batch: 32, rate: 0.1, mean: 0.1307, deviation: 0.3081 };
 const ALPHA = 0.5;
 
 interface Trained {
-  /** Of the test images. */
+  /** Test accuracy. */
   readonly accuracy: number;
 }
 
 interface Options {
   readonly short: boolean;
   readonly json: string | undefined;
-  /** Names of contenders; all where none is named. */
+  /** Frameworks to run; all if empty. */
   readonly only: readonly string[];
 }
 
-/** The same model on the same images, ten sites each as a process of its own: by us, by Flower and by NVFLARE. */
+/** Compares Heliotrope, Flower and NVFLARE on the same model and data, with ten site processes each. */
 export async function peers({ short, json, only }: Options): Promise<boolean> {
   const startedAt = new Date();
   const plan = { ...PLAN, rounds: short ? 3 : PLAN.rounds };
@@ -70,7 +70,7 @@ async function measure(train: () => Promise<(() => Promise<Trained>) | undefined
   return { ...trained, wallS: (performance.now() - beganMs) / 1_000, ...watch.end() };
 }
 
-/** A site's command line, whoever's. */
+/** Matches a site's command line in any of the frameworks. */
 const SITE = / join |flower_site|simulator_worker/;
 
 type Plan = typeof PLAN;
@@ -128,17 +128,16 @@ async function nvflare(folder: string) {
   };
 }
 
-const lastLine = (said: string): Trained => JSON.parse(said.trimEnd().split('\n').at(-1)!) as Trained;
+const lastLine = (stdout: string): Trained => JSON.parse(stdout.trimEnd().split('\n').at(-1)!) as Trained;
 
 /**
- * Into a Python of its own, which takes PyTorch from where we have it.
- *
- * @returns the program; undefined where it cannot be had, which is said
+ * Installs a framework into its own virtual environment, which reuses our PyTorch installation.
+ * @returns the Python executable, or undefined after printing why installation failed
  */
 function install(peer: keyof typeof PACKAGES): string | undefined {
   const torch = findPyTorch();
   if (torch === undefined) {
-    console.error(`${peer}: PyTorch is missing, so it is left out. npm run pytorch`);
+    console.error(`${peer}: skipped because PyTorch is missing. Install it: npm run pytorch`);
     return undefined;
   }
   const folder = path.join(CACHE, peer);
@@ -147,8 +146,8 @@ function install(peer: keyof typeof PACKAGES): string | undefined {
   if (existsSync(python) && spawnSync(python, ['-c', `import torch, ${imported}`]).status === 0) return python;
   mkdirSync(CACHE, { recursive: true });
   console.error(`${peer}: installing ${PACKAGES[peer]} …`);
-  const beside = `import sysconfig, torch, pathlib; print(pathlib.Path(torch.__file__).parents[1])`;
-  const where = spawnSync(torch, ['-c', beside], { encoding: 'utf8' }).stdout.trim();
+  const locateTorch = `import sysconfig, torch, pathlib; print(pathlib.Path(torch.__file__).parents[1])`;
+  const where = spawnSync(torch, ['-c', locateTorch], { encoding: 'utf8' }).stdout.trim();
   const link = `import sysconfig, pathlib; pathlib.Path(sysconfig.get_path("purelib"), "torch.pth").write_text(${JSON.stringify(where)})`;
   for (const [command, ...args] of [
     [torch, '-m', 'venv', '--clear', folder],
@@ -158,7 +157,7 @@ function install(peer: keyof typeof PACKAGES): string | undefined {
   ] as const) {
     const { status, stderr } = spawnSync(command, args, { encoding: 'utf8' });
     if (status === 0) continue;
-    console.error(`${peer} could not be installed, so it is left out: ${stderr.trim().slice(-1_000)}`);
+    console.error(`${peer} skipped because installation failed: ${stderr.trim().slice(-1_000)}`);
     return undefined;
   }
   return python;
@@ -166,18 +165,22 @@ function install(peer: keyof typeof PACKAGES): string | undefined {
 
 const program = (python: string, name: string, args: readonly string[]): ChildProcess =>
   spawn(python, [path.join(import.meta.dirname, name), ...args], {
-    // Threads that wait for each other make small steps much slower.
+    // Thread synchronization makes small steps much slower.
     env: { ...process.env, OMP_NUM_THREADS: '1', FLWR_TELEMETRY_ENABLED: '0' },
     stdio: ['ignore', 'pipe', 'pipe'],
   });
 
-/** @returns what each printed @throws Error with the last words of one that failed; nothing is left running */
+/**
+ * Waits for all programs, and leaves none running.
+ * @returns each program's stdout
+ * @throws Error with the end of stderr if one fails
+ */
 async function allOf(programs: readonly ChildProcess[]): Promise<readonly string[]> {
   const ended = programs.map(async (child) => {
     const closed = new Promise((resolve) => child.once('close', resolve));
-    const [said, errors, code] = await Promise.all([text(child.stdout!), text(child.stderr!), closed]);
-    if (code !== 0) throw new Error(`${child.spawnargs[1]} ended with ${code}: ${errors.trim().slice(-3_000)}`);
-    return said;
+    const [stdout, errors, code] = await Promise.all([text(child.stdout!), text(child.stderr!), closed]);
+    if (code !== 0) throw new Error(`${child.spawnargs[1]} exited with ${code}: ${errors.trim().slice(-3_000)}`);
+    return stdout;
   });
   try {
     return await Promise.all(ended);
@@ -196,11 +199,11 @@ function figuresOf(name: string, measured: Measured, { rounds }: Plan): readonly
     note,
   });
   return [
-    figure('accuracy', 100 * measured.accuracy, '%', `of the test images, after ${rounds} rounds`),
-    figure('wall', measured.wallS, 's', 'from the first process to the last'),
-    figure('processor', measured.processorS, 's', 'computed by all processes together'),
-    figure('sent', measured.sentBytesPerSite / 1e6, 'MB', 'by a site'),
-    figure('site-memory', measured.siteMemoryBytes / 1e6, 'MB', 'most memory of a site'),
-    figure('host-memory', measured.hostMemoryBytes / 1e6, 'MB', 'most memory of all that is no site'),
+    figure('accuracy', 100 * measured.accuracy, '%', `test accuracy after ${rounds} rounds`),
+    figure('wall', measured.wallS, 's', 'wall time from first start to last exit'),
+    figure('processor', measured.processorS, 's', 'total CPU time of all processes'),
+    figure('sent', measured.sentBytesPerSite / 1e6, 'MB', 'upload per site'),
+    figure('site-memory', measured.siteMemoryBytes / 1e6, 'MB', 'peak memory per site'),
+    figure('host-memory', measured.hostMemoryBytes / 1e6, 'MB', 'peak memory of the server processes'),
   ];
 }

@@ -7,32 +7,34 @@ import { text } from 'node:stream/consumers';
 import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 
-/** The commands that a user types, in processes of their own on this machine. */
+/** Runs CLI commands as local child processes. */
 
 const MAIN = path.resolve(import.meta.dirname, '../../src/cli/main.ts');
 
-/** Dozens of them start: what one has compiled the next need not. */
+/** A shared compile cache speeds up the dozens of process starts. */
 const NODE_COMPILE_CACHE = path.join(tmpdir(), 'heliotrope-compiled');
 
-/** A site, and the files that it trains on and shows nobody. */
+/** A federation site and its private data files. */
 export interface Site {
   readonly name: string;
   readonly data: readonly string[];
 }
 
-/** Runs `heliotrope … --json` to its end. @throws Error with what it said when it failed */
+/**
+ * Runs `heliotrope … --json` to completion.
+ * @throws Error with its stderr if it fails
+ */
 export async function heliotrope<T>(args: readonly string[], folder: string): Promise<T> {
   const child = start([...args, '--json'], folder);
-  const [said, errors, code] = await Promise.all([text(child.stdout!), text(child.stderr!), closed(child)]);
-  if (code !== 0) throw new Error(`heliotrope ${args.join(' ')} ended with ${code}: ${errors.trim().slice(-2_000)}`);
-  return JSON.parse(said) as T;
+  const [output, errors, code] = await Promise.all([text(child.stdout!), text(child.stderr!), closed(child)]);
+  if (code !== 0) throw new Error(`heliotrope ${args.join(' ')} exited with ${code}: ${errors.trim().slice(-2_000)}`);
+  return JSON.parse(output) as T;
 }
 
 /**
- * `heliotrope serve`, and `heliotrope join --data` for each site.
- *
- * @param options of each site
- * @throws Error when one of them failed; nothing is left running
+ * Runs `heliotrope serve`, and `heliotrope join --data` for each site. Leaves no process running.
+ * @param options additional flags for each site
+ * @throws Error if any process fails
  */
 export async function federate(
   file: string,
@@ -52,18 +54,18 @@ export async function federate(
       folder,
     );
     joined.push(site);
-    void Promise.all([text(site.stderr!), closed(site)]).then(([said, code]) => {
-      if (code !== 0) failed.reject(new Error(`${name} ended with ${code}: ${said.trim().slice(-2_000)}`));
+    void Promise.all([text(site.stderr!), closed(site)]).then(([output, code]) => {
+      if (code !== 0) failed.reject(new Error(`${name} exited with ${code}: ${output.trim().slice(-2_000)}`));
     });
   };
   const served = async (): Promise<Summary> => {
     for await (const line of createInterface({ input: serve.stdout! })) {
-      const told = JSON.parse(line) as ServeLine;
-      if (told.kind === 'serving') for (const site of sites) join(told.invitation, site);
-      if (told.kind === 'error') throw new Error(`${told.code}: ${told.what}`);
-      if (told.kind === 'result') return told.summary;
+      const message = JSON.parse(line) as ServeLine;
+      if (message.kind === 'serving') for (const site of sites) join(message.invitation, site);
+      if (message.kind === 'error') throw new Error(`${message.code}: ${message.what}`);
+      if (message.kind === 'result') return message.summary;
     }
-    throw new Error('the host ended without a result');
+    throw new Error('the host exited without a result');
   };
   try {
     const summary = await Promise.race([served(), failed.promise]);

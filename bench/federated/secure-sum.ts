@@ -14,10 +14,13 @@ const NOISE = { ...RULE, differentialPrivacy: { clip: 1, noise: 1 } };
 const PART = { round: 1, model: 'the model' };
 const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
 
-/** Masks that are left are many thousands in a large sum, and all take the same time: so many are measured. */
+/** A large sum leaves thousands of masks to remove, all equally expensive, so time this many and extrapolate. */
 const MEASURED_MASKS = 400;
 
-/** What secure aggregation costs a site, a member of the committee and the coordinator, each on one core, and by how much more is sent. */
+/**
+ * Single-core CPU cost of secure aggregation for a site, a committee member and the coordinator, and its bandwidth
+ * overhead.
+ */
 export function secureSums(short: boolean): readonly Figure[] {
   if (short) return secureSum(10, 100_000);
   const numbers = 1_000_000;
@@ -29,7 +32,7 @@ export function secureSums(short: boolean): readonly Figure[] {
   ];
 }
 
-interface HandedIn {
+interface Submission {
   readonly site: number;
   readonly round: number;
   readonly masking: Masking;
@@ -49,45 +52,45 @@ function secureSum(count: number, numbers: number, holders?: ShareHolders): read
   }));
   const sum = { session: '0-0', sites, wholeWeight: 1 };
   const context = contextOf('bench', 0, 0, sum, holders);
-  const rank = ({ site }: HandedIn): number => (context.committee.includes(site) ? 1 : 0);
+  const rank = ({ site }: Submission): number => (context.committee.includes(site) ? 1 : 0);
   const update = Float32Array.from({ length: numbers }, (_, i) => Math.sin(i));
   const of = `${numbers.toLocaleString('en-US')} parameters`;
 
-  const [agreeS, first] = timed(() => maskingOf(strange(keys[0]!), 0, context, PART, random));
+  const [agreeS, first] = timed(() => maskingOf(withoutAgreements(keys[0]!), 0, context, PART, random));
   const hiding = { masks: first.masks, rule: RULE, sites: count, weight: 1, seed: random(32) };
   const [maskS, { encoded }] = timed(() => packMasked(update, hiding));
   const [noiseS] = timed(() => packMasked(update, { ...hiding, rule: NOISE }));
-  add(
-    'site',
-    agreeS + maskS,
-    's',
-    `a site hides ${of}; ${agreeS.toPrecision(2)} s of it agrees on masks with the others`,
-  );
+  add('site', agreeS + maskS, 's', `a site masks ${of}, including ${agreeS.toPrecision(2)} s for key agreement`);
   add('site-with-noise', agreeS + noiseS, 's', 'the same with differential privacy');
-  const beside = first.commitments.length + first.sealed.reduce((bytes, { length }) => bytes + length, 0);
-  add('bytes', (maskedBytes(numbers) + (4 / 3) * beside) / (4 * numbers), 'times', 'what a site sends, over float32');
-  add('list', JSON.stringify(sum).length / 1000, 'kB', 'what a site is told of the others, each time');
+  const overheadBytes = first.commitments.length + first.sealed.reduce((bytes, { length }) => bytes + length, 0);
+  add(
+    'bytes',
+    (maskedBytes(numbers) + (4 / 3) * overheadBytes) / (4 * numbers),
+    'times',
+    'upload per site relative to float32',
+  );
+  add('list', JSON.stringify(sum).length / 1000, 'kB', 'participant list sent to each site, per sum');
 
   const all = keys.map((own, site) => ({ site, round: 1, masking: maskingOf(own, site, context, PART, random) }));
-  // Members of the committee vanish last: with too few of them the sum does not open.
+  // Committee members drop out last, because unmasking needs a threshold of them.
   const leaving = all.toSorted((a, b) => rank(a) - rank(b));
   for (const share of [0, 0.1, 0.3]) {
-    const there = leaving.slice(Math.round(share * count)).toSorted((a, b) => a.site - b.site);
-    const gone = `${100 * share} % of the sites vanish before they hand in`;
-    const members = there
+    const survivors = leaving.slice(Math.round(share * count)).toSorted((a, b) => a.site - b.site);
+    const dropouts = `${100 * share} % of the sites drop out before uploading`;
+    const members = survivors
       .map(({ site }) => site)
       .filter((site) => context.committee.includes(site))
       .slice(0, context.threshold);
-    const [memberS] = timed(() => answerOf(strange(keys[members[0]!]!), members[0]!, context, there));
+    const [memberS] = timed(() => answerOf(withoutAgreements(keys[members[0]!]!), members[0]!, context, survivors));
     const answers = new Map(
-      members.map((site) => [context.committee.indexOf(site), answerOf(keys[site]!, site, context, there)]),
+      members.map((site) => [context.committee.indexOf(site), answerOf(keys[site]!, site, context, survivors)]),
     );
-    const commitments = there.map(({ masking }) => masking.commitments);
-    const [unmaskS, opened] = timed(() => unmask(context, there, commitments, answers, random));
-    if (opened.kind !== 'open') throw new Error('the sum does not open');
+    const commitments = survivors.map(({ masking }) => masking.commitments);
+    const [unmaskS, opened] = timed(() => unmask(context, survivors, commitments, answers, random));
+    if (opened.kind !== 'open') throw new Error('unmasking the sum failed');
     const [addS] = timed(() => {
-      // What stands in them does not change how long it takes.
-      const payloads = there.map(() => () => encoded.payload);
+      // The run time does not depend on the payloads' values.
+      const payloads = survivors.map(() => () => encoded.payload);
       openSum(payloads, numbers, [], fixedPointOf(RULE, count));
     });
     const masksS = secondsOf(opened.masks, numbers);
@@ -95,19 +98,19 @@ function secureSum(count: number, numbers: number, holders?: ShareHolders): read
       `coordinator-${100 * share}`,
       unmaskS + addS + masksS,
       's',
-      `the coordinator adds up and takes ${opened.masks.length.toLocaleString('en-US')} masks off, ${masksS.toPrecision(2)} s that its cores share; ${gone}`,
+      `the coordinator sums the updates and removes ${opened.masks.length.toLocaleString('en-US')} masks (${masksS.toPrecision(2)} s, parallelizable); ${dropouts}`,
     );
-    add(`member-${100 * share}`, memberS, 's', 'a member of the committee answers');
+    add(`member-${100 * share}`, memberS, 's', 'a committee member returns its shares');
   }
   return figures;
 }
 
-/** Of a site that has agreed on nothing with the others yet. */
-const strange = (keys: MaskingKeys): MaskingKeys => ({ ...keys, agreed: new Map() });
+/** Clears the cached key agreements. */
+const withoutAgreements = (keys: MaskingKeys): MaskingKeys => ({ ...keys, agreed: new Map() });
 
-function answerOf(own: MaskingKeys, site: number, context: SumContext, there: readonly HandedIn[]): Uint8Array {
+function answerOf(own: MaskingKeys, site: number, context: SumContext, survivors: readonly Submission[]): Uint8Array {
   const place = context.committee.indexOf(site);
-  const sealed = there.map(({ masking, ...who }) => ({ ...who, sealed: masking.sealed[place]! }));
+  const sealed = survivors.map(({ masking, ...sender }) => ({ ...sender, sealed: masking.sealed[place]! }));
   return sharesOf(own, site, context, sealed)!;
 }
 
@@ -117,7 +120,7 @@ function secondsOf(masks: readonly Mask[], numbers: number): number {
   return (seconds * masks.length) / some.length;
 }
 
-/** Of the processor: how long it takes on a core that has nothing else to do. */
+/** CPU time, which is independent of other load on the machine. */
 function timed<T>(work: () => T): readonly [seconds: number, result: T] {
   const before = process.cpuUsage();
   const result = work();

@@ -1,4 +1,4 @@
-"""What a site of Flower and of NVFLARE trains: the same model, images and steps as Heliotrope's."""
+"""Local training for Flower and NVFLARE sites, with the same model, data and steps as Heliotrope."""
 
 import numpy as np
 import torch
@@ -6,7 +6,7 @@ from torch import nn
 
 
 class Network(nn.Sequential):
-    """The 2NN of McMahan et al. (arXiv 1602.05629, section 3), initialized as Heliotrope's perceptron is."""
+    """The 2NN of McMahan et al. (arXiv 1602.05629, section 3), initialized like Heliotrope's MLP."""
 
     def __init__(self):
         super().__init__(nn.Linear(784, 200), nn.ReLU(), nn.Linear(200, 200), nn.ReLU(), nn.Linear(200, 10))
@@ -26,7 +26,7 @@ def images_of(stem, mean, deviation):
 
 
 class Site:
-    """Draws its images in epochs, each in a new random order, over all rounds."""
+    """Iterates over its images in shuffled epochs that continue across rounds."""
 
     def __init__(self, folder, name, plan):
         torch.set_num_threads(1)
@@ -36,7 +36,7 @@ class Site:
         self.order = torch.empty(0, dtype=torch.int64)
 
     def train(self, model):
-        """The local steps of one round. Returns how many images they took."""
+        """Runs one round of local steps. Returns the number of images used."""
         optimizer = torch.optim.SGD(model.parameters(), lr=self.plan["rate"])
         for _ in range(self.plan["steps"]):
             rows = self._draw(self.plan["batch"])
@@ -53,7 +53,7 @@ class Site:
 
 
 def accuracy(model, folder, plan):
-    """Share of the test images that are right."""
+    """Test accuracy."""
     images, labels = images_of(f"{folder}/test", plan["mean"], plan["deviation"])
     with torch.no_grad():
         return (model(images).argmax(1) == labels).float().mean().item()

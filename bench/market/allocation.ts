@@ -15,8 +15,9 @@ import { loadHighs } from '../energy/solvers/milp.ts';
 import { keyOf, offerOf } from './people.ts';
 
 /**
- * Small markets in which orders for some of the next hours come one after the other, and each takes the bids that its rules choose; against whoever knows all orders
- * and offers beforehand, and may change islands every hour. What counts is what tenants gain: what they would pay at most, less what they pay.
+ * Allocation efficiency in small markets. Orders for future hours arrive one at a time and accept bids by the market's
+ * rules. The baseline is an offline optimum that knows all orders and offers and may switch islands hourly. The
+ * objective is tenant surplus: the maximum price minus the price paid.
  */
 const NOW_S = 1_800_000_000;
 const HOUR_S = 3_600;
@@ -28,7 +29,7 @@ interface Small {
   readonly orders: readonly OrderRequirements[];
 }
 
-/** @returns for each seed, the gain of the market over that of the optimum */
+/** @returns for each seed, the market's surplus divided by the optimal surplus */
 export async function allocation(seeds: number): Promise<readonly number[]> {
   const solve = await loadHighs();
   return Array.from({ length: seeds }, (_, seed) => {
@@ -42,14 +43,14 @@ const between = (random: Random, low: number, high: number): number =>
   low + Math.floor(random.uniform() * (high - low + 1));
 
 function smallMarket(random: Random): Small {
-  const hoursOf = (least: number) => {
-    const from = between(random, 0, HOURS - least);
-    return { fromS: NOW_S + from * HOUR_S, untilS: NOW_S + between(random, from + least, HOURS) * HOUR_S };
+  const hoursOf = (minHours: number) => {
+    const from = between(random, 0, HOURS - minHours);
+    return { fromS: NOW_S + from * HOUR_S, untilS: NOW_S + between(random, from + minHours, HOURS) * HOUR_S };
   };
   const offers = Array.from({ length: between(random, 6, 14) }, () => {
     const offer = { ...offerOf(0.5, random.uniform()), islands: between(random, 1, 4) };
     const { islands, perHourMicro, gPerKWh } = offer;
-    // Half of them live by the sun.
+    // Half of the providers are available only during a solar window.
     const windows = random.uniform() < 0.5 ? [] : [{ ...hoursOf(3), islands, perHourMicro, gPerKWh, chance: 1 }];
     return { ...offer, windows };
   });
@@ -68,11 +69,11 @@ const priceOf = (offer: OfferTerms, wants: OrderRequirements): number =>
     tokensPerS: speedFor(offer, wants),
   });
 
-/** What an island of an offer gains for an order in an hour. */
-const gainAnHour = (offer: OfferTerms, wants: OrderRequirements): number =>
+/** Tenant surplus per island-hour of an offer. */
+const gainPerHour = (offer: OfferTerms, wants: OrderRequirements): number =>
   ((wants.maxPerMTokensMicro! - priceOf(offer, wants)) * speedFor(offer, wants) * HOUR_S) / 1e6;
 
-/** In CPLEX's format: how many islands of each offer each order has in each hour. */
+/** The offline problem in CPLEX LP format. Variables count the islands per order, offer and hour. */
 function problemOf({ offers, orders }: Small): string {
   const terms: string[] = [];
   const limits = new Map<string, { names: string[]; most: number }>();
@@ -83,12 +84,12 @@ function problemOf({ offers, orders }: Small): string {
   };
   for (const [o, order] of orders.entries())
     for (const [i, offer] of offers.entries()) {
-      const gain = gainAnHour(offer, order);
+      const gain = gainPerHour(offer, order);
       if (gain <= 0) continue;
       for (let hour = 0; hour < HOURS; hour++) {
         const atS = NOW_S + hour * HOUR_S;
-        const isThere = [order.hours!, ...offer.windows].every(({ fromS, untilS }) => fromS <= atS && atS < untilS);
-        if (!isThere) continue;
+        const isAvailable = [order.hours!, ...offer.windows].every(({ fromS, untilS }) => fromS <= atS && atS < untilS);
+        if (!isAvailable) continue;
         const name = `x_${o}_${i}_${hour}`;
         terms.push(`${gain.toFixed(6)} ${name}`);
         limit(`order_${o}_${hour}`, name, order.islands);
@@ -101,7 +102,7 @@ function problemOf({ offers, orders }: Small): string {
   return `Maximize\n obj: ${terms.join('\n + ')}\nSubject To\n${rows.join('\n')}\nGeneral\n ${names.join('\n ')}\nEnd\n`;
 }
 
-/** The same by the market: orders, bids and leases. */
+/** Tenant surplus under the real market's orders, bids and leases. */
 function gainOf({ offers, orders }: Small): number {
   const market = newMarket();
   let commands = 0;
@@ -114,27 +115,27 @@ function gainOf({ offers, orders }: Small): number {
     const run = { id: 'run', host: keyOf('h', 0) };
     const groups = [{ wants, biddingS: 60, stands: false }];
     const order = `${act(tenant, { kind: 'deploy', run, depositMicro: 1e6, whenOverdrawn: 'pause', groups })}.1.1`;
-    // Whoever has more for it bids again, until nobody does.
+    // Repeat bidding until the tenant accepts no more bids.
     while (round(market, order, offers, act)) {}
   }
   return [...market.leases.entries()].reduce((sum, [, { order, provider, islands, hours }]) => {
     const offer = market.offers.get(provider)!.terms;
     const { wants } = market.orders.get(order)!;
-    return sum + (islands * (hours!.untilS - hours!.fromS) * gainAnHour(offer, wants)) / HOUR_S;
+    return sum + (islands * (hours!.untilS - hours!.fromS) * gainPerHour(offer, wants)) / HOUR_S;
   }, 0);
 }
 
 type Act = (by: string | null, command: Parameters<typeof executeCommand>[1]['command']) => string;
 
-/** All bid, and the tenant chooses. @returns whether he took any */
+/** One bidding round. @returns whether the tenant accepted a bid */
 function round(market: Market, order: string, offers: readonly OfferTerms[], act: Act): boolean {
   const { wants, tenant, asked } = market.orders.get(order)!;
   if (market.orders.get(order)!.life.state !== 'open') return false;
   for (const provider of asked) {
     const offer = offers[Number.parseInt(provider.slice(1), 10)]!;
     const room = missingIslands({ market }, market.orders.get(order)!);
-    const taken = reservedIslands(market, provider);
-    for (const bid of bidsOn({ id: order, wants, room }, offer, taken, { noticeS: 60, validS: 60 }, NOW_S))
+    const reserved = reservedIslands(market, provider);
+    for (const bid of bidsOn({ id: order, wants, room }, offer, reserved, { noticeS: 60, validS: 60 }, NOW_S))
       act(provider, { kind: 'bid', bid });
   }
   const open = market.bids.of(order).filter(({ life }) => life.state === 'open');

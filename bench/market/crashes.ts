@@ -11,55 +11,55 @@ import { receiptOf } from '../../test/market/world.ts';
 import { bidFor, keyOf, offerOf, orderFor } from './people.ts';
 
 /**
- * A market whose process dies again and again, between any two writes of its store. Whoever had no answer asks again, as participants do. In the end every account has
- * to be what it is in a market that nothing ever happened to: then nothing was lost, and nothing was paid twice.
+ * Crash-consistency test: kills the market repeatedly between store writes, and retries unacknowledged commands as
+ * clients do. All final balances must match a market that never crashed, so no payment was lost or duplicated.
  */
 export interface Survived {
   readonly crashes: number;
   readonly commands: number;
-  /** Times at which the books did not add up, or something was gone that had been answered. */
+  /** Restarts at which the ledger was unbalanced or an acknowledged command was missing. */
   readonly faults: number;
   /** Accounts that differ at the end. */
   readonly differing: number;
 }
 
 const BEGIN_S = 1_800_000_000;
-const PEOPLE = 5;
-/** As many commands as a moment has: they share a transaction. */
-const AT_ONCE = 3;
-/** A life has so many writes at most; to begin one takes nine. */
-const MOST_WRITES = 40;
+const PARTICIPANTS = 5;
+/** Commands per batch; they share a transaction. */
+const BATCH_SIZE = 3;
+/** Maximum writes before a crash. Start-up takes nine. */
+const MAX_WRITES = 40;
 
 type Step = (market: Market) => CommandResult;
 
 export async function surviveCrashes(folder: string, crashes: number): Promise<Survived> {
   const file = path.join(folder, 'crashes.sqlite');
   const random = seededRandom(7);
-  const untouched = newMarket();
-  let [commands, faults, answered] = [0, 0, 0];
+  const reference = newMarket();
+  let [commands, faults, acknowledged] = [0, 0, 0];
   let waiting: readonly Step[] = [];
   for (let life = 0; life < crashes; life++) {
     const database = openSqlite(file);
-    const mortal = dying(database, Math.floor(random.uniform() * MOST_WRITES), random.uniform() < 0.5);
+    const crashing = crashingDatabase(database, Math.floor(random.uniform() * MAX_WRITES), random.uniform() < 0.5);
     try {
-      const store = await MarketStore.open(mortal.database, 'bench');
+      const store = await MarketStore.open(crashing.database, 'bench');
       const { rows, head } = await store.load();
       const market = newMarket();
       restore(market, rows, head);
-      if (imbalanceOf(market) !== undefined || head.number < answered) faults++;
+      if (imbalanceOf(market) !== undefined || head.number < acknowledged) faults++;
       for (;;) {
         if (waiting.length === 0) {
-          waiting = Array.from({ length: AT_ONCE }, (_, i) => stepOf(commands + i));
-          for (const step of waiting) step(untouched);
-          commands += AT_ONCE;
+          waiting = Array.from({ length: BATCH_SIZE }, (_, i) => stepOf(commands + i));
+          for (const step of waiting) step(reference);
+          commands += BATCH_SIZE;
         }
-        const done = waiting.flatMap((step) => again(step, market) ?? []);
+        const done = waiting.flatMap((step) => applyOnce(step, market) ?? []);
         await Promise.all(done.map((each) => store.write(each)));
-        answered = market.head.number;
+        acknowledged = market.head.number;
         waiting = [];
       }
     } catch (error) {
-      if (!mortal.isDead()) throw error;
+      if (!crashing.isDead()) throw error;
     } finally {
       await database.close();
     }
@@ -69,12 +69,12 @@ export async function surviveCrashes(folder: string, crashes: number): Promise<S
   await store.close();
   const market = newMarket();
   restore(market, rows, head);
-  for (const step of waiting) again(step, market);
-  return { crashes, commands, faults, differing: differing(market, untouched) };
+  for (const step of waiting) applyOnce(step, market);
+  return { crashes, commands, faults, differing: differing(market, reference) };
 }
 
-/** What was done before its answer was lost is refused now: that is the answer. */
-function again(step: Step, market: Market): CommandResult | undefined {
+/** Runs a step. HELIO-7002 means that it was already applied before its response was lost. */
+function applyOnce(step: Step, market: Market): CommandResult | undefined {
   try {
     return step(market);
   } catch (error) {
@@ -83,10 +83,13 @@ function again(step: Step, market: Market): CommandResult | undefined {
   }
 }
 
-/** A database whose process dies at some write: of that transaction nothing is there, or all of it when only the answer was lost. */
-function dying(database: Database, writes: number, isAnswerLost: boolean) {
+/**
+ * A database that crashes after `writes` queries. The transaction rolls back, or with `isAnswerLost` commits
+ * unacknowledged.
+ */
+function crashingDatabase(database: Database, writes: number, isAnswerLost: boolean) {
   let left = writes;
-  const mortal: Database = {
+  const crashing: Database = {
     ...database,
     async transact(work) {
       const result = await database.transact((transaction) =>
@@ -101,22 +104,22 @@ function dying(database: Database, writes: number, isAnswerLost: boolean) {
       return result;
     },
   };
-  return { database: mortal, isDead: () => left < 0 };
+  return { database: crashing, isDead: () => left < 0 };
 }
 
-/** Of each account that two markets do not have alike, one. */
+/** Number of accounts that differ between two markets. */
 function differing(a: Market, b: Market): number {
   const names = new Set([a, b].flatMap(({ accounts }) => [...accounts.entries()].map(([name]) => name)));
   const balance = ({ accounts }: Market, name: string): string => JSON.stringify(accounts.get(name));
   return [...names].filter((name) => balance(a, name) !== balance(b, name)).length;
 }
 
-/** What people do one after the other: a deployment from its order to its end, with payments in and out. The same number is the same command. */
+/** Command `number` of a deterministic workload: deployments from order to close, with top-ups and payouts. */
 function stepOf(number: number): Step {
   const deal = Math.floor(number / DEAL.length);
   const nowS = BEGIN_S + 20 * number;
-  const tenant = keyOf('t', deal % PEOPLE);
-  const provider = keyOf('p', (deal * 3) % PEOPLE);
+  const tenant = keyOf('t', deal % PARTICIPANTS);
+  const provider = keyOf('p', (deal * 3) % PARTICIPANTS);
   const make = DEAL[number % DEAL.length]!;
   const asked = make({ deal, tenant, provider, nowS });
   const around = { nowS, heardS: () => nowS };
@@ -138,7 +141,7 @@ const work = ({ deal, provider, nowS }: Parties, merged: number): Part => ({
   receipts: [receiptOf(`run-${deal}`, keyOf('i', deal), merged, 1_000 + deal, nowS)],
 });
 
-/** Undefined: time passes. */
+/** The steps of one deployment; undefined is a clock tick. */
 const DEAL: readonly ((parties: Parties) => Part | undefined)[] = [
   ({ deal, tenant }) => ({
     by: null,
@@ -161,7 +164,7 @@ const DEAL: readonly ((parties: Parties) => Part | undefined)[] = [
     command: { kind: 'close-deployment', deployment: `d${deal}`, because: 'run-is-over' },
   }),
   () => undefined,
-  // A tenant would have to wait for half an hour.
+  // The provider requests the payout, because a tenant would have to wait half an hour.
   ({ deal, provider }) => ({
     by: null,
     command: { kind: 'top-up', account: provider, amountMicro: 2e6, reference: `${deal} back` },

@@ -67,7 +67,7 @@ export async function throughput(): Promise<readonly Figure[]> {
         ratio(
           `throughput.${name}`,
           measured / estimated,
-          `measured over estimated; ${parameterCount} parameters`,
+          `measured / estimated throughput; ${parameterCount} parameters`,
           [0.5, 2],
         ),
         ratio(`throughput.${name}.baseline`, (measured * flopPerToken) / flopPerS, 'one probe, scaled by parameters'),
@@ -79,7 +79,7 @@ export async function throughput(): Promise<readonly Figure[]> {
   }
 }
 
-/** A real market, provider and tenant in processes of their own, in wall time. */
+/** Runs a real market, provider and tenant as child processes, in wall time. */
 export async function earnings(short: boolean): Promise<readonly Figure[]> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-earnings-'));
   const commands = new Commands(folder);
@@ -107,7 +107,11 @@ export async function earnings(short: boolean): Promise<readonly Figure[]> {
       const note = `of the hourly price; ${parameters} parameters, ${Math.round(trainingS)} s`;
       figures.push(
         ratio(`earnings.${name}`, (3_600 * rented.billedMicro) / trainingS / PRICE_MICRO, note, [0.8, 1.2]),
-        ratio(`earnings.${name}.throughput`, tokensPerS / lease.tokensPerS, 'measured over the estimate of the bid'),
+        ratio(
+          `earnings.${name}.throughput`,
+          tokensPerS / lease.tokensPerS,
+          'measured throughput / estimate in the bid',
+        ),
         ratio(
           `earnings.${name}.baseline`,
           (tokensPerS * flopPerTokenOf(parameters)) / offer!.flopPerS,
@@ -122,7 +126,7 @@ export async function earnings(short: boolean): Promise<readonly Figure[]> {
   }
 }
 
-/** `heliotrope` commands of several participants, each with a state folder of its own. */
+/** Runs `heliotrope` commands for several participants, each with its own state folder. */
 class Commands {
   readonly #folder: string;
   readonly #children: ChildProcess[] = [];
@@ -131,10 +135,10 @@ class Commands {
     this.#folder = folder;
   }
 
-  #start(who: string, words: readonly string[]) {
-    const child = spawn(process.execPath, [path.join(ROOT, 'src/cli/main.ts'), ...words], {
+  #start(participant: string, args: readonly string[]) {
+    const child = spawn(process.execPath, [path.join(ROOT, 'src/cli/main.ts'), ...args], {
       cwd: this.#folder,
-      env: { ...process.env, HELIOTROPE_HOME: path.join(this.#folder, who) },
+      env: { ...process.env, HELIOTROPE_HOME: path.join(this.#folder, participant) },
       stdio: ['ignore', 'pipe', 'pipe'],
     });
     this.#children.push(child);
@@ -147,8 +151,8 @@ class Commands {
   }
 
   /** Leaves the command running. @returns the pattern's first group, once the command has printed it */
-  until(who: string, words: readonly string[], pattern: RegExp): Promise<string> {
-    const { child, output } = this.#start(who, words);
+  until(participant: string, args: readonly string[], pattern: RegExp): Promise<string> {
+    const { child, output } = this.#start(participant, args);
     return new Promise((resolve, reject) => {
       child.stderr.on('data', () => {
         const found = pattern.exec(output.stderr)?.[1];
@@ -158,8 +162,8 @@ class Commands {
     });
   }
 
-  async json<T>(who: string, words: readonly string[]): Promise<T> {
-    const { child, output } = this.#start(who, [...words, '--json']);
+  async json<T>(participant: string, args: readonly string[]): Promise<T> {
+    const { child, output } = this.#start(participant, [...args, '--json']);
     const [status] = await once(child, 'close');
     if (status !== 0) throw new Error(`${output.stderr}${output.stdout}`);
     return JSON.parse(output.stdout) as T;

@@ -15,7 +15,7 @@ import { surviveCrashes } from './crashes.ts';
 import { earnings, throughput } from './earnings.ts';
 import { bidFor, keyOf, offerOf, orderFor } from './people.ts';
 
-/** A market of ten thousand providers and a thousand open orders: how long a tenant waits for its answer, and how much it does a second, each written to the disk. */
+/** A market with 10,000 providers and 1,000 open orders: matching latency and durable command throughput. */
 
 const NOW_S = 1_800_000_000;
 
@@ -35,7 +35,7 @@ export async function market({
       ...(only.includes('throughput') ? await throughput() : []),
       ...(only.includes('earnings') ? await earnings(short) : []),
     ];
-    if (figures.length === 0) console.error('--only is earnings or throughput.');
+    if (figures.length === 0) console.error('--only must be earnings or throughput.');
     else publish('market', startedAt, figures, json);
     return figures.length > 0;
   }
@@ -44,17 +44,17 @@ export async function market({
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-market-'));
   const store = await MarketStore.open(openSqlite(path.join(folder, 'market.sqlite')), 'bench');
   try {
-    const busy = new Busy(store);
+    const load = new LoadGenerator(store);
     const random = seededRandom(1);
-    const offers = await busy.all(providers, (i) => [
+    const offers = await load.all(providers, (i) => [
       keyOf('p', i),
       { kind: 'offer', offer: offerOf(random.uniform(), random.uniform()) },
     ]);
     for (let i = 0; i < 10; i++)
-      busy.do(null, { kind: 'top-up', account: keyOf('t', i), amountMicro: 1e12, reference: `${i}` });
+      load.do(null, { kind: 'top-up', account: keyOf('t', i), amountMicro: 1e12, reference: `${i}` });
     const asked: number[] = [];
     const deployments: string[] = [];
-    const deployed = await busy.all(
+    const deployed = await load.all(
       orders,
       (i) => [keyOf('t', i % 10), orderFor(i, 500 * random.uniform(), 10)],
       (done, ms) => {
@@ -62,8 +62,8 @@ export async function market({
         deployments.push(done.id);
       },
     );
-    const bids = await busy.all(providers, (i) => [keyOf('p', i), bidFor(`${deployments[i % orders]}.1.1`)]);
-    const transfers = await busy.all(providers, (i) => [
+    const bids = await load.all(providers, (i) => [keyOf('p', i), bidFor(`${deployments[i % orders]}.1.1`)]);
+    const transfers = await load.all(providers, (i) => [
       keyOf('t', i % 10),
       {
         kind: 'deposit',
@@ -71,7 +71,7 @@ export async function market({
         amountMicro: 1,
       },
     ]);
-    const tickMs = Array.from({ length: 20 }, (_, i) => timed(() => tick(busy.market, NOW_S + i, () => NOW_S)));
+    const tickMs = Array.from({ length: 20 }, (_, i) => timed(() => tick(load.market, NOW_S + i, () => NOW_S)));
     const figure = (
       id: string,
       value: number,
@@ -93,28 +93,23 @@ export async function market({
       'market',
       startedAt,
       [
-        figure('matching', median(asked), 'ms', `an order among ${providers} offers, with ${orders} open ones`, [
-          50,
-          false,
-        ]),
-        figure('matching.worst', Math.max(...asked), 'ms', 'the slowest of them'),
-        figure('offers', offers, '1/s', 'made and written'),
-        figure('orders', deployed, '1/s', 'matched and written'),
-        figure('bids', bids, '1/s', 'checked and written', [1_000, true]),
-        figure('transfers', transfers, '1/s', 'booked, and on the disk: many share one wait for it', [1_000, true]),
-        figure('clock', median(tickMs), 'ms', 'of each second, for whatever happens by time', [100, false]),
-        figure('memory', memoryMB, 'MB', 'of the whole process'),
         figure(
-          'crashes',
-          survived.crashes,
-          '',
-          `between any two writes of the store, during ${survived.commands} commands`,
+          'matching',
+          median(asked),
+          'ms',
+          `median per order, with ${providers} offers and up to ${orders} open orders`,
+          [50, false],
         ),
-        figure('crashes.faults', survived.faults, '', 'books that did not add up, answers that were forgotten', [
-          0,
-          false,
-        ]),
-        figure('crashes.differing', survived.differing, '', 'accounts that a market without crashes has otherwise', [
+        figure('matching.worst', Math.max(...asked), 'ms', 'slowest order'),
+        figure('offers', offers, '1/s', 'created and committed'),
+        figure('orders', deployed, '1/s', 'matched and committed'),
+        figure('bids', bids, '1/s', 'validated and committed', [1_000, true]),
+        figure('transfers', transfers, '1/s', 'committed to disk with group commit', [1_000, true]),
+        figure('clock', median(tickMs), 'ms', 'per one-second timer tick', [100, false]),
+        figure('memory', memoryMB, 'MB', 'resident memory of the process'),
+        figure('crashes', survived.crashes, '', `injected between store writes, during ${survived.commands} commands`),
+        figure('crashes.faults', survived.faults, '', 'unbalanced ledger or lost acknowledged command', [0, false]),
+        figure('crashes.differing', survived.differing, '', 'accounts that differ from a market without crashes', [
           0,
           false,
         ]),
@@ -122,16 +117,16 @@ export async function market({
           'allocation',
           100 * mean(gains),
           '%',
-          'of what tenants could gain, if all orders were known and islands changed hourly',
+          'of the optimal tenant surplus (all orders known, islands switched hourly)',
           [95, true],
         ),
         figure(
           'allocation.worst',
           100 * Math.min(...gains),
           '%',
-          'of 100 small markets: an early order took what a later one needed more',
+          'worst of 100 small markets; an early order can take islands that a later one values more',
         ),
-        figure('imbalance', imbalanceOf(busy.market) === undefined ? 0 : 1, '', 'all balances together are 0', [
+        figure('imbalance', imbalanceOf(load.market) === undefined ? 0 : 1, '', 'all balances must sum to 0', [
           0,
           false,
         ]),
@@ -154,10 +149,10 @@ function timed(work: () => unknown): number {
 
 const mean = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0) / values.length;
 
-/** As many commands at once as come in a moment: they are written together. */
-const AT_ONCE = 200;
+/** Commands that are committed together. */
+const BATCH_SIZE = 200;
 
-class Busy {
+class LoadGenerator {
   readonly market = newMarket();
   readonly #store: MarketStore;
   #commands = 0;
@@ -172,7 +167,7 @@ class Busy {
     return { done, written: this.#store.write(done) };
   }
 
-  /** @returns commands a second, each of them on the disk */
+  /** @returns commands committed to disk per second */
   async all(
     count: number,
     make: (i: number) => readonly [by: string, command: Command],
@@ -185,7 +180,7 @@ class Busy {
       const one = this.do(...make(i));
       each(one.done, performance.now() - atMs);
       written.push(one.written);
-      if (written.length === AT_ONCE) {
+      if (written.length === BATCH_SIZE) {
         await Promise.all(written);
         written = [];
       }

@@ -2,7 +2,7 @@ import type { Command } from '../../src/market/core/model/commands.ts';
 import type { OfferTerms } from '../../src/market/core/model/terms.ts';
 import { bidTerms, OFFER } from '../../test/market/world.ts';
 
-/** Those who take part in the markets of the benchmarks, and what they ask for. */
+/** Participant keys, offers, orders and bids for the market benchmarks. */
 export const keyOf = (kind: string, i: number): string => `${kind}${i}-`.padEnd(43, 'x');
 
 /** @param speed 0 to 1 @param price 0 to 1 */

@@ -3,23 +3,27 @@ import type { Topology } from '../../src/outer/settings.ts';
 import { upCodecsOf } from '../../src/outer/up-codecs.ts';
 import { FRAGMENT, hosted } from '../../test/coordinator/hosted.ts';
 
-/** The coordinator of `butterfly.ts`, in a process of its own: says how it is reached, and then when it has merged. Arguments: topology, islands, elements. */
+/**
+ * Coordinator process for `butterfly.ts`. Prints its port and invitation, then each merge. Arguments: topology,
+ * islands, elements.
+ */
 const [topology, islands, elements] = process.argv.slice(2) as [Topology, string, string];
 const file = `data: a\nouter: { topology: ${topology} }\nislands: 1\nstop: { steps: 50 }`;
 const job = resolveJob(parseRunFile(file, 'butterfly.yaml'), 'butterfly');
 const codecs = { upCodec: 'int4', downCodec: 'int4' } as const;
 const size = { elements: Number(elements) };
 const upCodecs = upCodecsOf({ ...codecs, averaging: 'mean' }, [{ ...FRAGMENT, ...size }]);
-const say = (line: object): void => void process.stdout.write(`${JSON.stringify(line)}\n`);
+const print = (line: object): void => void process.stdout.write(`${JSON.stringify(line)}\n`);
 
 const coordinator = await hosted(
   {
     job,
     host: '0.0.0.0',
     onRecord: (record) => {
-      if (record.kind === 'merge') say({ merged: record.version });
-      // All links are alike: whoever is treated as thin had bad luck with TCP.
-      if (record.kind === 'link') console.error(`butterfly: ${record.island} sends in ${record.thin?.codec ?? 'int4'}`);
+      if (record.kind === 'merge') print({ merged: record.version });
+      // All links are equal, so an island classified as slow is a TCP artifact; log it.
+      if (record.kind === 'link')
+        console.error(`butterfly: ${record.island} uploads with codec ${record.thin?.codec ?? 'int4'}`);
     },
   },
   {
@@ -30,4 +34,4 @@ const coordinator = await hosted(
     rest: { upCodecs, steps: 100_000, evaluation: { everyMerges: 1e9, parts: 0 }, checkpointEveryMerges: 1e9 },
   },
 );
-say({ port: coordinator.server.port, invitation: await coordinator.invite({ uses: 1_000, expiresAt: 4e9 }) });
+print({ port: coordinator.server.port, invitation: await coordinator.invite({ uses: 1_000, expiresAt: 4e9 }) });

@@ -1,10 +1,12 @@
 import { encodeNumbers } from '../../src/outer/codecs/numbers.ts';
 import { FlyingIsland } from '../../test/coordinator/flying-island.ts';
 
-/** An island of `butterfly.ts`: its connection and its exchange with others are those of `heliotrope join`; it trains nothing, and is always due. Says how long each merge
- * took, from when it was asked to when it had the result. */
+/**
+ * Island process for `butterfly.ts`. Uses the connection and peer exchange of `heliotrope join`, but does not train and
+ * is always ready to merge. Prints each merge's latency from pull request to result.
+ */
 const [host, port, invitation, name, elements] = process.argv.slice(2) as [string, string, string, string, string];
-// Each has others: what an island has itself it asks nobody for.
+// Each island needs distinct values, because an island does not download content that it already has.
 const own = Number(name.split('-').at(-1));
 const numbers = Float32Array.from({ length: Number(elements) }, (_, i) => Math.sin(i + own));
 const payload = encodeNumbers('int4', numbers);
@@ -13,15 +15,15 @@ const island = new FlyingIsland(Number(port), {
   name,
   invitation,
   host,
-  update: async (_, thrifty) => {
+  update: async (_, slowLinkCodec) => {
     pulledMs = performance.now();
-    return thrifty === undefined
+    return slowLinkCodec === undefined
       ? { codec: 'int4', payload }
-      : { codec: thrifty, payload: encodeNumbers(thrifty, numbers) };
+      : { codec: slowLinkCodec, payload: encodeNumbers(slowLinkCodec, numbers) };
   },
   mayBegin: async () => {},
   isTireless: true,
-  // Many that begin at once on a few cores need a while.
+  // Many processes that start at once on a few cores need a long timeout.
   patienceS: 300,
 });
 for (let version = 1; ; version++) {

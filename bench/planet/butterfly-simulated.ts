@@ -2,11 +2,15 @@ import type { Topology } from '../../src/outer/settings.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { simulateWorld } from '../../src/simulate/simulation.ts';
 
-/** Of an Ethernet frame of 1,514 bytes, 66 are headers. */
+/** Headers take 66 bytes of a 1,514-byte Ethernet frame. */
 const PAYLOAD_SHARE = 1_448 / 1_514;
 const MERGES = 10;
 
-/** The same merge in a simulated world. @param workS of all processors for one merge, without links @returns seconds from one merge to the next */
+/**
+ * The same merge in the simulator.
+ * @param workS total CPU time of one merge, excluding the network
+ * @returns seconds between merges
+ */
 export function simulatedMergeS(
   topology: Topology,
   islands: number,
@@ -23,6 +27,6 @@ export function simulatedMergeS(
       islands: Array.from({ length: islands }, (_, i) => ({ name: `i-${i + 1}`, stepMs: 1, ...rates, roundTripMs: 1 })),
     }).endedMs;
   };
-  // In the first ones islands come, and get to know who reaches whom.
+  // Exclude the first merges, during which islands join and probe which peers they can reach.
   return (endedMs(3 + MERGES) - endedMs(3)) / MERGES / 1_000;
 }

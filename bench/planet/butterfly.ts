@@ -7,13 +7,16 @@ import { simulatedMergeS } from './butterfly-simulated.ts';
 import type { Section } from './section.ts';
 import { openSwitched, type Switched } from './switched.ts';
 
-/** A merge of 3.4 million parameters in four bits, of so many islands with links of 20 Mbit/s, as the coordinator has one: added up by it, and among each other. */
+/**
+ * Star vs. butterfly topology: one merge of 3.4 M int4 parameters, with 20 Mbit/s links for the islands and the
+ * coordinator.
+ */
 const ISLANDS = [4, 8, 16];
 const SHORT = [4];
 const ELEMENTS = 3_400_000;
 const MBIT_PER_S = 20;
-/** The first merges are the star's, as nobody knows yet who reaches whom. */
-const BEFORE = 2;
+/** The first merges use the star topology, because peer reachability is not yet known. */
+const WARM_UP_MERGES = 2;
 const MERGES = 3;
 
 export const butterfly: Section = {
@@ -24,7 +27,7 @@ export const butterfly: Section = {
       const star = await compare('star', islands);
       const direct = await compare('butterfly', islands);
       if (star === undefined || direct === undefined) {
-        console.error('butterfly: not measured. It makes network namespaces, which takes root, `ip` and `tc`.');
+        console.error('butterfly: skipped. Creating network namespaces requires root, `ip` and `tc`.');
         return figures;
       }
       figures.push(...figuresOf(islands, star, direct));
@@ -33,18 +36,24 @@ export const butterfly: Section = {
   },
 };
 
-/** Behind thin links, and without any limit: so much of the time is work of the processors, which the simulator is told. */
+/**
+ * Measures on slow links and on unlimited links. The latter gives the CPU time per merge, an input to the simulator.
+ */
 async function compare(topology: Topology, islands: number): Promise<Compared | undefined> {
-  const work = await over(undefined, topology, islands);
-  const real = await over(MBIT_PER_S, topology, islands);
+  const work = await measureAt(undefined, topology, islands);
+  const real = await measureAt(MBIT_PER_S, topology, islands);
   if (work === undefined || real === undefined) return undefined;
   const workS = work.seconds;
-  console.error(`butterfly: ${islands} islands, ${topology}: ${real.seconds.toFixed(2)} s a merge`);
+  console.error(`butterfly: ${islands} islands, ${topology}: ${real.seconds.toFixed(2)} s per merge`);
   const described = { elements: ELEMENTS, mbitPerS: MBIT_PER_S, workS };
   return { ...real, workS, simulatedS: simulatedMergeS(topology, islands, described) };
 }
 
-async function over(mbitPerS: number | undefined, topology: Topology, islands: number): Promise<Measured | undefined> {
+async function measureAt(
+  mbitPerS: number | undefined,
+  topology: Topology,
+  islands: number,
+): Promise<Measured | undefined> {
   const links = openSwitched(islands + 1, mbitPerS);
   try {
     return links && (await measure(links, topology, islands));
@@ -55,18 +64,18 @@ async function over(mbitPerS: number | undefined, topology: Topology, islands: n
 
 interface Measured {
   readonly seconds: number;
-  /** Of a merge: over the coordinator's link, and over an island's. */
+  /** Bytes per merge on the coordinator's link and on one island's link. */
   readonly hostBytes: number;
   readonly islandBytes: number;
 }
 
 interface Compared extends Measured {
-  /** Of a merge where links take no time. */
+  /** Merge time on unlimited links. */
   readonly workS: number;
   readonly simulatedS: number;
 }
 
-const LIMIT = 0.1;
+const MAX_ERROR = 0.1;
 
 function figuresOf(islands: number, star: Compared, direct: Compared): readonly Figure[] {
   const id = `planet.butterfly.${islands}-islands`;
@@ -78,22 +87,22 @@ function figuresOf(islands: number, star: Compared, direct: Compared): readonly 
     met: null,
     note,
   });
-  const foreseen = (name: string, { seconds, simulatedS, workS }: Compared): Figure => {
+  const predictionError = (name: string, { seconds, simulatedS, workS }: Compared): Figure => {
     const off = Math.abs(simulatedS / seconds - 1);
     return {
       id: `${id}.simulated.${name}`,
       value: 100 * off,
-      unit: '% off',
-      target: `≤ ${100 * LIMIT} %`,
-      met: off <= LIMIT,
-      note: `${simulatedS.toFixed(2)} s simulated, with ${workS.toFixed(2)} s of work; ${seconds.toFixed(2)} s real`,
+      unit: '% error',
+      target: `≤ ${100 * MAX_ERROR} %`,
+      met: off <= MAX_ERROR,
+      note: `${simulatedS.toFixed(2)} s simulated, with ${workS.toFixed(2)} s of CPU work; ${seconds.toFixed(2)} s real`,
     };
   };
   const both = (of: (measured: Measured) => number, digits: number): string =>
     `star ${of(star).toFixed(digits)}, butterfly ${of(direct).toFixed(digits)}`;
   const megabytes = (bytes: number): number => bytes / 1e6;
   return [
-    figure('speed', star.seconds / direct.seconds, `seconds a merge: ${both(({ seconds }) => seconds, 2)}`),
+    figure('speed', star.seconds / direct.seconds, `seconds per merge: ${both(({ seconds }) => seconds, 2)}`),
     figure(
       'host',
       star.hostBytes / direct.hostBytes,
@@ -104,8 +113,8 @@ function figuresOf(islands: number, star: Compared, direct: Compared): readonly 
       direct.islandBytes / star.islandBytes,
       `MB on an island's link: ${both(({ islandBytes }) => megabytes(islandBytes), 1)}`,
     ),
-    foreseen('star', star),
-    foreseen('butterfly', direct),
+    predictionError('star', star),
+    predictionError('butterfly', direct),
   ];
 }
 
@@ -114,10 +123,10 @@ async function measure(links: Switched, topology: Topology, islands: number): Pr
   const end = (): void => {
     for (const child of processes) child.kill('SIGKILL');
   };
-  // Also where the benchmark is stopped.
+  // Also clean up if the benchmark is interrupted.
   process.once('exit', end);
-  const start = (machine: number, file: string, ...words: readonly (string | number)[]): ChildProcess => {
-    const script = [process.execPath, ...process.execArgv, path.join(import.meta.dirname, file), ...words.map(String)];
+  const start = (machine: number, file: string, ...args: readonly (string | number)[]): ChildProcess => {
+    const script = [process.execPath, ...process.execArgv, path.join(import.meta.dirname, file), ...args.map(String)];
     const [command, ...rest] = links.at(machine, script);
     const child = spawn(command!, rest, { stdio: ['ignore', 'pipe', 'inherit'] });
     processes.push(child);
@@ -129,7 +138,7 @@ async function measure(links: Switched, topology: Topology, islands: number): Pr
     ]();
     const next = async <T>(): Promise<T> => {
       const { done, value } = await lines.next();
-      if (done === true) throw new Error('The coordinator of the benchmark has ended.');
+      if (done === true) throw new Error("The benchmark's coordinator exited unexpectedly.");
       return JSON.parse(value) as T;
     };
     const { port, invitation } = await next<{ readonly port: number; readonly invitation: string }>();
@@ -138,7 +147,7 @@ async function measure(links: Switched, topology: Topology, islands: number): Pr
       const island = start(i, 'butterfly-island.ts', links.addresses[0]!, port, invitation, `island-${i}`, ELEMENTS);
       createInterface(island.stdout!).on('line', (line) => {
         const took = JSON.parse(line) as { readonly version: number; readonly seconds: number };
-        // A merge is over when the last one has it.
+        // A merge ends when the last island has the result.
         seconds.set(took.version, Math.max(took.seconds, seconds.get(took.version) ?? 0));
       });
     }
@@ -148,11 +157,11 @@ async function measure(links: Switched, topology: Topology, islands: number): Pr
         if (line.merged === version) return [0, 1].map((machine) => links.bytes(machine)) as [number, number];
       }
     };
-    const begun = await merged(BEFORE);
-    // Of the last of these, islands are still sent the result.
-    const ended = await merged(BEFORE + MERGES);
+    const begun = await merged(WARM_UP_MERGES);
+    // The result of the last merge may still be in transit.
+    const ended = await merged(WARM_UP_MERGES + MERGES);
     return {
-      seconds: median([...seconds].filter(([version]) => version > BEFORE).map(([, each]) => each)),
+      seconds: median([...seconds].filter(([version]) => version > WARM_UP_MERGES).map(([, each]) => each)),
       hostBytes: (ended[0] - begun[0]) / MERGES,
       islandBytes: (ended[1] - begun[1]) / MERGES,
     };

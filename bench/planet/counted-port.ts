@@ -1,6 +1,6 @@
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 
-/** A port in front of another, that counts what passes: nothing of it is the program's own word. */
+/** TCP proxy that counts bytes, so that the measurement does not rely on the program's own counters. */
 export class CountedPort {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();

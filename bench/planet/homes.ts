@@ -12,7 +12,7 @@ const ROOT = path.resolve(import.meta.dirname, '../..');
 const WORLD = path.join(ROOT, 'examples/worlds/planet.yaml');
 const SHORT_DAYS = 14;
 
-/** A hundred thousand homes for a year, whose machines follow the sun, and then the same with machines that are always on. */
+/** Simulates 100,000 homes for a year, once training on solar power and once always on. */
 export const homes: Section = {
   id: 'homes',
   figures: async ({ short }) => {
@@ -36,7 +36,7 @@ async function simulated(world: string): Promise<Simulated> {
     const startedMs = performance.now();
     const args = ['--disable-warning=ExperimentalWarning', 'src/cli/main.ts', 'simulate', file, '--json'];
     const simulating = promisify(execFile)(process.execPath, args, { cwd: ROOT, maxBuffer: 2 ** 30 });
-    // How far it is.
+    // Show progress.
     simulating.child.stderr?.pipe(process.stderr, { end: false });
     const { stdout } = await simulating;
     return { outcome: JSON.parse(stdout) as WorldOutcome, seconds: (performance.now() - startedMs) / 1_000 };
@@ -54,7 +54,7 @@ const plain = (id: string, value: number, unit: string, note = ''): Figure => ({
   note,
 });
 
-/** Grams by two books, of a million merged tokens. */
+/** Attributional and counterfactual emissions per million merged tokens. */
 function gramsPerMillion({ islands, mergedTokens }: WorldOutcome) {
   const sum = (of: (island: WorldOutcome['islands'][number]) => number): number =>
     islands.reduce((total, island) => total + of(island), 0);
@@ -70,11 +70,11 @@ function figuresOf(id: string, { outcome, seconds }: Simulated): readonly Figure
   const { bySource, caused } = gramsPerMillion(outcome);
   return [
     plain(`${id}.seconds`, seconds, 's', `${islands.length} homes, ${(endedMs / 86_400_000).toFixed(0)} days`),
-    plain(`${id}.events`, events / seconds, 'events/s', 'with the start of the command'),
+    plain(`${id}.events`, events / seconds, 'events/s', 'including process start-up'),
     plain(`${id}.speed`, mergedTokens / (endedMs / 1_000), 'tokens/s', `${merges} merges`),
-    plain(`${id}.by-source`, bySource, 'g', 'gCO2e of a million tokens, by where each watt-hour came from'),
-    plain(`${id}.caused`, caused, 'g', 'the same, by what homes imported more than without training'),
-    plain(`${id}.top-tenth`, 100 * topTenthShare(islands), '%', 'of the tokens, by the tenth of homes that did most'),
+    plain(`${id}.by-source`, bySource, 'g', 'gCO2e per million tokens, attributional (by source)'),
+    plain(`${id}.caused`, caused, 'g', 'gCO2e per million tokens, counterfactual (extra grid import)'),
+    plain(`${id}.top-tenth`, 100 * topTenthShare(islands), '%', 'share of tokens trained by the top 10 % of homes'),
   ];
 }
 

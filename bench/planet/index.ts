@@ -13,7 +13,10 @@ import { worlds } from './worlds.ts';
 
 const SECTIONS: readonly Section[] = [worlds, homes, published, right, oneThin, relays, regions, butterfly, links];
 
-/** Islands all over the planet: how fast they are simulated, and what links, relays and regions change. `only` names sections. */
+/**
+ * Wide-area benchmarks: simulator speed and accuracy, and the effect of links, relays and regions. `only` selects
+ * sections.
+ */
 export async function planet(options: {
   readonly short: boolean;
   readonly json: string | undefined;

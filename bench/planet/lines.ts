@@ -4,61 +4,64 @@ import path from 'node:path';
 import { isAlive } from '../../src/util/processes.ts';
 import { ThrottledLink } from '../throttle.ts';
 
-/** A line between an island and the coordinator, from the island's side. */
+/** An emulated link between an island and the coordinator. Up and down are from the island's side. */
 export interface Line {
   readonly upMbitPerS: number;
   readonly downMbitPerS: number;
   readonly roundTripMs: number;
   readonly loss: number;
-  /** Largest packet. Long fat lines have large ones here, as each is handled by a script. */
+  /** MTU. High-bandwidth links use jumbo frames, because a Python script handles every packet. */
   readonly packetBytes: number;
 }
 
-/** One end of a line. */
+/** One end of a link. */
 export interface Place {
-  /** The command with which something runs there. */
+  /** Wraps a command so that it runs at this end. */
   readonly at: (command: readonly string[]) => readonly string[];
-  /** The address of the coordinator, as seen from there. */
+  /** The coordinator's address as seen from this end. */
   readonly reach: (port: number) => Promise<{ readonly host: string; readonly port: number }>;
 }
 
 export interface Lines {
-  /** What they are made of, for whoever reads the figures. */
+  /** The emulation method, for the figure's note. */
   readonly how: string;
   readonly coordinator: Place;
   readonly islands: readonly Place[];
   close(): void;
 }
 
-const ip = (...words: readonly string[]): boolean => spawnSync('ip', words, { stdio: 'ignore' }).status === 0;
+const ip = (...args: readonly string[]): boolean => spawnSync('ip', args, { stdio: 'ignore' }).status === 0;
 
-/** Those of benchmarks that were killed. */
-function forgetOthers(): void {
+/** Deletes the namespaces left behind by killed benchmarks. */
+function deleteStaleNamespaces(): void {
   const { stdout } = spawnSync('ip', ['netns', 'list'], { encoding: 'utf8' });
   for (const [namespace, owner] of (stdout ?? '').matchAll(/^heliotrope-(\d+)-\w+/gm))
     if (!isAlive(Number(owner))) ip('netns', 'delete', namespace);
 }
 
-/** Each island at the end of a line of its own: in network namespaces, where this machine allows them, else behind a throttle in user space. */
+/**
+ * Gives each island its own emulated link: network namespaces if permitted, otherwise a user-space throttling proxy.
+ */
 export async function openLines(lines: readonly Line[]): Promise<Lines> {
   const name = (place: string | number): string => `heliotrope-${process.pid}-${place}`;
   const hub = name('hub');
-  forgetOthers();
+  deleteStaleNamespaces();
   const made = [hub, ...lines.map((_, i) => name(i))];
-  const carriers: ChildProcess[] = [];
+  const emulators: ChildProcess[] = [];
   const close = (): void => {
-    // A carrier ends with its input, and its devices with it.
-    for (const carrier of carriers) carrier.stdin!.end();
+    // line.py exits when stdin closes, which also removes its devices.
+    for (const emulator of emulators) emulator.stdin!.end();
     for (const namespace of made) ip('netns', 'delete', namespace);
   };
   const canNamespaces = made.every((each) => ip('netns', 'add', each) && ip('-n', each, 'link', 'set', 'lo', 'up'));
-  const isReady = canNamespaces && (await Promise.all(lines.map((line, i) => carry(line, i)))).every((ready) => ready);
+  const isReady =
+    canNamespaces && (await Promise.all(lines.map((line, i) => startEmulator(line, i)))).every((ready) => ready);
   if (!isReady) {
     close();
     return throttled(lines);
   }
-  async function carry({ packetBytes, upMbitPerS, downMbitPerS, roundTripMs, loss }: Line, i: number) {
-    const words = [
+  async function startEmulator({ packetBytes, upMbitPerS, downMbitPerS, roundTripMs, loss }: Line, i: number) {
+    const args = [
       name(i),
       `10.77.${i}.2`,
       hub,
@@ -69,32 +72,32 @@ export async function openLines(lines: readonly Line[]): Promise<Lines> {
       roundTripMs,
       loss,
     ];
-    const carrier = spawn('python3', [path.join(import.meta.dirname, 'line.py'), ...words.map(String)], {
+    const emulator = spawn('python3', [path.join(import.meta.dirname, 'line.py'), ...args.map(String)], {
       stdio: ['pipe', 'pipe', 'ignore'],
     });
-    carrier.on('error', () => {});
-    carriers.push(carrier);
-    const ready = once(carrier.stdout, 'data').then(() => true);
-    return Promise.race([ready, new Promise<boolean>((failed) => carrier.once('close', () => failed(false)))]);
+    emulator.on('error', () => {});
+    emulators.push(emulator);
+    const ready = once(emulator.stdout, 'data').then(() => true);
+    return Promise.race([ready, new Promise<boolean>((failed) => emulator.once('close', () => failed(false)))]);
   }
   const placed = (namespace: string, host: string): Place => ({
     at: (command) => ['ip', 'netns', 'exec', namespace, ...command],
     reach: async (port) => ({ host, port }),
   });
   return {
-    how: 'network namespaces, TCP of the kernel, lines with delay and loss in user space',
+    how: 'network namespaces, kernel TCP, latency and loss emulated in user space',
     coordinator: placed(hub, '127.0.0.1'),
     islands: lines.map((_, i) => placed(name(i), `10.77.${i}.1`)),
     close,
   };
 }
 
-/** Without root, namespaces or Python. A throttle has one rate for both directions: that of the slower. */
+/** Fallback without root, namespaces or Python. The proxy applies the lower bandwidth to both directions. */
 function throttled(lines: readonly Line[]): Lines {
   const open: ThrottledLink[] = [];
   const here = (command: readonly string[]): readonly string[] => command;
   return {
-    how: 'a throttle in user space, as this machine has no network namespaces for us',
+    how: 'user-space throttling proxy (network namespaces unavailable)',
     coordinator: { at: here, reach: async (port) => ({ host: '127.0.0.1', port }) },
     islands: lines.map(({ upMbitPerS, downMbitPerS, roundTripMs, loss }) => ({
       at: here,

@@ -11,13 +11,13 @@ import { type Line, openLines, type Place } from './lines.ts';
 import type { Section } from './section.ts';
 import { streamFigures } from './streams.ts';
 
-/** Islands across an ocean, and in homes: real processes and the real protocol over lines with the rates and delays that they have. */
+/** Compute utilization of real processes over emulated transoceanic and residential links. */
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const MAIN = [process.execPath, '--disable-warning=ExperimentalWarning', path.join(ROOT, 'src/cli/main.ts')];
 
 const OCEAN: Line = { upMbitPerS: 1_000, downMbitPerS: 1_000, roundTripMs: 80, loss: 0, packetBytes: 9_000 };
-/** The data center that the coordinator is in. */
+/** A link within the coordinator's data center. */
 const INSIDE: Line = { ...OCEAN, roundTripMs: 0.2 };
 const HOME: Line = { upMbitPerS: 5, downMbitPerS: 20, roundTripMs: 30, loss: 0.001, packetBytes: 1_500 };
 
@@ -59,7 +59,7 @@ const SETUPS: readonly Setup[] = [
   },
   {
     id: 'homes-capped',
-    what: 'the same, each with --max-up 1Mbit/s --max-down 4Mbit/s',
+    what: 'four homes, each with --max-up 1Mbit/s --max-down 4Mbit/s',
     lines: homes,
     steps: 160,
     outer: { ...overlapped, quorum: 4 },
@@ -109,8 +109,8 @@ async function measure({ lines, steps, outer, join = [] }: Setup) {
   const { how, coordinator, islands, close } = await openLines(lines);
   const processes: ChildProcess[] = [];
   const run = (place: Place, args: readonly string[]): ChildProcess => {
-    const [command, ...words] = place.at([...MAIN, ...args, '--parent']);
-    const child = spawn(command!, words, { stdio: ['pipe', 'pipe', 'inherit'] });
+    const [command, ...commandArgs] = place.at([...MAIN, ...args, '--parent']);
+    const child = spawn(command!, commandArgs, { stdio: ['pipe', 'pipe', 'inherit'] });
     processes.push(child);
     return child;
   };
@@ -131,7 +131,7 @@ async function measure({ lines, steps, outer, join = [] }: Setup) {
       for (const [i, island] of islands.entries()) {
         const { host, port } = await island.reach(line.port);
         const url = new URL(line.invitation);
-        // Other addresses of the coordinator lead along other islands' lines.
+        // Drop the coordinator's alternative addresses, which belong to other islands' links.
         const invitation = /[#&](invitation=.*)$/.exec(url.hash)![1]!;
         const link = `${url.protocol}//${host}:${port}${url.pathname}#${invitation}`;
         const own = ['--threads', '1', '--name', `island-${i}`, '--state', path.join(folder, `island-${i}`), '--quiet'];
@@ -141,7 +141,7 @@ async function measure({ lines, steps, outer, join = [] }: Setup) {
     }
     const wallS = (performance.now() - beganMs) / 1000;
     await Promise.all(exits);
-    if (summary === undefined) throw new Error('the run has no result');
+    if (summary === undefined) throw new Error('the run ended without a result');
     return { shares: traces.map((trace) => computingShare(spansIn(trace))), summary, wallS, how };
   } finally {
     for (const child of processes) child.kill();

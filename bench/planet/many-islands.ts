@@ -12,8 +12,9 @@ import { readLink } from '../../src/protocol/invitation.ts';
 import { VERSION } from '../../src/util/package.ts';
 
 /**
- * Several real islands in one process, each with its own key, connection, data and engine. Only threads they have none of their own: those would need more memory than the
- * islands. Arguments are a link, a folder, and their names.
+ * Runs several real islands in one process, each with its own key, connection, data and engine. They use no worker
+ * threads, which would need more memory than the islands themselves. Arguments: invitation link, state folder, island
+ * names.
  */
 const [link, folder, ...names] = process.argv.slice(2);
 const { invitation, ...ways } = readLink(link!);
@@ -44,12 +45,12 @@ async function island(name: string): Promise<Ending> {
     trace: () => {},
     say: () => {},
   } as const;
-  const session = new IslandSession(host, connection, new LocalTrainer(machine), exchangeHere());
+  const session = new IslandSession(host, connection, new LocalTrainer(machine), inlineExchange());
   return session.run().finally(() => connection.close());
 }
 
-/** In this thread. */
-function exchangeHere(): IslandExchange {
+/** Runs the fragment exchange on the main thread. */
+function inlineExchange(): IslandExchange {
   let inner: FragmentExchange;
   return {
     prepare: async (...args) => {

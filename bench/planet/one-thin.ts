@@ -21,25 +21,26 @@ const CASES: Readonly<Record<string, Parameters<typeof besideGood>>> = {
   'down-2-small-model': [{ downlinkMbitPerS: 2 }, { parameters: 1e6, tokensPerStep: 100 }],
 };
 
-/** One thin link among good ones, simulated. */
+/** Simulates one slow link among fast ones. */
 export const oneThin: Section = {
   id: 'one-thin',
   figures: async () =>
     Object.entries(CASES).map(([id, given]) => {
       const { times, timesWithStart, trained, merged } = besideGood(...given);
-      const note = `longer for all, ${Math.round(100 * (timesWithStart - 1))} % with the wait for its model; of the run's steps it trains ${Math.round(100 * trained)} %, and ${Math.round(100 * merged)} % are merged`;
+      const note = `slowdown of the other islands (${Math.round(100 * (timesWithStart - 1))} % including the initial model download); the slow island trains ${Math.round(100 * trained)} % of the steps, and ${Math.round(100 * merged)} % are merged`;
       return { id: `planet.one-thin.${id}`, value: 100 * (times - 1), unit: '%', target: null, met: null, note };
     }),
 };
 
 /**
- * Seven good islands, and what becomes of an eighth: how many times as long they train for it, and which share of the run's steps it trains, and has merged.
- *
- * @param eighth how it differs, as in a world file @param change of the run
+ * Simulates seven fast islands and an eighth that differs. Returns the slowdown of the fast islands, and the fraction
+ * of steps that the eighth trains and gets merged.
+ * @param eighth overrides for the eighth island, in world file syntax
+ * @param change overrides for the run
  */
 export function besideGood(eighth: object, change: object = {}) {
   const run = { ...RUN, ...change };
-  const live = (more: object) => {
+  const simulate = (more: object) => {
     const world = {
       run,
       islands: [GOOD, { ...GOOD, name: 'other', count: 1, ...more }],
@@ -49,12 +50,12 @@ export function besideGood(eighth: object, change: object = {}) {
     );
     return { endedMs, tookMs: endedMs - islands[0]!.beganMs, ...islands.at(-1)! };
   };
-  const { endedMs, tookMs, steps, mergedTokens } = live(eighth);
-  const usual = live({});
+  const { endedMs, tookMs, steps, mergedTokens } = simulate(eighth);
+  const baseline = simulate({});
   return {
-    times: tookMs / usual.tookMs,
-    /** A run begins once all have the model. */
-    timesWithStart: endedMs / usual.endedMs,
+    times: tookMs / baseline.tookMs,
+    /** Includes the wait at the start until every island has the model. */
+    timesWithStart: endedMs / baseline.endedMs,
     trained: steps / run.steps,
     merged: mergedTokens / run.tokensPerStep / run.steps,
   };

@@ -4,16 +4,16 @@ import type { SimulatedIsland, WorldDescription } from '../../src/simulate/world
 import type { RealRun, RealSpan } from '../real-run.ts';
 import type { Link } from '../throttle.ts';
 
-/** What is compared of a run and its simulation. */
+/** The metrics on which a run and its simulation are compared. */
 export interface Course {
   /** From the first step to the end of the last. */
   readonly seconds: number;
-  /** Of that time, the part that islands spent in steps: their mean. */
+  /** Mean fraction of that time that islands spent in training steps. */
   readonly computing: number;
-  /** Of an island; what it is sent has its data in it, too, which are not simulated. */
+  /** Upload per island. Downloads are not compared: they include training data, which is not simulated. */
   readonly upBytes: number;
   readonly merges: number;
-  /** That were merged: islands train on while the last merges are made. */
+  /** Merged tokens. Islands train additional tokens while the last merges complete. */
   readonly tokens: number;
 }
 
@@ -44,17 +44,17 @@ export function courseOf({ islands, merges, mergedTokens }: RealRun, fragments: 
 }
 
 /**
- * The same run in a simulated world. Steps take as long as each island measured them, so that a busy machine is none of the simulator's; packing, merging and opening as they
- * did on average. All the rest is predicted.
+ * Simulates the same run. Uses each island's measured step times, so that machine load is not counted as simulator
+ * error, and the mean encode, merge and decode times. Everything else is predicted.
  */
 export function predict({ islands }: RealRun, { outer, steps, parameters, tokensPerStep, links }: Predicted): Course {
   const described = islands.map(({ spans }, i): SimulatedIsland => {
-    const usual = (name: string): number => mean(named(spans, name).map(({ tookMs }) => tookMs));
+    const meanMs = (name: string): number => mean(named(spans, name).map(({ tookMs }) => tookMs));
     const { bitsPerS, roundTripMs } = links[i]!;
     return {
       name: `island-${i + 1}`,
       stepMs: named(spans, 'step').map(({ tookMs }) => tookMs),
-      exchange: { packMs: usual('copy') + usual('pack'), openMs: usual('open'), takeMs: usual('take') },
+      exchange: { packMs: meanMs('copy') + meanMs('pack'), openMs: meanMs('open'), takeMs: meanMs('take') },
       upBitsPerS: bitsPerS,
       downBitsPerS: bitsPerS,
       roundTripMs,
@@ -69,8 +69,8 @@ export function predict({ islands }: RealRun, { outer, steps, parameters, tokens
     const ended = simulateWorld({ ...world, run: { ...world.run, steps: rounds * outer.innerSteps } }).islands[0]!;
     return ended.upBytes + ended.downBytes;
   };
-  // The first round also brings the model.
-  const mergeMs = usualMergeMs(islands, links, (bytesAfter(2) - bytesAfter(1)) / outer.fragments);
+  // Subtract the first round, which includes the model download.
+  const mergeMs = meanMergeMs(islands, links, (bytesAfter(2) - bytesAfter(1)) / outer.fragments);
   const { islands: simulated, merges, mergedTokens } = simulateWorld({ ...world, host: { ...world.host, mergeMs } });
   return {
     seconds: mean(simulated.map(({ computedMs, computingShare }) => computedMs / computingShare)) / 1_000,
@@ -81,17 +81,17 @@ export function predict({ islands }: RealRun, { outer, steps, parameters, tokens
   };
 }
 
-/** Between the last update and the merged fragment, without the way there and back. @param bytes of both */
-function usualMergeMs(islands: RealRun['islands'], links: readonly Link[], bytes: number): number {
+/** Mean time from the last update to the merged fragment, excluding the network. @param bytes upload plus download */
+function meanMergeMs(islands: RealRun['islands'], links: readonly Link[], bytes: number): number {
   const waits = islands.map(({ spans }, i) => {
     const { bitsPerS, roundTripMs } = links[i]!;
-    const wayMs = (8_000 * bytes) / bitsPerS + roundTripMs;
+    const networkMs = (8_000 * bytes) / bitsPerS + roundTripMs;
     const merged = named(spans, 'merged');
     return named(spans, 'contribution').map(({ beganMs }, merge) => {
-      // It is there when its span begins, which ends with the step that was under way.
-      return (merged[merge]?.beganMs ?? 0) - beganMs - wayMs;
+      // The fragment arrives when its span begins; the span ends with the current step.
+      return (merged[merge]?.beganMs ?? 0) - beganMs - networkMs;
     });
   });
-  // The island that handed in last did not wait for others.
+  // The island that uploaded last did not wait for the others.
   return Math.max(0, mean(waits[0]!.map((_, merge) => Math.min(...waits.map((all) => all[merge] ?? 0)))));
 }

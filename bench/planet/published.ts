@@ -16,7 +16,7 @@ interface Change {
   readonly islands?: (group: WorldGroup) => Partial<WorldGroup>;
 }
 
-/** An example with some of it changed. */
+/** Simulates an example world with overrides. */
 function simulated(name: string, { outer, steps, host, islands = () => ({}) }: Change = {}): WorldOutcome {
   const file = path.join(WORLDS, `${name}.yaml`);
   const world = parseWorld(readFileSync(file, 'utf8'), file) as WorldFile;
@@ -30,14 +30,14 @@ function simulated(name: string, { outer, steps, host, islands = () => ({}) }: C
   return simulateWorld(describe(changed as WorldFile, file));
 }
 
-/** Since the first step: the model that islands join with came before. */
+/** Measured from the first step, which excludes the initial model download. */
 const tokensPerS = ({ mergedTokens, endedMs, islands }: WorldOutcome): number =>
   mergedTokens / ((endedMs - Math.min(...islands.map(({ beganMs }) => beganMs))) / 1_000);
 
 const percentOfFull = (outcome: WorldOutcome, fullTokensPerS: number): number =>
   (100 * tokensPerS(outcome)) / fullTokensPerS;
 
-const beside = (id: string, value: number, published: number, unit: string, note = ''): Figure => ({
+const versusPublished = (id: string, value: number, published: number, unit: string, note = ''): Figure => ({
   id: `planet.published.${id}`,
   value,
   unit,
@@ -46,19 +46,19 @@ const beside = (id: string, value: number, published: number, unit: string, note
   note: `${published} published${note === '' ? '' : `; ${note}`}`,
 });
 
-/** A chip fails once a year, of 1.2 million; hours between two failures of all. */
+/** Mean time between failures, in hours, of 1.2 million chips that each fail once a year. */
 const ANY_CHIP_H = 0.0073;
-/** Whose chips are wired together. */
+/** All chips in one tightly coupled cluster. */
 const ONE_CLUSTER: Change = {
   host: { uplinkMbitPerS: 1e9, downlinkMbitPerS: 1e9 },
   islands: () => ({ count: 1, tokensPerS: 8 * 4e6, failsEveryH: ANY_CHIP_H, uplinkMbitPerS: 1e9, roundTripMs: 0 }),
 };
 const NO_FAILURES = { failsEveryH: undefined };
-/** Systems that others have built, in simulated worlds: beside what they say of them. */
+/** Simulates published systems and compares with their reported results. */
 export const published: Section = {
   id: 'published',
   figures: async () => {
-    // What their nodes measured between them is not known to us: rates are fitted, and such as these links have.
+    // Their measured bandwidths are not available, so these are fitted values, plausible for such links.
     const linked = (uplinkMbitPerS: number) => ({ islands: () => ({ ...NO_FAILURES, uplinkMbitPerS }) });
     const nodes = 14 * 43_860;
     const full = { innerSteps: 125 };
@@ -67,26 +67,26 @@ export const published: Section = {
       islands: () => ({ count, tokensPerS: chips / count, failsEveryH: ANY_CHIP_H * count }),
     });
     return [
-      beside(
+      versusPublished(
         'intellect-1.usa',
         percentOfFull(simulated('intellect-1', linked(1_600)), nodes),
         96,
         '% of the time computing',
       ),
-      beside(
+      versusPublished(
         'intellect-1.three-continents',
         percentOfFull(simulated('intellect-1', linked(365)), nodes),
         83,
         '% of the time computing',
       ),
-      beside('dilocox.whole', tokensPerS(simulated('dilocox')), 3_728, 'tokens/s'),
-      beside(
+      versusPublished('dilocox.whole', tokensPerS(simulated('dilocox')), 3_728, 'tokens/s'),
+      versusPublished(
         'dilocox.without-overlap',
         tokensPerS(simulated('dilocox', { outer: { ...full, oneStepDelay: false, maxStaleness: 0, overlapSteps: 0 } })),
         2_197,
         'tokens/s',
       ),
-      beside(
+      versusPublished(
         'dilocox.every-step',
         tokensPerS(
           simulated('dilocox', {
@@ -97,9 +97,9 @@ export const published: Section = {
         10.4,
         'tokens/s',
       ),
-      beside('chips.8-islands', percentOfFull(simulated('chips', learners(8)), chips), 88, '% goodput'),
-      beside('chips.16-islands', percentOfFull(simulated('chips', learners(16)), chips), 93, '% goodput'),
-      beside(
+      versusPublished('chips.8-islands', percentOfFull(simulated('chips', learners(8)), chips), 88, '% goodput'),
+      versusPublished('chips.16-islands', percentOfFull(simulated('chips', learners(16)), chips), 93, '% goodput'),
+      versusPublished(
         'chips.one-cluster',
         percentOfFull(
           simulated('chips', {
@@ -111,7 +111,7 @@ export const published: Section = {
         ),
         58,
         '% goodput',
-        'elastic; 27 where all begin again',
+        'elastic; 27 if every failure restarts the whole job',
       ),
     ];
   },

@@ -16,7 +16,7 @@ const MAIN = path.join(ROOT, 'src/cli/main.ts');
 const LINK = /https?:\/\/[^'"\s]+\/join\/[^'"\s]+/;
 const plain = { target: null, met: null } as const;
 
-/** What goes through the coordinator's link with relays and without: thousands of islands in the simulator, and real ones on this machine. */
+/** Coordinator traffic with and without relays: thousands of simulated islands, and real islands on this machine. */
 export const relays: Section = {
   id: 'relays',
   figures: async ({ short }) => [
@@ -25,41 +25,41 @@ export const relays: Section = {
   ],
 };
 
-/** A model of 135 million parameters, merged three times; islands have 1 Gbit/s, the coordinator 10. */
+/** Three merges of a 135 M-parameter model. Islands have 1 Gbit/s, and the coordinator 10 Gbit/s. */
 function simulated(islands: number, regions: number): readonly Figure[] {
   const outer = { ...chooseSettings({ islands, steps: 400, inner: 'muon' }), innerSteps: 10 };
   const link = { upBitsPerS: 1e9, downBitsPerS: 1e9 };
-  const world = (behind: number) =>
+  const world = (relayCount: number) =>
     simulateWorld({
       run: { outer, steps: 30, parameters: 135e6, tokensPerStep: 8_192, leaseMs: 60_000 },
       host: { upBitsPerS: 10e9, downBitsPerS: 10e9 },
-      relays: Array.from({ length: behind }, (_, i) => ({ name: `region-${i}`, ...link, roundTripMs: 100 })),
+      relays: Array.from({ length: relayCount }, (_, i) => ({ name: `region-${i}`, ...link, roundTripMs: 100 })),
       islands: Array.from({ length: islands }, (_, i) => ({
         name: `island-${i}`,
         stepMs: 10_000,
         ...link,
-        roundTripMs: behind === 0 ? 100 : 5,
-        relay: behind === 0 ? undefined : `region-${i % behind}`,
+        roundTripMs: relayCount === 0 ? 100 : 5,
+        relay: relayCount === 0 ? undefined : `region-${i % relayCount}`,
       })),
     });
-  return [0, regions].flatMap((behind) => {
-    const { hostBytes, endedMs, merges } = world(behind);
-    const id = `planet.relays.simulated.${behind === 0 ? 'without' : 'with'}`;
-    const note = `${islands} islands, ${behind === 0 ? 'no relay' : `${behind} relays`}, ${merges} merges`;
+  return [0, regions].flatMap((relayCount) => {
+    const { hostBytes, endedMs, merges } = world(relayCount);
+    const id = `planet.relays.simulated.${relayCount === 0 ? 'without' : 'with'}`;
+    const note = `${islands} islands, ${relayCount === 0 ? 'no relay' : `${relayCount} relays`}, ${merges} merges`;
     return [
       { ...plain, id: `${id}.traffic`, value: (hostBytes.received + hostBytes.sent) / 1e9, unit: 'GB', note },
-      { ...plain, id: `${id}.duration`, value: endedMs / 1_000, unit: 's', note: 'of 300 s of training' },
+      { ...plain, id: `${id}.duration`, value: endedMs / 1_000, unit: 's', note: 'for 300 s of training' },
     ];
   });
 }
 
-/** Real processes of every kind; several islands share one, for memory's sake. */
+/** Real coordinator, relay and island processes. Several islands share a process to save memory. */
 async function real(islands: number, regions: number): Promise<readonly Figure[]> {
   const figures: Figure[] = [];
-  for (const behind of [0, regions]) {
-    const { bytes, summary } = await runReal(islands, regions, behind > 0);
-    const id = `planet.relays.real.${behind === 0 ? 'without' : 'with'}`;
-    const note = `${islands} islands, ${behind === 0 ? 'no relay' : `${behind} relays`}`;
+  for (const relayCount of [0, regions]) {
+    const { bytes, summary } = await runReal(islands, regions, relayCount > 0);
+    const id = `planet.relays.real.${relayCount === 0 ? 'without' : 'with'}`;
+    const note = `${islands} islands, ${relayCount === 0 ? 'no relay' : `${relayCount} relays`}`;
     figures.push(
       { ...plain, id: `${id}.traffic`, value: bytes / 1e6, unit: 'MB', note },
       { ...plain, id: `${id}.loss`, value: summary.validationLoss.after!, unit: 'nats/token', note },
@@ -116,7 +116,7 @@ async function runReal(
       start(path.join(import.meta.dirname, 'many-islands.ts'), [links[g]!, path.join(folder, 'islands'), ...names]);
     }
     const [status] = (await ended) as [number | null];
-    if (status !== 0) throw new Error(`the run ended with ${status}`);
+    if (status !== 0) throw new Error(`the coordinator exited with ${status}`);
     const summary = JSON.parse(readFileSync(path.join(folder, 'runs/relays/summary.json'), 'utf8')) as Summary;
     return { bytes: counted.bytes, summary };
   } finally {
@@ -126,7 +126,7 @@ async function runReal(
   }
 }
 
-/** The link that a command prints, for people or as its result. */
+/** Returns the first invitation link that a command prints on stdout or stderr. */
 async function linkOf({ stdout, stderr }: ChildProcess): Promise<string> {
   const found = [stdout!, stderr!].map(async (stream) => {
     for await (const line of createInterface({ input: stream })) {
@@ -135,7 +135,7 @@ async function linkOf({ stdout, stderr }: ChildProcess): Promise<string> {
       stream.resume();
       return link;
     }
-    throw new Error('a command ended without a link');
+    throw new Error('a command exited without printing an invitation link');
   });
   return Promise.any(found);
 }

@@ -6,7 +6,7 @@ import { type Course, courseOf, predict } from './prediction.ts';
 import type { Section } from './section.ts';
 
 export const INT4 = { upCodec: 'int4', downCodec: 'int4' } as const;
-/** Of a home, and thin enough that a machine at work is not what an exchange waits for. */
+/** A home link, slow enough that bandwidth rather than CPU load dominates an exchange. */
 const HOME: Link = { bitsPerS: 10e6, roundTripMs: 80, loss: 0 };
 
 export interface Setup {
@@ -24,9 +24,9 @@ const SETUPS: readonly Setup[] = [
   },
   { id: 'every-step', steps: 12, outer: { strategy: 'fedavg', innerSteps: 1 } },
 ];
-const LIMIT = 0.05;
+const MAX_ERROR = 0.05;
 
-/** Small real runs on this machine beside the same in a simulated world. */
+/** Simulator accuracy: compares small real runs with their simulations. */
 export const right: Section = {
   id: 'right',
   figures: async ({ short }) => {
@@ -45,7 +45,7 @@ export interface Compared {
   readonly simulated: Course;
 }
 
-/** Lets two islands train for real, and once more in a simulated world. */
+/** Trains two real islands, then simulates the same run. */
 export async function compare({ steps, outer }: Setup): Promise<Compared> {
   const links = [HOME, HOME];
   const file = smallRun(steps, outer);
@@ -61,7 +61,7 @@ export async function compare({ steps, outer }: Setup): Promise<Compared> {
 
 const MEASURES = ['seconds', 'computing', 'upBytes', 'merges', 'tokens'] as const;
 
-/** How far a prediction is off: of a share of time in points, of all else as a part of it. */
+/** Prediction error: absolute for the compute fraction, relative for all other metrics. */
 export const offBy = ({ real, simulated }: Compared, measure: (typeof MEASURES)[number]): number =>
   Math.abs(simulated[measure] - real[measure]) / (measure === 'computing' ? 1 : real[measure]);
 
@@ -72,9 +72,9 @@ function figuresOf(id: string, compared: readonly Compared[]): readonly Figure[]
     return {
       id: `planet.right.${id}.${measure}`,
       value: 100 * off,
-      unit: '% off',
-      target: `≤ ${100 * LIMIT} %`,
-      met: off <= LIMIT,
+      unit: '% error',
+      target: `≤ ${100 * MAX_ERROR} %`,
+      met: off <= MAX_ERROR,
       note: `${Number(simulated[measure].toPrecision(4))} simulated, ${Number(real[measure].toPrecision(4))} real`,
     };
   });

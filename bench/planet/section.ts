@@ -4,7 +4,7 @@ export interface Options {
   readonly short: boolean;
 }
 
-/** One file of this folder each. */
+/** A part of the planet benchmark, selected with `--only`. */
 export interface Section {
   readonly id: string;
   readonly figures: (options: Options) => Promise<readonly Figure[]>;

@@ -6,24 +6,28 @@ import { Listener } from '../../src/net/listener.ts';
 import type { Figure } from '../figures.ts';
 import { type Line, openLines, type Place } from './lines.ts';
 
-/** How much of a long fat line one connection uses, and what changes that. This file is also the program at both of its ends: a host's port, and an island's WebSocket. */
+/**
+ * Throughput on a high-bandwidth, high-latency link, by number of connections and TCP buffer size. This file also runs
+ * as both endpoints: a host's listener and an island's WebSocket.
+ */
 
 const MIB = 2 ** 20;
 const AMOUNT_MIB = 256;
 const SELF = fileURLToPath(import.meta.url);
-/** A line's rate times its round trip, several times over; usual systems stop at 4 MiB. */
+/** Buffers of several times the bandwidth-delay product; the usual system limit is 4 MiB. */
 const LARGE = '4096 131072 67108864';
 
 export async function streamFigures(line: Line, what: string): Promise<readonly Figure[]> {
   const { how, coordinator, islands, close } = await openLines([line]);
   const processes: ChildProcess[] = [];
-  const start = (place: Place, ...words: readonly (string | number)[]): ChildProcess => {
-    const [command, ...rest] = place.at([process.execPath, SELF, ...words.map(String)]);
+  const start = (place: Place, ...args: readonly (string | number)[]): ChildProcess => {
+    const [command, ...rest] = place.at([process.execPath, SELF, ...args.map(String)]);
     const child = spawn(command!, rest, { stdio: ['ignore', 'pipe', 'inherit'] });
     processes.push(child);
     return child;
   };
-  const said = async (child: ChildProcess): Promise<number> => Number(String((await once(child.stdout!, 'data'))[0]));
+  const printedNumber = async (child: ChildProcess): Promise<number> =>
+    Number(String((await once(child.stdout!, 'data'))[0]));
   const enlarge = async (place: Place): Promise<void> => {
     for (const buffer of ['tcp_rmem', 'tcp_wmem']) {
       const [command, ...rest] = place.at(['sysctl', '-qw', `net.ipv4.${buffer}=${LARGE}`]);
@@ -32,8 +36,9 @@ export async function streamFigures(line: Line, what: string): Promise<readonly 
   };
   try {
     const [island] = islands;
-    const { host, port } = await island!.reach(await said(start(coordinator, 'take')));
-    const rates = async (streams: number): Promise<number> => said(start(island!, 'give', host, port, streams));
+    const { host, port } = await island!.reach(await printedNumber(start(coordinator, 'take')));
+    const rates = async (streams: number): Promise<number> =>
+      printedNumber(start(island!, 'give', host, port, streams));
     const figure = (id: string, value: number, note: string): Figure => ({
       id: `planet.links.${id}`,
       value,
@@ -43,7 +48,7 @@ export async function streamFigures(line: Line, what: string): Promise<readonly 
       note: `${what}; ${note}`,
     });
     const figures = [figure('one-connection', await rates(1), how), figure('four-connections', await rates(4), how)];
-    // A throttle ends connections on this machine: there is no window to fill.
+    // The throttling proxy terminates TCP locally, so the window size has no effect.
     if (island!.at([]).length === 0) return figures;
     await Promise.all([enlarge(coordinator), enlarge(island!)]);
     return [...figures, figure('one-connection-large-buffers', await rates(1), `tcp_rmem and tcp_wmem ${LARGE}`)];
@@ -53,8 +58,8 @@ export async function streamFigures(line: Line, what: string): Promise<readonly 
   }
 }
 
-/** Takes whatever comes, and says at which port. */
-async function take(): Promise<void> {
+/** Receiver: prints its port and discards all data. */
+async function runReceiver(): Promise<void> {
   const listener = await Listener.start({
     host: '0.0.0.0',
     port: 0,
@@ -74,8 +79,8 @@ async function take(): Promise<void> {
   console.log(listener.port);
 }
 
-/** Sends as `--streams` does, and says how many Mbit/s that were. */
-function give(host: string, port: number, streams: number): void {
+/** Sender: sends as `--streams` does and prints the throughput in Mbit/s. */
+function runSender(host: string, port: number, streams: number): void {
   const frame = { head: new Uint8Array(0), piece: new Uint8Array(MIB) };
   const beganMs = performance.now();
   const wire = openWebSocket(
@@ -95,6 +100,6 @@ function give(host: string, port: number, streams: number): void {
 
 if (process.argv[1] === SELF) {
   const [role, host = '', port, streams] = process.argv.slice(2);
-  if (role === 'take') await take();
-  else give(host, Number(port), Number(streams));
+  if (role === 'take') await runReceiver();
+  else runSender(host, Number(port), Number(streams));
 }

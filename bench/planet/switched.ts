@@ -1,23 +1,26 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 
-/** Machines at one switch, each behind a link of its own: network namespaces of this kernel, with a rate both ways. */
+/** Emulates machines on one switch: a network namespace per machine, each behind a symmetric rate-limited link. */
 export interface Switched {
   readonly addresses: readonly string[];
-  /** The command with which something runs there. */
+  /** Wraps a command so that it runs on the given machine. */
   at(machine: number, command: readonly string[]): readonly string[];
-  /** Bytes that went over a machine's link so far, both ways together, with headers. */
+  /** Bytes sent and received on a machine's link so far, including headers. */
   bytes(machine: number): number;
   close(): void;
 }
 
-const run = (...words: readonly string[]): boolean =>
-  spawnSync(words[0]!, words.slice(1), { stdio: 'ignore' }).status === 0;
+const run = (...args: readonly string[]): boolean =>
+  spawnSync(args[0]!, args.slice(1), { stdio: 'ignore' }).status === 0;
 
-/** The kernel takes a network down after it was told to: the next one has other names. */
+/** The kernel removes devices asynchronously, so each network gets fresh names. */
 let opened = 0;
 
-/** @param mbitPerS left out, as fast as the machine is @returns undefined where this machine does not allow it: that takes root, `ip` and `tc` */
+/**
+ * @param mbitPerS bandwidth per link; unlimited if undefined
+ * @returns undefined without root, `ip` or `tc`
+ */
 export function openSwitched(count: number, mbitPerS: number | undefined): Switched | undefined {
   const own = `hl${process.pid % 100_000}${String.fromCharCode(97 + (opened++ % 26))}`;
   const [hub, near, far, space] = [
@@ -29,7 +32,7 @@ export function openSwitched(count: number, mbitPerS: number | undefined): Switc
   const machines = Array.from({ length: count }, (_, i) => i);
   const close = (): void => {
     process.off('SIGTERM', stopped).off('SIGINT', stopped);
-    // With a namespace goes its end of the link, and the other end with it.
+    // Deleting a namespace removes both ends of its veth pair.
     for (const i of machines) run('ip', 'netns', 'delete', space(i));
     run('ip', 'link', 'delete', hub);
   };

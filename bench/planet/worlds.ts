@@ -8,11 +8,11 @@ import type { Section } from './section.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const WORLDS = path.join(ROOT, 'examples/worlds');
-/** It trains a model: what that takes is the engine's. */
+/** Skipped: this world trains a model, so its run time would measure the engine. */
 const LEARNS = 'clients.yaml';
 const SHORT = ['street.yaml', 'data-centers.yaml'];
 
-/** Every example as a user starts it: how long that takes. */
+/** Run time of `heliotrope simulate` on each example world. */
 export const worlds: Section = {
   id: 'worlds',
   figures: async ({ short }) => {
@@ -37,6 +37,6 @@ async function figuresOf(file: string): Promise<readonly Figure[]> {
   const hours = (endedMs / 3_600_000).toFixed(1);
   return [
     { ...plain, id: `${id}.seconds`, value: seconds, unit: 's', note: `${islands.length} islands, ${hours} h` },
-    { ...plain, id: `${id}.events`, value: events / seconds, unit: 'events/s', note: 'with the start of the command' },
+    { ...plain, id: `${id}.events`, value: events / seconds, unit: 'events/s', note: 'including process start-up' },
   ];
 }

@@ -1,6 +1,6 @@
 import { escapeHtml } from '../../src/util/html.ts';
 
-/** A line chart as SVG text: no script, no font, no file beside it. */
+/** Renders a line chart as self-contained SVG, without scripts, fonts or external files. */
 
 export interface Series {
   readonly name: string;
@@ -36,9 +36,9 @@ export function lineChart(series: readonly Series[], { title, xLabel, yLabel, wi
     (t) =>
       `<line x1="${MARGIN.left}" x2="${right}" y1="${n(y(t))}" y2="${n(y(t))}" class="grid"/><text x="${MARGIN.left - 8}" y="${n(y(t) + 4)}" text-anchor="end">${label(t)}</text>`,
   );
-  const feet = xTicks.map((t) => `<text x="${n(x(t))}" y="${bottom + 18}" text-anchor="middle">${label(t)}</text>`);
+  const xLabels = xTicks.map((t) => `<text x="${n(x(t))}" y="${bottom + 18}" text-anchor="middle">${label(t)}</text>`);
   const lines = series.map((s) => {
-    // An island that came back may go on from an earlier step: that is another stretch, and no line back.
+    // Start a new segment where x decreases, as when a restarted island resumes from an earlier step.
     const begins = (i: number): boolean => i === 0 || s.points[i]![0] < s.points[i - 1]![0];
     const path = s.points.map(([px, py], i) => `${begins(i) ? 'M' : 'L'}${n(x(px))} ${n(y(py))}`).join('');
     const style = `stroke="${s.color}" stroke-width="${s.faint ? 1 : 2.25}"${s.faint ? ' opacity="0.45"' : ''}${s.dashed ? ' stroke-dasharray="6 4"' : ''}`;
@@ -55,7 +55,7 @@ export function lineChart(series: readonly Series[], { title, xLabel, yLabel, wi
   });
   return `<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escapeHtml(title)}">
 <text x="${MARGIN.left}" y="18" class="title">${escapeHtml(title)}</text>
-${grid.join('')}${feet.join('')}
+${grid.join('')}${xLabels.join('')}
 <text x="${(MARGIN.left + right) / 2}" y="${height - 6}" text-anchor="middle" class="axis">${escapeHtml(xLabel)}</text>
 <text transform="translate(14 ${(MARGIN.top + bottom) / 2}) rotate(-90)" text-anchor="middle" class="axis">${escapeHtml(yLabel)}</text>
 ${lines.join('\n')}
@@ -73,11 +73,11 @@ function extent(values: readonly number[]): readonly [number, number] {
 }
 
 const padded = ([low, high]: readonly [number, number]): readonly [number, number] => {
-  const room = (high - low || 1) * 0.05;
-  return [low - room, high + room];
+  const margin = (high - low || 1) * 0.05;
+  return [low - margin, high + margin];
 };
 
-/** Round numbers in [low, high], about `count` of them. */
+/** About `count` round tick values in [low, high]. */
 function ticks(low: number, high: number, count: number): readonly number[] {
   const raw = (high - low || 1) / count;
   const magnitude = 10 ** Math.floor(Math.log10(raw));

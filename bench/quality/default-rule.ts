@@ -2,7 +2,7 @@ import { effect, type Row, type Section } from './section.ts';
 import { SIZES, type SizeName, type Trial } from './trial.ts';
 import { auto, byDefault, changed, muon, together } from './trials.ts';
 
-/** What a run file gets that says nothing of `inner` and `outer`, and why (docs/design/decisions.md). */
+/** Experiments behind the defaults for a run file without `inner` and `outer` (docs/design/decisions.md). */
 
 type Shape = readonly [model: SizeName, steps: number, islands: number, batch?: number];
 type Unseeded = Omit<Trial, 'seed'>;
@@ -10,7 +10,10 @@ type Unseeded = Omit<Trial, 'seed'>;
 const withInner = (trial: Unseeded, inner: object): Unseeded => ({ ...trial, inner: { ...trial.inner, ...inner } });
 const decay = (matrix: number) => ({ weightDecay: { matrix, embedding: 0 } });
 
-/** Data-parallel gets all that islands have gained of the inner optimizer, with the rate and momentum that are best for itself. */
+/**
+ * The data-parallel baseline gets the same inner optimizer improvements as the islands, with its own tuned learning
+ * rate and momentum.
+ */
 function parallel([model, steps, islands, batch]: Shape) {
   const trial = together(model, steps, islands);
   if (batch !== undefined) return { ...trial, batch, inner: tunedOnGpu(steps, islands) };
@@ -20,13 +23,15 @@ function parallel([model, steps, islands, batch]: Shape) {
   return { ...trial, inner: { ...muon(rate, adamRate), ...decay(matrix) } };
 }
 
-/** The best of data-parallel's with 32 sequences a step, by `bench scale` (bench/results/scale.md). */
+/** Best data-parallel settings for 32 sequences per step, from `bench scale` (bench/results/scale.md). */
 function tunedOnGpu(steps: number, islands: number) {
   const rate = steps > 1600 ? 0.02 : islands < 8 ? 0.04 : 0.045;
   return { ...muon(rate, 0.8 * rate, 0.9), weightDecay: 0.1 };
 }
 
-/** One island with the batches of all, the rates of data-parallel, and the outer step that the rule has for one. */
+/**
+ * One island with the combined batch, data-parallel's learning rates, and the default outer optimizer for one island.
+ */
 function oneWorker(shape: Shape): Unseeded {
   const [model, steps, islands, batch = SIZES[model].batch] = shape;
   const { rate, adamRate, weightDecay } = parallel(shape).inner;
@@ -36,7 +41,7 @@ function oneWorker(shape: Shape): Unseeded {
   };
 }
 
-/** Data-parallel ends with its last step, though it could take a mean as well: in these rows nobody has one. */
+/** Like-for-like rows without weight averaging, which the data-parallel baseline does not use. */
 function lastMergeRows(shape: Shape, trial: Unseeded, target: Pick<Row, 'target'>): readonly Row[] {
   const alone = (name: string, own: Unseeded) => ({
     name: `${name}, last merge alone`,
@@ -47,7 +52,7 @@ function lastMergeRows(shape: Shape, trial: Unseeded, target: Pick<Row, 'target'
   return [worker, { ...alone(`${trial.islands} islands`, trial), alsoBeside: worker.name, ...target }];
 }
 
-/** @param targets largest gaps in per cent, by the number of islands */
+/** @param targets maximum gap in percent, by number of islands */
 function gapRows(
   [model, steps, batch]: readonly [SizeName, steps: number, batch?: number],
   counts: readonly number[],
@@ -78,7 +83,7 @@ function gapRows(
 
 const FOUR = byDefault('small', 400, 4);
 
-/** The rule's η and μ for so many islands and such an H, beside the pair that it has for four islands and many rounds. */
+/** Compares the default η and μ for this island count and H with the fixed pair for four islands and many rounds. */
 function rateRows(model: SizeName, islands: number, innerSteps: number, more: Partial<Trial> = {}): readonly Row[] {
   const trial = { ...byDefault(model, 400, islands, { outer: { innerSteps } }), ...more };
   const { rate, momentum } = FOUR.outer;
@@ -143,28 +148,33 @@ export const defaultRuleSections: readonly Section[] = [
       axis: { label: 'islands', logarithmic: true },
     },
   ),
-  effect('default-1600', 'The same with 1,600 steps', gapRows(['small', 1600], [2, 4, 8, 16])),
-  effect('default-6400', 'The same with 6,400 steps (one seed)', gapRows(['small', 6400], [2, 4, 8, 16]), ONE_SEED),
+  effect('default-1600', 'The default rule: small model, 1,600 steps', gapRows(['small', 1600], [2, 4, 8, 16])),
+  effect(
+    'default-6400',
+    'The default rule: small model, 6,400 steps (one seed)',
+    gapRows(['small', 6400], [2, 4, 8, 16]),
+    ONE_SEED,
+  ),
   effect(
     'default-medium',
-    'The same with the medium model, 400 steps (one seed)',
+    'The default rule: medium model, 400 steps (one seed)',
     gapRows(['medium', 400], [2, 4, 8, 16]),
     ONE_SEED,
   ),
   effect(
     'default-batch',
-    'The same with 32 sequences a step: small model, 1,600 steps',
+    'The default rule: small model, 32 sequences per step, 1,600 steps',
     gapRows(['small', 1600, 32], [4, 8], CLOSE),
   ),
   effect(
     'default-batch-6400',
-    'The same with 32 sequences and 6,400 steps (one seed)',
+    'The default rule: small model, 32 sequences per step, 6,400 steps (one seed)',
     gapRows(['small', 6400, 32], [4, 8], CLOSE),
     ONE_SEED,
   ),
   effect(
     'default-parts',
-    'The default rule with one part taken back (4 islands, 400 steps)',
+    'Ablations of the default rule (4 islands, 400 steps)',
     [
       { name: 'default rule', trial: FOUR },
       { name: 'H 10, int4, error feedback', trial: { ...FOUR, outer: auto('small', 400, 4).outer } },
@@ -180,13 +190,13 @@ export const defaultRuleSections: readonly Section[] = [
   ),
   effect(
     'default-rates',
-    'η and μ by M and H, beside one pair for all (small model, 400 steps, one seed)',
+    'η and μ by M and H, compared with one fixed pair (small model, 400 steps, one seed)',
     [1, 2, 4, 8, 16].flatMap((islands) => [5, 20, 50, 200].flatMap((H) => rateRows('small', islands, H))),
     BY_VALIDATION,
   ),
   effect(
     'default-rates-medium',
-    'The same with the medium model and 2 sequences a step, which the rule was not chosen by',
+    'η and μ on a held-out configuration: medium model, 2 sequences per step',
     (
       [
         [1, 5],
@@ -207,7 +217,7 @@ export const defaultRuleSections: readonly Section[] = [
   ),
   effect(
     'default-baseline',
-    'Is data-parallel tuned? (4, 400 steps, one seed)',
+    'Tuning of the data-parallel baseline (4 workers, 400 steps, one seed)',
     [
       { name: 'as it is compared', trial: PARALLEL },
       ...Object.entries({
@@ -225,12 +235,12 @@ export const defaultRuleSections: readonly Section[] = [
   ),
   effect(
     'endless',
-    'Without an end date: stopped at any time, beside planned runs (4 islands)',
+    'Open-ended runs stopped at any step, compared with planned runs (4 islands)',
     [100, 200, 400, 800, 1600].flatMap(endlessRows),
     { axis: { label: 'steps', logarithmic: true } },
   ),
-  effect('endless-6400', 'The same with 6,400 steps (one seed)', endlessRows(6400), ONE_SEED),
-  effect('default-novels', 'Islands with novels of their own, by the default rule (400 steps)', [
+  effect('endless-6400', 'Open-ended runs: 6,400 steps (one seed)', endlessRows(6400), ONE_SEED),
+  effect('default-novels', 'The default rule on non-IID data: different novels per island (400 steps)', [
     ...novelRows(4, 'one or two novels each'),
     ...novelRows(6, 'one novel each'),
   ]),

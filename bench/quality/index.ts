@@ -7,8 +7,8 @@ import { figuresOf, readPage, writeReport } from './report.ts';
 import type { Trial } from './trial.ts';
 
 /**
- * How good training across islands is: every setting against synchronous data-parallel, by the contract in bench/results/quality.md.
- * What is done stays done: broken off, it goes on where it was.
+ * Training quality: compares every setting with synchronous data-parallel training, by the method in
+ * bench/results/quality.md. Results are cached, so an interrupted run resumes.
  */
 export async function quality({
   short,
@@ -19,11 +19,11 @@ export async function quality({
 }: {
   readonly short: boolean;
   readonly json: string | undefined;
-  /** Ids of sections; all when empty. */
+  /** Sections to run; all if empty. */
   readonly only: readonly string[];
-  /** A pattern of names; all rows when left out. */
+  /** Regular expression for row names; all rows if undefined. */
   readonly row: string | undefined;
-  /** Whether the other seeds are left for later. */
+  /** Run only the first seed of each row. */
   readonly oneSeed: boolean;
 }): Promise<boolean> {
   const startedAt = new Date();
@@ -32,9 +32,9 @@ export async function quality({
   const all = sections(short);
   const plan = all.filter(({ id }) => only.length === 0 || only.includes(id));
   const trials = new Map<string, Trial>();
-  // The first seed of everything comes first: a section is reported as soon as it is there.
-  const most = oneSeed ? 1 : Math.max(0, ...plan.map(({ seeds }) => seeds.length));
-  for (let i = 0; i < most; i++) {
+  // Order trials by seed, so that every section has a result early.
+  const seedCount = oneSeed ? 1 : Math.max(0, ...plan.map(({ seeds }) => seeds.length));
+  for (let i = 0; i < seedCount; i++) {
     for (const { seeds, rows: planned } of plan) {
       const rows = planned.filter(({ name }) => row === undefined || new RegExp(row).test(name));
       const seed = seeds[i];
@@ -43,14 +43,14 @@ export async function quality({
     }
   }
   const open = [...trials.values()].filter((trial) => results.of(trial) === undefined);
-  console.error(`${trials.size} runs, ${trials.size - open.length} of them done before.`);
+  console.error(`${trials.size} runs, ${trials.size - open.length} cached.`);
   let done = 0;
   await runTrials(open, (trial, outcome) => {
     done++;
-    const what = `${trial.who} ${trial.islands} ${trial.model} ${trial.steps} seed ${trial.seed}`;
-    if ('error' in outcome) return console.error(`${done}/${open.length} ${what}: ${outcome.error}`);
+    const label = `${trial.who} ${trial.islands} ${trial.model} ${trial.steps} seed ${trial.seed}`;
+    if ('error' in outcome) return console.error(`${done}/${open.length} ${label}: ${outcome.error}`);
     results.keep(trial, outcome);
-    console.error(`${done}/${open.length} ${what}: ${outcome.test.toFixed(4)} in ${outcome.wallS.toFixed(0)} s`);
+    console.error(`${done}/${open.length} ${label}: ${outcome.test.toFixed(4)} in ${outcome.wallS.toFixed(0)} s`);
   });
   const folder = path.join(root, short ? 'runs/quality/short' : 'bench/results');
   makeFolder(folder);

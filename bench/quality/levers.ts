@@ -2,21 +2,31 @@ import { asynchronous } from './rule.ts';
 import { effect, type Section } from './section.ts';
 import { auto, four, muon, oneWorker, together } from './trials.ts';
 
-/** What may bring islands closer to one machine, each alone and together (docs/design/decisions.md). */
+/** Techniques that may close the loss gap to data-parallel training, alone and combined (docs/design/decisions.md). */
 
 const INT2 = { upCodec: 'int2', downCodec: 'int2' } as const;
-const FORGETFUL = { ...INT2, errorFeedback: false } as const;
+const NO_ERROR_FEEDBACK = { ...INT2, errorFeedback: false } as const;
 const SHORT = { innerSteps: 5, momentum: 0.6 } as const;
 const SLOW = { slowMomentum: { halfLifeSteps: 35, share: 0.3 } } as const;
 
-/** Chosen by the validation half of the text, for 4 islands and 400 steps. */
-const COMBINED = { ...FORGETFUL, ...SHORT, rate: 1.1, innerStepsGrowth: 0.33, fragments: 4, tailAverage: 16 } as const;
+/** Tuned on the validation split, for 4 islands and 400 steps. */
+const COMBINED = {
+  ...NO_ERROR_FEEDBACK,
+  ...SHORT,
+  rate: 1.1,
+  innerStepsGrowth: 0.33,
+  fragments: 4,
+  tailAverage: 16,
+} as const;
 const INNER = muon(0.05, 0.025);
 
-/** Four islands after 400 steps over data-parallel, in per cent. */
+/** Target gap to data-parallel training for four islands and 400 steps, in percent. */
 const TARGET = 2.5;
 
-/** Twice the merges of four bits at any length. The rate is as much above the rule's as at 400 steps. */
+/**
+ * Merges twice as often as the int4 setting at either length. The learning rate keeps its 400-step ratio to the
+ * default.
+ */
 export const combined = (steps: 400 | 1600, islands: number) =>
   steps === 400
     ? auto('small', steps, islands, COMBINED, { inner: INNER })
@@ -25,7 +35,7 @@ export const combined = (steps: 400 | 1600, islands: number) =>
 export const leverSections: readonly Section[] = [
   effect(
     'levers',
-    'Levers, each alone and together (4 islands, 400 steps)',
+    'Techniques, alone and combined (4 islands, 400 steps)',
     [
       { name: 'data-parallel, 4', trial: together('small', 400, 4) },
       { name: 'one-worker MuLoCo, 4', trial: oneWorker('small', 400, 4) },
@@ -39,11 +49,11 @@ export const leverSections: readonly Section[] = [
       { name: 'H grows from 5 to 17', trial: four({ innerSteps: 5, innerStepsGrowth: 0.87 }) },
       { name: 'tail average', trial: four({ tailAverage: 16 }) },
       { name: 'four fragments', trial: four({ fragments: 4 }) },
-      { name: 'int2 without error feedback', trial: four({ ...FORGETFUL, rate: 1.05 }) },
+      { name: 'int2 without error feedback', trial: four({ ...NO_ERROR_FEEDBACK, rate: 1.05 }) },
       { name: 'H 5, int2', trial: four({ ...INT2, ...SHORT }, { inner: INNER }) },
       {
         name: 'H 5, int2 without error feedback',
-        trial: four({ ...FORGETFUL, ...SHORT, rate: 1.1 }, { inner: INNER }),
+        trial: four({ ...NO_ERROR_FEEDBACK, ...SHORT, rate: 1.1 }, { inner: INNER }),
       },
       { name: 'combined', target: TARGET, alsoBeside: 'one worker, combined', trial: combined(400, 4) },
       {
@@ -55,7 +65,7 @@ export const leverSections: readonly Section[] = [
   ),
   effect(
     'unequal',
-    'Islands one by one, 1 : 2 : 4 : 8 as fast, each with its own novels (400 steps, H 20, two seeds)',
+    'Asynchronous islands with speeds 1 : 2 : 4 : 8 and non-IID data (400 steps, H 20, two seeds)',
     [
       { name: 'mean', trial: asynchronous({}, 'own-documents') },
       { name: 'heloco', trial: asynchronous({ averaging: 'heloco' }, 'own-documents') },

@@ -9,7 +9,7 @@ import { llamaHiddenWidth } from '../../src/ml/models/llama.ts';
 import type { LanguageConfig } from '../../src/ml/models/model.ts';
 import { batchOf, type CorpusName, SIZES, type SizeName, type Trial } from './trial.ts';
 
-/** Text and models of the quality benchmark. */
+/** Data and model configurations of the quality benchmark. */
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const EVALUATION_TOKENS = 16_384;
@@ -42,7 +42,7 @@ function prepare(corpus: CorpusName, size: SizeName): Material {
   );
   const tokenizer = loadTokenizer(json, 'the tokenizer');
   const heldOut = tokenize(tokenizer, text.validation.documents()).tokens;
-  // Settings are chosen by the even batches of the held-out text; the odd ones are for the results.
+  // Even held-out batches are the validation split, and odd ones the test split.
   const batches = [...evaluationBatches(heldOut, batch, context, 2 * EVALUATION_TOKENS)];
   return {
     model: {
@@ -65,13 +65,13 @@ function prepare(corpus: CorpusName, size: SizeName): Material {
   };
 }
 
-/** The held-out batches of a half, joined or cut to those that the trial's graph takes. */
+/** The batches of a split, joined or cut to the trial's batch size. */
 export function heldOut(trial: Trial, half: 'validation' | 'test'): readonly Batch[] {
   const batches = materialOf(trial)[half];
   const many = batchOf(trial) / SIZES[trial.model].batch;
   if (Number.isInteger(1 / many) && many < 1) return batches.flatMap((batch) => cut(batch, 1 / many));
   if (!Number.isInteger(batches.length / many))
-    throw new Error(`a batch of ${batchOf(trial)} divides no held-out text`);
+    throw new Error(`batch size ${batchOf(trial)} does not divide the held-out data evenly`);
   return Array.from({ length: batches.length / many }, (_, i) => joined(batches.slice(i * many, (i + 1) * many)));
 }
 
@@ -102,7 +102,7 @@ function joined(batches: readonly Batch[]): Batch {
   };
 }
 
-/** The text of each island. */
+/** Each island's data shard. */
 export function shardsOf({ corpus, model, shards, islands }: Trial): readonly TokenStream[] {
   const { everything, documents } = materialOf({ corpus, model });
   const { context } = SIZES[model];
@@ -111,27 +111,27 @@ export function shardsOf({ corpus, model, shards, islands }: Trial): readonly To
     : Array.from({ length: islands }, (_, m) => part(everything, m, islands, context));
 }
 
-/** All documents, and about as much text for each island: or a comparison with mixed text would measure what was left out. */
+/** Assigns whole documents in balanced shares. All documents are used, so the total data matches the mixed baseline. */
 function ownDocuments(documents: readonly TokenStream[], islands: number): readonly TokenStream[] {
   if (islands >= documents.length) return Array.from({ length: islands }, (_, m) => documents[m % documents.length]!);
   const shares = Array.from({ length: islands }, (): number[] => []);
   for (const document of documents.toSorted((a, b) => b.length - a.length)) {
-    const least = shares.reduce((one, other) => (other.length < one.length ? other : one));
-    for (const token of document.read(0, document.length)) least.push(token);
+    const smallest = shares.reduce((one, other) => (other.length < one.length ? other : one));
+    for (const token of document.read(0, document.length)) smallest.push(token);
   }
   return shares.map((tokens) => streamOf(Uint32Array.from(tokens)));
 }
 
-/** By what an island's windows are drawn. */
+/** Seed for sampling an island's training windows. */
 export const shardSeed = (seed: number, island: number): number => 1_000 * seed + island;
 
-/** What each island reads. */
+/** Each island's batch source. */
 export function sourcesOf(trial: Trial): readonly BatchSource[] {
   const { context } = SIZES[trial.model];
   return shardsOf(trial).map((stream, m) => batchesOf(stream, batchOf(trial), context, shardSeed(trial.seed, m)));
 }
 
-/** Every so manieth passage of the text, so that all islands have of every document, and none what another has. */
+/** Every `count`-th passage of the text, so that shards are disjoint and each covers every document. */
 function part(stream: TokenStream, index: number, count: number, context: number): TokenStream {
   const passage = 16 * context;
   const pieces: number[] = [];

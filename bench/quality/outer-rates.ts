@@ -1,7 +1,7 @@
 import { effect, type Row, type Section } from './section.ts';
 import { auto, base, four, muon } from './trials.ts';
 
-/** Which η and μ are best: by the number of islands, by H, and by the model. */
+/** Sweeps of the outer learning rate η and momentum μ, by island count, H and model. */
 
 type Pair = readonly [rate: number, momentum: number];
 
@@ -15,7 +15,7 @@ const rateRows = (
     trial: auto(size, 400, islands, { innerSteps, rate, momentum }),
   }));
 
-/** Whether the best η and μ move with the number of islands, with H, and with the model. */
+/** Checks whether the best η and μ depend on the island count, H or the model. */
 const outerRateRows = (): readonly Row[] => [
   ...(
     [
@@ -58,7 +58,7 @@ export const outerRateSections: readonly Section[] = [
   ),
   effect(
     'outer-rate-alone',
-    'The same where one island trains alone',
+    'η and μ with a single island',
     [
       { name: 'without an outer optimizer', trial: base('small', 400, 1, { who: 'together' }) },
       ...(
@@ -74,10 +74,10 @@ export const outerRateSections: readonly Section[] = [
     ],
     { baseline: 'without an outer optimizer' },
   ),
-  effect('outer-rate-by', 'The same by the number of islands, and by H (one seed)', outerRateRows(), { seeds: [1] }),
+  effect('outer-rate-by', 'η and μ by island count and H (one seed)', outerRateRows(), { seeds: [1] }),
   effect(
     'outer-rate-16',
-    'The same with 16 islands',
+    'η and μ with 16 islands',
     rateRows(
       '',
       ['small', 16, 10],
@@ -91,7 +91,7 @@ export const outerRateSections: readonly Section[] = [
   ),
   effect(
     'short-rounds',
-    'Short rounds and the inner rate (4 islands)',
+    'Short rounds and the inner learning rate (4 islands)',
     (
       [
         [1, 0.04, 1, 0],

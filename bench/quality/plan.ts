@@ -8,7 +8,7 @@ import type { Attack, SizeName, Trial } from './trial.ts';
 import { adamw, adamwIslands, auto, base, decoupled, four, muon, oneWorker, streaming, together } from './trials.ts';
 import { tuningSections } from './tuning.ts';
 
-/** The benchmark's sections. */
+/** The benchmark's sections. Row names form figure ids and identify rows in quality.md, so they must stay stable. */
 
 function main(model: SizeName, steps: number, counts: readonly number[], more: Partial<Trial> = {}): readonly Row[] {
   const row = (name: string, trial: Omit<Trial, 'seed'>): Row => ({ name, trial: { ...trial, ...more } });
@@ -29,7 +29,7 @@ function main(model: SizeName, steps: number, counts: readonly number[], more: P
   ];
 }
 
-/** DiLoCo of several islands also beside one worker with the batches of all. */
+/** Adds a second baseline to each multi-island DiLoCo row: one worker with the combined batch. */
 const withOneWorker = (rows: readonly Row[]): readonly Row[] =>
   rows.flatMap((row): Row | readonly Row[] => {
     const { model, steps, islands } = row.trial;
@@ -41,7 +41,7 @@ const withOneWorker = (rows: readonly Row[]): readonly Row[] =>
     ];
   });
 
-/** With the η and μ that the rule has for four to ten long rounds. */
+/** Uses the default η and μ for runs of four to ten long rounds. */
 function longRounds(innerSteps: number): Row {
   const [rate, momentum] = [1, 0.5];
   return {
@@ -52,7 +52,7 @@ function longRounds(innerSteps: number): Row {
 }
 
 const counted = (islands: number): string => `${islands} island${islands === 1 ? '' : 's'}`;
-/** One island has no data-parallel run of as many. */
+/** A single island has no data-parallel counterpart. */
 const beside = (islands: number, row: Row): Row => (islands === 1 ? { ...row, beside: 'one island alone' } : row);
 
 const named = (strategy: Strategy, steps: number, outer: Partial<OuterSettings> = {}): Omit<Trial, 'seed'> =>
@@ -77,14 +77,14 @@ function shortSections(): readonly Section[] {
     },
     {
       id: 'codecs',
-      title: 'Codecs, 4 islands, both ways',
+      title: 'Codecs, 4 islands, upload and download',
       baseline: 'f32',
       seeds: [1],
       rows: codecRows(steps, ['f32', 'int4', 'top-1/16+int4', 'low-rank-8+int4']),
     },
     {
       id: 'lost',
-      title: 'Contributions that are lost',
+      title: 'Lost updates',
       baseline: 'rounds, none lost',
       seeds: [1],
       rows: lostRows(steps, [0.3]),
@@ -95,7 +95,7 @@ function shortSections(): readonly Section[] {
 const codecRows = (steps: number, codecs: readonly OuterSettings['upCodec'][]): readonly Row[] =>
   codecs.map((codec) => ({ name: codec, trial: auto('small', steps, 4, { upCodec: codec, downCodec: codec }) }));
 
-/** Rounds and decoupled merging with the same H; decoupled islands may run ten steps ahead of a merge. */
+/** Synchronous rounds and decoupled merging use the same H; decoupled islands may run ten steps ahead of a merge. */
 const APART = { innerSteps: 20 } as const;
 const ahead = { ...APART, overlapSteps: 10, graceS: 0.5 } as const;
 
@@ -140,7 +140,7 @@ function speedRows(steps: number): readonly Row[] {
   ];
 }
 
-/** A bound on lengths so high that the rules are alone. */
+/** Effectively disables the norm bound, so that only the averaging rules are compared. */
 const UNBOUNDED = 1e6;
 
 function attackRows(): readonly Row[] {
@@ -159,7 +159,7 @@ function attackRows(): readonly Row[] {
   ];
 }
 
-/** Merges that come τ steps after their contributions. */
+/** Merge results arrive τ steps after the upload. */
 const overlapped = (tau: number, outer: Partial<OuterSettings> = {}) => ({
   ...streaming('small', 400, 4, { overlapSteps: tau + 1, innerSteps: 20, ...outer }),
   latencyS: tau,
@@ -197,7 +197,7 @@ function fullSections(): readonly Section[] {
     ...outerRateSections,
     effect(
       'start',
-      'A synchronous start: steps merged one by one (4 islands)',
+      'Synchronous warm start: the first steps are merged individually (4 islands)',
       (
         [
           [0, 10],
@@ -213,13 +213,13 @@ function fullSections(): readonly Section[] {
     ),
     effect(
       'codecs',
-      'Codecs, both ways, each with the η and μ that the rule has for it (4 islands, H 10)',
+      'Codecs for upload and download, each with its default η and μ (4 islands, H 10)',
       codecRows(400, CODECS),
       { baseline: 'f32' },
     ),
     effect(
       'codecs-momentum',
-      'Codecs that lose much, and momentum outside (4 islands, H 10, one seed)',
+      'Aggressive codecs and outer momentum (4 islands, H 10, one seed)',
       (['int2', 'sign', 'top-1/16+int4', 'low-rank-16+int4'] as const).flatMap((codec) =>
         (
           [
@@ -249,7 +249,7 @@ function fullSections(): readonly Section[] {
     ),
     effect(
       'length',
-      'How the gap falls with length (small model, 4 islands, one seed; the rates of 25,600 steps were not tuned)',
+      'Gap by training length (small model, 4 islands, one seed; learning rates for 25,600 steps are untuned)',
       [400, 1600, 6400, 25_600].flatMap((steps): readonly Row[] => [
         { name: `data-parallel, ${steps} steps`, trial: together('small', steps, 4) },
         {
@@ -263,24 +263,24 @@ function fullSections(): readonly Section[] {
       ]),
       { seeds: [1] },
     ),
-    effect('lost', 'Contributions that are lost (4 islands, 400 steps, H 20)', lostRows(400, [0.1, 0.3, 0.5]), {
+    effect('lost', 'Lost updates (4 islands, 400 steps, H 20)', lostRows(400, [0.1, 0.3, 0.5]), {
       baseline: 'rounds, none lost',
     }),
     effect('speeds', 'Islands of different speed (4 islands, 400 steps, H 20)', speedRows(400), {
       baseline: 'rounds, islands alike',
     }),
-    effect('fragments', 'P: fragments in turn (4 islands, H 20, overlapped)', [
+    effect('fragments', 'P: number of staggered fragments (4 islands, H 20, overlapped)', [
       ...[1, 2, 4, 8].map((fragments) => ({
         name: `P ${fragments}, balanced`,
         trial: streaming('small', 400, 4, { fragments, innerSteps: 20 }),
       })),
       {
-        // Two layers: strided and sequential are the same cut.
+        // With two layers, strided and sequential fragmentation are identical.
         name: 'P 3, by layers',
         trial: streaming('small', 400, 4, { fragments: 3, fragmentation: 'strided', innerSteps: 20 }),
       },
     ]),
-    effect('overlap', 'τ and α: overlap, and the share that an island keeps (4 islands, P 4, H 20)', [
+    effect('overlap', 'τ and α: overlap steps and local mixing weight (4 islands, P 4, H 20)', [
       ...[1, 2, 5].map((tau) => ({
         name: `τ ${tau}, α 0.5`,
         trial: overlapped(tau),
@@ -295,7 +295,7 @@ function fullSections(): readonly Section[] {
         trial: overlapped(tau, { localShare: 0, carryOver: true }),
       })),
     ]),
-    effect('quorum', 'K: quorum (4 islands of nearly one speed, decoupled, H 20)', [
+    effect('quorum', 'K: quorum (4 islands of similar speed, decoupled, H 20)', [
       ...[1, 2, 4].map((quorum) => ({
         name: `K ${quorum}`,
         trial: decoupled('small', 400, 4, { quorum, innerSteps: 20 }, { speeds: [1, 1.1, 1.2, 1.3] }),
@@ -312,13 +312,13 @@ function fullSections(): readonly Section[] {
         },
       ]),
     ),
-    effect('attacks', 'Two of eight islands lie in every merge (400 steps, H 20, one seed)', attackRows(), {
+    effect('attacks', 'Two of eight islands are Byzantine in every merge (400 steps, H 20, one seed)', attackRows(), {
       baseline: 'nobody lies, mean',
       seeds: [1],
     }),
     effect(
       'shards',
-      'Mixed text, and novels of their own (4 islands, six novels)',
+      'IID and non-IID data (4 islands, six novels)',
       [
         { name: 'mixed', trial: four({}) },
         { name: 'novels of their own', trial: four({}, { shards: 'own-documents' }) },
@@ -334,7 +334,7 @@ function fullSections(): readonly Section[] {
       ],
       { baseline: 'mixed' },
     ),
-    effect('strategies', 'Strategies by their names (4 islands, 400 steps)', [
+    effect('strategies', 'Strategy presets (4 islands, 400 steps)', [
       ...(
         [
           'data-parallel',
@@ -369,7 +369,7 @@ function fullSections(): readonly Section[] {
     ),
     effect(
       'thin-link',
-      'One of four uplinks is thin (H 10, a step a second, 72 kB an update in int4)',
+      'One slow uplink in four (H 10, one step per second, 72 kB per int4 update)',
       [
         { name: 'all int4', trial: four({}) },
         { name: 'all sign upwards', trial: four({ upCodec: 'sign' }) },
@@ -383,7 +383,7 @@ function fullSections(): readonly Section[] {
     ),
     effect(
       'few-bytes',
-      'Few bytes: fewer bits, or longer rounds? (4 islands, 400 steps)',
+      'Saving bandwidth: fewer bits or longer rounds? (4 islands, 400 steps)',
       [
         { name: 'data-parallel, 4', trial: together('small', 400, 4) },
         ...(

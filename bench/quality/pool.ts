@@ -5,7 +5,7 @@ import path from 'node:path';
 import { makeFolder } from '../../src/util/files.ts';
 import type { Trial, TrialResult } from './trial.ts';
 
-/** Results by trial, kept in a file as they come: a benchmark that was broken off goes on where it was. */
+/** Trial results, appended to a file as they finish, so that an interrupted benchmark resumes. */
 export class Results {
   readonly #file: string;
   readonly #known = new Map<string, TrialResult>();
@@ -15,7 +15,7 @@ export class Results {
     makeFolder(path.dirname(file));
     if (!existsSync(file)) return;
     const text = readFileSync(file, 'utf8');
-    // A line that was cut off by the end of its process is done again, and nothing is written on behind it.
+    // Terminate a truncated last line, so that the next result is not appended to it. That trial is rerun.
     if (text !== '' && !text.endsWith('\n')) appendFileSync(file, '\n');
     for (const line of text.split('\n')) {
       if (!line.endsWith('}')) continue;
@@ -34,7 +34,7 @@ export class Results {
   }
 }
 
-/** To be raised by a change that makes trials measure something else. */
+/** Cache version. Increment it when a change alters what trials measure. */
 const EPOCH = 4;
 const keyOf = (trial: Trial): string =>
   JSON.stringify([EPOCH, trial], (_, value: unknown) =>
@@ -43,7 +43,7 @@ const keyOf = (trial: Trial): string =>
       : value,
   );
 
-/** Runs trials in as many processes as there are cores. @param onResult told of each; an invalid one has an error */
+/** Runs trials in one process per core. @param onResult called for each trial; an invalid trial has an error */
 export async function runTrials(
   trials: readonly Trial[],
   onResult: (trial: Trial, outcome: TrialResult | { readonly error: string }) => void,
@@ -65,7 +65,7 @@ const worker = (): ChildProcess =>
 
 function ask(child: ChildProcess, trial: Trial): Promise<TrialResult | { readonly error: string }> {
   return new Promise((resolve, reject) => {
-    const onExit = (code: number | null): void => reject(new Error(`a worker ended with ${code}`));
+    const onExit = (code: number | null): void => reject(new Error(`a worker exited with ${code}`));
     child.once('exit', onExit);
     child.once('message', (message) => {
       child.off('exit', onExit);

@@ -7,25 +7,25 @@ import type { Results } from './pool.ts';
 import type { Row, Section } from './section.ts';
 import type { Trial, TrialResult } from './trial.ts';
 
-/** Tables, plots and figures of the quality benchmark. Losses are those on the half of the text that nothing was chosen by, unless a section says otherwise. */
+/** Tables, plots and figures of the quality benchmark. Losses are on the test split unless a section says otherwise. */
 
 interface Summary {
   readonly row: Row;
-  /** None where the row stands as an earlier run of the benchmark wrote it. */
+  /** Empty if the row is carried over from the existing report. */
   readonly results: readonly (TrialResult & { readonly loss: number })[];
-  /** On the section's half of the held-out text. */
+  /** On the section's split. */
   readonly loss: number;
-  /** Half the distance between the best and the worst seed. */
+  /** Half the range over seeds. */
   readonly spread: number;
-  /** The row as it was written. */
+  /** The row's line in the existing report. */
   readonly written: string | undefined;
 }
 
-/** A section as the page has it. */
+/** A section parsed from the existing report. */
 interface WrittenSection {
-  /** Rows by their names. */
+  /** Table lines by row name. */
   readonly rows: ReadonlyMap<string, string>;
-  /** What the page says of a section that was measured before settings changed; it stays as long as one of its rows does. */
+  /** Note on a section that was measured with older settings. Kept as long as any of its old rows is. */
   readonly caveat: string | undefined;
 }
 type Page = ReadonlyMap<string, WrittenSection>;
@@ -46,8 +46,8 @@ export function readPage(folder: string): Page {
 const mean = (values: readonly number[]): number => values.reduce((sum, x) => sum + x, 0) / values.length;
 
 /**
- * What was measured takes the place of what was written once all seeds of a row are there; in a section with a caveat, once all
- * rows are, so that none stands beside one that was measured otherwise.
+ * New results replace a written row once all its seeds are done. In a section with a caveat they do so only once all
+ * rows are done, so that old and new settings are never mixed.
  */
 function summariesOf({ id, rows, seeds, half }: Section, results: Results, page: Page): readonly Summary[] {
   const foundOf = (row: Row) =>
@@ -76,14 +76,14 @@ function summariesOf({ id, rows, seeds, half }: Section, results: Results, page:
   });
 }
 
-/** The row that it names, or the data-parallel run of as many islands in the same section, or the section's own baseline. */
+/** The row's explicit baseline, else data-parallel with the same island count, else the section's baseline. */
 function baselineOf(section: Section, summaries: readonly Summary[], row: Row): Summary | undefined {
   if (row.beside !== undefined) return summaries.find((s) => s.row.name === row.beside);
   const parallel = summaries.find((s) => s.row.name === `data-parallel, ${row.trial.islands}`);
   return parallel ?? summaries.find((s) => s.row.name === section.baseline);
 }
 
-/** Of means over the same seeds: where one of the two has fewer, of as many. */
+/** Relative gap between the mean losses, over the seeds that both rows have. */
 function gapOf(own: Pick<Summary, 'loss' | 'results'>, beside: Summary): number {
   const seeds = Math.min(own.results.length, beside.results.length);
   if (seeds === 0) return own.loss / beside.loss - 1;
@@ -93,7 +93,7 @@ function gapOf(own: Pick<Summary, 'loss' | 'results'>, beside: Summary): number 
 
 const slug = (name: string): string => name.toLowerCase().replaceAll(/[^a-zητμα0-9.]+/g, '-');
 
-/** Of what this run and those before it measured here; not of what stands on the page alone. */
+/** Figures for rows with local results; rows that exist only in the report are skipped. */
 export function figuresOf(sections: readonly Section[], results: Results, page: Page): readonly Figure[] {
   return sections.flatMap((section) => {
     const summaries = summariesOf(section, results, page);
@@ -132,7 +132,7 @@ export function figuresOf(sections: readonly Section[], results: Results, page: 
 const ONE_SIDED = 'not like for like: only this side averages its last weights';
 const isAveraged = ({ outer }: Pick<Trial, 'outer'>): boolean => (outer.tailAverage ?? 0) > 0;
 
-/** How many times fewer bytes an island transfers than one that exchanges gradients, up and down, in every step. */
+/** Traffic reduction relative to uploading and downloading gradients in every step. */
 export function byteFigures(
   id: string,
   trial: Pick<Trial, 'outer' | 'steps'>,
@@ -151,7 +151,7 @@ export function byteFigures(
   }));
 }
 
-/** What the issue asks of a row: within 0.5 % of data-parallel, at short lengths at most 2.8 %. */
+/** Target gap to data-parallel in percent. In the main sections: 0.5 below 1,600 steps, otherwise 2.8. */
 function targetOf({ id }: Section, { trial, name, target }: Row): number | null {
   if (target !== undefined) return target;
   if (!id.startsWith('main') || trial.inner.kind !== 'muon') return null;
@@ -159,7 +159,7 @@ function targetOf({ id }: Section, { trial, name, target }: Row): number | null 
   return name.startsWith('DiLoCo') || name.startsWith('decoupled') ? (trial.steps >= 1600 ? 2.8 : 0.5) : null;
 }
 
-/** Rows that were not measured here stay as the page has them. */
+/** Rows without local results are copied from the existing report. */
 export function writeReport(folder: string, sections: readonly Section[], results: Results, page: Page): void {
   const parts = sections
     .map((section) => [section, summariesOf(section, results, page)] as const)
@@ -168,32 +168,38 @@ export function writeReport(folder: string, sections: readonly Section[], result
   writeFileAtomic(path.join(folder, 'quality.md'), `${HEAD}\n${parts.join('\n')}`);
 }
 
-const HEAD = `# How good training across islands is
+const HEAD = `# Training quality across islands
 
-Written by \`npm run bench quality\`; \`-- --short\` does a small part of it in a few minutes, and \`-- --only SECTION\` one section. Broken off, it
-goes on where it was; rows that it has not measured stay as they are written here.
+Generated by \`npm run bench quality\`. \`-- --short\` runs a small subset in a few minutes, and \`-- --only SECTION\` runs one
+section. An interrupted benchmark resumes, and rows that it has not measured are kept as written here.
 
-**The contract.** Each run of M islands stands beside ONE synchronous data-parallel run with M times the batch: the same number of optimizer
-steps and so the same tokens, the same initial weights, text and schedule (20 steps of warm-up, cosine to 5 %), each with the inner
-optimizer that was best for it among as many tried (sections \`tuning\`). Also shown: the untrained model, one island alone (1/M of the tokens), and one machine that takes M times as many
-steps. Losses are of the *merged* model, mean cross-entropy in nats a token, on held-out text; settings were chosen by one half of it, the
-figures are of the other. Mean of three seeds, ± half the distance from the best to the worst, unless a row says otherwise; gaps are of the means. Runs are in virtual time:
-the coordinator's own state machine and merging, the islands' own machine and codecs, real models; a merged fragment is taken at the end of the step in which it
-comes. A run with too few merged tokens is invalid, and left out.
+**Method.** Each run with M islands is compared with one synchronous data-parallel run with M times the batch size. Both use
+the same number of optimizer steps and tokens, initial weights, text and learning rate schedule (20 warm-up steps, cosine decay
+to 5 %). Each uses its best inner optimizer from an equal number of trials (the \`tuning\` sections). Also shown are the untrained
+model, one island alone (1/M of the tokens), and one machine with M times as many steps.
 
-**Models.** Llama layout, 8 sequences a step and island; small: 2 layers of 64, context 64, vocabulary 512, 0.14 M parameters; medium: 5 layers of 128,
-context 128, vocabulary 1,024, 1.14 M. Inner optimizer Muon with three Newton–Schulz steps, unless a row says AdamW.
+Losses are the mean cross-entropy of the *merged* model, in nats per token. Settings were tuned on the validation split, and
+results are on the test split. Each value is the mean of three seeds ± half their range, unless a row says otherwise; gaps
+compare the means. Runs use virtual time with real models and the real coordinator and island state machines, merging and
+codecs. An island applies a merged fragment at the end of the step in which it arrives. Runs with too few merged tokens are
+invalid and omitted.
 
-**Two kinds of section.** Those named \`default-…\` and \`endless\` have exactly what a run file gets that says nothing: two bits a number
-([the default rule](../../docs/design/decisions.md#default-rule)). All others have *DiLoCo in four bits*: H √steps / 2,
-int4 with error feedback, Muon's momentum 0.8, AdamW at 0.8 of the rate for the rest. That is where a run starts from whose file names a codec, η or a rule of averaging.
+**Models.** Llama architecture, with 8 sequences per step and island. Small: 2 layers of width 64, context 64, vocabulary 512,
+0.14 M parameters. Medium: 5 layers of width 128, context 128, vocabulary 1,024, 1.14 M parameters. The inner optimizer is Muon
+with three Newton–Schulz steps, unless a row says AdamW.
 
-*Bytes* are
-payload sent and received by an island in its rounds (a run that ends with a mean sends that once more, 4 bytes a weight, to those who measure it), *fewer* is against float32 gradients up and down in every step; against bf16 it is half. *One-worker MuLoCo, M* is
-data-parallel of M with an outer optimizer on top, a second baseline; its bytes are those of the outer step alone.
+**Two kinds of section.** The \`default-…\` and \`endless\` sections use exactly the run-file defaults, with two bits per value
+([the default rule](../../docs/design/decisions.md#default-rule)). All others use *DiLoCo with int4*: H = √steps / 2, error
+feedback, Muon momentum 0.8, and AdamW at 0.8 × the learning rate for non-matrix parameters. These are also the defaults for a
+run file that sets a codec, η or an averaging rule.
 
-**Weight averaging.** From 1,600 steps on, the default rule ends with an average of its last merges, and data-parallel does not. The rows named
-*last merge alone* are the like-for-like comparison, and targets are judged on them.
+**Traffic.** *MB per island* is the payload that an island sends and receives during its rounds. A run that ends with weight
+averaging also sends the averaged model, at 4 bytes per weight, to the islands that evaluate it. *Fewer bytes* is relative to
+uploading and downloading float32 gradients in every step; relative to bf16 it is half. *One-worker MuLoCo, M* is a second
+baseline: data-parallel training with M workers plus an outer optimizer. Its bytes count only the outer step.
+
+**Weight averaging.** From 1,600 steps on, the default rule ends with an average of its last merges, and data-parallel does not.
+The rows named *last merge alone* are the like-for-like comparison, and targets are judged on them.
 `;
 
 function sectionText(
@@ -208,9 +214,9 @@ function sectionText(
   const peaks = section.id === 'fragments';
   const heads = [
     '',
-    section.half === undefined ? 'loss' : 'loss (validation half)',
+    section.half === undefined ? 'loss' : 'loss (validation split)',
     ...(tuning ? [] : ['gap']),
-    ...(bytesMatter && !tuning ? ['MB an island', 'fewer'] : []),
+    ...(bytesMatter && !tuning ? ['MB per island', 'fewer bytes'] : []),
     ...(flow ? ['goodput', 'virtual time'] : []),
     ...(peaks ? ['peak up, B/s', 'mean up, B/s'] : []),
   ];
@@ -247,18 +253,18 @@ function sectionText(
     return `| ${cells.join(' | ')} |`;
   });
   const plot = plotOf(folder, section, summaries);
-  const kept = caveat !== undefined && summaries.some(({ written }) => written !== undefined);
-  const line = `\`${section.id}\`${kept ? ` · ${caveat}` : ''}`;
+  const hasCaveat = caveat !== undefined && summaries.some(({ written }) => written !== undefined);
+  const line = `\`${section.id}\`${hasCaveat ? ` · ${caveat}` : ''}`;
   return `## ${section.title}\n${line}\n\n${plot}| ${heads.join(' | ')} |\n|${heads.map(() => ' --- |').join('')}\n${lines.join('\n')}\n${secondGaps(summaries)}`;
 }
 
-/** Of rows that have a second baseline, a line each. */
+/** One line for each row that has a second baseline. */
 function secondGaps(summaries: readonly Summary[]): string {
   const lines = summaries.flatMap((own) => {
     const beside = summaries.find(({ row }) => row.name === own.row.alsoBeside);
     return beside === undefined
       ? []
-      : [`- *${own.row.name}* over *${beside.row.name}*: ${percent(gapOf(own, beside))}\n`];
+      : [`- *${own.row.name}* vs. *${beside.row.name}*: ${percent(gapOf(own, beside))}\n`];
   });
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }
@@ -267,12 +273,12 @@ const seedsNote = (seeds: number): string => (seeds >= 3 ? '' : seeds === 2 ? ',
 const percent = (share: number): string => `${share < 0 ? '−' : '+'}${Math.abs(100 * share).toFixed(2)} %`;
 const percentPlain = (share: number): string => `${(100 * share).toFixed(1)} %`;
 
-/** A plot as an SVG file, where the rows lie along an axis. @returns the line that shows it */
+/** Writes an SVG plot if the section's rows lie along an axis. @returns the Markdown that embeds it */
 function plotOf(folder: string, section: Section, summaries: readonly Summary[]): string {
   const series = seriesOf(section, summaries);
   if (series === undefined) return '';
   const file = `quality-${section.id}.svg`;
-  const options = { title: section.title, yLabel: 'loss, nats a token', width: 720, height: 340 };
+  const options = { title: section.title, yLabel: 'loss, nats per token', width: 720, height: 340 };
   const [svg] = lineChart(series.lines, { ...options, xLabel: series.xLabel }).split('</svg>');
   const legend = series.lines
     .map(
@@ -288,7 +294,7 @@ function plotOf(folder: string, section: Section, summaries: readonly Summary[])
   return `![${section.title}](${file})\n\n`;
 }
 
-/** The last line of a section is what it is about. */
+/** Colors are assigned from the last series, which is the section's subject. */
 const COLORS = ['#c2410c', '#0369a1', '#334155'] as const;
 
 function seriesOf(

@@ -10,17 +10,17 @@ import { auto, base } from './trials.ts';
 
 const STEPS = 400;
 const SEEDS = [1, 2] as const;
-/** Rounds that everybody can be late in. */
+/** A grace period long enough that every island's update is awaited. */
 const ROUND = { innerSteps: 20, graceS: 60 } as const;
 
 type Rule = Partial<Pick<OuterSettings, 'averaging' | 'optimizer'>>;
 
-/** What stands: the plain mean, and where islands lie also the rule that holds best (section `attacks`). */
-const USUAL: Readonly<Record<string, Rule>> = { mean: {} };
-const AGAINST_LIES: typeof USUAL = { ...USUAL, 'multi-krum': { averaging: 'multi-krum' } };
+/** Baselines: the plain mean, and under attack also the most robust rule (see section `attacks`). */
+const BASELINES: Readonly<Record<string, Rule>> = { mean: {} };
+const ROBUST_BASELINES: typeof BASELINES = { ...BASELINES, 'multi-krum': { averaging: 'multi-krum' } };
 
-/** How a run can be disturbed; the rule has to hold in all of them. */
-const DISTURBED: Readonly<Record<string, (rule: Rule) => Omit<Trial, 'seed'>>> = {
+/** Scenarios in which a rule is tested. */
+const SCENARIOS: Readonly<Record<string, (rule: Rule) => Omit<Trial, 'seed'>>> = {
   'nothing wrong': (rule) => auto('small', STEPS, 4, { ...ROUND, ...rule }),
   'a quarter of the updates lost': (rule) => auto('small', STEPS, 4, { ...ROUND, ...rule }, { lost: 0.25 }),
   'each with its own novels': (rule) => auto('small', STEPS, 4, { ...ROUND, ...rule }, { shards: 'own-documents' }),
@@ -35,39 +35,44 @@ export function asynchronous(rule: Rule, shards: Trial['shards']): Omit<Trial, '
   return base('small', STEPS, 4, { outer: { ...outer, ...step, ...rule }, speeds: [1, 2, 4, 8], shards });
 }
 
-/** A rule of averaging or an outer optimizer beside the one that runs have by default, wherever islands are late, lost, unlike each other or lying. Some minutes. */
+/**
+ * Compares an averaging rule or outer optimizer with the default under stragglers, lost updates, non-IID data and
+ * Byzantine islands. Takes a few minutes.
+ */
 export async function compareRule(name: string, json: string | undefined): Promise<boolean> {
   const startedAt = new Date();
   const rule = ruleOf(name);
   if (rule === undefined) {
     console.error(
-      `There is no rule ${name}. --rule takes one of ${[...AVERAGINGS.names, ...OUTER_OPTIMIZERS.names].join(', ')}.`,
+      `Unknown rule ${name}. --rule takes one of ${[...AVERAGINGS.names, ...OUTER_OPTIMIZERS.names].join(', ')}.`,
     );
     return false;
   }
   if (AVERAGINGS.names.includes(name) && OUTER_OPTIMIZERS.names.includes(name)) {
-    console.error(`${name} is the name of a rule of averaging and of an outer optimizer. Give one of them another.`);
+    console.error(`${name} names both an averaging rule and an outer optimizer. Rename one of them.`);
     return false;
   }
   const results = new Results(path.resolve(import.meta.dirname, '../../runs/quality/results.jsonl'));
-  const compared = Object.entries(DISTURBED).flatMap(([what, trial]) => {
-    const others = trial({}).attack === undefined ? USUAL : AGAINST_LIES;
+  const compared = Object.entries(SCENARIOS).flatMap(([what, trial]) => {
+    const others = trial({}).attack === undefined ? BASELINES : ROBUST_BASELINES;
     return Object.entries(others).map(([beside, other]) => ({ what, beside, own: trial(rule), usual: trial(other) }));
   });
   const seeded = (trial: Omit<Trial, 'seed'>): readonly Trial[] => SEEDS.map((seed) => ({ ...trial, seed }));
-  // The rule that is asked about may have been rewritten since the last time: its results are never kept.
+  // Never cache the tested rule's results: its code may have changed since the last run.
   const ownLosses = new Map<string, number>();
   const owns = new Map(compared.flatMap(({ own }) => seeded(own)).map((trial) => [JSON.stringify(trial), trial]));
-  const standing = compared.flatMap(({ usual }) => seeded(usual)).filter((trial) => results.of(trial) === undefined);
-  const open = [...owns.values(), ...standing];
+  const baselineTrials = compared
+    .flatMap(({ usual }) => seeded(usual))
+    .filter((trial) => results.of(trial) === undefined);
+  const pending = [...owns.values(), ...baselineTrials];
   let done = 0;
-  let isWhole = true;
-  await runTrials(open, (trial, outcome) => {
-    console.error(`${++done} of ${open.length} runs`);
+  let isComplete = true;
+  await runTrials(pending, (trial, outcome) => {
+    console.error(`${++done} of ${pending.length} runs`);
     if ('error' in outcome) {
-      isWhole = false;
+      isComplete = false;
       console.error(outcome.error);
-    } else if (standing.includes(trial)) results.keep(trial, outcome);
+    } else if (baselineTrials.includes(trial)) results.keep(trial, outcome);
     else ownLosses.set(JSON.stringify(trial), outcome.validation);
   });
   const meanOf = (trial: Omit<Trial, 'seed'>, lossOf: (trial: Trial) => number | undefined): number =>
@@ -90,9 +95,9 @@ export async function compareRule(name: string, json: string | undefined): Promi
     json,
   );
   console.error(
-    `Below zero ${name} is better. Losses are means of ${SEEDS.length} seeds, which differ by about 0.5 %.`,
+    `Negative values mean that ${name} is better. Losses are means of ${SEEDS.length} seeds, which differ by about 0.5 %.`,
   );
-  return isWhole;
+  return isComplete;
 }
 
 function ruleOf(name: string): Rule | undefined {
@@ -100,7 +105,7 @@ function ruleOf(name: string): Rule | undefined {
   return OUTER_OPTIMIZERS.names.includes(name) ? { optimizer: name, ...ratesOf(name) } : undefined;
 }
 
-/** Those that a strategy of the papers has; otherwise the default's. */
+/** The settings of the strategy preset that uses this optimizer; otherwise the defaults. */
 function ratesOf(optimizer: string): Partial<OuterSettings> {
   const shape = { islands: 4, steps: STEPS, inner: 'muon' } as const;
   const paper = Object.values(STRATEGIES)

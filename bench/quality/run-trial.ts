@@ -12,16 +12,16 @@ import { heldOut, materialOf, sourcesOf } from './material.ts';
 import { batchOf, SIZES, type Trial, type TrialResult } from './trial.ts';
 import { runVirtually } from './virtual-run.ts';
 
-/** Trains as the trial says, and measures the merged model. */
+/** Runs a trial and evaluates the merged model. */
 export async function runTrial(trial: Trial): Promise<TrialResult> {
   const startMs = performance.now();
   const { model } = materialOf(trial);
   const initial = initializeParameters(parametersOf(model), trial.seed);
   const trained = await train(trial, initial);
-  const judge = trained.trainer;
-  await judge.write(trained.parameters);
+  const evaluator = trained.trainer;
+  await evaluator.write(trained.parameters);
   const loss = async (half: 'validation' | 'test'): Promise<number> => {
-    const { lossSum, tokens } = await judge.evaluate(heldOut(trial, half));
+    const { lossSum, tokens } = await evaluator.evaluate(heldOut(trial, half));
     return lossSum / tokens;
   };
   const [validation, test] = [await loss('validation'), await loss('test')];
@@ -74,7 +74,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
   const quiet = { merges: 0, goodput: 1, peakBytesPerS: 0, meanBytesPerS: 0, virtualS: totalSteps };
   if (alone) {
     for (let step = 0; step < (who === 'untrained' ? 0 : totalSteps); step++) {
-      // One machine that trains longer takes the islands' batches in turn.
+      // The longer single-machine baseline cycles through the islands' batches.
       const batches =
         who === 'together'
           ? sources.map((source) => source(step))
@@ -111,7 +111,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
     random: seededRandom(trial.seed, 77),
   });
   requireValid(trial, outcome.merges, outcome.mergedTokens, tokensPerStep);
-  // At the last step all fragments are merged at once: the peak is that of the run before it.
+  // Exclude the last step, in which all fragments are merged at once, from the peak.
   const up = [...outcome.upBySecond].flatMap(([second, bytes]) => (second < steps - 1 ? bytes : []));
   return {
     trainer: first!,
@@ -127,7 +127,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
   };
 }
 
-/** A run in which islands took no part is invalid, and no result. */
+/** Rejects a trial in which too little of the islands' work was merged. */
 function requireValid(trial: Trial, merges: number, mergedTokens: number, tokensPerStep: number): void {
   if (merges === 0) throw new Error('invalid: nothing was merged');
   const expected = trial.islands * trial.steps * tokensPerStep;

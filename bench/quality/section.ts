@@ -1,18 +1,18 @@
 import type { Trial } from './trial.ts';
 
-/** What the quality benchmark runs: sections of rows, each row one setting with several seeds. */
+/** The quality benchmark consists of sections of rows. A row is one setting, run with several seeds. */
 
 export interface Row {
   readonly name: string;
-  /** For a plot: the row's place on the axis. */
+  /** The row's x value in the plot. */
   readonly x?: number;
-  /** Its line, where the plot has several. */
+  /** The row's series, if the plot has several. */
   readonly line?: string;
-  /** The row of the section that it is compared with, where that is another than the section's. */
+  /** Name of the baseline row, if it differs from the section's. */
   readonly beside?: string;
-  /** A second one, which is told under the table. */
+  /** A second baseline, reported below the table. */
   readonly alsoBeside?: string;
-  /** The largest gap that it is meant to have, in per cent. */
+  /** Maximum gap to the baseline, in percent. */
   readonly target?: number;
   readonly trial: Omit<Trial, 'seed'>;
 }
@@ -20,16 +20,16 @@ export interface Row {
 export interface Section {
   readonly id: string;
   readonly title: string;
-  /** What its rows are compared with: the name of one of them. */
+  /** Name of the baseline row. */
   readonly baseline?: string;
   readonly axis?: { readonly label: string; readonly logarithmic?: boolean };
-  /** Of the held-out text; the test half where it is left out. Whatever is chosen by a section is chosen by the other. */
+  /** The split to report; test by default. Sections that tune settings use the validation split. */
   readonly half?: 'validation';
   readonly seeds: readonly number[];
   readonly rows: readonly Row[];
 }
 
-/** One whose rows are the means of three seeds. */
+/** A section with three seeds by default. */
 export const effect = (id: string, title: string, rows: readonly Row[], rest: Partial<Section> = {}): Section => ({
   id,
   title,

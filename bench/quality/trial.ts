@@ -1,39 +1,44 @@
 import type { InnerOptimizer, SlowMomentum } from '../../src/ml/training/optimizer.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 
-/** One training run of the quality benchmark, as plain data: what a worker is told, and the key under which its result is kept. */
+/**
+ * One training run of the quality benchmark. This plain data is both the worker's input and the cache key of the
+ * result.
+ */
 export interface Trial {
   readonly corpus: CorpusName;
   readonly model: SizeName;
   readonly seed: number;
-  /** Inner steps of each island, and where the schedule ends. */
+  /** Inner steps per island; also the length of the learning rate schedule. */
   readonly steps: number;
   /**
-   * islands: by the coordinator's own machine, in virtual time · together: synchronous data-parallel, one optimizer step on the
-   * batches of all · longer: one machine, as many times more steps as there are islands · untrained: no step at all.
+   * - islands: the real coordinator state machine, in virtual time
+   * - together: synchronous data-parallel training on all islands' batches
+   * - longer: one machine with `islands` times as many steps
+   * - untrained: no steps
    */
   readonly who: 'islands' | 'together' | 'longer' | 'untrained';
   readonly islands: number;
-  /** Sequences a step and island; the model's when left out. */
+  /** Sequences per step and island; defaults to the model's batch size. */
   readonly batch?: number;
   readonly inner: Inner;
-  /** Over those of FedAvg. */
+  /** Overrides of FedAvg's settings. */
   readonly outer: Partial<OuterSettings>;
-  /** mixed: every island reads all documents · own-documents: each its own ones. */
+  /** mixed: every island samples all documents (IID). own-documents: each island has different documents. */
   readonly shards: 'mixed' | 'own-documents';
-  /** Chance that a contribution is lost on its way. */
+  /** Probability that an update is lost in transit. */
   readonly lost: number;
-  /** What the first quarter of the islands hands in instead of where it is; nobody lies when left out. */
+  /** Attack performed by the first quarter of the islands; none by default. */
   readonly attack?: Attack;
-  /** Steps a virtual second of each island; a shorter list is repeated. */
+  /** Steps per virtual second of each island; a shorter list repeats. */
   readonly speeds: readonly number[];
-  /** Virtual seconds from a merge to its islands. */
+  /** Virtual seconds for a merge result to reach the islands. */
   readonly latencyS: number;
-  /** Whether it was never said when the run ends; the schedule goes by the steps otherwise. */
+  /** Use the open-ended learning rate schedule instead of a cosine decay over `steps`. */
   readonly endless?: true;
-  /** Neighbours that average among themselves so often in each round, the merge of all included. */
+  /** Region size, and the number of averaging steps per round, including the global merge. */
   readonly regions?: Regions;
-  /** What the uplinks of the last quarter of the islands carry; as much as they like where it is left out. */
+  /** Upload bandwidth of the last quarter of the islands; unlimited by default. */
   readonly thinBitsPerS?: number;
 }
 
@@ -43,29 +48,29 @@ export interface Regions {
 }
 
 export interface TrialResult {
-  /** Mean cross-entropy of the merged model, nats a token: on the half of the held-out text that settings are chosen by, and on the other. */
+  /** Mean cross-entropy of the merged model in nats per token, on the validation and test splits. */
   readonly validation: number;
   readonly test: number;
   readonly parameters: number;
-  /** Payload bytes up and down an island, and tokens it trained. */
+  /** Payload bytes (upload plus download) and trained tokens per island. */
   readonly bytesPerIsland: number;
   readonly tokensPerIsland: number;
   readonly merges: number;
-  /** Tokens that were merged, over those that all islands could have trained meanwhile. */
+  /** Merged tokens divided by the tokens that all islands could have trained in the same time. */
   readonly goodput: number;
-  /** Largest and mean bytes a virtual second up from one island, over windows of one step. */
+  /** Peak and mean upload of one island per virtual second. */
   readonly peakBytesPerS: number;
   readonly meanBytesPerS: number;
   readonly virtualS: number;
   readonly wallS: number;
 }
 
-/** Rates are those at the top of the schedule; beside Muon, AdamW has `adamRate` for what is no matrix. */
+/** Inner optimizer with peak learning rates. With Muon, non-matrix parameters use AdamW at `adamRate`. */
 export type Inner = {
-  /** 0.1 of all but norms, and 20 steps, where they are left out. */
+  /** Defaults: weight decay 0.1 on everything except norms, and 20 warm-up steps. */
   readonly weightDecay?: InnerOptimizer['weightDecay'];
   readonly warmUpSteps?: number;
-  /** Of a run without an end date: the step from which on the rate falls. */
+  /** For an open-ended run: the step at which the learning rate starts to decay. */
   readonly holdSteps?: number;
 } & (
   | { readonly kind: 'adamw'; readonly rate: number }
@@ -78,7 +83,7 @@ export type Inner = {
     }
 );
 
-/** sign-flip: four times backwards · scaling: a hundred times too far · noise: with noise of its own length added a hundred times. */
+/** sign-flip: update × −4. scaling: update × 100. noise: adds Gaussian noise with 100 times the update's norm. */
 export type Attack = 'sign-flip' | 'scaling' | 'noise';
 
 export type CorpusName = 'austen' | 'moby-dick';

@@ -2,9 +2,9 @@ import type { Row, Section } from './section.ts';
 import type { Inner, SizeName } from './trial.ts';
 import { adamw, adamwIslands, auto, innerOf, muon, together } from './trials.ts';
 
-/** How inner optimizers were chosen: by the validation half of the text, both sides with as many trials. */
+/** Inner optimizer tuning on the validation split, with the same number of trials for both methods. */
 
-/** Data-parallel and DiLoCo, each with its own inner optimizer changed alike. */
+/** Applies the same change to the tuned inner optimizers of data-parallel and DiLoCo. */
 function bothSides(
   [model, steps, islands]: readonly [SizeName, number, number],
   what: string,
@@ -26,13 +26,13 @@ const tuningRows = (shape: readonly [SizeName, number, number], rates: readonly 
 export const tuningSections: readonly Section[] = [
   {
     id: 'tuning',
-    title: 'Inner optimizers, by the validation half of the text (400 steps, one seed)',
+    title: 'Inner optimizer tuning (validation split, 400 steps, one seed)',
     seeds: [1],
     half: 'validation',
     rows: [
       ...tuningRows(['small', 400, 4], [0.02, 0.03, 0.04, 0.06, 0.09]),
       ...tuningRows(['small', 400, 8], [0.03, 0.04, 0.06, 0.09]),
-      // One number after the other, at the best rate of each side.
+      // Vary one hyperparameter at a time, at each method's best learning rate.
       ...[0.7, 0.9, 0.95].flatMap((momentum) =>
         bothSides(['small', 400, 4], `momentum ${momentum}`, ({ rate, adamRate }) => muon(rate, adamRate, momentum)),
       ),
@@ -43,7 +43,7 @@ export const tuningSections: readonly Section[] = [
   },
   {
     id: 'tuning-adamw',
-    title: 'Rates of AdamW, by the validation half of the text (400 steps, one seed)',
+    title: 'AdamW learning rates (validation split, 400 steps, one seed)',
     seeds: [1],
     half: 'validation',
     rows: [0.001, 0.002, 0.004, 0.008].flatMap((rate) => [
@@ -53,14 +53,14 @@ export const tuningSections: readonly Section[] = [
   },
   {
     id: 'tuning-1600',
-    title: 'Inner rates of longer runs, by the validation half of the text (small model, 1,600 steps, one seed)',
+    title: 'Inner learning rates: 1,600 steps (validation split, small model, one seed)',
     seeds: [1],
     half: 'validation',
     rows: tuningRows(['small', 1600, 4], [0.015, 0.02, 0.03, 0.04]),
   },
   {
     id: 'tuning-6400',
-    title: 'The same with 6,400 steps',
+    title: 'Inner learning rates: 6,400 steps (validation split, small model, one seed)',
     seeds: [1],
     half: 'validation',
     rows: tuningRows(['small', 6400, 4], [0.0075, 0.011, 0.015]),

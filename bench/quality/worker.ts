@@ -1,7 +1,7 @@
 import { runTrial } from './run-trial.ts';
 import type { Trial } from './trial.ts';
 
-/** A process of the quality benchmark: one trial after the other, on one thread. */
+/** Worker process of the quality benchmark: runs trials sequentially on one thread. */
 process.on('message', async (trial: Trial) => {
   try {
     process.send!(await runTrial(trial));

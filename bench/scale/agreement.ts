@@ -9,7 +9,7 @@ import { innerOf, jobsOf, keyOf, type Row, ruled } from './plan.ts';
 import { prepare } from './prepare.ts';
 import { readResults } from './report.ts';
 
-/** The first steps of islands.py beside those of the code that islands run: the same loss, but for rounding. */
+/** Checks that islands.py and the production code reach the same loss over a few steps, up to rounding. */
 
 const [RATE, SEED] = [0.03, 1];
 const SHORT: Row = {
@@ -30,7 +30,7 @@ const ROWS = {
   'default rule': { ...ruled('small', [24, 16, 2], [1]), rates: [RATE], seeds: [SEED] },
 } as const satisfies Readonly<Record<string, Row>>;
 
-/** How far two losses may lie apart: rounding in float32, and with few bits where rounding tips a code. */
+/** Loss tolerances: float32 rounding, and with low-bit codecs the quantization codes that rounding flips. */
 const BOUNDS: Readonly<Record<keyof typeof ROWS, number>> = {
   'data-parallel': 1e-4,
   'rounds, f32': 1e-4,
@@ -44,7 +44,7 @@ export async function agreement(
   python: string,
   script: string,
 ): Promise<readonly Figure[] | undefined> {
-  // Always anew: what an earlier islands.py trained says nothing of this one.
+  // Never reuse results, because islands.py may have changed.
   rmSync(folder, { recursive: true, force: true });
   makeFolder(folder);
   prepare(folder, jobsOf(Object.values(ROWS)));
@@ -54,14 +54,14 @@ export async function agreement(
   for (const [name, row] of Object.entries(ROWS) as [keyof typeof ROWS, Row][]) {
     const ours = await runTrial(trialOf(row));
     const other = theirs.get(keyOf(row, RATE, SEED))!.test;
-    const apart = Math.abs(ours.test - other);
+    const difference = Math.abs(ours.test - other);
     figures.push({
       id: `scale.agreement.${name.replaceAll(/[^a-z0-9]+/g, '-')}`,
-      value: apart,
+      value: difference,
       unit: 'nats/token',
       target: `≤ ${BOUNDS[name]}`,
-      met: apart <= BOUNDS[name],
-      note: `${ours.test.toFixed(5)} and ${other.toFixed(5)} after ${row.steps} steps`,
+      met: difference <= BOUNDS[name],
+      note: `${ours.test.toFixed(5)} vs. ${other.toFixed(5)} after ${row.steps} steps`,
     });
   }
   return figures;

@@ -1,11 +1,11 @@
-"""Trains all runs of `bench scale` with PyTorch on a GPU: many small models at once, in the same kernels.
+"""Trains the runs of `bench scale` with PyTorch on a GPU: many small models at once, in batched kernels.
 
-Arguments: the folder that `npm run bench scale` prepared, and for how many seconds new jobs may be begun (all when left out).
-Appends a line {key, validation, test, device} for each run to results.jsonl there; what it has there, it does not do again.
+Arguments: the folder that `npm run bench scale` prepared, and optionally the seconds after which no new job starts.
+Appends a line {key, validation, test, device} per run to results.jsonl in that folder, and skips runs already listed.
 
-It is a second writing of what src/ml, src/outer and bench/quality do, for machines on which 10⁹ tokens take minutes: the Llama
-of src/ml/models/llama.ts, the Muon and AdamW of src/ml/training/optimizer.ts, the merge of src/outer/merge.ts and the codecs
-of docs/reference/protocol.md. Parameters of R models are one array [R, P]; those of a kind are worked on together, [R, n, rows, columns].
+This reimplements parts of src/ml, src/outer and bench/quality for hardware that trains 10⁹ tokens in minutes: the Llama of
+src/ml/models/llama.ts, Muon and AdamW of src/ml/training/optimizer.ts, the merge of src/outer/merge.ts and the codecs of
+docs/reference/protocol.md. The parameters of R models form one array [R, P]; each kind is viewed as [R, n, rows, columns].
 """
 import json
 import math
@@ -23,7 +23,7 @@ FINAL_SHARE, BETAS, NEWTON_SCHULZ_STEPS = 0.05, (0.9, 0.95), 3
 
 
 class Layout:
-    """Where each kind of parameter lies in [R, P]."""
+    """Offsets and shapes of each kind of parameter in [R, P]."""
 
     def __init__(self, layers, width, heads, context, vocabulary, hidden, **_):
         self.layers, self.width, self.heads, self.context, self.vocabulary = layers, width, heads, context, vocabulary
@@ -40,13 +40,13 @@ class Layout:
             self.elements += math.prod(shape)
         self.packed = torch.cat(list(self.in_models_order())).to(DEVICE)
         self.unpacked = torch.argsort(self.packed)
-        # Embedding and norms are AdamW's; norms do not decay.
+        # AdamW updates the embedding and the norms; norms have no weight decay.
         self.adam_elements = self.places["norm"][1]
         angles = torch.arange(context)[:, None].double() * 1e4 ** -(torch.arange(width // heads // 2).double() * 2 * heads / width)
         self.cos, self.sin = (table.float().to(DEVICE)[:, None, :] for table in (angles.cos(), angles.sin()))
 
     def in_models_order(self):
-        """Places of the tensors one after the other, as a payload has them: a codec's blocks are cut from that."""
+        """Yields each tensor's indices in payload order, which determines the codec's block boundaries."""
 
         def tensor(kind, i):
             begin, _, shape = self.places[kind]
@@ -67,7 +67,7 @@ class Layout:
 
 
 class Rows(torch.autograd.Function):
-    """Rows of a table; the gradient is added up without sorting, as a graph of kernels can have it."""
+    """Embedding lookup whose backward pass uses index_add_ instead of sorting, so that a CUDA graph can capture it."""
 
     @staticmethod
     def forward(ctx, table, index):
@@ -90,7 +90,7 @@ def attend(q, k, v):
 
 
 def losses(layout, p, windows):
-    """windows: tokens [R, B, T + 1]. Returns the cross-entropy of each, [R, B · T]."""
+    """windows: tokens [R, B, T + 1]. Returns the per-token cross-entropy, [R, B · T]."""
     x, y = windows[..., :-1], windows[..., 1:]
     R, B, T = x.shape
     W, heads = layout.width, layout.heads
@@ -138,7 +138,7 @@ def orthogonal(x):
 
 
 def coded(x, codec):
-    """What a reader of `codec` gets of x, [..., P] (docs/reference/protocol.md; blocks of 256, groups of 4,096 for top-k)."""
+    """Encodes and decodes x, [..., P] (docs/reference/protocol.md; blocks of 256, groups of 4,096 for top-k)."""
     if codec == "f32":
         return x
     P = x.shape[-1]
@@ -160,11 +160,11 @@ def coded(x, codec):
         s = 5 / 8 * b.abs().sum(-1, keepdim=True) / count
         outer, inner = 3 * s * torch.sign(b), torch.where(b < 0, -s, s)
         return torch.where(b.abs() >= 2 * s, outer, inner).flatten(-2)[..., :P]
-    raise SystemExit(f"bench scale does not know the codec {codec}.")
+    raise SystemExit(f"bench scale does not support the codec {codec}.")
 
 
 class Islands:
-    """The coordinator's side of G runs of M islands: rounds, error feedback both ways or neither, Nesterov outside."""
+    """Outer loop of G runs with M islands each: synchronous rounds, optional two-way error feedback, Nesterov momentum."""
 
     def __init__(self, layout, theta, runs, M):
         self.layout = layout
@@ -176,7 +176,7 @@ class Islands:
         column = lambda name: torch.tensor([run["outer"][name] for run in runs], device=DEVICE)[:, None]
         self.rate, self.momentum = column("rate"), column("momentum")
         self.feeds_back = column("errorFeedback")
-        # What a run ends with: the mean of its merges, the n-th with weight n^γ, or the last one where γ is 0.
+        # The final model is the average of all merges, the n-th with weight n^γ, or the last merge if γ is 0.
         self.gamma = torch.tensor([run["outer"].get("tailAverage", 0) for run in runs], device=DEVICE)[:, None]
         self.merges, self.result = torch.zeros_like(self.gamma), self.known.clone()
 
@@ -196,7 +196,7 @@ class Islands:
         velocity = self.momentum[g] * self.velocity[g] + delta
         self.velocity[g] = velocity
         merged = self.merged[g] - self.rate[g] * (delta + self.momentum[g] * velocity)
-        # What was not sent down stays in the difference to what islands know, and goes with the next.
+        # The download's quantization error stays in `merged - known` and is sent with the next merge.
         known = self.known[g] + self.sent(merged - self.known[g], codec)
         self.known[g] = known
         self.merged[g] = torch.where(self.feeds_back[g], merged, known)
@@ -210,7 +210,7 @@ class Islands:
 
 
 class Trainer:
-    """R models that take their steps together, captured once as a graph of kernels."""
+    """Trains R models in lockstep. On a GPU, the step is captured once as a CUDA graph."""
 
     def __init__(self, layout, theta, windows_of, runs, steps):
         self.layout, self.theta, self.windows_of = layout, theta, windows_of
@@ -276,7 +276,7 @@ def read(folder, name, dtype):
 
 
 def windows_of_job(folder, job, layout):
-    """The tokens of all islands' texts, and a function from the step to the windows [R, B, T + 1] of all models."""
+    """Loads all islands' tokens. Returns a function from the step to the windows [R, B, T + 1] of all models."""
     model, islands, steps, batch = job["model"], job["islands"], job["steps"], job["batch"]
     texts = [read(folder, f"{model}-{islands}-{m}.u16", np.uint16) for m in range(islands)]
     begin = np.cumsum([0] + [len(text) for text in texts])
@@ -308,7 +308,7 @@ def evaluate(folder, job, layout, theta, half):
 
 
 def train(folder, layout, job):
-    """Yields each run with its losses."""
+    """Yields each run with its validation and test loss."""
     runs, M = job["runs"], 1 if job["together"] else job["islands"]
     initial = {run["seed"]: torch.tensor(read(folder, f"{job['model']}-{run['seed']}.f32", np.float32)) for run in runs}
     each = [run for run in runs for _ in range(M)]
@@ -325,7 +325,7 @@ def train(folder, layout, job):
 
 
 def finished(path):
-    """Keys of the runs that are there. A line that was cut off by the end of its process is done again."""
+    """Keys of the completed runs. A truncated last line is ignored, so that run is repeated."""
     if not os.path.exists(path):
         return set()
     with open(path) as file:
@@ -340,12 +340,12 @@ def main():
     folder = sys.argv[1] if len(sys.argv) > 1 else "."
     limit = float(sys.argv[2]) if len(sys.argv) > 2 else math.inf
     if not os.path.exists(os.path.join(folder, "plan.json")):
-        sys.exit(f"There is no plan.json in {folder}. `npm run bench scale` prepares a folder; name it as the first argument.")
+        sys.exit(f"No plan.json in {folder}. Run `npm run bench scale` to prepare a folder, and pass it as the first argument.")
     with open(os.path.join(folder, "plan.json")) as file:
         plan = json.load(file)
     path, began = os.path.join(folder, "results.jsonl"), time.time()
     done = finished(path)
-    device = torch.cuda.get_device_name() if DEVICE == "cuda" else "a processor"
+    device = torch.cuda.get_device_name() if DEVICE == "cuda" else "a CPU"
     print(f"On {device}.", file=sys.stderr, flush=True)
     for job in plan["jobs"]:
         job["runs"] = [run for run in job["runs"] if run["key"] not in done]

@@ -3,22 +3,22 @@ import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { SizeName } from '../quality/trial.ts';
 import { byDefault } from '../quality/trials.ts';
 
-/** What `bench scale` trains. A row is one setting; its inner rate is the best of those tried, by the validation half of the text and the mean of all seeds. */
+/** One setting of `bench scale`. Its inner learning rate is chosen by the mean validation loss over all seeds. */
 export interface Row {
   readonly model: SizeName;
-  /** Inner steps of each island. */
+  /** Inner steps per island. */
   readonly steps: number;
-  /** Sequences a step and island. */
+  /** Sequences per step and island. */
   readonly batch: number;
   readonly islands: number;
-  /** Data-parallel when left out. */
+  /** Undefined for data-parallel training. */
   readonly outer?: Outer;
-  /** One machine with the batches of all islands, and `outer` on top. */
+  /** One machine with the combined batch of all islands, plus the `outer` optimizer. */
   readonly isOneWorker?: true;
   readonly rates: readonly number[];
-  /** Left out, AdamW has 0.8 of Muon's rate, all but norms decay by 0.1, and the warm-up takes 20 steps. */
+  /** Defaults: AdamW at 0.8 × Muon's learning rate, weight decay 0.1 except on norms, 20 warm-up steps. */
   readonly inner?: Omit<Inner, 'rate' | 'momentum'>;
-  /** Muon's. */
+  /** Muon's momentum. */
   readonly momentum: number;
   readonly seeds: readonly number[];
 }
@@ -38,15 +38,15 @@ export const innerOf = ({ inner, momentum }: Row, rate: number): Inner => ({
   momentum,
 });
 
-/** Rounds of all islands, Nesterov outside. */
+/** Synchronous rounds with a Nesterov outer optimizer. */
 export interface Outer {
   readonly innerSteps: number;
   readonly rate: number;
   readonly momentum: number;
-  /** Both ways. */
+  /** For upload and download. */
   readonly codec: CodecName;
   readonly errorFeedback: boolean;
-  /** γ; left out, a run ends with its last merge. */
+  /** Tail averaging parameter γ. By default, the last merge is the final model. */
   readonly tailAverage?: number;
 }
 
@@ -76,7 +76,7 @@ const apart = (
 
 type Shape = readonly [steps: number, batch: number, islands: number];
 
-/** Islands as the default rule has them, at its own inner rate and at others. */
+/** Islands with the default rule, at multiples of its inner learning rate. */
 export function ruled(model: SizeName, [steps, batch, islands]: Shape, timesRate: readonly number[]): Row {
   const { inner, outer } = byDefault(model, steps, islands, { batch });
   if (inner.kind !== 'muon' || typeof inner.weightDecay !== 'object') throw new Error('the default rule has changed');
@@ -104,7 +104,10 @@ export function ruled(model: SizeName, [steps, batch, islands]: Shape, timesRate
 const scaled = (rate: number, times: readonly number[]): readonly number[] =>
   times.map((factor) => Number((factor * rate).toPrecision(2)));
 
-/** The default rule beside both baselines. Data-parallel is tried with either inner optimizer, and the better one counts. */
+/**
+ * The default rule and both baselines. Data-parallel is tried with both inner optimizer settings, and the better one is
+ * used.
+ */
 function compared(model: SizeName, steps: number, islands: number): readonly Row[] {
   const shape = [steps, 32, islands] as const;
   const own = ruled(model, shape, [1, 0.7]);
@@ -113,12 +116,12 @@ function compared(model: SizeName, steps: number, islands: number): readonly Row
   return [parallel, { ...parallel, inner: own.inner! }, { ...parallel, outer: outer!, isOneWorker: true }, own];
 }
 
-/** Those that matter most come first: a machine may be lent for minutes only. */
+/** Ordered by priority, because GPU time may be limited to minutes. */
 export const ROWS: readonly Row[] = [
   ...[4, 8].flatMap((islands) => [6400, 1600].flatMap((steps) => compared('small', steps, islands))),
   apart('small', [6400, 32, 4], 52, [0.007, 0.01, 0.015]),
   apart('small', [6400, 32, 4], 104, [0.007, 0.01, 0.015]),
-  // Few bytes want little momentum outside: it would run on what error feedback still holds back.
+  // Aggressive compression needs low outer momentum, which would otherwise amplify the delay from error feedback.
   apart('small', [6400, 32, 4], 134, [0.005, 0.01], { outer: { codec: 'int2', rate: 0.9, momentum: 0.5 }, seeds: [1] }),
   apart('small', [6400, 32, 4], 50, [0.005, 0.01], {
     outer: { codec: 'top-1/16+int4', rate: 1, momentum: 0 },
@@ -136,7 +139,7 @@ export const ROWS: readonly Row[] = [
   ...[1600, 6400].flatMap((steps) => [4, 8, 2, 16].flatMap((islands) => compared('medium', steps, islands))),
 ];
 
-/** One run of a row, as bench/scale/islands.py is told of it. */
+/** One run of a row, as passed to bench/scale/islands.py. */
 export interface Run {
   readonly key: string;
   readonly seed: number;
@@ -144,7 +147,7 @@ export interface Run {
   readonly outer: Outer | null;
 }
 
-/** Runs of one shape: they are trained side by side, all in the same kernels. */
+/** Runs of one shape, which train in parallel in batched kernels. */
 export interface Job {
   readonly model: SizeName;
   readonly steps: number;

@@ -10,8 +10,8 @@ import { base } from '../quality/trials.ts';
 import type { Job } from './plan.ts';
 
 /**
- * Writes what bench/scale/islands.py reads: plan.json, the islands' texts, where their windows begin and what the models begin with.
- * They are those of `bench quality`, so that a run of the same seed sees the same batches in the same order from the same weights.
+ * Writes the inputs of bench/scale/islands.py: plan.json, data shards, window offsets and initial weights. They match
+ * `bench quality`, so the same seed gives the same initial weights and batch order.
  */
 export function prepare(folder: string, jobs: readonly Job[]): void {
   const write = (name: string, data: Uint16Array | Uint32Array | Float32Array): void =>
@@ -50,7 +50,7 @@ export function prepare(folder: string, jobs: readonly Job[]): void {
 const seedsOf = (jobs: readonly Job[], where: (job: Job) => boolean = () => true): ReadonlySet<number> =>
   new Set(jobs.filter(where).flatMap(({ runs }) => runs.map(({ seed }) => seed)));
 
-/** Each row of a batch with the token that follows it. */
+/** Each row of a batch, followed by its last target token. */
 function rowsOf({ input, targets, shape }: ReturnType<typeof materialOf>['test'][number]): readonly number[] {
   const [rows, context] = shape as readonly [number, number];
   return Array.from({ length: rows }, (_, r) => [
@@ -59,7 +59,7 @@ function rowsOf({ input, targets, shape }: ReturnType<typeof materialOf>['test']
   ]).flat();
 }
 
-/** All parameters, those of a kind together: embedding, norms, square matrices of attention, gate and up, down. */
+/** All parameters, grouped by kind: embedding, norms, attention matrices, gate and up projections, down projections. */
 function initialOf(model: SizeName, seed: number): Float32Array {
   const parameters = initializeParameters(parametersOf(materialOf({ corpus: 'austen', model }).model), seed);
   const layers = Array.from({ length: SIZES[model].layers }, (_, i) => `model.layers.${i}`);

@@ -9,7 +9,7 @@ import { materialOf } from '../quality/material.ts';
 import type { SizeName } from '../quality/trial.ts';
 import { keyOf, ROWS, type Row } from './plan.ts';
 
-/** Tables and figures of `bench scale`: of each row the rate that is best by the validation half of the text, and its losses on the other half. */
+/** Tables and figures of `bench scale`: each row's test loss at the learning rate with the best validation loss. */
 
 export interface Result {
   readonly validation: number;
@@ -19,7 +19,7 @@ export interface Result {
 
 export function readResults(file: string): ReadonlyMap<string, Result> {
   if (!existsSync(file)) return new Map();
-  // A line that was cut off by the end of its process is done again.
+  // Skip a truncated line; that run is repeated.
   const lines = readFileSync(file, 'utf8').split('\n');
   return new Map(
     lines
@@ -35,11 +35,11 @@ interface Best {
   readonly row: Row;
   readonly rate: number;
   readonly validation: number;
-  /** By seed. */
+  /** Test loss by seed. */
   readonly tests: readonly number[];
 }
 
-/** Undefined until every rate has every seed. */
+/** Undefined until all seeds of all learning rates are done. */
 function bestOf(row: Row, results: ReadonlyMap<string, Result>): Best | undefined {
   const tried = row.rates.map((rate) => ({
     rate,
@@ -57,17 +57,17 @@ const spreadOf = (values: readonly number[]): number => (Math.max(...values) - M
 const sameShape = (a: Row, b: Row): boolean =>
   a.model === b.model && a.steps === b.steps && a.batch === b.batch && a.islands === b.islands;
 
-/** Over the best of a kind of baseline of the same shape, on the same seeds. */
+/** Gap to the best baseline of the given kind and the same shape, on the same seeds. */
 function gapOf({ row, tests }: Best, all: readonly Best[], over: 'data-parallel' | 'one worker'): number | undefined {
   const kindOf = ({ outer, isOneWorker }: Row) => (isOneWorker ? 'one worker' : outer === undefined && 'data-parallel');
-  const [beside] = all
+  const [baseline] = all
     .filter((other) => kindOf(other.row) === over && sameShape(other.row, row))
     .toSorted((a, b) => a.validation - b.validation);
-  if (row.outer === undefined || beside === undefined || beside.row === row) return undefined;
-  return mean(tests) / mean(beside.tests.slice(0, tests.length)) - 1;
+  if (row.outer === undefined || baseline === undefined || baseline.row === row) return undefined;
+  return mean(tests) / mean(baseline.tests.slice(0, tests.length)) - 1;
 }
 
-/** How many times fewer bytes an island sends and receives than float32 gradients up and down in every step. */
+/** Traffic reduction relative to uploading and downloading float32 gradients in every step. */
 function fewerOf({ model, steps, outer }: Row): number {
   if (outer === undefined) return 1;
   const { model: config } = materialOf({ corpus: 'austen', model });
@@ -91,14 +91,14 @@ export function writeReport(file: string, results: ReadonlyMap<string, Result>):
   const shapes = new Map(all.map(({ row }) => [titleOf(row), row]));
   const parts = [...shapes].map(([title]) => {
     const own = all.filter(({ row }) => titleOf(row) === title);
-    return `## ${title}\n\n| | loss | gap | fewer bytes | rate, of those tried |\n| --- | --- | --- | --- | --- |\n${own.map((best) => line(best, all)).join('\n')}\n`;
+    return `## ${title}\n\n| | loss | gap | fewer bytes | best learning rate (tried) |\n| --- | --- | --- | --- | --- |\n${own.map((best) => line(best, all)).join('\n')}\n`;
   });
   writeFileAtomic(file, `${HEAD.replace('DEVICES', devices)}\n${parts.join('\n')}`);
 }
 
 const MODELS: Readonly<Record<SizeName, string>> = { small: 'Small model (0.14 M)', medium: 'Medium model (1.1 M)' };
 const titleOf = ({ model, steps, batch }: Row): string =>
-  `${MODELS[model]}, ${steps.toLocaleString('en')} steps of ${batch} sequences an island`;
+  `${MODELS[model]}, ${steps.toLocaleString('en')} steps of ${batch} sequences per island`;
 
 function line(best: Best, all: readonly Best[]): string {
   const { row, rate, tests } = best;
@@ -126,17 +126,17 @@ export function figuresOf(results: ReadonlyMap<string, Result>): readonly Figure
     const loss: Figure = { id, value: mean(tests), unit: 'nats/token', target: null, met: null, note };
     if (gap === undefined) return [loss];
     const fewer = fewerOf(row);
-    // The target is of a loss at so many times fewer bytes.
-    const judged = row.batch === 32 && row.steps === 6400 && !row.isOneWorker && [4, 8].includes(row.islands);
-    const most = fewer >= 2000 ? 1 : 0.5;
+    // The loss target depends on the traffic reduction.
+    const hasTarget = row.batch === 32 && row.steps === 6400 && !row.isOneWorker && [4, 8].includes(row.islands);
+    const maxGap = fewer >= 2000 ? 1 : 0.5;
     return [
       loss,
       {
         id: `${id}.gap`,
         value: 100 * gap,
         unit: '%',
-        target: judged ? `≤ +${most} %` : null,
-        met: judged ? 100 * gap <= most : null,
+        target: hasTarget ? `≤ +${maxGap} %` : null,
+        met: hasTarget ? 100 * gap <= maxGap : null,
         note: `${Math.round(fewer).toLocaleString('en')} times fewer bytes`,
       },
     ];
@@ -145,10 +145,15 @@ export function figuresOf(results: ReadonlyMap<string, Result>): readonly Figure
 
 const HEAD = `# Larger batches, longer runs
 
-Written by \`npm run bench scale\` from runs on DEVICES with PyTorch (\`bench/scale/islands.py\`): the same models, text, initial weights, windows, schedule
-and merges as \`npm run bench quality\` ([its tables](quality.md), with the contract), written a second time for GPUs, where all runs of a shape are trained side by
-side. Test losses of merged models in nats a token, mean of three seeds ± half the distance from the best to the worst unless a row says
-otherwise; gaps over data-parallel with as many times the batch, on the same seeds, each at the best of its own rates by the other half of the held-out text; a second gap is over
-one-worker MuLoCo. The default rule and one worker end with a mean of their last merges, and data-parallel does not. But for rows of the default rule, Muon
-with momentum 0.9 (medium model: 0.8), η 0.8 and μ 0.7 unless a row says otherwise. *Fewer bytes* is against float32 gradients up and down in every step.
+Generated by \`npm run bench scale\` from runs on DEVICES. \`bench/scale/islands.py\` is a separate PyTorch implementation that
+trains all runs of one shape in parallel on a GPU. It uses the same models, text, initial weights, batches, schedule and merges
+as \`npm run bench quality\` ([method and tables](quality.md)).
+
+Losses are test losses of the merged model in nats per token: the mean of three seeds ± half their range, unless a row says
+otherwise. The first gap is relative to data-parallel training with the combined batch, on the same seeds, with each side at its
+best learning rate on the validation split. A second gap is relative to one-worker MuLoCo. The default rule and one-worker
+MuLoCo end with an average of their last merges, and data-parallel does not.
+
+Rows other than the default rule use Muon with momentum 0.9 (medium model: 0.8), η 0.8 and μ 0.7, unless stated otherwise.
+*Fewer bytes* is relative to uploading and downloading float32 gradients in every step.
 `;

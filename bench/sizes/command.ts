@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import path from 'node:path';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 
-/** The command line in processes of its own, as a user has it. */
+/** Runs the CLI in child processes. */
 
 export interface Ended {
   readonly status: number | null;
@@ -31,13 +31,13 @@ export function begin(
   return { child, done };
 }
 
-/** What a command says with `--json`, and how long it took. @throws when it did not end well */
+/** Runs a command with `--json` and returns its output and wall time. @throws Error on a non-zero exit status */
 export async function ask<T>(
   args: readonly string[],
   folder: string,
 ): Promise<{ readonly result: T; readonly wallS: number }> {
   const startMs = performance.now();
   const { status, stdout, stderr } = await begin([...args, '--json'], folder).done;
-  if (status !== 0) throw new Error(`${args.join(' ')} ended with ${status}:\n${stdout}${stderr}`);
+  if (status !== 0) throw new Error(`${args.join(' ')} exited with ${status}:\n${stdout}${stderr}`);
   return { result: JSON.parse(stdout) as T, wallS: (performance.now() - startMs) / 1000 };
 }

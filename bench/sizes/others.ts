@@ -9,7 +9,7 @@ import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { outputsGraph } from '../../src/ml/training/training-graph.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 
-/** How far another reader's logarithm of a next token's probability is from ours, at most. */
+/** Maximum difference between another tool's next-token log-probabilities and ours. */
 export interface Reading {
   readonly reader: string;
   readonly furthest: number;
@@ -21,9 +21,9 @@ const TEXT = 'It is a truth universally acknowledged, that 12345 naïve readers 
 const LLAMA = path.join(PACKAGE_FOLDER, '.heliotrope/llama-cpp/node_modules/node-llama-cpp');
 const PYTHON = path.join(PACKAGE_FOLDER, '.heliotrope/python/bin/python');
 
-/** Those that are installed here, by `npm run llama-cpp` and `npm run pytorch`. */
+/** Loads the exports in llama.cpp and transformers, if installed (`npm run llama-cpp`, `npm run pytorch`). */
 export async function readByOthers(run: string, gguf: string, transformers: string): Promise<readonly Reading[]> {
-  const { tokens, logarithms } = await ownReading(run);
+  const { tokens, logarithms } = await ownLogProbabilities(run);
   const compare = (
     program: string,
     args: readonly string[],
@@ -45,18 +45,18 @@ export async function readByOthers(run: string, gguf: string, transformers: stri
       if (other !== null) furthest = Math.max(furthest, Math.abs(other - logarithms[id]!));
     return { ids: JSON.stringify(theirs.ids) === JSON.stringify(tokens), furthest };
   };
-  const note = (ids: boolean): string => (ids ? 'the same tokens of a text' : 'OTHER tokens of a text');
+  const note = (ids: boolean): string => (ids ? 'identical tokenization' : 'DIFFERENT tokenization');
   const readings: Reading[] = [];
   if (existsSync(LLAMA)) {
-    // What the file has: training left float32, of which it keeps half.
-    const half = await ownReading(run, (numbers) => Float32Array.from(Float16Array.from(numbers)));
+    // The GGUF file stores float16, so round our float32 weights the same way.
+    const half = await ownLogProbabilities(run, (numbers) => Float32Array.from(Float16Array.from(numbers)));
     const reader = path.join(import.meta.dirname, 'read-gguf.mjs');
     const { ids, furthest } = compare(process.execPath, [reader, LLAMA, gguf], half.logarithms);
     readings.push({
       reader: 'llama-cpp',
       furthest: ids ? furthest : Number.NaN,
       most: 0.05,
-      note: `beside our own reading of weights in half precision; ${note(ids)}`,
+      note: `vs. our engine with float16 weights; ${note(ids)}`,
     });
   } else console.error('llama.cpp is not installed: npm run llama-cpp');
   if (existsSync(PYTHON)) {
@@ -67,15 +67,15 @@ export async function readByOthers(run: string, gguf: string, transformers: stri
   return readings;
 }
 
-/** What the model of a run says comes after a text, with its matrices as `rounded` leaves them. */
-async function ownReading(
+/** Our engine's next-token log-probabilities for `TEXT`, after applying `rounded` to the weight matrices. */
+async function ownLogProbabilities(
   run: string,
   rounded: (numbers: Float32Array) => Float32Array = (numbers) => numbers,
 ): Promise<{ readonly tokens: readonly number[]; readonly logarithms: Float64Array }> {
   const { tokenizer } = loadFolderTokenizer(run);
   const tokens = tokenizer.encode(TEXT);
   const { model, parameters, close } = openWeights(run);
-  if (!isLanguage(model)) throw new TypeError('it writes no text');
+  if (!isLanguage(model)) throw new TypeError('the run is not a language model');
   const used = withContext(model, tokens.length);
   const session = await nodeRuntime().compile(outputsGraph(used, 1), 'outputs', { threads: 2 });
   const weights = parametersOf(used).map(
@@ -87,7 +87,7 @@ async function ownReading(
   const logits = (await fetchFloats(outputs!)).slice(-used.vocabularySize);
   await session.release();
   close();
-  const most = logits.reduce((a, b) => Math.max(a, b));
-  const sum = logits.reduce((total, x) => total + Math.exp(x - most), 0);
-  return { tokens, logarithms: Float64Array.from(logits, (x) => x - most - Math.log(sum)) };
+  const maxLogit = logits.reduce((a, b) => Math.max(a, b));
+  const sum = logits.reduce((total, x) => total + Math.exp(x - maxLogit), 0);
+  return { tokens, logarithms: Float64Array.from(logits, (x) => x - maxLogit - Math.log(sum)) };
 }

@@ -1,6 +1,6 @@
 /**
- * What llama.cpp says comes after a text: its tokens, and the logarithm of each next token's probability. Arguments: the folder of node-llama-cpp
- * and a GGUF file; the text and its tokens come as JSON.
+ * Prints llama.cpp's token ids and next-token log-probabilities for a text. Arguments: the node-llama-cpp folder and a
+ * GGUF file. The text and its tokens are read from stdin as JSON.
  */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
@@ -17,5 +17,5 @@ const results = await context.getSequence().controlledEvaluate([...tokens.slice(
 const logarithms = [];
 for (const [token, p] of results.at(-1).next.probabilities) logarithms[token] = Math.log(p);
 const answer = { ids: model.tokenize(text, true), logarithms: Array.from(logarithms, (x) => x ?? null) };
-// The library's threads would keep the process; a pipe has taken a megabyte only when it says so.
+// Exit explicitly, because the library's threads keep the process alive, but only after stdout is flushed.
 process.stdout.write(`${JSON.stringify(answer)}\n`, () => process.exit(0));

@@ -1,6 +1,6 @@
-"""What transformers says comes after a text: its tokens, and the logarithm of each next token's probability.
+"""Prints the token ids and next-token log-probabilities that transformers computes for a text.
 
-Argument: a folder in Hugging Face layout; the text and its tokens come as JSON.
+Argument: a model folder in Hugging Face format. The text and its tokens are read from stdin as JSON.
 """
 import json
 import sys
@@ -8,10 +8,10 @@ import sys
 import torch
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
-asked = json.load(sys.stdin)
+request = json.load(sys.stdin)
 tokenizer = AutoTokenizer.from_pretrained(sys.argv[1])
 model = AutoModelForCausalLM.from_pretrained(sys.argv[1], dtype=torch.float32).eval()
 with torch.no_grad():
-    logits = model(torch.tensor([asked["tokens"]])).logits[0, -1].double()
-ids = tokenizer(asked["text"], add_special_tokens=False).input_ids
+    logits = model(torch.tensor([request["tokens"]])).logits[0, -1].double()
+ids = tokenizer(request["text"], add_special_tokens=False).input_ids
 print(json.dumps({"ids": ids, "logarithms": torch.log_softmax(logits, 0).tolist()}))

@@ -5,7 +5,7 @@ import { program, pythonIsland } from './hosted.ts';
 
 const CODECS: readonly CodecName[] = ['f32', 'bf16', 'int8', 'int4', 'e3m0', 'int2', 'sign', 'top-1/64+int4'];
 
-/** What `npm run bench codecs` measures in Node, and python/bench/codecs.py in Python, on the same numbers. */
+/** Codec throughput in Python (python/bench/codecs.py) and in Node, on the same values. */
 export async function codecs(python: string, short: boolean): Promise<readonly Figure[]> {
   const names = short ? CODECS.filter((name) => name === 'int4') : CODECS;
   console.error(`codecs: ${names.join(', ')} …`);
@@ -21,7 +21,7 @@ export async function codecs(python: string, short: boolean): Promise<readonly F
       unit: 'GB/s',
       target: null,
       met: null,
-      note: `Node ${inNode[way].toFixed(2)} GB/s; ${inNode.bits.toFixed(2)} bits a number`,
+      note: `Node ${inNode[way].toFixed(2)} GB/s; ${inNode.bits.toFixed(2)} bits per value`,
     }));
   });
 }

@@ -5,7 +5,7 @@ import path from 'node:path';
 import type { Figure } from '../figures.ts';
 import { program, pythonIsland } from './hosted.ts';
 
-/** What python/bench/gpu.py writes. */
+/** Output of python/bench/gpu.py. */
 interface Found {
   readonly card: string;
   readonly rows: readonly {
@@ -18,10 +18,13 @@ interface Found {
 
 const HAS_GPU = 'import sys, torch; sys.exit(not torch.cuda.is_available())';
 
-/** A loop on a GPU that exchanges all the time, and two that share the card, beside one alone. */
+/**
+ * GPU throughput of one island that merges continuously, and of two that share the GPU, relative to a plain training
+ * loop.
+ */
 export async function gpu(python: string, short: boolean): Promise<readonly Figure[]> {
   if (spawnSync(python, ['-c', HAS_GPU]).status !== 0) {
-    console.error('gpu: PyTorch sees none here, so it is left out. Where one is: python3 python/bench/gpu.py');
+    console.error('gpu: skipped because PyTorch found no GPU. On a GPU machine, run: python3 python/bench/gpu.py');
     return [];
   }
   console.error('gpu: up to eight minutes …');
@@ -36,7 +39,7 @@ export async function gpu(python: string, short: boolean): Promise<readonly Figu
       unit: 'tokens/s',
       target: null,
       met: null,
-      note: `${(100 * ofAlone).toFixed(1)} % of one alone, ${(100 * ofPeak).toFixed(1)} % of the card's peak; ${card}`,
+      note: `${(100 * ofAlone).toFixed(1)} % of a plain loop, ${(100 * ofPeak).toFixed(1)} % of the GPU's peak; ${card}`,
     }));
   } finally {
     rmSync(folder, { recursive: true, force: true });

@@ -6,30 +6,29 @@ import { createInterface } from 'node:readline';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 
-/** Runs on this machine: a real coordinator, and islands in Node and PyTorch as processes of their own. */
+/** Local runs with a real coordinator, and Node and PyTorch islands as child processes. */
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');
 const MAIN = path.join(ROOT, 'src/cli/main.ts');
-/** A coordinator that nobody comes to gives up after this. */
+/** Timeout for islands to join. */
 const WAIT_S = 180;
 
-/** A process at work. */
+/** A running process. */
 export interface Started {
   readonly child: ChildProcess;
-  /** What it printed; rejects with its last words when it failed. */
+  /** Resolves with its stdout; rejects with the end of its stderr if it fails. */
   readonly said: Promise<string>;
 }
 
 export interface Hosted {
   readonly summary: Summary;
-  /** What each of its islands printed. */
+  /** The stdout of each island. */
   readonly said: readonly string[];
 }
 
 /**
- * Hosts a run until it is over. `join` starts its islands; `onRecord` is told what happens.
- *
- * @throws Error when an island or the coordinator failed; nothing is left running
+ * Hosts a run to completion and leaves no process running. `join` starts the islands; `onRecord` receives each record.
+ * @throws Error if an island or the coordinator fails
  */
 export async function hosted(
   run: object,
@@ -53,11 +52,11 @@ export async function hosted(
       if (line.kind === 'error') throw new Error(`${line.code}: ${line.what}`);
       if (islands !== undefined || (line.kind !== 'serving' && line.kind !== 'awaits-model')) continue;
       islands = await join(line.invitation, folder);
-      // Without one of them the others would wait in vain.
+      // Stop the run if an island fails; the others would wait for it.
       for (const { said } of islands) said.catch(() => serve.kill());
     }
     const said = await Promise.all((islands ?? []).map((island) => island.said));
-    if (summary === undefined) throw new Error('the run has no result');
+    if (summary === undefined) throw new Error('the run ended without a result');
     return { summary, said };
   } finally {
     serve.kill();
@@ -67,7 +66,7 @@ export async function hosted(
   }
 }
 
-/** An island in Node. */
+/** Starts a Node island. */
 export const nodeIsland = (invitation: string, folder: string, name: string): Started =>
   start(process.execPath, nodeArguments(['join', '--name', name, '--threads', '1', '--quiet']), {
     HELIOTROPE_INVITATION: invitation,
@@ -76,11 +75,11 @@ export const nodeIsland = (invitation: string, folder: string, name: string): St
 
 const nodeArguments = (args: readonly string[]): string[] => ['--disable-warning=ExperimentalWarning', MAIN, ...args];
 
-/** How a Python program is started: by itself, or as two ranks of one island. */
+/** Python arguments to run a program directly, or as `count` ranks of one island. */
 export const ranksOf = (count: number): readonly string[] =>
   count === 1 ? [] : ['-m', 'torch.distributed.run', '--standalone', '--nproc-per-node', String(count)];
 
-/** An island in PyTorch, or a program without a run where `invitation` is undefined. */
+/** Starts a PyTorch island, or a standalone program if `invitation` is undefined. */
 export const pythonIsland = (
   python: string,
   args: readonly string[],
@@ -99,7 +98,7 @@ function start(command: string, args: readonly string[], environment: NodeJS.Pro
   const child = spawn(command, args, {
     env: {
       ...inherited,
-      // Threads that wait for each other make small steps much slower.
+      // Thread synchronization makes small steps much slower.
       OMP_NUM_THREADS: '1',
       PYTHONPATH: path.join(ROOT, 'python/src'),
       ...environment,
@@ -113,10 +112,10 @@ function start(command: string, args: readonly string[], environment: NodeJS.Pro
     child.once('error', reject);
     child.once('close', (code) => {
       if (code === 0) resolve(output);
-      else reject(new Error(`${args.at(-1)} ended with ${code}: ${errors.trim()}`));
+      else reject(new Error(`${args.at(-1)} exited with ${code}: ${errors.trim()}`));
     });
   });
-  // Whoever started it looks at it later.
+  // Avoid an unhandled rejection; the caller awaits this later.
   said.catch(() => undefined);
   return { child, said };
 }

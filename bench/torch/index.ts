@@ -9,7 +9,7 @@ import { mixed } from './mixed.ts';
 import { overhead } from './overhead.ts';
 import { torchft } from './torchft.ts';
 
-/** What it costs a PyTorch loop to be an island, and what it brings: part by part, each a file of this folder. */
+/** Benchmarks of PyTorch islands, one file per part. */
 const PARTS: Readonly<Record<string, (python: string, short: boolean) => Promise<readonly Figure[]>>> = {
   overhead,
   memory,
@@ -33,12 +33,12 @@ export async function torch({
   const startedAt = new Date();
   const unknown = only.find((name) => !Object.hasOwn(PARTS, name));
   if (unknown !== undefined) {
-    console.error(`There is no part ${unknown}. --only takes one of ${Object.keys(PARTS).join(', ')}.`);
+    console.error(`Unknown part ${unknown}. --only takes one of ${Object.keys(PARTS).join(', ')}.`);
     return false;
   }
   const python = findPyTorch();
   if (python === undefined) {
-    console.error('No Python with PyTorch here: `npm run pytorch` installs one.');
+    console.error('PyTorch was not found. Install it: npm run pytorch');
     return false;
   }
   const figures: Figure[] = [];

@@ -11,24 +11,24 @@ import { hasTorchft } from './torchft.ts';
 const REPLICAS = 3;
 const STEP_S = 0.1;
 const INNER_STEPS = 20;
-/** Replicas are killed in turn after each so many merges, in the middle of a round. */
-const MERGES_A_KILL = 6;
+/** Merges between kills. Replicas are killed round-robin, in the middle of a round. */
+const MERGES_PER_KILL = 6;
 
-/** What has come into the model by a merge. */
+/** Training progress as of one merge. */
 interface Merge {
   readonly merges: number;
-  /** Of all replicas, from the beginning. */
+  /** Cumulative merged steps of all replicas. */
   readonly steps: number;
   readonly atS: number;
 }
 
 /**
- * Three replicas that learn by DiLoCo, with torchft and with us. One after the other is killed and started again at once: how much of what all could have done
- * comes into the model, and how long nothing does.
+ * Fault tolerance vs. torchft: three DiLoCo replicas are killed in turn and restarted immediately. Measures goodput and
+ * the longest gap between merges.
  */
 export async function kills(python: string, short: boolean): Promise<readonly Figure[]> {
   if (!hasTorchft(python)) return [];
-  const rounds = MERGES_A_KILL * (short ? 2 : 5);
+  const rounds = MERGES_PER_KILL * (short ? 2 : 5);
   const figures: Figure[] = [];
   for (const [id, measure] of Object.entries({ ours: asIslands, torchft: byTorchft }))
     for (const kills of [false, true]) {
@@ -36,10 +36,10 @@ export async function kills(python: string, short: boolean): Promise<readonly Fi
       const merges = await measure(python, rounds, kills);
       const [first, last] = [merges[0]!, merges.at(-1)!];
       const between = merges.slice(1).map(({ atS }, at) => atS - merges[at]!.atS);
-      const could = (REPLICAS * (last.atS - first.atS)) / STEP_S;
+      const possibleSteps = (REPLICAS * (last.atS - first.atS)) / STEP_S;
       figures.push({
         id: `torch.kills.${id}.${kills ? 'killed' : 'left-alone'}`,
-        value: (last.steps - first.steps) / could,
+        value: (last.steps - first.steps) / possibleSteps,
         unit: 'of the steps',
         target: null,
         met: null,
@@ -51,7 +51,7 @@ export async function kills(python: string, short: boolean): Promise<readonly Fi
 
 async function asIslands(python: string, rounds: number, kills: boolean): Promise<readonly Merge[]> {
   const merges: Merge[] = [];
-  let replicas: readonly Mortal[] = [];
+  let replicas: readonly RestartingProcess[] = [];
   await hosted(
     {
       model: { architecture: 'external' },
@@ -62,7 +62,7 @@ async function asIslands(python: string, rounds: number, kills: boolean): Promis
     async (invitation, folder) => {
       replicas = Array.from({ length: REPLICAS }, (_, replica) => {
         const where = { invitation, folder, name: `replica-${replica}` };
-        return new Mortal(() => pythonIsland(python, [program('kills'), 'island', String(STEP_S)], where));
+        return new RestartingProcess(() => pythonIsland(python, [program('kills'), 'island', String(STEP_S)], where));
       });
       return replicas;
     },
@@ -80,11 +80,11 @@ async function byTorchft(python: string, rounds: number, kills: boolean): Promis
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-kills-'));
   const file = path.join(folder, 'merges.jsonl');
   const lighthouse = pythonIsland(python, [program('kills'), 'lighthouse']).child;
-  let replicas: readonly Mortal[] = [];
+  let replicas: readonly RestartingProcess[] = [];
   try {
     const address = await firstLine(lighthouse);
     const args = [program('kills'), 'torchft', ...[STEP_S, INNER_STEPS, rounds].map(String), address, file];
-    replicas = Array.from({ length: REPLICAS }, () => new Mortal(() => pythonIsland(python, args)));
+    replicas = Array.from({ length: REPLICAS }, () => new RestartingProcess(() => pythonIsland(python, args)));
     let isOver = false;
     const end = Promise.race(replicas.map(({ said }) => said)).finally(() => {
       isOver = true;
@@ -103,29 +103,29 @@ async function byTorchft(python: string, rounds: number, kills: boolean): Promis
   }
 }
 
-/** Each replica tells of each merge that it was in. */
+/** Deduplicates the log, in which each replica reports every merge that it joined. */
 function mergesIn(file: string): readonly Merge[] {
   if (!existsSync(file)) return [];
-  const told = readFileSync(file, 'utf8').trimEnd().split('\n');
+  const lines = readFileSync(file, 'utf8').trimEnd().split('\n');
   const merges = new Map<number, Merge>();
-  for (const merge of told.map((line) => JSON.parse(line) as Merge))
+  for (const merge of lines.map((line) => JSON.parse(line) as Merge))
     if (!merges.has(merge.merges)) merges.set(merge.merges, merge);
   return [...merges.values()].sort((a, b) => a.merges - b.merges);
 }
 
-async function killAfter(merges: number, rounds: number, replicas: readonly Mortal[]): Promise<void> {
-  if (merges % MERGES_A_KILL !== 0 || merges >= rounds) return;
+async function killAfter(merges: number, rounds: number, replicas: readonly RestartingProcess[]): Promise<void> {
+  if (merges % MERGES_PER_KILL !== 0 || merges >= rounds) return;
   await sleep((1000 * STEP_S * INNER_STEPS) / 2);
-  replicas[(merges / MERGES_A_KILL) % REPLICAS]!.kill();
+  replicas[(merges / MERGES_PER_KILL) % REPLICAS]!.kill();
 }
 
 async function firstLine({ stdout }: ChildProcess): Promise<string> {
   for await (const line of createInterface({ input: stdout! })) return line;
-  throw new Error('the lighthouse said nothing');
+  throw new Error('the torchft lighthouse printed no address');
 }
 
-/** A process that is started again whenever it was killed here. */
-class Mortal implements Started {
+/** A process that restarts after each `kill()`. */
+class RestartingProcess implements Started {
   readonly said: Promise<string>;
   #current!: Started;
   #isKilled = false;

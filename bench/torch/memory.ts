@@ -2,19 +2,19 @@ import { readdirSync, readFileSync } from 'node:fs';
 import type { Figure } from '../figures.ts';
 import { hosted, program, pythonIsland, type Started } from './hosted.ts';
 
-/** How often memory is looked at. */
+/** Memory polling interval. */
 const EVERY_MS = 50;
 
-/** What an island adds to the memory of its training loop: both its processes, beside the same loop without a run. */
+/** Memory overhead of an island (both its processes) relative to the same training loop without a run. */
 export async function memory(python: string, short: boolean): Promise<readonly Figure[]> {
   const width = short ? 256 : 768;
   const watch = async (island: Started) => {
     const peak = peakBytes(island.child.pid!, island.said);
     return { parameters: Number(await island.said), bytes: await peak };
   };
-  console.error('memory: a loop without a run …');
+  console.error('memory: standalone loop …');
   const alone = await watch(pythonIsland(python, [program('memory'), String(width)]));
-  console.error('memory: the same in a run …');
+  console.error('memory: loop as an island …');
   let inside: ReturnType<typeof watch> | undefined;
   const run = { model: { architecture: 'external' }, islands: 1, outer: { innerSteps: 2 }, stop: { steps: 6 } };
   await hosted(run, async (invitation, folder) => {
@@ -29,15 +29,15 @@ export async function memory(python: string, short: boolean): Promise<readonly F
     {
       id: 'torch.memory.added',
       value: each(bytes - alone.bytes),
-      unit: 'bytes a parameter',
+      unit: 'bytes per parameter',
       target: null,
       met: null,
-      note: `${each(bytes).toFixed(1)} beside ${each(alone.bytes).toFixed(1)}; ${(parameters / 1e6).toFixed(0)} M parameters, AdamW, int4`,
+      note: `${each(bytes).toFixed(1)} vs. ${each(alone.bytes).toFixed(1)}; ${(parameters / 1e6).toFixed(0)} M parameters, AdamW, int4`,
     },
   ];
 }
 
-/** Most memory of a process and its children; what they share counts once. */
+/** Peak proportional set size of a process and its children, so that shared pages count once. */
 async function peakBytes(pid: number, ended: Promise<unknown>): Promise<number> {
   let [peak, isOver] = [0, false];
   const over = ended.finally(() => {
@@ -58,7 +58,7 @@ function proportionalBytes(pid: number): number {
     );
     return 1024 * Number(pss![1]) + children.reduce((sum, child) => sum + proportionalBytes(Number(child)), 0);
   } catch {
-    // It has just ended.
+    // The process has exited.
     return 0;
   }
 }

@@ -3,27 +3,27 @@ import { LINK, overlapped } from '../link.ts';
 import { type Link, ThrottledLink } from '../throttle.ts';
 import { hosted, program, pythonIsland } from './hosted.ts';
 
-/** What python/bench/merge.py prints. */
+/** Output of python/bench/merge.py. */
 interface Merges {
   readonly parameters: number;
-  /** Of the time in steps. */
+  /** Fraction of time spent in training steps. */
   readonly share: number;
   readonly mergesS: readonly number[];
 }
 
-const LEAST_SHARE = 0.97;
-const OPEN: Link = { bitsPerS: 1e11, roundTripMs: 0, loss: 0 };
+const MIN_SHARE = 0.97;
+const UNLIMITED: Link = { bitsPerS: 1e11, roundTripMs: 0, loss: 0 };
 const rounds = { upCodec: 'int4', downCodec: 'int4' };
 
 /**
- * How long a merge of a large model takes, and how much of the time is left for training where it travels meanwhile. A step takes a fixed time, in which the
- * processor has nothing to do, as on a GPU.
+ * Merge latency of a large model, and compute utilization when merges overlap training. Steps take a fixed time with an
+ * idle CPU, as on a GPU.
  */
 export async function merge(python: string, short: boolean): Promise<readonly Figure[]> {
   const matrices = short ? 4 : 24;
   const setups = [
     { id: 'loopback', link: undefined, stepS: 0.5, steps: 12, outer: { ...rounds, innerSteps: 4 } },
-    // By default an island trains on after a while.
+    // A long grace period, because by default an island resumes training after a timeout.
     { id: 'thin-link', link: LINK, stepS: 0.5, steps: 4, outer: { ...rounds, innerSteps: 2, graceS: 600 } },
     {
       id: 'thin-link-overlapped',
@@ -56,9 +56,9 @@ export async function merge(python: string, short: boolean): Promise<readonly Fi
       id: `torch.merge.${id}.computing`,
       value: 100 * found.share,
       unit: '% of the time',
-      target: `≥ ${100 * LEAST_SHARE} %`,
-      met: found.share >= LEAST_SHARE,
-      note: `four fragments, a merge of each every ${outer.innerSteps} steps of ${stepS} s, synthetic`,
+      target: `≥ ${100 * MIN_SHARE} %`,
+      met: found.share >= MIN_SHARE,
+      note: `four fragments, each merged every ${outer.innerSteps} steps of ${stepS} s, synthetic`,
     });
   }
   return figures;
@@ -71,11 +71,11 @@ async function measured(python: string, size: readonly string[], link: Link | un
       run,
       async (invitation, folder) => {
         const url = new URL(invitation);
-        throttled = await ThrottledLink.open(OPEN, { host: url.hostname, port: Number(url.port) });
+        throttled = await ThrottledLink.open(UNLIMITED, { host: url.hostname, port: Number(url.port) });
         if (link !== undefined) url.port = String(throttled.port);
         return [pythonIsland(python, [program('merge'), ...size], { invitation: url.href, folder })];
       },
-      // To join such a run over such a link takes minutes, and is another figure.
+      // Throttle only once training starts: the initial download would take minutes and is not measured here.
       (record) => {
         if (record.kind === 'phase' && record.phase === 'training' && link !== undefined) throttled?.change(link);
       },

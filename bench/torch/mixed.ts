@@ -13,8 +13,8 @@ const MODEL = {
 };
 
 /**
- * The same run by islands of every kind and by islands in Node: one in Node, one in PyTorch, one that is two ranks with FSDP2, and one in a browser. All train
- * on as many tokens; only orders differ.
+ * Compares four Node islands with a mixed run: one Node, one PyTorch, one two-rank FSDP2 and one browser island. Both
+ * train the same number of tokens; only the order differs.
  */
 export async function mixed(python: string, short: boolean): Promise<readonly Figure[]> {
   const steps = short ? 60 : 200;
@@ -30,17 +30,17 @@ export async function mixed(python: string, short: boolean): Promise<readonly Fi
       }
     }
     const mean = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0) / values.length;
-    const apart = mean(losses.mixed) - mean(losses.node);
+    const lossGap = mean(losses.mixed) - mean(losses.node);
     const spread = Math.max(...losses.node) - Math.min(...losses.node);
     const listed = (values: readonly number[]): string => values.map((value) => value.toFixed(4)).join(' · ');
     return [
       {
         id: 'torch.mixed.loss-over-node',
-        value: apart,
+        value: lossGap,
         unit: 'nats/token',
         target: seeds.length > 1 ? `within ±${spread.toFixed(4)}` : null,
-        met: seeds.length > 1 ? Math.abs(apart) <= spread : null,
-        note: `${listed(losses.mixed)} beside ${listed(losses.node)}; ${steps} steps${browser === undefined ? '; no Chromium here, so two islands in Node' : ''}`,
+        met: seeds.length > 1 ? Math.abs(lossGap) <= spread : null,
+        note: `${listed(losses.mixed)} vs. ${listed(losses.node)}; ${steps} steps${browser === undefined ? '; Chromium not found, so two islands use Node' : ''}`,
       },
     ];
   } finally {
@@ -56,14 +56,14 @@ async function openBrowser(executablePath: string) {
   });
 }
 
-/** @param page where the fourth island trains; without one it is in Node as well. `node`: all are */
+/** @param page browser page for the fourth island; undefined runs it in Node, and `node` runs all islands in Node */
 async function trained(python: string, seed: number, steps: number, page: Page | 'node' | undefined): Promise<number> {
   const run = {
     ...MODEL,
     data: path.join(ROOT, 'data/austen/*.txt'),
     tokenizer: { vocabularySize: VOCABULARY },
     islands: ISLANDS,
-    // FSDP2 has parts of matrices, which Muon cannot turn.
+    // FSDP2 shards the matrices, and Muon cannot orthogonalize a shard.
     inner: { optimizer: 'adamw' },
     outer: { innerSteps: 10 },
     stop: { steps },

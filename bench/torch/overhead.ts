@@ -1,19 +1,22 @@
 import { type Figure, median } from '../figures.ts';
 import { hosted, program, pythonIsland, ranksOf } from './hosted.ts';
 
-/** What python/bench/overhead.py prints. */
+/** Output of python/bench/overhead.py. */
 interface Overhead {
-  /** Of the time but for merges: in the island's hooks. */
+  /** Fraction of time spent in the island's hooks, excluding merges. */
   readonly betweenShare: number;
-  /** How long training stood still at each merge. */
+  /** Time that training was blocked at each merge. */
   readonly mergesS: readonly number[];
   readonly insidePerS: number;
   readonly alonePerS: number;
 }
 
-const MOST_SHARE = 0.01;
+const MAX_SHARE = 0.01;
 
-/** How much of a user's loop goes into being an island: one process and two ranks of FSDP2, merging often and seldom. */
+/**
+ * Overhead that the island adds to a user's training loop: one process and two FSDP2 ranks, with frequent and rare
+ * merges.
+ */
 export async function overhead(python: string, short: boolean): Promise<readonly Figure[]> {
   const figures: Figure[] = [];
   for (const ranks of [1, 2]) {
@@ -31,8 +34,8 @@ export async function overhead(python: string, short: boolean): Promise<readonly
           id: `${id}.between-merges`,
           value: 100 * found.betweenShare,
           unit: '% of the time',
-          target: `≤ ${100 * MOST_SHARE} %`,
-          met: found.betweenShare <= MOST_SHARE,
+          target: `≤ ${100 * MAX_SHARE} %`,
+          met: found.betweenShare <= MAX_SHARE,
           note: `in the hooks of the island; ${steps} steps`,
         },
         {
@@ -41,7 +44,7 @@ export async function overhead(python: string, short: boolean): Promise<readonly
           unit: 's',
           target: null,
           met: null,
-          note: `that training stands still, median of ${found.mergesS.length} merges`,
+          note: `training blocked per merge, median of ${found.mergesS.length} merges`,
         },
         {
           id: `${id}.speed`,
@@ -49,7 +52,7 @@ export async function overhead(python: string, short: boolean): Promise<readonly
           unit: '×',
           target: null,
           met: null,
-          note: `between merges ${found.insidePerS.toFixed(1)} steps/s beside ${found.alonePerS.toFixed(1)} without a run, medians in turn`,
+          note: `between merges ${found.insidePerS.toFixed(1)} steps/s vs. ${found.alonePerS.toFixed(1)} without a run, medians of alternating runs`,
         },
       );
     }

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import type { Figure } from '../figures.ts';
 import { hosted, program, pythonIsland } from './hosted.ts';
 
-/** Both train in python/bench/diloco.py. */
+/** The training loops of both sides are in python/bench/diloco.py. */
 const ISLANDS = 2;
 const INSTALL = `pip install torchft==0.2.0 'opentelemetry-sdk==1.39.1' 'opentelemetry-exporter-otlp-proto-http==1.39.1'`;
 
@@ -19,11 +19,11 @@ interface Result {
 
 export function hasTorchft(python: string): boolean {
   if (spawnSync(python, ['-c', 'import torchft'], { stdio: 'ignore' }).status === 0) return true;
-  console.error(`torchft: not installed for ${python}, so it is left out. ${INSTALL}`);
+  console.error(`torchft: skipped because it is not installed for ${python}. ${INSTALL}`);
   return false;
 }
 
-/** The same rule by torchft and by us: the same small Llama, the same batches, the same loss; and how many bytes that takes. */
+/** DiLoCo in torchft and in Heliotrope, with the same small Llama and batches: compares loss and traffic. */
 export async function torchft(python: string, short: boolean): Promise<readonly Figure[]> {
   if (!hasTorchft(python)) return [];
   const figures: Figure[] = [];
@@ -35,7 +35,7 @@ export async function torchft(python: string, short: boolean): Promise<readonly 
     const rule = JSON.stringify({ ...outer, steps });
     console.error(`torchft: ${name}, ${steps} steps …`);
     const theirs = lastLine(await pythonIsland(python, [program('diloco'), 'torchft', rule]).said);
-    // Gloo's ring: each sends and gets 2 (N − 1) / N of what is reduced.
+    // Gloo's ring all-reduce: each rank sends and receives 2 (N − 1) / N of the tensor.
     const theirBytes = (2 * 2 * (ISLANDS - 1) * 4 * theirs.parameters * steps) / ISLANDS / outer.innerSteps;
     for (const [codec, more] of Object.entries(ours)) {
       const run = {
@@ -54,7 +54,7 @@ export async function torchft(python: string, short: boolean): Promise<readonly 
         ),
       );
       const own = lastLine(said[0]!);
-      // Whoever joins gets the model first, which torchft's replicas here have.
+      // Exclude the initial model download, which torchft's replicas do not need here.
       const ownBytes = summary.bytesPerIsland - 4 * own.parameters;
       figures.push({
         id: `torch.torchft.${name}.${codec}.loss-over-torchft`,
@@ -62,7 +62,7 @@ export async function torchft(python: string, short: boolean): Promise<readonly 
         unit: 'nats/token',
         target: null,
         met: null,
-        note: `${own.loss.toFixed(4)} beside ${theirs.loss.toFixed(4)} after ${steps} steps; ${megabytes(ownBytes)} MB an island beside ${megabytes(theirBytes)} (calculated)`,
+        note: `${own.loss.toFixed(4)} vs. ${theirs.loss.toFixed(4)} after ${steps} steps; ${megabytes(ownBytes)} MB per island vs. ${megabytes(theirBytes)} (calculated)`,
       });
     }
   }

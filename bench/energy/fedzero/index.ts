@@ -3,20 +3,25 @@ import type { Section } from '../section.ts';
 import { type Outcome, runToTarget, WAYS } from './run.ts';
 import { worldOf } from './world.ts';
 
-/** Right of the held-out images, in the mean of the last merges. */
+/** Target accuracy on held-out images, smoothed over the last merges. */
 const TARGET = 0.85;
-/** Weeks 4 and 1 of the traces. Quorum and steps of ours were chosen in weeks 2 and 3, with other images for each client. */
+/**
+ * Weeks 4 and 1 of the traces. Our quorum and step count were tuned on weeks 2 and 3, with a different data partition.
+ */
 const SEEDS = [3, 4, 7, 8];
 
-const WORDS = {
-  random: 'ten at random of those who are expected to have energy',
-  oort: 'after Oort, of the same',
-  fedzero: 'after FedZero: the shortest round for ten, the most useful first, owners in turn',
-  'fedzero-ours': 'the same choice, merged by our outer step',
-  ours: 'whoever has sun; merged when ten are due, all others with what they have',
+const DESCRIPTIONS = {
+  random: 'ten random clients among those forecast to have energy',
+  oort: 'Oort-style selection among the same clients',
+  fedzero: 'FedZero-style selection: shortest round for ten clients, highest utility first, with fair participation',
+  'fedzero-ours': 'FedZero-style selection with our outer optimizer',
+  ours: 'all clients with solar power; merge when ten have finished, including partial work',
 } as const satisfies Record<keyof typeof WAYS, string>;
 
-/** FedZero's scenario with real training: how long, and with how much energy, 100 clients on excess sun learn to read digits. */
+/**
+ * FedZero's scenario with real training: the time and energy that 100 clients on surplus solar power need to learn
+ * digit classification.
+ */
 export const fedzero: Section = {
   id: 'fedzero',
   figures: async ({ data, short }) => {
@@ -41,17 +46,17 @@ export const fedzero: Section = {
     });
     const hours = (id: string): number => mean(id, (outcome) => outcome.hours);
     const energy = (id: string): number => mean(id, (outcome) => outcome.kWh);
-    const over = (id: string, of: (id: string) => number, words: string): Figure => {
+    const over = (id: string, of: (id: string) => number, metric: string): Figure => {
       const value = of('ours') / of(id);
-      const note = `ours over ${id}: ${words}`;
-      return { id: `${prefix}.over-${id}.${words}`, value, unit: '×', target: '≤ 1 ×', met: value <= 1, note };
+      const note = `ours relative to ${id}: ${metric}`;
+      return { id: `${prefix}.over-${id}.${metric}`, value, unit: '×', target: '≤ 1 ×', met: value <= 1, note };
     };
     return [
       ...ids.flatMap((id) => {
         const missed = outcomes.get(id)!.filter(({ reached }) => !reached).length;
-        const late = missed === 0 ? '' : `; ${missed} of ${seeds.length} did not get there in a week`;
+        const late = missed === 0 ? '' : `; ${missed} of ${seeds.length} did not reach it within a week`;
         return [
-          plain(`${id}.time`, hours(id), 'h', `to ${100 * TARGET} % right: ${WORDS[id]}${late}`),
+          plain(`${id}.time`, hours(id), 'h', `to ${100 * TARGET} % accuracy: ${DESCRIPTIONS[id]}${late}`),
           plain(`${id}.energy`, energy(id), 'kWh', `${mean(id, ({ rounds }) => rounds).toFixed(0)} merges`),
         ];
       }),

@@ -19,7 +19,7 @@ import type { OuterSettings } from '../../../src/outer/settings.ts';
 import { seededRandom, shuffled } from '../../../src/util/random.ts';
 import type { Work } from './rounds.ts';
 
-/** Real training of many clients, each with images of two digits: one trainer takes the place of all, one after the other. */
+/** Real training of many clients, each with images of two digits. One trainer runs the clients sequentially. */
 
 const ROOT = path.resolve(import.meta.dirname, '../../..');
 const BATCH = 4;
@@ -37,7 +37,7 @@ export class Learning {
   readonly #held: Uint32Array;
   readonly #seed: number;
   readonly #steps: Float64Array;
-  /** √(mean loss²) of each client when it last trained; at first that of a guess. */
+  /** √(mean loss²) of each client's last round; initially the loss of a uniform prediction. */
   readonly #losses: Float64Array;
 
   private constructor(
@@ -90,7 +90,7 @@ export class Learning {
 
   readonly utility = (client: number): number => this.#rows[client]!.length * this.#losses[client]!;
 
-  /** Each trains from the merged model on its own images; the average of them by what each did is the next. */
+  /** Trains each client from the global model on its own images, then averages the results weighted by steps. */
   async merge(work: readonly Work[]): Promise<void> {
     const theta = unpack(FRAGMENT!, this.#aggregation.array('parameters', 0));
     const weights: { island: string; weight: number }[] = [];
@@ -115,7 +115,7 @@ export class Learning {
     if (weights.length > 0) this.#aggregation.merge(0, weights);
   }
 
-  /** Share of held-out images that the merged model reads right. */
+  /** Accuracy of the global model on held-out images. */
   async accuracy(): Promise<number> {
     await this.#trainer.write(new Map(this.#aggregation.state().parameters));
     const batches = exampleEvaluationBatches(rowsOfSet(this.#set), this.#held, BATCH, this.#held.length);
@@ -128,7 +128,10 @@ export class Learning {
   }
 }
 
-/** Images in the order of their digits, cut into two pieces for each client (McMahan et al., arXiv 1602.05629, section 3). */
+/**
+ * Non-IID partition: sorts images by label and gives each client two shards (McMahan et al., arXiv 1602.05629, section
+ * 3).
+ */
 function shardsOf({ targets }: ExampleSet, rows: Uint32Array, clients: number, seed: number): readonly Uint32Array[] {
   const byDigit = [...rows].sort((a, b) => Number(targets[a]) - Number(targets[b]) || a - b);
   const pieces = shuffled(2 * clients, seededRandom(seed, 5));

@@ -1,13 +1,13 @@
 import { exclusionAfterRound, type Participation } from './exclusion.ts';
 import { forecastOf, MINUTES, MOST_MINUTES, spareAt, type World } from './world.ts';
 
-/** Who takes part in a round, how long it lasts, and what each trains in it: energy alone, without learning. */
+/** Client selection and the energy simulation of a round. No model is trained in this file. */
 
 export const PER_ROUND = 10;
 export const LEAST_EPOCHS = 1;
 export const MOST_EPOCHS = 5;
 
-/** What is known of a client's learning: Oort's statistical utility, |B| √(mean loss²). */
+/** Oort's statistical utility of a client, |B| √(mean loss²). */
 export type Utility = (client: number) => number;
 
 export interface Work {
@@ -18,28 +18,28 @@ export interface Work {
 export interface Round {
   readonly startMinute: number;
   readonly minutes: number;
-  /** What is merged. */
+  /** The work that is merged. */
   readonly work: readonly Work[];
-  /** Of all who trained, also of those whose work was thrown away. */
+  /** Energy of all clients, including those whose work was discarded. */
   readonly usedWh: number;
 }
 
-/** The clients of the next round; empty while too few can take part. */
+/** Selects the clients of the next round; empty if too few are eligible. */
 export type Selection = (world: World, minute: number, utility: Utility) => readonly number[];
 
-interface Reach {
+interface Candidate {
   readonly client: number;
-  /** Epochs in the longest round, alone in its domain, and the minutes until the least of them. */
+  /** Epochs possible in the longest round if alone in its power domain, and minutes to reach the minimum epochs. */
   readonly epochs: number;
   readonly minutes: number;
 }
 
-/** Those who are expected to train the least of a round within an hour. */
-function able(world: World, minute: number): readonly Reach[] {
+/** Clients forecast to complete the minimum epochs within an hour. */
+function eligibleClients(world: World, minute: number): readonly Candidate[] {
   const forecast = forecastOf(world, minute);
   return world.clients.flatMap((client, i) => {
     const power = forecast[client.domain]!;
-    // Load is taken to stay as it is.
+    // Assume that the machine's other load stays constant.
     const rate = client.epochsPerMinute * spareAt(client, minute);
     if (!(power[0]! > 0 && rate > 0)) return [];
     let epochs = 0;
@@ -52,40 +52,43 @@ function able(world: World, minute: number): readonly Reach[] {
   });
 }
 
-/** Any ten of those who are able. */
+/** Ten random eligible clients. */
 export const atRandom =
   (random: () => number): Selection =>
   (world, minute) => {
-    const who = able(world, minute).map(({ client }) => ({ client, at: random() }));
-    who.sort((a, b) => a.at - b.at);
-    return who.length < PER_ROUND ? [] : who.slice(0, PER_ROUND).map(({ client }) => client);
+    const candidates = eligibleClients(world, minute).map(({ client }) => ({ client, at: random() }));
+    candidates.sort((a, b) => a.at - b.at);
+    return candidates.length < PER_ROUND ? [] : candidates.slice(0, PER_ROUND).map(({ client }) => client);
   };
 
-/** Penalty of those who are slower than the developer wants, and the share of a round that explores (Lai et al. 2021, section 5). */
-const SLOWER = 2;
-const EXPLORES = 0.1;
+/** Oort's straggler penalty exponent and exploration fraction (Lai et al. 2021, section 5). */
+const STRAGGLER_PENALTY = 2;
+const EXPLORATION_SHARE = 0.1;
 
-/** After Oort: by utility, less for the slow; a tenth at random. */
+/** Oort-style selection: by utility with a straggler penalty, plus 10 % random exploration. */
 export const likeOort =
   (random: () => number): Selection =>
   (world, minute, utility) => {
-    const who = able(world, minute);
-    if (who.length < PER_ROUND) return [];
-    const preferred = who.map(({ minutes }) => minutes).sort((a, b) => a - b)[Math.floor(who.length / 2)]!;
-    const scored = who.map(({ client, minutes }) => ({
+    const candidates = eligibleClients(world, minute);
+    if (candidates.length < PER_ROUND) return [];
+    const preferred = candidates.map(({ minutes }) => minutes).sort((a, b) => a - b)[
+      Math.floor(candidates.length / 2)
+    ]!;
+    const scored = candidates.map(({ client, minutes }) => ({
       client,
-      score: utility(client) * Math.min(1, (preferred / minutes) ** SLOWER),
+      score: utility(client) * Math.min(1, (preferred / minutes) ** STRAGGLER_PENALTY),
     }));
     scored.sort((a, b) => b.score - a.score);
-    const explored = Math.round(EXPLORES * PER_ROUND);
+    const explored = Math.round(EXPLORATION_SHARE * PER_ROUND);
     const chosen = scored.splice(0, PER_ROUND - explored);
     for (let i = 0; i < explored; i++) chosen.push(...scored.splice(Math.floor(random() * scored.length), 1));
     return chosen.map(({ client }) => client);
   };
 
 /**
- * After FedZero: the shortest round in which ten can train the least, the domains' energy shared; of those the most useful. Who took part waits, by its rule.
- * Its mixed-integer program is replaced by a greedy choice.
+ * FedZero-style selection: finds the shortest round in which ten clients can complete the minimum epochs on their
+ * domains' shared energy, preferring high utility. Recent participants are excluded. A greedy search replaces FedZero's
+ * mixed-integer program.
  */
 export const likeFedZero = (random: () => number): Selection => {
   let owners: readonly Participation[] | undefined;
@@ -93,12 +96,12 @@ export const likeFedZero = (random: () => number): Selection => {
     owners ??= world.clients.map(({ name }) => ({ name, participatedRounds: 0, excluded: false }));
     const waits = owners;
     const forecast = forecastOf(world, minute);
-    const open = able(world, minute).filter(({ client }) => !waits[client]!.excluded);
+    const open = eligibleClients(world, minute).filter(({ client }) => !waits[client]!.excluded);
     for (let length = 1; length <= MOST_MINUTES; length++) {
       const within = open.filter(({ minutes }) => minutes <= length);
       if (within.length < PER_ROUND) continue;
       const leftWh = forecast.map((watts) => watts.subarray(0, length).reduce((sum, w) => sum + w / 60, 0));
-      const worth = ({ client, epochs }: Reach): number =>
+      const worth = ({ client, epochs }: Candidate): number =>
         utility(client) * Math.min(epochs, length * world.clients[client]!.epochsPerMinute);
       const chosen: number[] = [];
       for (const { client } of [...within].sort((a, b) => worth(b) - worth(a))) {
@@ -111,22 +114,22 @@ export const likeFedZero = (random: () => number): Selection => {
       owners = exclusionAfterRound(owners, new Set(chosen.map((i) => world.clients[i]!.name)), random);
       return chosen;
     }
-    // Nobody is left to wait for: all may take part again.
+    // Too few clients remain, so readmit all of them.
     if (open.length < PER_ROUND) owners = owners.map((owner) => ({ ...owner, excluded: false }));
     return [];
   };
 };
 
-/** Whoever has sun. */
+/** All clients that have solar power and spare capacity. */
 export const everybody: Selection = (world, minute) =>
   world.clients.flatMap((client, i) =>
     world.powerW[client.domain]![minute]! > 0 && spareAt(client, minute) > 0 ? [i] : [],
   );
 
 /**
- * One round, minute by minute: a domain's energy goes first to those who have not trained the least yet. It ends when `quorum` have, or after an hour.
- *
- * @param keepsParts whether less than the least is merged as well; else it is thrown away
+ * Simulates one round minute by minute. A domain's energy goes first to clients below the minimum epochs. The round
+ * ends when `quorum` clients reach the minimum, or after an hour.
+ * @param keepsParts whether work below the minimum is merged instead of discarded
  */
 export function live(
   { clients, powerW }: World,
@@ -145,11 +148,11 @@ export function live(
   for (; minutes < MOST_MINUTES && startMinute + minutes < MINUTES && ready() < quorum; minutes++) {
     const minute = startMinute + minutes;
     const leftWh = powerW.map((watts) => watts[minute]! / 60);
-    // What each machine can still do in this minute.
+    // Epochs that each machine can still train in this minute.
     const canDo = members.map((i) => clients[i]!.epochsPerMinute * spareAt(clients[i]!, minute));
-    for (const most of [LEAST_EPOCHS, mostEpochs]) {
+    for (const epochLimit of [LEAST_EPOCHS, mostEpochs]) {
       const wanted = members.map(
-        (i, k) => Math.min(canDo[k]!, Math.max(0, most - epochs.get(i)!)) * clients[i]!.whPerEpoch,
+        (i, k) => Math.min(canDo[k]!, Math.max(0, epochLimit - epochs.get(i)!)) * clients[i]!.whPerEpoch,
       );
       const sums = powerW.map(() => 0);
       for (const [k, i] of members.entries()) sums[clients[i]!.domain]! += wanted[k]!;
@@ -164,6 +167,6 @@ export function live(
     }
   }
   const work = [...epochs].map(([client, done]) => ({ client, epochs: done }));
-  const least = keepsParts ? 0 : LEAST_EPOCHS - 1e-9;
-  return { startMinute, minutes, usedWh, work: work.filter(({ epochs: done }) => done > 0 && done >= least) };
+  const minEpochs = keepsParts ? 0 : LEAST_EPOCHS - 1e-9;
+  return { startMinute, minutes, usedWh, work: work.filter(({ epochs: done }) => done > 0 && done >= minEpochs) };
 }

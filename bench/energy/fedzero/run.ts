@@ -17,17 +17,17 @@ import { MINUTES, type World } from './world.ts';
 
 const FEDAVG = STRATEGIES.fedavg({ islands: PER_ROUND, steps: 1, inner: 'sgd' });
 
-/** The outer step that islands with Muon have by default (docs/design/decisions.md). */
+/** The default outer optimizer settings for islands that use Muon (docs/design/decisions.md). */
 const OURS = { rate: 0.8, momentum: 0.7 };
 
 export interface Ways {
   readonly select: (random: () => number) => Selection;
-  /** Ends a round when so many have trained the least; all who were chosen where it is null. */
+  /** A round ends when this many clients have trained the minimum epochs; null means all selected clients. */
   readonly quorum: number | null;
-  /** Of a client in a round; then it holds. */
+  /** Maximum epochs per client and round. */
   readonly mostEpochs: number;
   readonly keepsParts: boolean;
-  /** The outer step, over FedAvg's. */
+  /** Overrides of FedAvg's outer settings. */
   readonly outer: Partial<OuterSettings>;
 }
 
@@ -40,7 +40,7 @@ export const WAYS = {
 } as const satisfies Record<string, Ways>;
 
 export interface Outcome {
-  /** To the target; the whole week where it was not reached. */
+  /** Time to reach the target accuracy; the full week if it was not reached. */
   readonly hours: number;
   readonly kWh: number;
   readonly reached: boolean;
@@ -48,7 +48,7 @@ export interface Outcome {
   readonly accuracy: number;
 }
 
-/** Merges until the smoothed accuracy is there. */
+/** Trains until the smoothed accuracy reaches `target`. */
 export async function runToTarget(
   world: World,
   { select, quorum, mostEpochs, keepsParts, outer }: Ways,
@@ -69,7 +69,7 @@ export async function runToTarget(
       usedWh += round.usedWh;
       await learning.merge(round.work);
       rounds++;
-      // The mean of about the last five merges: one that is lucky counts for little.
+      // Moving average over about five merges, so that one lucky merge does not end the run.
       accuracy += ((await learning.accuracy()) - accuracy) / Math.min(rounds, 5);
     }
   } finally {

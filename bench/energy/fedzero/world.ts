@@ -9,23 +9,23 @@ import { CLIMATE_OF } from '../simulation/draw-fleet.ts';
 import { FORECAST_ERRORS, forecastFrom } from '../simulation/forecast.ts';
 
 /**
- * The world of FedZero (Wiesner et al. 2024, arXiv 2305.15092; its config.py and scenarios.py): 100 clients in ten power domains of 800 W of panels each,
- * seven days by minutes. Real traces where a folder has them.
+ * FedZero's scenario (Wiesner et al. 2024, arXiv 2305.15092; its config.py and scenarios.py): 100 clients in ten power
+ * domains with 800 W of solar panels each, for seven days in one-minute steps. Uses real traces if available.
  */
 
 export const MINUTES = 7 * 24 * 60;
-/** The longest round, and how far forecasts go. */
+/** Maximum round length and forecast horizon. */
 export const MOST_MINUTES = 60;
 const DOMAINS = 10;
 const DOMAIN_W = 800;
 const MINUTE_MS = 60_000;
-/** Images of an epoch: those of CIFAR-100 over 100 clients. */
+/** Images per epoch: CIFAR-100 split over 100 clients. */
 const EPOCH_IMAGES = 500;
 const CLIENTS = 100;
 /** Traces are a month long. */
 const WEEKS = 4;
 
-/** Watts at work, and images a second, a hundredth of what was measured with each GPU. */
+/** Power under load, and throughput at a hundredth of the value measured for each GPU. */
 const SIZES = {
   small: { watts: 70, imagesPerS: 1.83 },
   mid: { watts: 300, imagesPerS: 6.39 },
@@ -39,19 +39,19 @@ export interface Client {
   /** On an idle machine. */
   readonly epochsPerMinute: number;
   readonly whPerEpoch: number;
-  /** Share of the machine that is free, by the hour. */
+  /** Spare fraction of the machine's capacity, per hour. */
   readonly spare: Float64Array;
 }
 
 export interface World {
   readonly clients: readonly Client[];
-  /** Excess sun of each domain, W by the minute. */
+  /** Surplus solar power of each domain, per minute. */
   readonly powerW: readonly Float64Array[];
   readonly seed: number;
   readonly startMs: number;
 }
 
-/** @param data folder with real traces; what it lacks is drawn */
+/** @param data folder with real traces; missing traces are synthesized */
 export function worldOf(data: string | undefined, seed: number): World {
   const startMs = Date.UTC(2025, 5, 1 + 7 * (seed % WEEKS));
   const table = (file: string): Table | undefined => {
@@ -93,13 +93,13 @@ function readTable(file: string): Table {
   return { rows };
 }
 
-/** Five-minute shares of the peak, in ten cities; each seed has another week of the month. */
+/** The trace has five-minute fractions of peak power for ten cities. The seed selects the week. */
 function sunOf({ rows }: Table, domain: number, seed: number): Float64Array {
   const first = (seed % WEEKS) * 7 * 24 * 12;
   return new Float64Array(MINUTES).map((_, m) => DOMAIN_W * Number(rows[first + Math.floor(m / 5)]![domain + 1]));
 }
 
-/** Every eighth client has the same week of another machine, some days apart. */
+/** Clients share eight machine load traces, each at a different offset in days. */
 function spareOf({ rows }: Table, client: number, seed: number): Float64Array {
   const first = 24 * ((client + 7 * seed) % 23);
   return new Float64Array(MINUTES / 60).map((_, hour) => 1 - Number(rows[first + hour]![1 + (client % 8)]));
@@ -125,7 +125,7 @@ function drawnSun(domain: number, seed: number, startMs: number): Float64Array {
   return powerW;
 }
 
-/** What each domain expects of the coming hour, W by the minute, as wrong as real forecasts are. The present minute is measured. */
+/** Each domain's power forecast for the next hour, per minute, with realistic errors. The current minute is exact. */
 export function forecastOf({ powerW, startMs, seed }: World, minute: number): readonly Float64Array[] {
   return powerW.map((watts, domain) => {
     const truth: Series = seriesOf(
@@ -135,9 +135,9 @@ export function forecastOf({ powerW, startMs, seed }: World, minute: number): re
       { quality: 'modelled', method: 'trace' },
     );
     const issued = { issuedMs: truth.startMs, hours: MOST_MINUTES / 60, error: FORECAST_ERRORS.sun };
-    const said = forecastFrom(truth, { ...issued, seed: seed + domain }).mid.values;
-    said[0] = watts[minute]!;
-    return said;
+    const predicted = forecastFrom(truth, { ...issued, seed: seed + domain }).mid.values;
+    predicted[0] = watts[minute]!;
+    return predicted;
   });
 }
 

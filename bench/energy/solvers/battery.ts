@@ -52,7 +52,7 @@ export function planBattery(home: Home, outlook: HomeOutlook, job: BatteryJob, s
   const { battery, reserveWh, importLimitW, exportLimitW } = home;
   const { hours, pvW, loadW, importPerKWh, exportPerKWh } = outlook;
   const steps = pvW.length;
-  const most = (w: number): string => (w === Number.POSITIVE_INFINITY ? 'inf' : `${w * hours}`);
+  const max = (w: number): string => (w === Number.POSITIVE_INFINITY ? 'inf' : `${w * hours}`);
   const price = (perKWh: number): string => `${perKWh < 0 ? '-' : '+'} ${Math.abs(perKWh) / 1000}`;
   // A battery that starts below the reserve may stay at that level, but not go lower.
   const floorWh = Math.min(reserveWh, job.storedWh);
@@ -74,8 +74,8 @@ export function planBattery(home: Home, outlook: HomeOutlook, job: BatteryJob, s
       `0 <= k${t} <= ${job.computeW * hours}`,
       `0 <= c${t} <= ${battery.maxChargeW * hours}`,
       `0 <= d${t} <= ${battery.maxDischargeW * hours}`,
-      `0 <= i${t} <= ${most(importLimitW)}`,
-      `0 <= e${t} <= ${most(exportLimitW)}`,
+      `0 <= i${t} <= ${max(importLimitW)}`,
+      `0 <= e${t} <= ${max(exportLimitW)}`,
       `${t === steps - 1 ? Math.max(floorWh, job.endStoredWh) : floorWh} <= s${t} <= ${battery.capacityWh}`,
     );
   }
@@ -121,7 +121,7 @@ function badInput({ battery, reserveWh }: Home, outlook: HomeOutlook, job: Batte
   const { hours, pvW, loadW, importPerKWh, exportPerKWh } = outlook;
   if (!(hours > 0 && hours <= 24)) return `Steps of ${hours} h; give above 0 and up to 24.`;
   if (pvW.length === 0) return 'The outlook has no step; give at least one.';
-  for (const [what, series, least] of [
+  for (const [what, series, min] of [
     ['solar power', pvW, 0],
     ['load', loadW, 0],
     ['price of import', importPerKWh, -1e6],
@@ -130,16 +130,16 @@ function badInput({ battery, reserveWh }: Home, outlook: HomeOutlook, job: Batte
     if (series === undefined) continue;
     if (series.length !== pvW.length)
       return `${what} has ${series.length} steps, solar power ${pvW.length}; give as many.`;
-    const at = series.findIndex((value) => !(value >= least && value <= 1e7));
+    const at = series.findIndex((value) => !(value >= min && value <= 1e7));
     if (at >= 0) return `${what} is ${series[at]} in step ${at}; a plan needs a number there.`;
   }
-  for (const [what, value, most] of [
+  for (const [what, value, max] of [
     ['storedWh', job.storedWh, battery.capacityWh],
     ['endStoredWh', job.endStoredWh, battery.capacityWh],
     ['computeWh', job.computeWh, 1e9],
     ['computeW', job.computeW, 1e7],
     ['reserveWh', reserveWh, battery.capacityWh],
   ] as const)
-    if (!(value >= 0 && value <= most)) return `${what} is ${value}; give 0 to ${most}.`;
+    if (!(value >= 0 && value <= max)) return `${what} is ${value}; give 0 to ${max}.`;
   return undefined;
 }

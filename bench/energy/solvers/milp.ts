@@ -20,21 +20,21 @@ export function planMilp(islands: readonly PlanIsland[], job: PlanJob, solve: Lp
   const bounds: string[] = [];
   const binaries: string[] = [];
   for (const i of islands.keys()) {
-    const its: string[] = [];
-    let most = 0;
+    const terms: string[] = [];
+    let maxShare = 0;
     for (let slot = i * steps; slot < (i + 1) * steps; slot++) {
       if (!(capWh[slot]! > 0)) continue;
       objective.push(`${pricePerToken[slot]! < 0 ? '-' : '+'} ${Math.abs(pricePerToken[slot]! * scale)} x${slot}`);
-      its.push(`+ x${slot}`);
+      terms.push(`+ x${slot}`);
       bounds.push(`0 <= x${slot} <= ${share(slot)}`);
-      most += share(slot);
+      maxShare += share(slot);
     }
-    if (its.length === 0) continue;
-    all.push(...its);
+    if (terms.length === 0) continue;
+    all.push(...terms);
     binaries.push(`b${i}`);
     rows.push(
-      `most${i}: ${its.join(' ')} - ${most} b${i} <= 0`,
-      `least${i}: ${its.join(' ')} - ${full.minTokensEach / job.tokens} b${i} >= 0`,
+      `most${i}: ${terms.join(' ')} - ${maxShare} b${i} <= 0`,
+      `least${i}: ${terms.join(' ')} - ${full.minTokensEach / job.tokens} b${i} >= 0`,
     );
   }
   const count = binaries.map((b) => `+ ${b}`).join(' ');

@@ -65,11 +65,18 @@ const benches: Readonly<Record<string, () => Promise<boolean>>> = {
 };
 const bench = benches[positionals[0] ?? ''];
 if (bench === undefined) {
-  console.error(
-    `Usage: npm run bench NAME -- [--short] [--json FILE]; NAME is one of ${Object.keys(benches).join(', ')}.`,
-  );
-  console.error(
-    '\nOptions:\n  --only PART    Run only this part; may be repeated. PART is a model for engine, a split seed for hospital, a\n                 section for quality, energy, link, planet, coordinator, torch, market and sizes, and for\n                 federated one of peers, iid, shards, skew, stragglers, clients or epsilon.\n  --profile      engine: print the time per operator.\n  --data FOLDER  energy: use the real traces in this folder.\n  --row PATTERN  quality: run only the rows whose name matches.\n  --one-seed     quality: run only the first seed of each row.\n  --rule NAME    quality: compare one averaging rule or outer optimizer with the default.',
-  );
+  console.error(`Usage: npm run bench NAME -- [--short] [--json FILE] [options]
+
+NAME is one of ${Object.keys(benches).join(', ')}.
+
+Options:
+  --only PART    Run only this part; may be repeated. PART is a model for engine and sizes, a split seed for
+                 hospital, a section for quality, energy, link, planet, coordinator, torch and market, and one
+                 of peers, iid, shards, skew, stragglers, clients or epsilon for federated.
+  --profile      engine: print the time per operator.
+  --data FOLDER  energy: use the real traces in this folder.
+  --row PATTERN  quality: run only the rows whose name matches.
+  --one-seed     quality: run only the first seed of each row.
+  --rule NAME    quality: compare one averaging rule or outer optimizer with the default.`);
   process.exitCode = 2;
 } else process.exitCode = (await bench()) ? 0 : 1;

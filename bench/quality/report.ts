@@ -38,7 +38,7 @@ export function readPage(folder: string): Page {
     parts.map((part) => {
       const rows = part.split('\n').filter((line) => /^\| [^-]/.test(line));
       const [, id, caveat] = /^`(.*)`(?: · (.*))?$/m.exec(part)!;
-      return [id!, { rows: new Map(rows.map((line) => [line.split(' | ')[0]!.slice(2), line])), caveat }];
+      return [id!, { rows: new Map(rows.map((line) => [line.split(' | ')[0]!.slice(2).trim(), line])), caveat }];
     }),
   );
 }

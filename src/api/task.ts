@@ -147,7 +147,7 @@ async function requireRuntime(env: NodeJS.ProcessEnv): Promise<string> {
   const stderr = await new Promise<string>((resolve) => {
     execFile(process.execPath, launcher, { env }, (_error, _stdout, text) => resolve(text));
   });
-  // Operations that need ONNX Runtime report its absence themselves.
+  // The launcher downloads Node and ONNX Runtime. Only Node is required here: ONNX Runtime is checked where it is used.
   const installed = findNode();
   if (installed !== undefined) return installed;
   throw new HelioError('HELIO-2003', `Node 24 is not available. ${stderr}`.trim(), 'Install Node 24 or later.');

@@ -38,8 +38,8 @@ export class LinkReports {
   }
 
   /**
-   * Call every {@link LINK_REPORT_INTERVAL_MS}. @param underway the island's upload in progress @returns undefined if no report is
-   * needed
+   * Call every {@link LINK_REPORT_INTERVAL_MS}. Returns undefined if no report is needed.
+   * @param underway the island's upload in progress
    */
   next(underway: FrameAssembler['underway']): RelayedLink | undefined {
     const { inBitsPerS, outBitsPerS, receivingMs } = this.#meter;
@@ -287,7 +287,7 @@ export class IslandPipe implements RegionMember {
 
   /**
    * Stores an update and notifies the coordinator. An invalid update is forwarded unchanged, so that the coordinator
-   * records the violation.
+   * records the protocol violation.
    */
   #acceptUpdate({ content, payload, hash }: Transfer): void {
     if (content.kind === 'regional') return this.#options.averages.take(this, content, payload);

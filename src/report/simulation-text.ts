@@ -146,7 +146,7 @@ function timeText(members: Simulated, endedMs: number): string {
   const spent = new Map<string, number>();
   const add = (what: string, ms: number): unknown => spent.set(what, (spent.get(what) ?? 0) + ms / allMs);
   for (const { idle, computedMs } of members) {
-    // In a very large simulation, some homes are simulated for only part of the time.
+    // Very large simulations run some homes only part of the time, so they have no breakdown of idle time.
     if (idle === undefined) return `${percent(training)} training`;
     const { restingMs, linkMs, failedMs } = idle;
     let leftMs = endedMs - computedMs - linkMs - failedMs;

@@ -84,8 +84,8 @@ function joinOpenPulls(tx: Transition, name: string): void {
 const LOST: ReadonlySet<Reason> = new Set(['connection-lost', 'lease-expired', 'coordinator-restarted']);
 
 /**
- * Handles a lost connection of an away island, which stays away and keeps its unmerged work. @returns whether it
- * applied
+ * Handles the lost connection of a paused island, which keeps its `away` status and its unmerged work.
+ * @returns false if the island is not paused or left for another reason
  */
 export function disconnectWhileAway(tx: Transition, { name, status, rest, due }: Island, because: Reason): boolean {
   if (status !== 'away' || rest === undefined || !LOST.has(because)) return false;

@@ -74,7 +74,7 @@ export interface RunState {
   /** Islands that were training when the coordinator crashed. The restarted run waits briefly for them. */
   readonly returning: readonly string[];
   readonly fragments: readonly FragmentState[];
-  /** Due reports that came implausibly early; each counts from its `fromMs`. */
+  /** `due` messages (inner steps finished) that came implausibly early; each takes effect at its `fromMs`. */
   readonly early: PersistentMap<EarlyDue>;
   /** The next time at which `early` is examined. */
   readonly earlyFromMs: number;

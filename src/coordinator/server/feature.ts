@@ -34,7 +34,7 @@ export interface ServerFeature {
   /** Handlers for the feature's own effects. Later effects wait for a returned promise. */
   readonly effects?: { readonly [K in Effect['kind']]?: (effect: Kind<Effect, K>) => Promise<void> | void };
 
-  /** Handles a message from a peer that need not be an island. @returns whether it did */
+  /** Handles a message from a peer that need not be an island. @returns true if the feature handled it */
   intercept?(peer: Peer, message: IslandMessage): boolean;
   /** Whether a peer that is not an island may upload. */
   owns?(peer: Peer): boolean;
@@ -60,7 +60,7 @@ export interface ServerFeature {
   routeResult?(effect: Kind<Effect, 'merge'>, packed: Packed): Promise<AlternativeRoute | undefined>;
   /** Prepares another route for a full fragment. */
   routeFragment?(peer: Peer, packed: Packed, fragment: number, version: number): Promise<AlternativeRoute | undefined>;
-  /** Replaces any transfer to a peer. @returns whether it did */
+  /** Overrides how a payload is sent to a peer. @returns true if the feature handled the transfer */
   send?(peer: Peer, packed: Packed): boolean;
   /** A payload that a peer may request by hash. */
   payloadOf?(hash: string): Packed | undefined;

@@ -90,8 +90,8 @@ export class Handshake {
   }
 
   /**
-   * Approves or declines a join request. @returns whether it existed @throws HelioError HELIO-4003 if the name is
-   * ambiguous
+   * Approves or declines a join request. Returns false if there is no such request.
+   * @throws HelioError HELIO-4003 if the name is ambiguous
    */
   answer(island: string, letIn: boolean, key?: string): boolean {
     const request = this.#joinRequests.take(island, key);

@@ -56,7 +56,7 @@ export interface Peer {
   capabilities: readonly string[];
   /** Set on admission. */
   name: string | undefined;
-  /** Whether it runs another version of Heliotrope, in which case malformed messages are not violations. */
+  /** Whether it runs another version of Heliotrope, in which case malformed messages do not count toward a ban. */
   isOtherVersion: boolean;
   key: string;
   evaluates: boolean;

@@ -155,7 +155,7 @@ export const linesOfOthers = async (ask: SqlQuery, host: string): Promise<readon
     line: String(line),
   }));
 
-/** Stores one file of a run as text, if this host owns the run. @returns whether it does */
+/** Stores one file of a run as text, if this host owns the run. @returns false if it is not the owner */
 export async function writeFile(
   ask: SqlQuery,
   { copy, host, term }: Omit<SharedRun, 'name' | 'hosting'>,

@@ -73,10 +73,10 @@ export function opened(turn: IslandTransition, content: Merged): void {
     // If an exchange outlasts a round, the base may be too stale to merge. Restart, or the island is never pulled
     // again.
     if (content.version - clock.version > outer.maxStaleness) nextRound(turn, fragment);
-    // An earlier due report applied to this merge, so report again.
+    // This merge consumed the last `due` message (inner steps finished), so send another.
     else turn.clock(fragment, { ...clock, reported: false });
   } else if (outer.exactOverlap) {
-    // Make the merged parameters available for evaluation immediately.
+    // Load the merged parameters for evaluation only. Training continues from the local parameters for now.
     turn.effect({ kind: 'take', fragment, keep: KEEP_ALL, place: turn.state.place });
     writeAll(turn);
   } else write(turn, fragment);

@@ -114,7 +114,7 @@ export type IslandEffect =
   | { readonly kind: 'prepare'; readonly welcome: Welcome }
   /** Decodes a merged fragment in the background. Answered by `opened`. */
   | { readonly kind: 'open'; readonly content: Merged }
-  /** Loads a fragment's latest global parameters into the trainer, and continues from step `place`. */
+  /** Loads a fragment's latest global parameters, retains the local progress in `keep`, and resumes at step `place`. */
   | { readonly kind: 'take'; readonly fragment: number; readonly keep: Keep; readonly place: number }
   /** Gives the codec a full fragment received for evaluation. The base of the next update is unchanged. */
   | { readonly kind: 'show'; readonly content: Global }

@@ -96,7 +96,7 @@ export class EnergyPlanner {
     this.#options = options;
   }
 
-  /** @returns undefined if the run file has no `energy.plan` */
+  /** @returns undefined if the run file lacks `energy.plan` or `stop.tokens` */
   static of(
     { job, nowS, nowMs }: { readonly job: Job } & Pick<PlannerOptions, 'nowS' | 'nowMs'>,
     { peer, ...handlers }: Pick<PlannerOptions, 'state' | 'record'> & { peer: (island: string) => Peer | undefined },

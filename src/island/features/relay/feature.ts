@@ -25,7 +25,7 @@ export const relayFeature: IslandFeature = {
           const own = await context.snapshot(content.fragment);
           context.inBackground(async () => {
             const packed = await averages.pack(content, own);
-            // After a failover from the relay, the coordinator would count this transfer as a violation.
+            // Only relays accept this upload. After a failover, the coordinator would treat it as a protocol violation.
             if (context.state.regionMerges > 1) await connection.transfer(packed, 0);
           });
         },

@@ -45,11 +45,11 @@
           <th scope="col">Site</th>
           <th scope="col" class="number">Examples</th>
           {#if classes}
-            <th scope="col" class="number">Accuracy before</th>
-            <th scope="col" class="number">Accuracy now</th>
+            <th scope="col" class="number">Initial accuracy</th>
+            <th scope="col" class="number">Latest accuracy</th>
           {/if}
-          <th scope="col" class="number">Loss before</th>
-          <th scope="col" class="number">Loss now</th>
+          <th scope="col" class="number">Initial loss</th>
+          <th scope="col" class="number">Latest loss</th>
           <th scope="col"><span class="hidden-text">Notes</span></th>
         </tr>
       </thead>

@@ -35,12 +35,7 @@ function explain(error: unknown, argv: readonly string[]): number {
   return known?.exitCode ?? 1;
 }
 
-/**
- * Runs one command line and prints its error, if any.
- *
- * @param argv as `process.argv`: the executable, the script, then the arguments
- * @returns the exit status
- */
+/** Runs a command line in the form of `process.argv`, prints any error, and returns the exit status. */
 export async function runCommand(argv: readonly string[]): Promise<number> {
   let status = 0;
   try {

@@ -8,7 +8,6 @@ import { movePaths } from './job-paths.ts';
 import { permittedFiles } from './permitted-files.ts';
 import { parseRunFile, resolveRunFile } from './run-file.ts';
 
-/** A run file submitted to a host. */
 export interface Submission {
   /** The file's YAML text. */
   readonly file: string;

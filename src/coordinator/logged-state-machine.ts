@@ -24,9 +24,7 @@ interface Latest {
 
 const TICK_MS = 250;
 
-/**
- * Holds the run's state, feeds events and ticks to the pure state machine, and logs the events that change the state.
- */
+/** Holds the run's state, feeds events and ticks to the pure state machine, and logs those that change the state. */
 export class LoggedStateMachine {
   readonly #options: Options;
   readonly #perform: (outcome: Outcome) => void;
@@ -79,7 +77,6 @@ export class LoggedStateMachine {
     this.#suspended = true;
   }
 
-  /** Stops the timers. */
   stop(): void {
     this.#stopped = true;
     clearInterval(this.#ticker);
@@ -129,10 +126,7 @@ export class LoggedStateMachine {
     if (waitMs < TICK_MS) this.#deadline = setTimeout(() => setImmediate(() => this.#tick()), Math.max(1, waitMs));
   }
 
-  /**
-   * Logs an event. One that decided nothing is deferred until its island joins, leaves or saves, or until the next
-   * merge.
-   */
+  /** Logs an event. One that decided nothing waits until its island joins, leaves or saves, or the next merge. */
   #log(now: number, event: Event, decided: boolean): number {
     if (event.kind === 'progress' || event.kind === 'energy' || (event.kind === 'standing' && !decided)) {
       this.#latest.set(event.island, { ...this.#latest.get(event.island), [event.kind]: event });

@@ -125,7 +125,6 @@ export class RunServer {
     return this.#machine.state;
   }
 
-  /** Resolves when the run is over. */
   get ended(): Promise<Ending> {
     return this.#ended.promise;
   }
@@ -186,7 +185,6 @@ export class RunServer {
     return this.#peers.traffic.others();
   }
 
-  /** The energy plan, if the run has one. */
   get plan(): PlanView | undefined {
     return this.#features.energy.plan();
   }
@@ -196,7 +194,6 @@ export class RunServer {
     return this.#features.energy.totals();
   }
 
-  /** Bandwidth and latency of the connected islands. */
   get links(): ReadonlyMap<string, LinkQuality> {
     const { islands } = this.#machine.state;
     return new Map(
@@ -204,7 +201,6 @@ export class RunServer {
     );
   }
 
-  /** The last known hardware of each island. */
   get machines(): ReadonlyMap<string, Machine> {
     return this.#peers.machines;
   }

@@ -10,7 +10,6 @@ import type { ServerFeature } from './server/feature.ts';
 
 export interface ServerFeatures {
   readonly all: readonly ServerFeature[];
-  /** The features that the run's status reports on. */
   readonly relays: Relays;
   readonly energy: EnergyFeature;
 }

@@ -33,9 +33,7 @@ export const batchList = (length: number, make: (index: number) => Batch): Batch
 /** Random access to examples by index, for callers that do their own sampling. */
 export interface ExampleReader {
   readonly count: number;
-  /**
-   * A batch of `rows` rows; unfilled rows are masked. Each example's loss is a mean, so all examples have equal weight.
-   */
+  /** A batch of `rows` rows; unfilled rows are masked. Each example's loss is a mean, so all weigh the same. */
   read(numbers: readonly number[], rows: number): Batch;
 }
 
@@ -110,10 +108,7 @@ export const documentsByNumber = (stream: TokenStream, documents: Float64Array, 
   },
 });
 
-/**
- * Tokens per contiguous segment of the block shuffle. A block then spans 16 of the pieces that a coordinator delivers,
- * or 32 with four-byte tokens.
- */
+/** Tokens per contiguous segment of the block shuffle. A block spans 16 delivered pieces, or 32 with 4-byte tokens. */
 const SEGMENT_TOKENS = 2 ** 20;
 
 /** The offset and shuffle order of an epoch; the latest is cached. @param tokens per item */
@@ -133,10 +128,7 @@ const documentAt = (stream: TokenStream, documents: Float64Array, place: number,
   return stream.read(begin, Math.min(context + 1, end - begin));
 };
 
-/**
- * The number of loss targets in each document after truncation. Prompt tokens are not targets, and may fill the
- * context.
- */
+/** The loss targets in each truncated document. Prompt tokens are not targets, and may fill the context. */
 export const targetsOfDocuments = (stream: TokenStream, documents: Float64Array, context: number): readonly number[] =>
   Array.from(documents, (_, place) =>
     documentAt(stream, documents, place, context)

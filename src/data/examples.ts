@@ -7,9 +7,7 @@ export interface ExampleSet {
   readonly count: number;
   /** Shape of one example: [features], or [channels, height, width]. */
   readonly shape: readonly number[];
-  /**
-   * Row-major. Tables use float64, so that large values such as timestamps keep their precision until they are scaled.
-   */
+  /** Row-major. Tables use float64, so that large values such as timestamps stay precise until they are scaled. */
   readonly features: Float32Array | Float64Array;
   /** One class, or `outputs` regression targets, per example. */
   readonly targets: BigInt64Array | Float64Array;
@@ -75,7 +73,6 @@ export function exampleBatchesOf(set: ExampleRows, rows: Uint32Array, batch: num
     );
 }
 
-/** Random access to rows by index. */
 export const rowsByNumber = (set: ExampleRows, rows: Uint32Array): ExampleReader => ({
   count: rows.length,
   read: (numbers, batch) =>
@@ -115,19 +112,13 @@ function exampleBatch(set: ExampleRows, rows: readonly number[], batch: number):
   return { input, shape: [batch, ...set.shape], targets, targetShape, weights, count: rows.length };
 }
 
-/**
- * Standardization: (x − mean) / standard deviation. The coordinator computes it once from its training rows, and all
- * islands use it.
- */
+/** Standardization, (x − mean) / standard deviation. All islands use the coordinator's, from its training rows. */
 export interface Scaling {
   readonly mean: readonly number[];
   readonly deviation: readonly number[];
 }
 
-/**
- * Mean and standard deviation over the given rows, for each of `groups` equal parts of an example (columns or
- * channels).
- */
+/** Mean and standard deviation over the rows, for each of `groups` equal parts of an example (columns or channels). */
 export const measureScaling = (set: ExampleSet, rows: Uint32Array, groups: number): Scaling =>
   measure(set.features, sizeOf(set), rows, groups);
 

@@ -20,11 +20,7 @@ const MAX_GROUP_BYTES = 2 ** 31;
 /** Maximum rows per group and values per column. Allocations follow the untrusted header. */
 const MAX_GROUP_ROWS = 2 ** 24;
 
-/**
- * Decompressors whose total output is limited to `budgetBytes`, whatever the page headers claim.
- *
- * @throws Error when a page exceeds the limit
- */
+/** Decompressors that throw once their total output exceeds `budgetBytes`, whatever the page headers claim. */
 export function boundedCompressors(budgetBytes = MAX_GROUP_BYTES): Compressors {
   let left = budgetBytes;
   const bounded: Compressors = {};

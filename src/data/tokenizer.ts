@@ -74,7 +74,6 @@ export interface Tokenizer {
   encode(text: string, place?: 'begins' | 'goes on'): readonly number[];
   /** Skips special tokens. */
   decode(ids: readonly number[]): string;
-  /** A token's string in the vocabulary. */
   tokenOf(id: number): string | undefined;
   idOf(token: string): number | undefined;
   /** Whether `decode` skips this token. */
@@ -184,11 +183,7 @@ function tokensOf({ model, added_tokens: added }: TokenizerJson): Vocabulary {
   return { tokens, ids };
 }
 
-/**
- * Returns the tokenizer JSON for a new model, adding an end-of-text token if it has none.
- *
- * @throws HelioError HELIO-1004 as {@link loadTokenizer}
- */
+/** Adds an end-of-text token to a new model's tokenizer JSON if it has none. Throws like {@link loadTokenizer}. */
 export function withEndOfText(json: string, source: string, beside: FilesBeside = {}): string {
   const complete = explained(source, () => completed(json, beside));
   loadTokenizer(complete, source, { beside });

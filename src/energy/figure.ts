@@ -19,7 +19,6 @@ export interface Origin {
   readonly insteadOf?: string;
 }
 
-/** The lowest of the given quality levels. */
 export const worstQuality = (qualities: Iterable<Quality>): Quality => {
   let worst = 0;
   for (const quality of qualities) worst = Math.max(worst, QUALITIES.indexOf(quality));

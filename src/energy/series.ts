@@ -34,11 +34,7 @@ export function valueAt({ startMs, stepMs, values }: Series, atMs: number): numb
   return values[Math.floor((atMs - startMs) / stepMs)] ?? Number.NaN;
 }
 
-/**
- * Time-weighted mean over `[fromMs, toMs)`, ignoring gaps.
- *
- * @returns NaN if the range is empty or has no data
- */
+/** Time-weighted mean over `[fromMs, toMs)`, ignoring gaps; NaN if the range is empty or has no data. */
 export function meanOver(series: Series, fromMs: number, toMs: number): number {
   const { startMs, stepMs, values } = series;
   const first = Math.max(0, Math.floor((fromMs - startMs) / stepMs));

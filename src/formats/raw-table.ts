@@ -349,7 +349,6 @@ export function checkTableSize(columns: number, cells: number, source: Source): 
     throw unreadable(source, `it has more than ${counted(TABLE_LIMITS.cells, 'cell')}`, 'Remove some rows or columns.');
 }
 
-/** The cells of one column, from top to bottom. */
 export const columnCells = ({ rows }: Pick<RawTable, 'rows'>, index: number): readonly Cell[] =>
   rows.map(({ cells }) => cells[index]!);
 

@@ -44,14 +44,12 @@ export function alternativesOf(part: SchemaPart, value: unknown): readonly Schem
   });
 }
 
-/** The schemas of one key or index of `parts`. */
 export const childrenOf = (parts: readonly SchemaPart[], key: PropertyKey): readonly SchemaPart[] =>
   parts.flatMap(({ shape, def }) => {
     if (typeof key === 'number') return def.element ?? def.items?.[key] ?? [];
     return shape !== undefined && Object.hasOwn(shape, key) ? shape[String(key)]! : (def.valueType ?? []);
   });
 
-/** The keys that a schema has at `path` of `value`. */
 export function knownKeys(schema: SchemaPart, value: unknown, path: readonly PropertyKey[]): readonly string[] {
   const parts = alternativesOf(schema, value);
   const [key, ...rest] = path;

@@ -103,7 +103,6 @@ type Issue = z.core.$ZodIssue;
 
 /** The most informative issue of a failed validation. */
 export interface Fault {
-  /** The path to the invalid key. */
   readonly key: readonly PropertyKey[];
   readonly issue: Issue;
 }
@@ -114,10 +113,7 @@ export function firstFault({ issues }: z.ZodError): Fault {
   return { issue, key: keyOf(issue) };
 }
 
-/**
- * Prefers an unknown key, because a misspelled key is also reported as missing. In a union, prefers the alternative
- * that matched deepest.
- */
+/** Prefers an unknown key, as a misspelled key is also reported as missing. In a union, prefers the deepest match. */
 function bestIssue(issues: readonly Issue[]): Issue | undefined {
   const issue = issues.find(({ code }) => code === 'unrecognized_keys') ?? issues[0];
   if (issue?.code !== 'invalid_union') return issue;

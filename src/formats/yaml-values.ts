@@ -9,7 +9,6 @@ import { accepts, alternativesOf, childrenOf, keywordOf, type SchemaPart } from 
  */
 
 export interface TypedDocument {
-  /** The YAML source. */
   readonly text: string;
   /** Throws the caller's error. `what` has no final period. */
   readonly refuse: (offset: number, what: string, remedy: string) => never;

@@ -32,11 +32,9 @@ import type { RunSupervisor } from './run-supervisor.ts';
 export interface RunHostOptions
   extends Pick<PortOptions, 'host' | 'port' | 'announced' | 'origins' | 'tls'>,
     RunRegistryOptions {
-  /** Directory of the TLS certificate. */
   readonly folder: string;
   /** Whether the host also runs a market. */
   readonly hasMarket?: boolean;
-  /** Overrides of the default market rules. */
   readonly marketRules?: Partial<MarketRules>;
 }
 
@@ -152,7 +150,6 @@ export class RunHost implements Runs {
     return this.#port.served('', '');
   }
 
-  /** The URL that market participants pass to `--market`. */
   get marketUrl(): string {
     const { addresses, secure, fingerprint } = this.#port.served('', '');
     return `${secure ? 'https' : 'http'}://${addresses[0]}${fingerprint === null ? '' : `/#fingerprint=${fingerprint}`}`;

@@ -31,13 +31,11 @@ import { invitationOf, RunSupervisor, type RunSupervisorOptions, type Stage } fr
 
 export interface RunRegistryOptions
   extends Omit<RunSupervisorOptions, 'port' | 'cpu' | 'emit' | 'onStage' | 'dashboard'> {
-  /** Directory that contains the run folders. */
   readonly runs: string;
   /** Local directories that submitted runs may read. */
   readonly dataRoots: readonly string[];
   /** Whether the host accepts submissions and resumes runs after a restart. False for a single-run host. */
   readonly isLasting: boolean;
-  /** The cluster that this host belongs to, for failover. */
   readonly cluster?: Cluster | undefined;
   /** @param run undefined for output about the host itself */
   readonly emit: (run: string | undefined, line: ServeLine) => void;

@@ -54,7 +54,6 @@ export interface RunSupervisorOptions extends Omit<StartRunOptions, 'emit'> {
 
 /** Supervises one run on a host, and isolates its failures from the other runs. */
 export class RunSupervisor {
-  /** The name of the run's folder. */
   readonly run: string;
   readonly #options: RunSupervisorOptions;
   #stage: Stage = { kind: 'preparing' };

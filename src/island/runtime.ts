@@ -62,7 +62,6 @@ export class IslandSession {
     this.#sync = new FragmentSync(this.#context, this.#features);
   }
 
-  /** Whether the model and data are loaded. */
   get isPrepared(): boolean {
     return this.#context.state.prepared;
   }

@@ -24,10 +24,7 @@ export interface Trace {
 /** Largest plausible change between two polls. */
 const JUMP_W = 25_000;
 const JUMP_PERCENT = 40;
-/**
- * A meter counts as frozen after its nonzero values are identical for this long. The longer limit is for meters with a
- * single power value.
- */
+/** A meter is frozen if its nonzero values stay identical this long. The longer limit is for a single power value. */
 export const STUCK_MS = 15 * 60_000;
 export const STUCK_ALONE_MS = 60 * 60_000;
 

@@ -5,7 +5,6 @@ import { QUANTITY_UNITS, type Quantity, type Reading } from './core/reading.ts';
 
 /** Combines the values of several meters into one value per quantity. */
 
-/** The latest state of one quantity of one meter. */
 export interface QuantityState {
   readonly meter: string;
   /** Position of the meter in the set: two meters may have the same name. */

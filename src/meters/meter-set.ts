@@ -7,20 +7,17 @@ import type { Meter, Outcome, Quantity, Reading } from './core/reading.ts';
 export type { QuantityState as Held };
 
 export interface MeterSetOptions {
-  /** Polling interval for a responsive meter. */
   readonly intervalMs?: number;
   /** Monotonic clock for the age of readings, so that a wall clock change cannot make a stale reading look fresh. */
   readonly monotonicMs?: () => number;
   /** Logs lasting failures, unknown states, settings without effect and overlapping meters. */
   readonly say?: (sentence: string) => void;
-  /** Called after each poll of a meter. */
   readonly onPoll?: (meter: string, outcomes: readonly Outcome[]) => void;
 }
 
 /** A failure is logged at this many polls in a row; single failures are common on Wi-Fi. */
 const LOGGED_FAILURES = 3;
 const INTERVAL_MS = 10_000;
-/** Maximum backoff for a failing meter. */
 const MAX_BACKOFF_MS = 5 * 60_000;
 
 interface Entry {
@@ -42,10 +39,7 @@ interface Polled {
   reading: Promise<void> | undefined;
 }
 
-/**
- * Polls all meters of a site and stores each quantity's latest value and age. An unresponsive meter or an implausible
- * reading yields no value, never 0.
- */
+/** Polls a site's meters for each quantity's latest value and age. A failed or implausible one is absent, never 0. */
 export class MeterSet {
   readonly #polled: readonly Polled[];
   readonly #intervalMs: number;
@@ -78,7 +72,6 @@ export class MeterSet {
     this.#timer.unref();
   }
 
-  /** Stops polling and closes all connections. */
   async stop(): Promise<void> {
     clearInterval(this.#timer);
     this.#timer = undefined;

@@ -8,7 +8,6 @@ import { readTemplate, templateNames } from './template/load.ts';
 import type { MeterTemplate } from './template/schema.ts';
 import type { Settings } from './template/settings.ts';
 
-/** Template name of the machine's built-in meter. */
 export const MACHINE = 'machine';
 
 /**

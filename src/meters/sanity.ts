@@ -10,7 +10,6 @@ export interface Finding {
   readonly severity: 'wrong' | 'doubtful';
   /** One sentence with the observed values. */
   readonly what: string;
-  /** What to change or check. */
   readonly remedy: string;
 }
 

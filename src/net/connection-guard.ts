@@ -122,10 +122,7 @@ export class ConnectionGuard {
     });
   }
 
-  /**
-   * Exempts other hosts of the cluster, which proxy for many clients. Each client is limited by its own address ({@link
-   * cameFrom}).
-   */
+  /** Exempts the cluster's hosts, which proxy many clients. Each is limited by its address ({@link cameFrom}). */
   trust(addresses: readonly string[]): void {
     this.#hosts = new Set(addresses.map(rateLimitKey));
   }
@@ -189,7 +186,6 @@ export class ConnectionGuard {
     return streamsOf(socket).flatMap((stream) => this.#byEnd.get(endOf(stream)) ?? []);
   }
 
-  /** Counts a refusal against an address. */
   refused(address: string): void {
     this.#refusals.take(rateLimitKey(address), this.#nowMs());
   }

@@ -6,15 +6,9 @@ import { json } from './openapi.ts';
 
 /** Issues an invitation to a client that knows the run's join code. */
 export interface JoinCodeServer {
-  /**
-   * @param address the client's address
-   * @param request the first message of the exchange
-   */
+  /** Begins an exchange with the client's address and its first message. */
   begin(address: string, request: string): CodeBegun;
-  /**
-   * @param attempt the ID that `begin` returned
-   * @returns the encrypted invitation; undefined if the code was wrong or the attempt expired
-   */
+  /** The encrypted invitation for an attempt from `begin`; undefined if the code was wrong or it expired. */
   finish(attempt: string, request: string): Promise<string | undefined>;
 }
 

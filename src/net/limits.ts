@@ -43,7 +43,6 @@ const MAX_ADDRESSES = 100_000;
 /** How often full buckets are dropped. */
 const SWEEP_MS = 1_000;
 
-/** One token bucket per address. */
 export class RateByAddress {
   readonly #rate: Rate;
   readonly #addresses = new Map<string, TokenBucket>();
@@ -97,10 +96,7 @@ export interface ConnectionLimits {
   readonly refusals: Rate;
   /** HTTP requests per address; one connection may carry many. */
   readonly requests: Rate;
-  /**
-   * Under overload: the rate up to which an address counts as low-rate, and the total rate accepted from such
-   * addresses.
-   */
+  /** Under overload: the limit for an address to count as low-rate, and the total accepted from such addresses. */
   readonly quiet: Rate;
   readonly quietInAll: Rate;
   /** Under overload: the total rate accepted from all other addresses that never authenticated. */

@@ -40,7 +40,6 @@ export interface ListenerOptions {
   /** Persists the authenticated addresses for the next process. */
   readonly onMembers?: ((addresses: readonly string[]) => void) | undefined;
   readonly nowMs: () => number;
-  /** Called for an unexpected error that affects one connection. */
   readonly onFault?: ((error: unknown, place: string) => void) | undefined;
   /** Handles requests that are not for a coordinator. */
   readonly front?: RequestHandler | undefined;
@@ -59,7 +58,6 @@ export type UpgradeProxy = (request: IncomingMessage, socket: Duplex, head: Buff
 
 export type RequestHandler = (request: IncomingMessage, response: ServerResponse) => Promise<void>;
 
-/** The handlers of one run on a shared port. */
 export interface RunEndpoint {
   /** Whether a request comes from an authenticated island, which exempts it from the request rate limit. */
   readonly knows: (request: IncomingMessage) => boolean;
@@ -83,10 +81,7 @@ const CLOSE_MS = 2_000;
 const EVICTION_HEADROOM = 16;
 const TICK_MS = 250;
 
-/**
- * A port that any number of runs share. Bad input can end only its own connection. Limits on unauthenticated clients
- * apply across all runs.
- */
+/** A port shared by runs. Bad input ends only its own connection. Limits on unauthenticated clients span all runs. */
 export class Listener {
   readonly guard: ConnectionGuard;
   readonly #http: HttpServer;
@@ -215,10 +210,7 @@ export class Listener {
     await closed;
   }
 
-  /**
-   * Records the original address of a proxied request. The proxying host has already checked its Host and Origin
-   * headers.
-   */
+  /** Records a proxied request's original address. The proxying host has checked its Host and Origin headers. */
   #noteHandedOn(request: IncomingMessage): void {
     const address = this.#options.handedOn?.(request);
     if (address === undefined) return;
@@ -362,7 +354,6 @@ const notHere = (run: string | undefined): HelioError =>
       )
     : new HelioError('HELIO-4003', `There is no run ${run} at this address.`, 'Ask its host for a new invitation.');
 
-/** Sends the error and closes the connection. */
 function refuse(socket: WebSocket, error: HelioError): void {
   socket.on('error', () => socket.terminate());
   socket.send(JSON.stringify(refusal(error)));

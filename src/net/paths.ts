@@ -1,6 +1,5 @@
 import { RUN_PATH } from '../protocol/messages.ts';
 
-/** The run that a URL path addresses. */
 export interface RunRoute {
   /** Undefined means the port's only run. */
   readonly run: string | undefined;

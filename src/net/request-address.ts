@@ -1,9 +1,6 @@
 import type { IncomingMessage } from 'node:http';
 
-/**
- * The original addresses of requests that another host of the cluster has proxied, after checking their Host and
- * Origin.
- */
+/** The original addresses of requests that another host of the cluster proxied, after checking Host and Origin. */
 const handedOn = new WeakMap<IncomingMessage, string>();
 
 export const markProxied = (request: IncomingMessage, address: string): void => void handedOn.set(request, address);

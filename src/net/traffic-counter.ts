@@ -1,13 +1,9 @@
-/** Bytes exchanged with an island. */
 export interface Traffic {
   readonly sentBytes: number;
   readonly receivedBytes: number;
 }
 
-/**
- * Counts each island's traffic across processes and connections. Any client can invent a name, so traffic under unknown
- * names goes into one shared total.
- */
+/** Traffic per island, across processes and connections. Unknown names, which anyone can invent, share one total. */
 export class TrafficCounter {
   readonly #past: Map<string, Traffic>;
   readonly #open: (island: string) => Traffic | undefined;

@@ -39,12 +39,8 @@ export function cosineOf(one: Sample, other: Sample): number | null {
   return squares === 0 || others === 0 ? null : Math.max(-1, Math.min(1, dot / Math.sqrt(squares * others)));
 }
 
-/** Diagnostics of one merge. */
 export interface Agreement {
-  /**
-   * Norm ‖Δ‖ of the average update. `islands` has each update's norm and cosine with the average, and is empty under
-   * secure aggregation.
-   */
+  /** ‖Δ‖ of the average. `islands` has each update's norm and cosine with it; empty under secure aggregation. */
   readonly length: number;
   readonly islands: readonly { readonly island: string; readonly length: number; readonly cosine: number | null }[];
   /** ρ: cosine between this merge's average update and the previous one's. */

@@ -8,7 +8,6 @@ import { cutNumbers, readNumbers } from './codecs/numbers.ts';
  * they decode bit-identically to the whole fragment.
  */
 
-/** Number of chunks of a fragment when `islands` islands take part. */
 export const chunkCount = (elements: number, islands: number): number => Math.min(islands, Math.ceil(elements / BLOCK));
 
 /** Element range [begin, end) of a chunk. */

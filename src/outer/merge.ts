@@ -43,7 +43,6 @@ export interface PseudoGradient {
   addTo(sum: Float32Array, scale: number): void;
 }
 
-/** A weighted update. */
 export interface Contribution extends PseudoGradient {
   /** See {@link weightOf}. Updates with weight 0 are skipped. */
   readonly weight: number;
@@ -56,7 +55,6 @@ export interface MergeRule extends Required<AveragingRule>, OuterStep {
   readonly hidesMomentum?: true;
 }
 
-/** Wraps a decoded pseudo-gradient. */
 export const contributionOf = (delta: Float32Array, weight: number): Contribution => ({
   weight,
   squares: squaresOf(delta),

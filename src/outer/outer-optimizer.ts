@@ -13,7 +13,6 @@ export interface OuterStep extends Rates {
 /** Whether the optimizer has a second state array. */
 export const keepsSecond = (optimizer: string): boolean => OUTER_OPTIMIZERS.get(optimizer).secondAtFirst !== undefined;
 
-/** Initial parameters and optimizer state of a fragment. */
 export function freshFragment(
   parameters: Float32Array,
   { optimizer, adaptivity }: Pick<OuterStep, 'optimizer' | 'adaptivity'>,

@@ -18,10 +18,7 @@ export interface Named<T> {
   call(name: string, use: (found: T) => unknown, written: () => readonly Float32Array[]): void;
 }
 
-/**
- * @param key the run-file key, for error messages
- * @param exported a module that exports each entry under its name
- */
+/** Looks up a module's exports by name. `key` is the run-file key, for error messages. */
 export function named<T>(key: string, exported: Readonly<Record<string, T>>): Named<T> {
   const all = new Map(Object.entries(exported));
   const names = [...all.keys()].sort();

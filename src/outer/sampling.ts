@@ -11,7 +11,6 @@ export interface Sampling {
   readonly deadlineS?: number | undefined;
 }
 
-/** Target number of updates per round. */
 export const targetUpdates = ({ sites, share = 1 }: Pick<Sampling, 'sites' | 'share'>, islands: number): number =>
   Math.min(islands, sites ?? Math.max(1, Math.round(share * islands)));
 

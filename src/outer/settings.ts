@@ -76,10 +76,7 @@ export interface OuterSettings {
   readonly normBound: number;
   /** μ of FedProx: strength of the proximal term that pulls inner steps toward the latest global parameters. */
   readonly proximal: number;
-  /**
-   * Upload and download codecs. All but f32 encode differences with error feedback. {@link sendsWhole} says when
-   * `downCodec` is ignored.
-   */
+  /** All codecs but f32 encode differences with error feedback. `downCodec` is ignored if {@link sendsWhole}. */
   readonly upCodec: CodecName;
   readonly downCodec: CodecName;
   /** Add each payload's compression error to the next, in both directions. Default true (docs/design/decisions.md). */
@@ -127,7 +124,6 @@ export const sendsWhole = ({
 }: Pick<OuterSettings, 'pull' | 'downCodec' | 'sampling'>): boolean =>
   downCodec === 'f32' || pull === 'due' || sampling !== undefined;
 
-/** The codec actually used for merged fragments. */
 export const mergedCodec = (outer: Pick<OuterSettings, 'pull' | 'downCodec' | 'sampling'>): CodecName =>
   sendsWhole(outer) ? 'f32' : outer.downCodec;
 
@@ -166,6 +162,5 @@ export const grownSteps = (steps: number, min: number, share: number): number =>
 export const innerStepsAt = ({ innerSteps, innerStepsGrowth = 0 }: Growing, runStep: number): number =>
   innerStepsGrowth === 0 ? innerSteps : Math.max(innerSteps, grownSteps(runStep, 1, innerStepsGrowth));
 
-/** The largest H of a run. */
 export const maxInnerSteps = ({ innerSteps, innerStepsGrowth = 0 }: Growing): number =>
   innerStepsGrowth === 0 ? innerSteps : Math.max(innerSteps, MAX_AUTO_INNER_STEPS);

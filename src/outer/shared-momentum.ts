@@ -31,10 +31,7 @@ export const bytesPerRound = (
     0,
   );
 
-/**
- * The momentum fragment is averaged without an outer optimizer (η 1, μ 0). Robust rules still apply; rules that use the
- * outer momentum see zeros.
- */
+/** The momentum fragment is only averaged (η 1, μ 0). Robust rules apply; those that use outer momentum see zeros. */
 export function mergeRuleOf(outer: MergeRule & Partial<Sharing>, fragment: number): MergeRule {
   if (!isMomentum(outer, fragment)) return outer;
   return { ...outer, optimizer: 'nesterov', rate: 1, momentum: 0, hidesMomentum: true };

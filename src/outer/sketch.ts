@@ -6,7 +6,6 @@ import { base64url, fromBase64 } from '../protocol/identity.ts';
  */
 const BUCKETS = 64;
 
-/** Sketches the update `base` − `own`. */
 export function sketchOf(base: Float32Array, own: Float32Array): string {
   const sums = new Float64Array(BUCKETS);
   for (let i = 0; i < own.length; i++) {

@@ -1,4 +1,3 @@
-/** Specifications and rental price of a GPU. */
 export interface Device {
   readonly name: string;
   /** Dense bf16 with float32 accumulation. */

@@ -38,7 +38,6 @@ export const BANDWIDTH_EFFICIENCY = 0.73;
 
 export const updateBytes = (parameters: number, { codec }: Exchange): number => encodedBytes(codec, parameters);
 
-/** Whether butterfly all-reduce supports this many islands. */
 export const canReduce = (islands: number): boolean => islands > 1 && islands <= MAX_CHUNKS;
 
 /** Traffic per fragment merge in each direction, bytes: on an island's link and on the coordinator's. */
@@ -58,7 +57,6 @@ export function trafficOf(
 
 /** Time from the start of a fragment's upload to the arrival of the merged fragment, s. */
 export interface ExchangeTime {
-  /** Upload time. */
   readonly upS: number;
   readonly downS: number;
   readonly mergeS: number;

@@ -27,10 +27,7 @@ export function tokensFor(parameters: number, loss: number): number {
  */
 const SMALL = { parameters: 35e6, gaps: [-0.001, 0.007, 0.02, 0.039, 0.053] } as const;
 const LARGE = { parameters: 2.4e9, gaps: [-0.004, -0.001, 0.003, 0.011, 0.033] } as const;
-/**
- * Uncertainty of the gap per doubling of islands: at 16 islands, AdamW and Muon differ by about ±2 points (arXiv
- * 2505.23725).
- */
+/** Uncertainty of the gap per doubling of islands. At 16, AdamW and Muon differ by ±2 points (arXiv 2505.23725). */
 const UNCERTAINTY_PER_DOUBLING = 0.005;
 
 function gapOfIslands(parameters: number, islands: number): number {

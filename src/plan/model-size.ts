@@ -3,9 +3,7 @@ export interface ModelSize {
   readonly parameters: number;
   /** Known if the model comes from a config.json. */
   readonly vocabularySize?: number;
-  /**
-   * Shapes for the attention FLOPs, which grow with the context length. Omitted if only the parameter count is known.
-   */
+  /** Shapes for the attention FLOPs, which grow with the context. Omitted if only the parameter count is known. */
   readonly attention?: { readonly layers: number; readonly width: number; readonly context: number };
 }
 
@@ -13,10 +11,7 @@ export interface ModelSize {
 export const flopPerToken = ({ parameters, attention }: ModelSize): number =>
   6 * parameters + (attention === undefined ? 0 : 12 * attention.layers * attention.width * attention.context);
 
-/**
- * Bytes per parameter: bf16 weights and gradients, float32 master weights and Adam state (ZeRO, arXiv 1910.02054,
- * section 3.1).
- */
+/** Bytes per parameter: bf16 weights and gradients, float32 master weights and Adam state (arXiv 1910.02054, §3.1). */
 const STATE_BYTES = 16;
 /** Share of GPU memory for that state. The rest is for activations, with activation checkpointing. */
 const STATE_MEMORY_SHARE = 0.8;

@@ -4,7 +4,6 @@ import { canReduce, type Exchange, exchangeTime, type Host, type Link, trafficOf
 import { clusterLoss, type Gap, gapOf, tokensFor } from './loss.ts';
 import { batchTokens, fewestDevices, fits, flopPerToken, type ModelSize, stateBytesPerDevice } from './model-size.ts';
 
-/** A group of identical islands. */
 export interface IslandGroup {
   readonly name: string;
   readonly count: number;
@@ -18,9 +17,7 @@ export interface IslandGroup {
   readonly pricePerKWh: number;
   /** Hours per day with energy for training. */
   readonly hoursPerDay: number;
-  /**
-   * Whether other islands can connect directly, as butterfly all-reduce requires. Undefined (unknown) counts as false.
-   */
+  /** Whether other islands can connect directly, as butterfly all-reduce requires. Unknown counts as false. */
   readonly isReached: boolean | undefined;
 }
 
@@ -36,7 +33,6 @@ export interface Question {
   readonly deadlineS?: number | undefined;
 }
 
-/** Resources and throughput of one island of a group. */
 export interface IslandPlan {
   readonly name: string;
   readonly count: number;

@@ -17,9 +17,7 @@ const SIZES = [5, 2, 1] as const;
 /** The smallest model size to suggest is 10⁶ parameters. */
 const MIN_EXPONENT = 6;
 
-/**
- * Whether a plan meets the deadline, has no obstacles, and (if time is the goal) uses several islands when they exist.
- */
+/** Whether a plan meets the deadline, has no obstacles, and, if time is the goal, uses several islands if it can. */
 export function isPractical(question: Question, plan: FoundPlan): boolean {
   const isTogether = plan.exchange.kind !== 'alone' || islandsIn(question.groups) === 1 || question.goal !== 'time';
   return (

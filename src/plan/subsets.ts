@@ -3,7 +3,6 @@ import { devicesOf, fitsOn, type IslandGroup, islandsIn, POWER_OVERHEAD, type Qu
 /** Every island count up to this is tried. Larger counts are sampled, with half this many per doubling. */
 const EACH_UP_TO = 64;
 
-/** Maximum number of bandwidth thresholds to try. */
 const MAX_THRESHOLDS = 4;
 
 /**

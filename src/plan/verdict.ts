@@ -5,7 +5,6 @@ import { type FoundPlan, islandsIn, type Question } from './plan.ts';
 import { isPractical, type Remedies, remediesFor, withSpeedup } from './remedies.ts';
 import { islandSubsets } from './subsets.ts';
 
-/** Whether a plan is practical, and the alternatives to it. */
 export interface Verdict {
   /** True if several islands finish by the deadline (default: one year), or one island finishes within a day. */
   readonly works: boolean;
@@ -29,7 +28,6 @@ export interface Verdict {
   readonly dataParallelShare: number;
 }
 
-/** Largest host speedup to try. */
 const MAX_SPEEDUP = 1_024;
 
 export function judge(question: Question, plan: FoundPlan): Verdict {

@@ -22,7 +22,6 @@ const hash = z.string().regex(HASH_PATTERN);
 const key = z.string().regex(KEY_PATTERN);
 const port = z.int().min(1024).max(65_535);
 
-/** The address and access key of a peer island. */
 export const peerAddressSchema = z.object({
   /** IP address; null means the coordinator's address. */
   host: z.union([z.ipv4(), z.ipv6()]).nullable(),
@@ -77,7 +76,6 @@ export const reduceSchema = z.object({
   fragment,
   version: counter,
   chunk: counter,
-  /** Number of elements in the chunk. */
   elements: z.int().min(1),
   codec: z.enum(NUMBER_CODECS),
   parts: z
@@ -91,9 +89,7 @@ export type Reduce = z.output<typeof reduceSchema>;
 export const sumCodecOf = (up: NumberCodecName): NumberCodecName =>
   up === 'f32' || up === 'f16' || up === 'bf16' ? up : 'int8';
 
-/**
- * Coordinator → island: all-gather a payload. The coordinator sends each piece to one island, which serves the others.
- */
+/** Coordinator → island: all-gather a payload. Each piece is sent to one island, which serves the others. */
 export const gatherSchema = z.object({
   kind: z.literal('gather'),
   content: contentSchema,
@@ -117,11 +113,7 @@ export interface HeldPart {
   readonly end: number;
 }
 
-/**
- * The URL path at which an island serves a piece.
- *
- * @param held identifies the piece when the serving island does not know its hash
- */
+/** The URL path at which an island serves a piece. `held` identifies it if that island does not know its hash. */
 export const piecePath = (name: string, held?: HeldPart): string =>
   `/v1/pieces/${name}${held === undefined ? '' : `?held=${held.fragment}.${held.version}.${held.begin}.${held.end}`}`;
 

@@ -11,7 +11,6 @@ import {
 import { PIECE_BYTES } from './hash.ts';
 import { MAX_MESSAGE_BYTES, parseMessage } from './messages.ts';
 
-/** The subset of a WebSocket that a channel uses. */
 export interface Socket {
   send(text: string): void;
   /** @param sent called when the frame has been written out, or the connection has closed */
@@ -40,7 +39,6 @@ interface FragmentingSocket {
 
 /** A bandwidth limiter that schedules when pieces are sent. */
 export interface SendScheduler {
-  /** The current maximum piece size. */
   readonly pieceBytes: number;
   /** @param send called when the limit allows it, possibly synchronously */
   take(bytes: number, send: () => void): void;
@@ -51,7 +49,6 @@ export interface SendScheduler {
 /** Maximum pieces in flight to one receiver. Queued payloads are not copied, so receivers share them. */
 const MAX_PIECES_IN_FLIGHT = 4;
 
-/** An entry of the send queue. */
 type QueueEntry =
   | { readonly kind: 'text'; readonly text: string }
   | {
@@ -71,7 +68,6 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
   readonly #assembler: FrameAssembler;
   readonly #queue: QueueEntry[] = [];
   readonly #limiter: SendScheduler | undefined;
-  /** Whether the peer supports the `short-pieces` capability. */
   #supportsShortPieces = false;
   #inFlight = 0;
   #pumping = false;
@@ -84,10 +80,7 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
   sentBytes = 0;
   receivedBytes = 0;
 
-  /**
-   * @param reception limits on incoming transfers; a number is the maximum size in bytes
-   * @param turns the bandwidth limiter, if the link is capped
-   */
+  /** `reception` limits incoming transfers (a number is the maximum bytes). `turns` caps the bandwidth. */
   constructor(socket: Socket, incoming: Incoming, reception: number | Reception, turns?: SendScheduler) {
     this.#limiter = turns;
     this.#socket = socket;
@@ -145,21 +138,13 @@ export class Channel<Incoming extends z.ZodType, Outgoing> {
     );
   }
 
-  /**
-   * Parses an incoming control message; undefined if its kind is unknown.
-   *
-   * @throws HelioError HELIO-4004
-   */
+  /** Parses a control message; undefined if its kind is unknown. Throws HELIO-4004 if it is malformed. */
   message(data: string, maxBytes = MAX_MESSAGE_BYTES): z.output<Incoming> | undefined {
     this.receivedBytes += data.length;
     return parseMessage(this.#incoming, data, maxBytes);
   }
 
-  /**
-   * Handles an incoming frame; returns a promise when it completes a transfer.
-   *
-   * @throws HelioError HELIO-4004, also as a rejection
-   */
+  /** Handles a frame; returns a promise if it completes a transfer. Throws or rejects with HELIO-4004. */
   frame(data: Uint8Array): Promise<Transfer> | undefined {
     this.receivedBytes += data.length;
     const transfer = this.#assembler.accept(data);

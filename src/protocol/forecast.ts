@@ -5,7 +5,6 @@ import { z } from 'zod';
  * omit household consumption, which would reveal when people are home.
  */
 
-/** Maximum horizon of a forecast or plan. */
 export const MAX_FORECAST_HOURS = 72;
 
 /** Maximum absolute price per kWh in any currency. A kWh costs about 200 KRW, 1,500 IDR or 2,500 VND. */

@@ -18,7 +18,6 @@ const FRAME_VERSION = 2;
 const PREFIX_BYTES = 12;
 const MAX_HEADER_BYTES = 4_096;
 
-/** Largest frame that a peer may send. */
 export const MAX_FRAME_BYTES = PREFIX_BYTES + MAX_HEADER_BYTES + PIECE_BYTES;
 
 /**
@@ -116,7 +115,6 @@ const headerSchema = z.object({
 });
 type Header = z.output<typeof headerSchema>;
 
-/** An encoded fragment and the information needed to decode it. */
 export interface EncodedFragment {
   readonly form: 'parameters' | 'update';
   readonly codec: CodecName;
@@ -130,11 +128,7 @@ export interface MaskedFragment {
   readonly payload: Uint8Array<ArrayBuffer>;
 }
 
-/**
- * Decodes an f32 payload.
- *
- * @throws HelioError HELIO-4004 if the length is not a multiple of 4
- */
+/** Decodes an f32 payload. Throws HELIO-4004 if the length is not a multiple of 4. */
 export function decodeFloats(payload: Uint8Array): Float32Array {
   if (payload.length % 4 !== 0) throw corruptFrame(`${payload.length} bytes is not a whole number of float32 values`);
   return new Float32Array(payload.slice().buffer);
@@ -227,7 +221,6 @@ export interface Frame {
   readonly piece: Uint8Array;
 }
 
-/** Concatenates a frame into one buffer. */
 export function joined({ head, piece }: Frame): Uint8Array {
   const frame = new Uint8Array(head.length + piece.length);
   frame.set(head);

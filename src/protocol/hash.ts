@@ -6,7 +6,6 @@
 /** Size of every piece except the last of a payload. */
 export const PIECE_BYTES = 1024 * 1024;
 
-/** A SHA-256 in hexadecimal. */
 export const HASH_PATTERN = /^[0-9a-f]{64}$/;
 
 export const digest = async (bytes: Uint8Array): Promise<Uint8Array<ArrayBuffer>> =>

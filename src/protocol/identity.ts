@@ -9,13 +9,11 @@ export interface Identity {
   sign(text: string): Promise<string>;
 }
 
-/** An identity whose private key can be exported. */
 export interface PortableIdentity extends Identity {
   /** The private key as PKCS #8 PEM. Store it in a file that only its owner can read. */
   readonly pem: string;
 }
 
-/** Valid island names. */
 export const ISLAND_NAME = /^[a-z0-9][a-z0-9-]{0,62}$/;
 export const KEY_PATTERN = /^[A-Za-z0-9_-]{43}$/;
 export const SIGNATURE_PATTERN = /^[A-Za-z0-9_-]{86}$/;

@@ -23,12 +23,7 @@ export async function signInvitation(invitation: Invitation, host: Identity): Pr
   return `${body}.${await host.sign(signedText(body))}`;
 }
 
-/**
- * Parses an invitation and checks its signature, run and expiry.
- *
- * @param nowS Unix time in seconds
- * @throws HelioError HELIO-4003
- */
+/** @throws HelioError HELIO-4003 unless the invitation is signed, for this run, and valid at `nowS` (Unix time) */
 export async function readInvitation(text: string, hostKey: string, run: string, nowS: number): Promise<Invitation> {
   const [body, signature, ...rest] = text.split('.');
   if (body === undefined || signature === undefined || rest.length > 0 || text.length > MAX_INVITATION_CHARS)
@@ -78,9 +73,7 @@ export interface InvitationLink {
   readonly fingerprint: string | undefined;
   /** Null: the island asks the host for approval. */
   readonly invitation: string | null;
-  /**
-   * The coordinator's own addresses when `addresses` points to a relay. Islands fall back to them if the relay fails.
-   */
+  /** The coordinator's own addresses if `addresses` is a relay's. Islands fall back to them if the relay fails. */
   readonly beyond?: Pick<InvitationLink, 'addresses' | 'secure' | 'fingerprint'> | undefined;
 }
 

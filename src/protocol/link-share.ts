@@ -5,10 +5,7 @@ import { PIECE_BYTES } from './hash.ts';
 export const ON_WIRE = 1_514 / 1_448;
 /** Maximum send time of one piece at the capped rate: short enough not to disturb other traffic on the link. */
 const PIECE_S = 0.1;
-/**
- * How much timer lateness may be made up; timers run late during training. A longer gap is idle time and earns no
- * credit.
- */
+/** How much timer lateness, as during training, may be made up. A longer gap is idle time and earns no credit. */
 const CREDIT_US = 250_000n;
 
 /**
@@ -49,12 +46,7 @@ export class LinkShare {
     return Math.min(PIECE_BYTES, SHORT_PIECE_BYTES * Math.max(1, pieces));
   }
 
-  /**
-   * Reserves link time for `bytes`.
-   *
-   * @param nowUs the time on a clock that all threads share
-   * @returns the delay before sending, in ms
-   */
+  /** Reserves link time for `bytes` and returns the delay in ms. `nowUs` is from a clock that all threads share. */
   take(bytes: number, nowUs: bigint): number {
     const { bitsPerS } = this;
     if (bitsPerS === null) return 0;

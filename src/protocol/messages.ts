@@ -40,13 +40,8 @@ import { explainedStatusSchema } from './status.ts';
  * ignored needs a capability (`versions.ts`) and is sent only to peers that have it.
  */
 
-/** The WebSocket path at which islands connect. */
 export const RUN_PATH = '/v1/run';
-/**
- * The WebSocket path of one run on a host.
- *
- * @param run the run's folder name; undefined selects the host's only run
- */
+/** The WebSocket path of a run, by its folder name. Undefined selects the host's only run. */
 export const islandPath = (run: string | undefined): string =>
   run === undefined ? RUN_PATH : `/v1/runs/${run}/island`;
 
@@ -111,7 +106,6 @@ export const NO_PROGRESS: Progress = {
   peakMemoryBytes: 0,
 };
 
-/** Messages from an island or relay to the coordinator. */
 export const islandMessageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('hello'),
@@ -237,7 +231,6 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
 ]);
 export type IslandMessage = z.output<typeof islandMessageSchema>;
 
-/** Messages from the coordinator to an island or relay. */
 export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
   /** The first message on every connection: the challenge that the island signs. */
   z.object({
@@ -308,9 +301,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('relaying'), token: tokenSchema }),
   /** Relay → island (capability `regional`): regional averages per round, including the final global merge. */
   z.object({ kind: z.literal('region'), merges: z.int().min(1).max(MAX_REGION_MERGES) }),
-  /**
-   * Replaces a transfer to an island behind a relay. The relay sends the payload from its cache, or fetches it first.
-   */
+  /** Replaces a transfer to an island behind a relay. The relay sends it from its cache, or fetches it first. */
   z.object({ kind: z.literal('payload'), content: contentSchema, hash }),
   /** To a relay: requests the weighted average of these updates. */
   z.object({ kind: z.literal('sum'), ...sumRequestSchema.shape }),

@@ -2,10 +2,7 @@ import { z } from 'zod';
 import { HASH_PATTERN } from './hash.ts';
 import { isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN, updateText } from './identity.ts';
 
-/**
- * A receipt for merged work. The island signs its update, and the host signs that it was merged, so either party can
- * prove it to a third party later.
- */
+/** A receipt for merged work. The island signs its update and the host signs the merge, so either can prove it. */
 const counter = z.int().min(0);
 
 export const receiptSchema = z.object({
@@ -34,7 +31,6 @@ export const receiptSchema = z.object({
 });
 export type Receipt = z.output<typeof receiptSchema>;
 
-/** The text that the host signs. */
 export function receiptText(receipt: Receipt): string {
   const { run, island, key, fragment, version, merged, round, steps, tokens, share, hash, atS, handedIn } = receipt;
   const { claimed } = receipt;

@@ -26,9 +26,7 @@ const FINAL_CODES = ['HELIO-4003', 'HELIO-4005', 'HELIO-4006'];
 
 type Refusal = Pick<Extract<CoordinatorMessage, { readonly kind: 'refused' }>, 'code' | 'retryAfterS'>;
 
-/**
- * Whether a refusal is permanent. Transient causes include a corrupt message, a limit, or a coordinator starting up.
- */
+/** Whether a refusal is permanent, unlike one for a corrupt message, a limit, or a coordinator starting up. */
 export const isFinal = ({ code, retryAfterS }: Refusal): boolean =>
   retryAfterS === undefined && FINAL_CODES.includes(code);
 

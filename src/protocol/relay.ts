@@ -51,10 +51,7 @@ export const relayedLinkSchema = z.object({
 });
 export type RelayedLink = z.output<typeof relayedLinkSchema>;
 
-/**
- * WebSocket close code that tells a directly connected island that its relay is back. The island reconnects, starting
- * with the first address of its link.
- */
+/** WebSocket close code for a directly connected island whose relay is back. It retries from its first address. */
 export const RELAY_IS_BACK = 4_001;
 
 /** The codec of mid-round averages within a region. */

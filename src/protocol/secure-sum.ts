@@ -90,7 +90,6 @@ export function countHiding(steps: readonly number[], innerSteps: number): numbe
   return steps.filter((own) => own > 0 && own >= MIN_STEP_FRACTION * most).length;
 }
 
-/** The text that an island signs for its masking key. */
 export const maskingKeyText = (run: string, island: string, masking: string): string =>
   `heliotrope masking key\n${run}\n${island}\n${masking}`;
 

@@ -10,7 +10,6 @@ export const slowLinkSettingsSchema = z.object({
   codec: z.enum(NUMBER_CODECS).optional(),
   /** The island contributes to one in this many merges. It keeps training during the upload, and merges do not wait. */
   merges: z.int().min(1).max(MAX_UPLOAD_MERGES),
-  /** Recent upload bandwidth. */
   upBitsPerS: z.number().min(0),
 });
 export type SlowLinkSettings = z.output<typeof slowLinkSettingsSchema>;

@@ -4,15 +4,10 @@ const GAP_MS = 1_000;
 const MIN_CHUNK_BYTES = 1_024;
 export const MIN_SAMPLE_BYTES = 64 * 1024;
 export const MIN_SAMPLE_MS = 50;
-/** Number of recent samples in the estimate. */
 const MAX_SAMPLES = 5;
-/**
- * A burst of this size within the minimum sample time exceeds a capped link's piece size, and so gives a lower bound on
- * bandwidth.
- */
+/** A burst this large within the minimum sample time exceeds a capped link's pieces, so bounds bandwidth from below. */
 const BURST_BYTES = 32 * 1024;
 
-/** Weight of the newest sample in the moving average. */
 const NEWEST_WEIGHT = 0.3;
 
 /** Updates an exponential moving average of bandwidth. `before` is null for the first sample. */

@@ -43,11 +43,7 @@ export interface Versions {
   readonly oldest: number;
 }
 
-/**
- * Negotiates the protocol version.
- *
- * @throws HelioError HELIO-4006 if the ranges do not overlap; this never counts as a violation by the peer
- */
+/** @throws HelioError HELIO-4006 if the version ranges do not overlap; this never counts as the peer's violation */
 export function agreedVersion(own: Versions, other: Versions, who: string): number {
   const newest = Math.min(own.protocol, other.protocol);
   if (newest >= Math.max(own.oldest, other.oldest)) return newest;

@@ -20,10 +20,7 @@ export interface LinkOptions {
   readonly maxDown?: number;
 }
 
-/**
- * Applies an island's bandwidth limits: the lower of the command line's and the site schedule's.
- * @param siteLimits the site's current limits
- */
+/** Limits an island's bandwidth to the lower of the command line's and the site schedule's current limits. */
 export function openIslandLink(
   { maxUp, maxDown }: LinkOptions,
   siteLimits: () => LinkCaps = () => NO_CAPS,

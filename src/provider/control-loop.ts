@@ -36,7 +36,6 @@ export interface OpenSite {
   readonly books: RunEnergyLog;
   /** Counts the island's traffic toward the monthly data budget. */
   readonly onBytes: (bytes: number) => void;
-  /** The bandwidth caps that currently apply. */
   readonly linkCaps: () => LinkCaps;
   close(): Promise<void>;
 }

@@ -5,7 +5,6 @@ import { type OpenSite, openSite } from './control-loop.ts';
 import { followSiteFile, readSiteFile } from './site-file.ts';
 import { lockSite } from './site-lock.ts';
 
-/** This machine's running site, with its shared location. */
 export type OpenHome = OpenSite & { readonly place: IslandLocation | undefined };
 
 /**

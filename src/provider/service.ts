@@ -1,10 +1,7 @@
 import { homedir } from 'node:os';
 import path from 'node:path';
 
-/**
- * Generates the files and commands that install an island as a user service: systemd, launchd or Windows Task
- * Scheduler. Pure.
- */
+/** Pure generation of the files and commands of a user service for systemd, launchd or Windows Task Scheduler. */
 
 export interface ServiceInput {
   readonly platform: NodeJS.Platform;
@@ -12,7 +9,6 @@ export interface ServiceInput {
   readonly program: readonly string[];
   readonly name: string;
   readonly siteFile: string;
-  /** The site's state folder. */
   readonly folder: string;
   /** A secret. It is stored in a file that only the owner can read, and never appears on a command line. */
   readonly link: string;
@@ -35,7 +31,6 @@ export interface Service {
   /** Commands, each as a program and its arguments. */
   readonly install: readonly (readonly string[])[];
   readonly uninstall: readonly (readonly string[])[];
-  /** The command that shows the service's logs. */
   readonly logs: string;
   /** Any further manual step. */
   readonly note?: string;

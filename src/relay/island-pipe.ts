@@ -5,8 +5,14 @@ import type { Wire } from '../island/transport/coordinator-socket.ts';
 import type { Route } from '../island/transport/route-search.ts';
 import { BandwidthMeter } from '../net/bandwidth-meter.ts';
 import { Channel, overWebSocket } from '../protocol/channel.ts';
-import type { FrameAssembler } from '../protocol/frame.ts';
-import { type Content, encodeFrames, type Packed, sharedAs, type Transfer } from '../protocol/frame.ts';
+import {
+  type Content,
+  encodeFrames,
+  type FrameAssembler,
+  type Packed,
+  sharedAs,
+  type Transfer,
+} from '../protocol/frame.ts';
 import { InOrder } from '../protocol/in-order.ts';
 import {
   type CoordinatorMessage,
@@ -70,7 +76,6 @@ const CLOSE_MS = 2_000;
 export interface PipeOptions {
   readonly socket: WebSocket;
   readonly wire: Socket;
-  /** The route to the coordinator. */
   readonly route: Route;
   readonly token: string;
   readonly region: Region;
@@ -78,7 +83,6 @@ export interface PipeOptions {
   /** Regional merges per round. With 1, only the coordinator merges. */
   readonly merges: number;
   readonly averages: RegionAverager;
-  /** Called when the coordinator admits the island. */
   readonly admitted: () => void;
   /** Called with the island's data access token. */
   readonly offered: (token: string) => void;
@@ -86,10 +90,7 @@ export interface PipeOptions {
 
 type Message = { readonly kind?: unknown } & Readonly<Record<string, unknown>>;
 
-/**
- * Proxies one island's connection to the coordinator. Messages are forwarded; tensors are cached or aggregated at the
- * relay.
- */
+/** Proxies one island's connection to the coordinator. Forwards messages, and caches or aggregates tensors. */
 export class IslandPipe implements RegionMember {
   readonly #options: PipeOptions;
   readonly #channel: Channel<typeof islandMessageSchema, CoordinatorMessage>;
@@ -155,7 +156,6 @@ export class IslandPipe implements RegionMember {
     });
   }
 
-  /** Closes both connections. */
   close(code: number, reason: string): void {
     const { socket } = this.#options;
     // A close reason is limited to 123 bytes (RFC 6455, section 5.5).
@@ -209,7 +209,6 @@ export class IslandPipe implements RegionMember {
     this.#toIsland.put(send);
   }
 
-  /** Enrolls the island in regional averaging. */
   #joinRegion(): void {
     const { merges, averages, socket } = this.#options;
     if (merges === 1 || !this.#isRegional) return;
@@ -217,7 +216,6 @@ export class IslandPipe implements RegionMember {
     socket.once('close', averages.join(this));
   }
 
-  /** Sends the regional average to the island. */
   send(average: Packed): void {
     this.#channel.transfer(average).catch((error: unknown) => this.close(1011, String(error)));
   }

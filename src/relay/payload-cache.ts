@@ -48,7 +48,6 @@ export class PayloadCache {
     return arrival.promise;
   }
 
-  /** Stores a payload received from the coordinator. */
   put(packed: Packed): void {
     const { content, hash } = packed;
     if (content.kind === 'merged') this.#dropOld(content.fragment);

@@ -130,9 +130,7 @@ export class Region {
     return length;
   }
 
-  /**
-   * The weighted mean of the members' updates, with the run's norm bound applied; undefined if an update is missing.
-   */
+  /** The weighted mean of the members' updates, under the run's norm bound; undefined if an update is missing. */
   async sum({ fragment, codec, members }: SumRequest): Promise<EncodedFragment | undefined> {
     const state = this.#fragments[fragment]!;
     const { layout, parameters, settled, waiting } = state;

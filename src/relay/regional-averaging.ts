@@ -7,7 +7,6 @@ import { REGIONAL_CODEC } from '../protocol/relay.ts';
 
 type Regional = Content & { readonly kind: 'regional' };
 
-/** An island that takes part in regional averaging. */
 export interface RegionMember {
   /** An average waits only for islands that are training. */
   readonly isTraining: boolean;

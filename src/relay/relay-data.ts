@@ -5,12 +5,10 @@ import type { Route } from '../island/transport/route-search.ts';
 import { DATA_PATH, MAX_INDEX_BYTES, MAX_PACKED_BYTES } from '../protocol/delivery.ts';
 
 const PIECE = /^pieces\/([0-9a-f]{64})$/;
-/** Response headers that are forwarded. */
 const FORWARDED_HEADERS = ['content-type', 'cache-control', 'etag', 'retry-after'];
 
 export interface RelayDataOptions {
   readonly folder: string;
-  /** Size limit of the disk cache. */
   readonly mostBytes: number;
   /** The run's name in the coordinator's URL paths. */
   readonly run: string;
@@ -18,9 +16,7 @@ export interface RelayDataOptions {
   readonly say: (sentence: string) => void;
 }
 
-/**
- * A caching proxy for the run's data: each piece is downloaded from the coordinator once for all islands of the relay.
- */
+/** A caching proxy for the run's data. It downloads each piece from the coordinator once for all its islands. */
 export class RelayData {
   readonly #options: RelayDataOptions;
   readonly #pieces: PieceFiles;

@@ -37,7 +37,6 @@ export interface RelayOptions
   readonly invitation: string;
   /** The run's name in links. */
   readonly run: string;
-  /** Routes to the coordinator. */
   readonly routes: readonly Route[];
   readonly patienceS: number;
   /** Merges per round for the relay's islands, including the global merge. */

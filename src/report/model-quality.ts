@@ -5,7 +5,6 @@ import type { Summary } from './summary.ts';
 /** A model's quality metric: perplexity for text, accuracy for classification, and otherwise only the loss. */
 export interface Quality {
   readonly lossUnit: string;
-  /** The unit of training data. */
   readonly unit: 'tokens' | 'examples';
   readonly second: { readonly name: string; readonly before: string; readonly after: string } | null;
 }

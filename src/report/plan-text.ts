@@ -61,7 +61,6 @@ export function lossWarning(range: LossRange): string | undefined {
 
 const fact = (name: string, text: string): string => `  ${name.padEnd(14)}${text}`;
 
-/** The verdict in one sentence. */
 function verdictLine(question: Question, plan: FoundPlan, { works, obstacles }: Verdict): string {
   const [islands, all] = [islandsIn(plan.islands), islandsIn(question.groups)];
   const isAlone = islands === 1 && all > 1;

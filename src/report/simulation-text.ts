@@ -8,7 +8,6 @@ import { SIMULATED_WORLD, simulationNotice } from './api/simulation-label.ts';
 
 type Simulated = WorldOutcome['islands'];
 
-/** The outcome of a simulated run, as terminal lines. */
 export function worldLines(world: WorldFile | LearningWorld, outcome: WorldOutcome): readonly string[] {
   const { endedMs, merges, mergedTokens, islands, status, reason, unit = 'tokens' } = outcome;
   const byName = new Map(islands.map((island) => [island.name, island]));
@@ -37,7 +36,6 @@ export function worldLines(world: WorldFile | LearningWorld, outcome: WorldOutco
   ];
 }
 
-/** Lines about the whole run. */
 function summaryLines(world: WorldFile | LearningWorld, outcome: WorldOutcome): readonly string[] {
   const { islands, endedMs, mergedTokens, hostBytes, effectiveTokens: worth } = outcome;
   const rate = (total: number): string => bitRate((8 * total) / (endedMs / 1_000));

@@ -11,7 +11,6 @@ import { answerLines } from './question-text.ts';
 import { siteLines } from './site-text.ts';
 import type { Summary } from './summary.ts';
 
-/** The end-of-run summary, as terminal lines. */
 export function reportLines(s: Summary, folder: string, colorful: boolean): readonly string[] {
   const { bold, dim, green } = pc.createColors(colorful);
   const ratio = s.bytesPerIslandDataParallel / Math.max(1, s.bytesPerIsland);
@@ -139,5 +138,4 @@ function homeLine({ home, trainedHours, hours, computeWh, counterfactualG }: Hom
 
 const quote = (text: string): string => `“${sanitized(text.trim(), MAX_QUOTED_CHARS).replace(/\s+/g, ' ')}”`;
 
-/** Maximum length of a quoted text sample. */
 const MAX_QUOTED_CHARS = 2_000;

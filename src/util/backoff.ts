@@ -4,9 +4,5 @@ export const backoffMs = (attempt: number, firstMs: number, maxMs: number = Numb
 /** {@link backoffMs} for delays in seconds. */
 export const backoffS: (attempt: number, firstS: number, maxS?: number) => number = backoffMs;
 
-/**
- * Scales a delay to between half and all of its length, so that many clients do not retry at the same time.
- *
- * @param random a value in [0, 1)
- */
+/** Scales a delay to 50–100 % by `random` in [0, 1), so that many clients do not retry at the same time. */
 export const withJitter = (delayMs: number, random: number): number => delayMs * (0.5 + 0.5 * random);

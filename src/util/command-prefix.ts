@@ -2,7 +2,6 @@
 export const COMMAND = /^(heliotrope|quickstart)$/.test(process.env.npm_lifecycle_event ?? '')
   ? 'npm run heliotrope --'
   : 'heliotrope';
-/** All top-level CLI commands. */
 export const COMMANDS = [
   'quickstart',
   'init',

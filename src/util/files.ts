@@ -66,11 +66,7 @@ export function writeFileAtomic(file: string, content: string | Uint8Array, mode
   writePiecesAtomic(file, [typeof content === 'string' ? new TextEncoder().encode(content) : content], mode);
 }
 
-/**
- * Writes a large file atomically, one piece at a time.
- *
- * @throws HelioError like {@link writeFileAtomic}, also if the iterator throws; no file is left behind
- */
+/** Like {@link writeFileAtomic}, one piece at a time. If the iterator throws, no file is left behind. */
 export function writePiecesAtomic(file: string, pieces: Iterable<Uint8Array>, mode = 0o666): void {
   const temporary = `${file}.${process.pid}.tmp`;
   try {

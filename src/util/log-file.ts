@@ -14,10 +14,7 @@ export function logParts(folder: string, name: string): readonly string[] {
   return [`${stem}.1${ext}`, `${stem}.2${ext}`, name].map((part) => path.join(folder, part));
 }
 
-/**
- * A size-limited log with asynchronous writes and rotation. At most three files of `maxBytes` are kept. A full disk
- * loses lines but does not stop the run.
- */
+/** An asynchronous log that rotates three files of `maxBytes`. A full disk loses lines but does not stop the run. */
 export class LogFile {
   readonly #parts: readonly string[];
   readonly #maxBytes: number;

@@ -20,11 +20,9 @@ interface Notice {
   readonly notice: unknown;
 }
 
-/** A message port to the other thread. */
 export interface ThreadPort {
   /** @param handOver buffers to transfer instead of copying */
   postMessage(message: unknown, handOver: readonly ArrayBuffer[]): void;
-  /** Registers the handler for incoming messages. */
   listen(take: (message: unknown) => void): void;
 }
 
@@ -81,11 +79,7 @@ export class RemoteCalls {
   }
 }
 
-/**
- * The server side: runs incoming calls on `target`.
- *
- * @param handOver selects the buffers of a result to transfer instead of copying
- */
+/** Runs incoming calls on `target`. `handOver` selects the buffers of a result to transfer instead of copying. */
 export function answerCalls(
   port: ThreadPort,
   target: object,

@@ -6,10 +6,7 @@ export class ThreadClient implements Thread {
   readonly #worker: Worker;
   readonly #calls: RemoteCalls;
 
-  /**
-   * @param module the thread's entry module, without a file extension
-   * @param what the thread's name in error messages
-   */
+  /** `module` is the thread's entry, without a file extension. `what` names the thread in error messages. */
   constructor(module: URL, what: string, onNotice: (notice: unknown) => void = () => {}) {
     const ending = import.meta.url.endsWith('.ts') ? '.ts' : '.js';
     // Share the environment: native libraries would not see variables that the thread sets in a private copy.

@@ -1,10 +1,6 @@
 import { HelioError } from './errors.ts';
 
-/**
- * The next occurrence of a local time (HH:MM), today or tomorrow, in Unix ms.
- *
- * @throws HelioError HELIO-1006 if the text is not a time of day
- */
+/** The next occurrence of a local time (HH:MM), in Unix ms. Throws HELIO-1006 if the text is not a time of day. */
 export function nextTime(option: string, text: string, nowMs: number): number {
   const [, hour, minute] = /^([01]?\d|2[0-3]):([0-5]\d)$/.exec(text) ?? [];
   if (hour === undefined)

@@ -20,7 +20,6 @@ export interface DashboardOptions {
 }
 
 const DEFAULT_PORT = 7_430;
-/** Validity of a sign-in link. */
 const LINK_VALID_S = 600;
 
 export function registerDashboard({ command, finish, context }: Registrar): void {
@@ -38,10 +37,7 @@ export function registerDashboard({ command, finish, context }: Registrar): void
     .action(async (options: DashboardOptions) => finish(await dashboard(options, context())));
 }
 
-/**
- * Serves the dashboard for a runs folder without hosting any run. If a server already shows these runs, prints a link
- * to it.
- */
+/** Serves the dashboard of a runs folder without hosting a run, or prints the link of a server that already does. */
 export async function dashboard(options: DashboardOptions, context: CommandContext): Promise<number> {
   const { port = DEFAULT_PORT, public: isPublic = false } = options;
   const signal = stopSignal();

@@ -43,10 +43,7 @@ export function registerDeploy(registrar: Registrar): void {
   );
 }
 
-/**
- * Prints or writes a file that starts a PyTorch island. The file omits the invitation; stderr explains how to supply
- * it.
- */
+/** Prints or writes a file that starts a PyTorch island. It omits the invitation; stderr says how to supply it. */
 export function deploy(
   kind: DeployKind,
   words: readonly string[],
@@ -148,7 +145,6 @@ function clusterInstructions(options: DeployOptions): string {
 Then: kubectl apply -f ${outputName(options)}. For another cluster, add --context NAME to both commands.${claim === undefined || nodes === 1 ? '' : shared}`;
 }
 
-/** Adds one subcommand of `heliotrope deploy` for each kind of target. */
 export function addDeployCommands(places: Command, { finish, context, isJson }: CommandCallbacks): void {
   const deployed = (kind: DeployKind, description: string): Command =>
     places

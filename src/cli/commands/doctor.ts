@@ -19,10 +19,7 @@ const ROUND_TRIP_S = 0.08;
 const IN_FLIGHT_SHARE = 0.6;
 const ENOUGH_BITS_PER_S = 1e9;
 
-/**
- * The throughput limit of one TCP connection at high latency: one send buffer per round trip. Empty if the system does
- * not report the buffer size.
- */
+/** TCP throughput limit at high latency: one send buffer per round trip. Empty if the buffer size is unknown. */
 export function linkFinding(file = '/proc/sys/net/ipv4/tcp_wmem'): readonly Finding[] {
   let bytes: number;
   try {

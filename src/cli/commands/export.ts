@@ -25,7 +25,6 @@ export function registerExport({ command, finish, context }: Registrar): void {
     .action(async (run: string, options: ExportOptions) => finish(await exportModel(run, options, context())));
 }
 
-/** Exports a trained model in the format of another library. */
 export async function exportModel(run: string, options: ExportOptions, context: CommandContext): Promise<number> {
   const folder = await findModel(context.runs, run);
   const partial = whyPartial(folder);

@@ -47,7 +47,6 @@ export function registerInvite({ command, finish, context }: Registrar): void {
     .action(async (run: string, options: InviteOptions) => finish(await invite(run, options, context())));
 }
 
-/** Creates, lists or revokes invitation links. */
 export async function invite(run: string, options: InviteOptions, context: CommandContext): Promise<number> {
   const { expires = DAY_S, uses, role, list, revoke, andIslands } = options;
   let folder: string;

@@ -40,7 +40,6 @@ export function registerMarket(registrar: Registrar): void {
   );
 }
 
-/** Adds the subcommands of `heliotrope market`. */
 export function addMarketCommands(market: Command, around: CommandCallbacks): void {
   const { finish, context } = around;
   const add = adder(market, around);

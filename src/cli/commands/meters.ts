@@ -48,7 +48,6 @@ export function registerMeters({ command, finish, context }: Registrar): void {
     .action(async (template: string, options: CheckOptions) => finish(await checkMeter(template, options, context())));
 }
 
-/** Lists the meter templates. */
 export function listMeters(context: CommandContext): number {
   const templates = templateNames().map((name) => {
     const { about, source, settings } = readTemplate(name);

@@ -12,11 +12,7 @@ export function registerPath({ command, finish, context }: Registrar): void {
   ).action((name: string | undefined) => finish(printPackagePath(name, context())));
 }
 
-/**
- * `heliotrope path`: prints the location of the package or one of its files.
- *
- * @throws HelioError HELIO-1006 if the file does not exist
- */
+/** `heliotrope path`: prints the path of the package or one of its files. Throws HELIO-1006 for a missing file. */
 export function printPackagePath(name: string | undefined, context: CommandContext): number {
   const file = path.join(PACKAGE_FOLDER, name ?? '');
   if (!existsSync(file))

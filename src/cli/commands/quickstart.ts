@@ -28,7 +28,6 @@ import {
 import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
 import { trainLocally } from './train.ts';
 
-/** The baselines of `--compare`. */
 const BASELINES = [
   { file: 'quickstart-alone.yaml', title: 'one island alone' },
   { file: 'quickstart-synchronous.yaml', title: 'synchronous data-parallel' },

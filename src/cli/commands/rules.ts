@@ -21,7 +21,6 @@ const messageSchema = z.union([
 ]);
 type IslandMessage = z.output<typeof messageSchema>;
 
-/** Interval at which the energy log is polled. */
 const ENERGY_POLL_MS = 1_000;
 
 export function registerRules({ command, finish, context }: Registrar): void {

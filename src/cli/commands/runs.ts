@@ -45,7 +45,6 @@ export function registerRuns({ command, finish, context }: Registrar): void {
     .action(async (run: string) => finish(await runSecrets(run, context())));
 }
 
-/** Lists the runs in the runs folder. */
 export async function runs(context: CommandContext): Promise<number> {
   const latest = latestRun(context.runs);
   const rows = listRuns(context.runs).map((name) => {

@@ -21,7 +21,6 @@ export function registerSimulate({ command, finish, context }: Registrar): void 
     .action(async (file: string, options: SimulateOptions) => finish(await simulate(file, options, context())));
 }
 
-/** Simulates a world file or a run file, and prints the outcome. */
 export async function simulate(file: string, options: SimulateOptions, context: CommandContext): Promise<number> {
   const source = readWorldSource(file);
   const { world, outcome, seconds, report } = await simulateSource(source, file, options, {

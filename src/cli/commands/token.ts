@@ -43,7 +43,6 @@ export function registerToken({ command, finish, context }: Registrar): void {
     .action((id: string) => finish(revokeToken(id, context())));
 }
 
-/** Creates an API token for this host. */
 export function makeToken(options: TokenOptions, context: CommandContext): number {
   const { role, name = role, expires = DEFAULT_VALID_S, run = null, island = null } = options;
   if ((role === 'owner') !== (island !== null) || (island !== null && run === null))

@@ -13,7 +13,6 @@ export interface CommandContext {
 
 /** Callbacks that connect a command's action to the program. */
 export interface CommandCallbacks {
-  /** Sets the exit status. */
   readonly finish: (status: number) => void;
   readonly context: () => CommandContext;
   /** Turns on JSON output. */
@@ -27,7 +26,6 @@ export interface Registrar extends CommandCallbacks {
   readonly command: (name: string, description: string, examples: string) => Command;
 }
 
-/** Prints one JSON object on stdout. */
 export function printJson(value: unknown): void {
   process.stdout.write(`${json(value, 2)}\n`);
 }
@@ -47,9 +45,7 @@ export const colorful = (environment: NodeJS.ProcessEnv): boolean =>
 
 export const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
-/**
- * Signals within this interval count as one: a process group signal may also be forwarded by the parent, as npm does.
- */
+/** Signals within this interval count as one, since a parent such as npm may forward a process group's signal. */
 const SAME_REQUEST_MS = 500;
 
 /** An AbortSignal for Ctrl-C and termination signals. A second signal exits immediately. */
@@ -66,7 +62,6 @@ export function stopSignal(signals: readonly (typeof STOP_SIGNALS)[number][] = S
   return controller.signal;
 }
 
-/** Resolves once `signal` is aborted. */
 export async function untilAborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, 'abort');
 }

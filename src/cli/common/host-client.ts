@@ -25,10 +25,7 @@ interface Target extends Address {
 
 type Method = JsonRequest['method'];
 
-/**
- * Timeout for requests other than GET. A submission is answered only after the run is prepared, which includes training
- * its tokenizer.
- */
+/** Timeout for non-GET requests. A submission is answered only once the run and its tokenizer are prepared. */
 const WRITE_TIMEOUT_MS = 3_600_000;
 const withinMs = (method: Method): number | undefined => (method === 'GET' ? undefined : WRITE_TIMEOUT_MS);
 const TOKEN_LIFETIME_S = 3_600;
@@ -47,20 +44,14 @@ export async function askCoordinator<T>(folder: string, method: Method, at: stri
   return ask<T>({ ...localTarget(served), token, remedy }, method, own, body);
 }
 
-/**
- * Fetches the status of a local run from its host, even if it has no coordinator yet. @throws HelioError as {@link
- * askCoordinator}
- */
+/** Like {@link askCoordinator}, but fetches the run's status from its host, even if it has no coordinator yet. */
 export async function askAboutRun<T>(folder: string): Promise<T> {
   const served = readServed(folder);
   const token = tokenOf(folder);
   return ask<T>({ ...localTarget(served), token, remedy: '' }, 'GET', `/v1/runs/${path.basename(folder)}`, undefined);
 }
 
-/**
- * @throws HelioError HELIO-4002 if the folder was copied without its secrets, so that no local coordinator can be
- * serving it
- */
+/** @throws HelioError HELIO-4002 if the folder was copied without its secrets, so no local coordinator serves it */
 function tokenOf(folder: string): string {
   if (findSecrets(folder) !== undefined) return readAdminToken(folder);
   const { what, remedy } = missingSecrets(folder);
@@ -148,7 +139,6 @@ async function askAsOperator<T>(
   }
 }
 
-/** The base URL of a host, as reached from this machine. */
 export function baseUrlOf(address: HostAddress): string {
   const { host, port, secure } = localTarget(address);
   return `${secure ? 'https' : 'http'}://${host.includes(':') ? `[${host}]` : host}:${port}`;

@@ -1,4 +1,3 @@
-/** A module's functions, each made asynchronous. */
 type Lazy<Module> = {
   readonly [Name in keyof Module]: Module[Name] extends (...args: infer Args) => infer Result
     ? (...args: Args) => Promise<Awaited<Result>>

@@ -12,15 +12,12 @@ export interface DeployedIsland {
   readonly memoryGiB: number | undefined;
   /** The path of the user's training script on the island; undefined uses the built-in loop. */
   readonly script: string | undefined;
-  /** Arguments of the script or the built-in loop. */
   readonly arguments: readonly string[];
 }
 
 /** How often torchrun restarts all ranks after a failure, before it exits and its supervisor takes over. */
 const MAX_RESTARTS = 5;
-/**
- * How long each attempt retries an unreachable host. It is limited so that a finished run does not hold GPUs for days.
- */
+/** How long each attempt retries an unreachable host. The limit stops a finished run from holding GPUs for days. */
 const RETRY_TIMEOUT_S = 600;
 
 /**
@@ -37,11 +34,7 @@ mkdir -p "$HELIOTROPE_STATE"
 # Without this, restarted ranks wait for the dead ones.
 export TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1`;
 
-/**
- * The command that starts the ranks of one node.
- *
- * @param endpoint shell arguments for the rendezvous; unused for a single node
- */
+/** The command that starts one node's ranks. `endpoint` has the rendezvous arguments, unused for a single node. */
 export function torchrun(
   { name, nodes, gpus, script, arguments: args }: DeployedIsland,
   endpoint: readonly string[],

@@ -10,9 +10,7 @@ export interface ClusterTarget {
   readonly claim: string | undefined;
 }
 
-/**
- * The Secret that holds the invitation under the key `link`. Each island has its own, as they may join different runs.
- */
+/** The Secret with the invitation under the key `link`. It is per island, as islands may join different runs. */
 export const secretOf = (name: string): string => `${name}-invitation`;
 
 /** Kubeflow's runtimes use this name for the job and its training container. */

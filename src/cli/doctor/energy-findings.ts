@@ -19,10 +19,7 @@ import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { Finding } from './finding.ts';
 
-/**
- * The energy checks of `heliotrope doctor`: the clock, the CPU's energy counters, the site file, and each device and
- * service in it.
- */
+/** The energy checks of `doctor`: clock, CPU energy counters, and the site file with its devices and services. */
 export async function energyFindings(options: {
   /** Path of the site file. It need not exist. */
   readonly siteFile: string;

@@ -3,6 +3,5 @@ export interface Finding {
   readonly name: string;
   readonly ok: boolean;
   readonly found: string;
-  /** How to fix the problem. */
   readonly fix?: string;
 }

@@ -9,7 +9,6 @@ import { type FileContent, inspectFile } from './inspect-file.ts';
 
 export interface FoundImages {
   readonly folder: string;
-  /** All images under it, of every split. */
   readonly files: readonly string[];
   readonly bytes: number;
 }

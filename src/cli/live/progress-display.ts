@@ -15,10 +15,7 @@ type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromS
 /** Placeholder until the `serving` event arrives. */
 export const UNKNOWN_RUN_LENGTH: RunLength = { steps: 1, fromStep: 0, unit: 'tokens' };
 
-/**
- * Shows a run's progress: a table that is redrawn on a terminal, or plain lines for pipes, CI, `NO_COLOR` and dumb
- * terminals.
- */
+/** Shows a run's progress as a live table, or as plain lines for pipes, CI, `NO_COLOR` and dumb terminals. */
 export class ProgressDisplay {
   readonly #out: NodeJS.WriteStream;
   readonly #unit: Unit;
@@ -56,7 +53,6 @@ export class ProgressDisplay {
     else if (performance.now() - this.#drawnAtMs >= REDRAW_MS) this.#draw();
   }
 
-  /** Prints a message above the table. */
   say(sentence: string): void {
     this.#erase();
     this.#out.write(

@@ -104,7 +104,6 @@ export async function topUp(
   );
 }
 
-/** Lists the payouts or disputes that await the operator. */
 export async function listOperatorQueue(kind: 'payouts' | 'disputes', context: CommandContext): Promise<number> {
   const { payouts, disputes } = await askMarketHost<OperatorQueue>(context, 'GET', '/v1/market/operator/desk');
   if (context.json) printJson(kind === 'payouts' ? payouts : disputes);
@@ -137,10 +136,7 @@ export async function decide(payment: string, paid: boolean, context: CommandCon
   return printMarketResult({ payment, paid }, `${payment} is ${paid ? '' : 'not '}paid.`, context);
 }
 
-/**
- * Verifies the journal from its first record. The operator can check all contents; others check the hash chain and
- * their own records.
- */
+/** Verifies the whole journal. The operator checks all contents; others, the hash chain and their own records. */
 export async function verify(
   { operator, ...options }: MarketOptions & { readonly operator?: boolean },
   context: CommandContext,

@@ -14,10 +14,7 @@ export interface MarketOptions {
   readonly market?: string;
 }
 
-/**
- * Connects to the market of `--market`, HELIOTROPE_MARKET or the runs folder, in that order, with this user's market
- * key.
- */
+/** Connects with the user's key to the market of `--market`, else HELIOTROPE_MARKET, else the runs folder. */
 export async function openMarket({ market }: MarketOptions, context: CommandContext): Promise<MarketClient> {
   const url = market ?? context.environment.HELIOTROPE_MARKET ?? ownMarket(context);
   if (url === undefined)

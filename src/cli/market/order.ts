@@ -60,11 +60,7 @@ export async function plan(
   return found.fit.length === 0 ? 1 : 0;
 }
 
-/**
- * Shows a quote for an order's hours.
- *
- * @param isDepth also list the matching offers that would not be accepted
- */
+/** Shows a quote for an order's hours. `isDepth` also lists the matching offers that would not be accepted. */
 export async function quote(
   file: string,
   isDepth: boolean,

@@ -110,10 +110,7 @@ const LONG_PAUSE_REASONS: ReadonlySet<string> = new Set<Reason>([
 /** The minimum assumed length of such a pause. */
 const MIN_PAUSE_S = 1_800;
 
-/**
- * The Unix time until which the energy policy pauses training, from the status file; undefined if there is no long
- * pause.
- */
+/** The Unix time until which the energy policy pauses training; undefined if the status file has no long pause. */
 function restsUntilS(folder: string, nowMs: number): number | undefined {
   const home = readSiteStatus(folder);
   if (home === undefined || !isRunning(home, nowMs)) return undefined;

@@ -83,11 +83,7 @@ const energyOf = async (folder: string): Promise<ReadonlyMap<string, LeaseEnergy
   return energyByIsland(now?.islands ?? readJson<Summary>(path.join(folder, 'summary.json'))?.islandDetails ?? []);
 };
 
-/**
- * Finds a run's folder by the run's id.
- *
- * @throws HelioError HELIO-1005 if it is not in the runs folder
- */
+/** @throws HelioError HELIO-1005 if the runs folder has no run with this id */
 export function folderOfRun(id: string, { runs }: CommandContext): string {
   const folder = listRuns(runs)
     .map((name) => path.join(runs, name))

@@ -57,7 +57,6 @@ function* lines(
   if (next !== null) yield `${' '.repeat(12)}${sanitized(next.what, 600)}${inS}${fix === null ? '' : ` Try: ${fix}`}`;
 }
 
-/** Shows one lease and its payments. */
 export async function lease(id: string, options: MarketOptions, context: CommandContext): Promise<number> {
   const mine = await (await openMarket(options, context)).mine();
   const found = { ...mine, deployments: [], groups: [], orders: [], bids: [] };

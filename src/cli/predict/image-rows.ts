@@ -19,11 +19,7 @@ export function imageFiles(named: readonly string[]): { files: readonly string[]
   return { files, notices: tally.notices() };
 }
 
-/**
- * An unusable file keeps its row, with a warning and no prediction.
- *
- * @throws HelioError HELIO-1003 when no file is usable
- */
+/** An unusable file keeps its row, with a warning and no prediction. Throws HELIO-1003 if no file is usable. */
 export async function predictImages(
   files: readonly string[],
   preparation: ImagePreparation,

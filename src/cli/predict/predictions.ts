@@ -17,7 +17,6 @@ export type Task =
 
 export interface Predictions {
   readonly task: Task;
-  /** The input's own columns. */
   readonly columns: readonly string[];
   /** In the order of the input. */
   readonly rows: readonly PredictedRow[];

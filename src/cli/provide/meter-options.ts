@@ -85,11 +85,7 @@ function parseMeter(text: string): MeterEntry {
   return withAbsolutePaths({ template, ...Object.fromEntries(settings) }, process.cwd());
 }
 
-/**
- * Parses `evcc.local`, `192.168.1.5:7070` or `http://evcc.local:7070/#/`.
- *
- * @throws HelioError HELIO-1006
- */
+/** Parses `evcc.local`, `192.168.1.5:7070` or `http://evcc.local:7070/#/`. Throws HELIO-1006 otherwise. */
 export function evccAt(text: string): { readonly host: string; readonly port: number } {
   if (/^\s*https:/i.test(text))
     throw new HelioError(

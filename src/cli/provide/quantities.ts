@@ -2,10 +2,7 @@ import { MODES, type Mode } from '../../energy/policy/index.ts';
 import { modeOf } from '../../energy/site/mode.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/**
- * Parsers for user-typed powers, energies, directions and hours. A bare number gets the unit that is plausible for a
- * home.
- */
+/** Parses typed powers, energies, directions and hours. A bare number gets the unit that is plausible for a home. */
 
 const invalid = (flag: string, text: string, remedy: string): HelioError =>
   new HelioError('HELIO-1006', `${flag} ${text} cannot be read.`, remedy);

@@ -18,10 +18,7 @@ export interface StandbyOutcome {
   readonly cluster?: Cluster;
 }
 
-/**
- * Waits until the process that hosts the run is gone. With `--store` and `--blobs`, that process may be on another
- * machine.
- */
+/** Waits until the run's host process is gone. With `--store` and `--blobs`, it may be on another machine. */
 export async function standBy(
   file: string | undefined,
   options: SharedStores & { readonly resume?: string },
@@ -48,10 +45,7 @@ export async function standBy(
   return { kind: outcome === 'over' ? 'over' : 'stopped' };
 }
 
-/**
- * Joins the cluster of hosts that share a PostgreSQL database and a blob store. Returns undefined if either store is
- * local.
- */
+/** Joins the hosts that share a PostgreSQL database and a blob store. Returns undefined if either store is local. */
 export async function joinCluster(
   { store, blobs, mostRuns = 1_000, reachedAt = [] }: SharedStores,
   { runs }: CommandContext,

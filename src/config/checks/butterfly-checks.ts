@@ -2,7 +2,6 @@ import { codecParts } from '../../protocol/codec-names.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Rule } from './rule.ts';
 
-/** Settings that conflict with the butterfly all-reduce. */
 export function butterflyRules({ outer, model, data }: Job): readonly Rule[] {
   if (outer.topology !== 'butterfly') return [];
   const star = 'or remove outer.topology so that the coordinator aggregates.';

@@ -76,7 +76,6 @@ export function personalRules({ model, data, outer }: Job): readonly Rule[] {
   ];
 }
 
-/** Settings that conflict with client sampling (`outer.sampling`). */
 export function samplingRules({ outer, islands }: Job): readonly Rule[] {
   const { sampling, siteWeights, secureAggregation } = outer;
   if (sampling === undefined) return [];

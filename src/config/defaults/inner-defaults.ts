@@ -2,8 +2,6 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 
-/** Defaults for the `inner` settings of a run file. */
-
 type Optimizer = Job['inner']['optimizer'];
 
 /**

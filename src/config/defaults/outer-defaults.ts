@@ -6,8 +6,6 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_MERGE_INTERVALS, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { optimizerOf } from './inner-defaults.ts';
 
-/** Defaults for the `outer` settings of a run file. */
-
 /** The strategy's settings, overridden by those in the file. @param twoBits the result of {@link suitsTwoBits} */
 export function resolveOuter(file: RunFile, twoBits: boolean) {
   const { strategy, ...given } = file.outer;

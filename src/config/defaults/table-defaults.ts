@@ -6,10 +6,7 @@ const isMapping = (value: unknown): value is Mapping =>
 /** Tables are small, and the default optimizer overfits them within a few hundred steps. */
 export const TABLE_INNER = { optimizer: 'adamw', rate: 0.004, weightDecay: 1, dropout: 0.3 } as const;
 
-/**
- * Defaults for a run file with a table or images and no architecture. Other run files are unchanged.
- * @param file the YAML document before validation
- */
+/** Adds defaults to an unvalidated run file that has a table or images and no architecture. Others are unchanged. */
 export function withTableDefaults(file: unknown): unknown {
   if (!isMapping(file) || !isMapping(file.data)) return file;
   const { model = {}, inner = {}, outer, data } = file;

@@ -12,7 +12,6 @@ import type { RepoFile } from './local-cache.ts';
 
 /** Selects the files that a model needs and collects them in a folder, verifying each hash. */
 
-/** Config and tokenizer files of a Hugging Face model. */
 const METADATA_FILE = /^\w[\w.-]*\.(?:json|txt|jinja|model)$/;
 const WEIGHTS = /^\w[\w.-]*\.safetensors$/;
 const SINGLE = 'model.safetensors';

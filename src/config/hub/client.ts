@@ -132,9 +132,7 @@ export class HubClient {
     return this.#request((access) => fetchFile(url, to, isRight, { ...access, ...limits }));
   }
 
-  /**
-   * Sends a request with the token. Retries after a rate limit, and without the token if a stored login has expired.
-   */
+  /** Sends a request with the token. Retries after a rate limit, and anonymously if a stored login has expired. */
   async #request<T>(send: (access: Omit<DownloadOptions, 'folder' | 'mostBytes'>) => Promise<T>): Promise<T> {
     for (let waits = 0; ; ) {
       try {

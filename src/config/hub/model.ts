@@ -14,7 +14,6 @@ import { type HubModel, hubModelOf, hubNameOf, parseHubName } from './names.ts';
 
 export { hubModelOf, hubNameOf };
 
-/** The display name of a base model: its Hub name, or its folder. */
 export const nameOfModel = (named: string): string => hubNameOf(named) ?? named;
 
 /** Resolves a model name in a run file: a local folder if one exists, otherwise the `hf://` name. */

@@ -19,7 +19,6 @@ import type { Digest, MergeResult } from './worker-aggregation.ts';
 
 /** The worker thread behind `WorkerAggregation`. Result buffers are transferred, not copied. */
 let aggregation: Aggregation | undefined;
-/** Set while the initial state is loading. */
 let placed: StateLoader | undefined;
 
 /** Cached hashes, by fragment. */

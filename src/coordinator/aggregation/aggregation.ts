@@ -122,10 +122,7 @@ export class Aggregation {
   /** Scratch for θ before it is encoded; as large as the largest fragment. */
   readonly #scratch: Float32Array;
 
-  /**
-   * @param state missing parts get their initial values; missing parameters are zero, to be filled through {@link
-   * array}
-   */
+  /** Parts missing from `state` get initial values. Missing parameters are zero until set through {@link array}. */
   constructor(
     fragments: readonly Fragment[],
     settings: AggregationSettings,
@@ -267,14 +264,11 @@ export class Aggregation {
     return true;
   }
 
-  /** Discards the chunks of an abandoned merge. */
   dropChunks(fragment: number): void {
     this.#reduced[fragment] = undefined;
   }
 
-  /**
-   * Merges the butterfly sum and the directly uploaded updates. The outer optimizer sees them as one pseudo-gradient.
-   */
+  /** Merges the butterfly sum and the directly uploaded updates as one pseudo-gradient of the outer optimizer. */
   mergeReduced(
     fragment: number,
     others: readonly { readonly island: string; readonly scale: number }[],
@@ -401,10 +395,7 @@ export class Aggregation {
     );
   }
 
-  /**
-   * Output buffers of the outer step. It works in place, except for θ when the old value is needed to encode the
-   * difference.
-   */
+  /** Output buffers of the outer step. It works in place, unless the old θ is needed to encode the difference. */
   #target({ global }: GlobalState): Target {
     const { parameters, velocity, second } = global;
     const exact = sendsWhole(this.#settings);
@@ -435,7 +426,6 @@ export class Aggregation {
     return encoded;
   }
 
-  /** Outer steps taken: the fragment's version. */
   version(fragment: number): number {
     return this.#states[fragment]!.global.steps;
   }

@@ -4,7 +4,6 @@ import { callerPort } from '../../util/threads.ts';
 
 /** A worker thread that sums a slice of the masks of a secure sum. */
 const calls = {
-  /** The sum of the masks over `count` words, starting at `begin`. */
   addUp(masks: readonly Mask[], begin: number, count: number): Uint32Array<ArrayBuffer> {
     const words = new Uint32Array(count);
     addMasks(words, masks, begin);

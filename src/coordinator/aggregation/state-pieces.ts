@@ -1,9 +1,7 @@
 import { type Fragment, shapeOf } from '../../outer/fragments/fragments.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/**
- * Streams a run's tensors in pieces. They are several times the model's size, so only the aggregation holds them all.
- */
+/** Streams a run's tensors in pieces. At several times the model's size, only the aggregation holds them all. */
 
 /** All tensors in a checkpoint, by tensor name. */
 export interface AggregationState {
@@ -67,7 +65,6 @@ function* cut(part: StatePart, fragment: number, offset: number, array: Float32A
     yield { part, fragment, offset: offset + at, data: array.slice(at, at + PIECE_ELEMENTS) };
 }
 
-/** The fragment, offset and shape of each tensor, by name. */
 export function tensorOffsets(fragments: readonly Fragment[]) {
   const places = new Map<
     string,

@@ -129,7 +129,6 @@ export class WorkerAggregation {
     return this.#thread.call('whole', [fragment]);
   }
 
-  /** The number of elements in one part of a fragment's state. */
   elements(part: StatePart, fragment: number): Promise<number> {
     return this.#thread.call('elements', [part, fragment]);
   }

@@ -7,7 +7,6 @@ import type { RunState } from '../core/state.ts';
 import type { ServerOptions } from '../server/options.ts';
 import type { SignedReceipt } from '../store/receipts.ts';
 
-/** The host's routes for invitations and receipts. */
 export interface HostRouteHandlers {
   readonly state: () => RunState;
   readonly revoke: (invitation: string, islands: boolean) => void;
@@ -77,7 +76,6 @@ function described({ islands, revoked = {} }: RunState, invitation: string): z.o
   };
 }
 
-/** How long an answer is cached. */
 const CACHE_MS = 1_000;
 
 /** Creates the readiness check, which pings both stores. It returns the problem, without any address, or null. */

@@ -39,7 +39,6 @@ export interface HttpOptions {
   readonly isAdminToken?: ((token: string, request: IncomingMessage | undefined) => boolean) | undefined;
   readonly state: () => RunState;
   readonly machines: () => ReadonlyMap<string, Machine>;
-  /** Link quality of the connected islands. */
   readonly links: () => ReadonlyMap<string, LinkQuality>;
   readonly relays: () => readonly { readonly relay: string; readonly islands: number }[];
   readonly metrics: RunMetrics;

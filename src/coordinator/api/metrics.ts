@@ -6,15 +6,12 @@ import type { Phase, RunState } from '../core/state.ts';
 import { runStepOf } from '../core/state.ts';
 import type { RunEnergy } from '../features/energy/run-energy.ts';
 
-/** Values that are read at scrape time. */
 export interface MetricSources {
   readonly state: RunState;
   readonly connections: number;
   /** Unauthenticated connections. */
   readonly strangers: number;
-  /** Total traffic, computed on demand. */
   readonly traffic: () => Traffic;
-  /** Link quality of the connected islands. */
   readonly links: () => readonly LinkQuality[];
   readonly energy: () => RunEnergy;
 }

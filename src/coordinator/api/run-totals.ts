@@ -3,9 +3,7 @@ import { totalProgress } from '../core/membership.ts';
 import type { Island, RunState } from '../core/state.ts';
 import type { RunEnergy } from '../features/energy/run-energy.ts';
 
-/**
- * A sample of the whole run for its time series. Values are cumulative, so that any of them can be a chart's x-axis.
- */
+/** A sample of the whole run for its time series. Values are cumulative, so any can be a chart's x-axis. */
 export interface Totals {
   readonly islands: Iterable<Pick<Island, 'status' | 'progress' | 'past'>>;
   readonly runStep: number;

@@ -47,10 +47,7 @@ function goAway(tx: Transition, name: string, event: Event & { readonly kind: 's
   tx.record({ kind: 'island', island: name, status: 'away', reason: describeAbsence(event.standing) });
 }
 
-/**
- * Resumes an island that stayed connected and so has all merges. Like a new island, it is not awaited until its next
- * merge.
- */
+/** Resumes an island that stayed connected and has all merges. Like a new one, it is awaited after its next merge. */
 function comeBack(tx: Transition, { name, paces, rest: _, ...island }: Island): void {
   tx.put({
     ...island,
@@ -110,11 +107,7 @@ const expectedUntilMs = (nowMs: number, { backInMs }: Event & { readonly kind: '
   nowMs +
   (backInMs === undefined ? DEFAULT_ABSENCE_MS : Math.min(MAX_ABSENCE_MS, Math.max(0, backInMs) + RETURN_GRACE_MS));
 
-/**
- * Converts an away island's announced return time to a delay, because the state machine only has a monotonic clock.
- *
- * @param nowS Unix time
- */
+/** Converts an island's return time to a delay from `nowS` (Unix time), as the state machine's clock is monotonic. */
 export function returnDelay({ state, next }: ExplainedStatus, nowS: number): { readonly backInMs?: number } {
   const atS = next?.atS ?? null;
   return state !== 'away' || atS === null ? {} : { backInMs: Math.max(0, Math.round(1000 * (atS - nowS))) };

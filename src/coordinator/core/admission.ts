@@ -14,7 +14,6 @@ export interface AdmissionContext {
   readonly run: string;
   /** The public key that verifies invitations. */
   readonly hostKey: string;
-  /** The challenge that the island had to sign. */
   readonly nonce: string;
   /** Unix time. */
   readonly nowS: number;
@@ -50,10 +49,7 @@ export async function requireMasking(
   );
 }
 
-/**
- * Secure aggregation needs distinct participants: two names on one machine add no privacy. @throws HelioError
- * HELIO-4003
- */
+/** @throws HelioError HELIO-4003 if two islands share a key: that adds no privacy to secure aggregation */
 export function requireOwnKey(
   { islands }: Pick<RunState, 'islands'>,
   { island, key }: Pick<IslandMessage & { readonly kind: 'hello' }, 'island' | 'key'>,

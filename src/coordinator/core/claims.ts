@@ -22,21 +22,14 @@ export const startingAt = ({ stepsPerMs }: Pace, nowMs: number): Pace => ({
 
 /** Maximum speed relative to the median, e.g. a GPU among small CPUs. */
 const MAX_SPEEDUP = 64;
-/**
- * With `stepsBySpeed`: maximum claimed speed relative to the median. The other islands' steps shrink by at most this
- * factor.
- */
+/** With `stepsBySpeed`: the cap on claimed speed relative to the median, and so on how far others' steps shrink. */
 const MAX_CLAIMED_SPEEDUP = 8;
-/**
- * In synchronous merges, an island may be due at most this many times sooner than the median, as it shortens everyone's
- * round.
- */
+/** Synchronous merges: an island is due at most this many times sooner than the median, as it shortens all rounds. */
 const MAX_SYNC_SPEEDUP = 4;
 /** Maximum rounds of work in one update while no median speed is known. */
 const MAX_UNTIMED_ROUNDS = 4;
 /** A merge advances the run by at most this multiple of the mean steps, excluding the fastest quarter of islands. */
 const MAX_PROGRESS_FACTOR = 4;
-/** Minimum number of islands for a meaningful median. */
 const MIN_ISLANDS = 3;
 
 /** Median steps per millisecond; null while too few islands have been measured. */
@@ -86,7 +79,6 @@ export function boundedClaim(
   };
 }
 
-/** The largest norm that an update may have, given its bounded steps. */
 export function maxUpdateNorm(
   settings: Pick<RunSettings, 'outer' | 'tokensPerStep'>,
   fragment: Pick<FragmentState, 'pace' | 'lengths'>,

@@ -27,6 +27,5 @@ export const deliveryOver = (island: string, hops: readonly Hop[], mergeBytes: n
   ),
 });
 
-/** The size in bytes of the largest fragment's broadcast. */
 export const mergeBytesOf = (outer: OuterSettings, fragments: readonly Fragment[]): number =>
   Math.max(...fragments.map((fragment) => codecFor(mergedCodec(outer), fragment).mostBytes));

@@ -40,10 +40,7 @@ function recordPace(tx: Transition, island: string, fragment: number): void {
   tx.island(island, { paces: paces.with(fragment, pace) });
 }
 
-/**
- * Marks an away island as due with whatever it has trained, if it had time for at least one step. It has already
- * stopped, so it does not shorten the grace window.
- */
+/** Marks an away island as due if it had time for a step. Having stopped, it does not shorten the grace window. */
 function partlyDue(tx: Transition, island: string, index: number): void {
   const { paces, due } = tx.islandOf(island);
   if (due[index] !== null || dueFromMs(tx.settings, tx.state.fragments[index]!, paces[index]!, 1, tx.nowMs) > tx.nowMs)

@@ -1,11 +1,9 @@
 import { NO_TOTALS, sumOfTotals } from '../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 
-/** The energy that an island has reported to the run. */
 export interface IslandEnergy {
   /** One entry per energy log, newest last. An island starts a new log when it loses its files. */
   readonly accounts: readonly EnergyAccount[];
-  /** Why its latest report was rejected. */
   readonly refused?: EnergyRejection;
 }
 
@@ -27,6 +25,5 @@ export interface EnergyRejection {
   readonly reason: string;
 }
 
-/** The sum over all of an island's energy logs. */
 export const islandTotals = ({ accounts }: IslandEnergy): EnergyTotals =>
   accounts.length === 0 ? NO_TOTALS : accounts.map(({ totals }) => totals).reduce(sumOfTotals);

@@ -48,7 +48,6 @@ export const outliers = (part: EvaluationPart): readonly PartAnswer[] => {
 /** Whether a part's only evaluator reports it as empty. */
 const isEmptyForOne = ({ answers }: EvaluationPart): boolean => answers.length === 1 && answers[0]!.tokens === 0;
 
-/** Raises the number of evaluators for each suspicious part. */
 export function requestRechecks(
   parts: readonly EvaluationPart[],
   islands: number,
@@ -77,7 +76,6 @@ export function requestRechecks(
   });
 }
 
-/** The result of an evaluation. */
 export interface ValidationResult {
   /** The mean over all examples or tokens, except where `limited` says otherwise. */
   readonly loss: number;

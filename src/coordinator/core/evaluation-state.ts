@@ -16,9 +16,7 @@ export interface Evaluation {
 }
 
 export interface EvaluationPart {
-  /** The number of islands that should evaluate this part. */
   readonly wanted: number;
-  /** Pending requests. */
   readonly asked: readonly EvaluationRequest[];
   readonly answers: readonly PartAnswer[];
   /** Islands that are not asked again, because they timed out or gave an impossible result. */

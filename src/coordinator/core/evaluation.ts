@@ -124,7 +124,6 @@ const isLacking = ({ wanted, answers, asked }: EvaluationPart): boolean => answe
 /** Whether every part is assigned and some results are pending. */
 const isUnderWay = ({ parts }: Evaluation): boolean => parts.some(isOpen) && !parts.some(isLacking);
 
-/** Makes the next transition re-examine the evaluation. */
 export function wakeEvaluation(tx: Transition): void {
   const { evaluation } = tx.state;
   if (evaluation !== null && evaluation.nextLookMs > 0) tx.update({ evaluation: { ...evaluation, nextLookMs: 0 } });
@@ -139,7 +138,6 @@ function scheduleCheck(tx: Transition): void {
 const setParts = (tx: Transition, parts: readonly EvaluationPart[]): void =>
   tx.update({ evaluation: { ...tx.state.evaluation!, parts } });
 
-/** Drops requests that have timed out. */
 function expireRequests(tx: Transition): void {
   const late = new Set<string>();
   const parts = tx.state.evaluation!.parts.map((part) => {
@@ -163,10 +161,7 @@ function recordLapse(tx: Transition, island: string, reason: string): void {
   tx.record({ kind: 'doubted', island, reason });
 }
 
-/**
- * Assigns open parts, preferring islands with the fewest failures and then the fewest parts. A part stays open if no
- * island is left.
- */
+/** Assigns open parts to the islands with the fewest failures, then fewest parts. Without an island, they stay open. */
 function ask(tx: Transition, able: readonly Island[]): void {
   const evaluation = tx.state.evaluation!;
   if (!evaluation.parts.some(isLacking)) return;
@@ -203,7 +198,6 @@ function ask(tx: Transition, able: readonly Island[]): void {
   }
 }
 
-/** All islands that were ever asked for a part. */
 const islandsOf = ({ asked, answers, passed }: EvaluationPart): readonly string[] => [
   ...[...asked, ...answers].map(({ island }) => island),
   ...passed,

@@ -139,7 +139,6 @@ export type Event =
   | { readonly kind: 'validation-requested' }
   | { readonly kind: 'tick' };
 
-/** The updates of a merge that one relay holds. */
 export interface Region {
   readonly relay: string;
   /** The codec for the relay's sum, if not the run's own. */
@@ -173,10 +172,7 @@ export type Effect =
       /** Islands whose late updates are kept for the next merge. */
       readonly waiting?: readonly string[];
     }
-  /**
-   * Starts a butterfly reduction; answered by `reduced`. Lists uploaded updates too, since weights are normalized over
-   * all.
-   */
+  /** Starts a butterfly reduction, answered by `reduced`. Lists uploaded updates too, to normalize the weights. */
   | {
       readonly kind: 'reduce';
       readonly fragment: number;
@@ -255,10 +251,7 @@ export type RunRecord =
       readonly runStep: number;
       readonly reason: string;
     }
-  /**
-   * Replay found committed merges, starting with this one, that this version would decide differently. They are kept as
-   * committed.
-   */
+  /** From this merge on, replay found committed merges that this version would decide differently. They are kept. */
   | { readonly kind: 'took-records'; readonly merges: number; readonly fragment: number; readonly version: number }
   /** An island's cumulative energy use: self-reported, and checked for plausibility. */
   | { readonly kind: 'energy'; readonly island: string; readonly totals: EnergyTotals }

@@ -99,10 +99,7 @@ export function settleLate(tx: Transition, index: number, merged: ReadonlySet<st
   if (before.length > 0) tx.fragment(index, { late: mapFrom(before.filter(([name, one]) => !isOver(name, one))) });
 }
 
-/**
- * Drops failed late updates and marks their islands as due: an island reports that only once, possibly while it was
- * late.
- */
+/** Drops failed late updates and marks their islands as due, as an island reports that once, perhaps while late. */
 export function reopenLate(tx: Transition, index: number, names: readonly string[]): void {
   for (const name of names) {
     const late = lateOf(tx.state.fragments[index]!);
@@ -112,10 +109,7 @@ export function reopenLate(tx: Transition, index: number, names: readonly string
   }
 }
 
-/**
- * Drops a disconnected island's late updates that were in flight or held by its relay, as one missing part would fail
- * the relay's sum.
- */
+/** Drops a disconnected island's late updates, in flight or at its relay: a missing part would fail the relay's sum. */
 export function forgetLate(tx: Transition, name: string): void {
   for (const [index, fragment] of tx.state.fragments.entries()) {
     const entry = entryOf(lateOf(fragment), name);

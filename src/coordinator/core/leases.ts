@@ -18,10 +18,7 @@ export interface ExpiredLease {
   readonly silentMs: number;
 }
 
-/**
- * Tracks the heartbeat timeout (lease) of each connected island. Heartbeats are not state machine events: they are
- * frequent, and only their absence matters.
- */
+/** Tracks each island's heartbeat timeout (lease). Heartbeats are frequent, so only their absence is an event. */
 export class Leases {
   readonly #leaseMs: number;
   readonly #leases = new Map<string, Lease>();
@@ -69,5 +66,4 @@ export class Leases {
 export const leaseOf = (host: 'process' | 'tab' | 'cluster', leaseMs: number): number =>
   host === 'tab' ? Math.max(leaseMs, TAB_LEASE_MS) : leaseMs;
 
-/** The reason that is logged for a heartbeat timeout. */
 export const timeoutReason = (silentMs: number): string => `silent for ${Math.round(silentMs / 1000)} s`;

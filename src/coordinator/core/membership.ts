@@ -38,16 +38,11 @@ export interface JoinRejection {
   readonly remedy: string;
 }
 
-/**
- * Whether the run has a key for this name. After a run is moved without keys, any admitted island can claim the name.
- */
+/** Whether the run has a key for this name. After a move without keys, any admitted island can claim the name. */
 export const isKnown = ({ islands }: Pick<RunState, 'islands'>, name: string): boolean =>
   (islandOf(islands, name)?.key ?? '') !== '';
 
-/**
- * Why an island may not join, or null. Checked at the handshake and again on joining, as its invitation may be revoked
- * in between.
- */
+/** Why an island may not join, or null. Checked at handshake and at joining, as invitations can be revoked between. */
 export function joinRejection(
   state: Pick<RunState, 'islands' | 'banned' | 'revoked'>,
   { island: name, key, invitation }: JoinCandidate,

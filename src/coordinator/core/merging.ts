@@ -82,7 +82,6 @@ function advanceFragment(tx: Transition, index: number): void {
   }
 }
 
-/** Requests updates from islands. */
 function pull(tx: Transition, index: number, candidates: readonly Island[]): void {
   const plan = tx.features.reduce<PullPlan | undefined>(
     (before, { planPull }) => (before === undefined || planPull === undefined ? before : planPull(tx, index, before)),

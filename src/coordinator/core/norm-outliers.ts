@@ -37,11 +37,7 @@ function subsample(votes: readonly NormSample[]): readonly NormSample[] {
   return Array.from({ length: MAX_VOTES }, (_, i) => byLength[Math.floor(((i + 0.5) * votes.length) / MAX_VOTES)]!);
 }
 
-/**
- * The largest allowed ‖Δₘ‖; infinite while too few norms are known.
- *
- * @param steps the update's bounded step count
- */
+/** The largest allowed ‖Δₘ‖ for an update's bounded step count; infinite while too few norms are known. */
 export function normBoundFor(votes: readonly NormSample[], steps: number): number {
   const usual = votes.length < MIN_ISLANDS ? 0 : upperMedian(votes.map((vote) => vote.length));
   if (usual === 0) return Number.POSITIVE_INFINITY;

@@ -137,7 +137,6 @@ const pieces = <T>(all: readonly T[]): readonly (readonly T[])[] =>
   Array.from({ length: Math.ceil(all.length / FILL_SIZE) }, (_, i) => all.slice(i * FILL_SIZE, (i + 1) * FILL_SIZE));
 const FILL_SIZE = (3 * MAX_NODE_SIZE) / 4;
 
-/** Index of the last element ≤ `key`, or −1. */
 function lastUpTo(sorted: readonly string[], key: string): number {
   let [low, high] = [0, sorted.length];
   while (low < high) {

@@ -74,7 +74,6 @@ export function initialState(settings: RunSettings): RunState {
   };
 }
 
-/** Handles an island that has loaded the model and its data. */
 export function islandReady(tx: Transition, name: string, claimed: string | null): void {
   const { expected, paces, status, joins } = tx.islandOf(name);
   // A repeated `ready` would reset the timing that bounds the island's claims.
@@ -198,7 +197,6 @@ export function afterMerge(tx: Transition): void {
 const minRounds = ({ settings, state }: Transition): number =>
   settings.outer.pull === 'due' ? 2 ** Math.max(0, Math.ceil(Math.log2(countTraining(state) / 4))) : 1;
 
-/** Whether the run has a model to validate. */
 const hasValidation = ({ settings }: Transition): boolean => settings.evaluation.parts > 0;
 
 /** Pauses the run while it is below quorum, and fails it if no island returns in time. */

@@ -91,9 +91,7 @@ const MAX_DOUBLINGS = 6;
 export const isRetryDue = ({ missed }: Island, version: number): boolean =>
   version % 2 ** Math.min(missed, MAX_DOUBLINGS) === 0;
 
-/**
- * The pull message for an island; undefined if it is not part of the secure sum, or reconnected with a new masking key.
- */
+/** An island's pull message; undefined if it is not in the secure sum, or reconnected with a new masking key. */
 export function pullFor(
   { stage, version }: FragmentState,
   fragment: number,

@@ -33,7 +33,6 @@ export const trainingNames = ({ training }: Roster): readonly string[] => keysOf
 
 export const countOf = (counts: PersistentMap<number>, key: string): number => entryOf(counts, key) ?? 0;
 
-/** Adds or replaces an island, and updates the counters. */
 export function withIsland(roster: Roster, island: Island): Roster {
   const { name, shard, invitation, status } = island;
   const before = islandOf(roster, name);
@@ -66,7 +65,6 @@ export function mapIslands(roster: Roster, change: (island: Island) => Island): 
   return { ...roster, all, ...recounted(valuesOf(all), roster.tallies.length) };
 }
 
-/** Recomputes the indexes and counters from the islands. */
 export function recounted(
   islands: readonly Island[],
   fragments: number,

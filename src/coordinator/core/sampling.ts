@@ -69,7 +69,6 @@ export function beginRound(tx: Transition, index: number, name: string): void {
   tx.send(name, { kind: 'start' });
 }
 
-/** Pauses an island until it is selected. */
 export function waitForTurn(tx: Transition, index: number, name: string): void {
   const { expected, due } = tx.islandOf(name);
   tx.island(name, { expected: expected.with(index, false), due: due.with(index, null), overdue: false });

@@ -16,7 +16,6 @@ export const trainingIslands = ({ islands }: Pick<RunState, 'islands'>): readonl
 
 export const countTraining = ({ islands }: Pick<RunState, 'islands'>): number => islands.training.size;
 
-/** The step within a round at which a fragment is due. */
 export const dueStepOf = (
   { innerSteps, fragments }: Pick<OuterSettings, 'innerSteps' | 'fragments'>,
   fragment: number,
@@ -86,7 +85,6 @@ export function acceptsUpload(settings: RunSettings, state: RunState, begun: Cla
 const isNext = (settings: RunSettings, known: FragmentState, from: Island, { fragment, version, round }: Claim) =>
   canUpload(from) && round > from.merged[fragment]! && isFreshEnough(settings, known, version);
 
-/** The latest round that the coordinator has received from an island for a fragment. */
 function newestRound({ fragments, islands }: RunState, fragment: number, island: string): number {
   const { stage, ...rest } = fragments[fragment]!;
   const arrived = 'arrived' in stage ? (entryOf(stage.arrived, island)?.round ?? 0) : 0;

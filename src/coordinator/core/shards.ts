@@ -1,16 +1,12 @@
 import { entryOf, type PersistentMap } from './persistent-map.ts';
 
-/**
- * Search cursor for the next free shard: each of the `of` shards has at least `fewest` islands, and those before `from`
- * have more.
- */
+/** Cursor for the next free shard. All `of` shards have at least `fewest` islands; those before `from` have more. */
 export interface NextShard {
   readonly of: number;
   readonly fewest: number;
   readonly from: number;
 }
 
-/** The cursor before the first search. */
 export const UNKNOWN_SHARD: NextShard = { of: 0, fewest: 0, from: 0 };
 
 /**

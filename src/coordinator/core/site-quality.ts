@@ -1,10 +1,7 @@
 import { z } from 'zod';
 import type { Evaluation } from './evaluation-state.ts';
 
-/**
- * The merged model's quality on one federation site's own data. A mean would hide the sites where the model is poor.
- * Results are self-reported and cannot be verified.
- */
+/** Model quality on each federation site's own data, as a mean would hide poor sites. Self-reported and unverified. */
 
 export const siteResultSchema = z.object({
   /** Nats per example; for regression, the mean squared error divided by the target's variance. */

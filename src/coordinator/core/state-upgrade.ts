@@ -5,10 +5,7 @@ import { UNKNOWN_SHARD } from './shards.ts';
 import type { ArrivedUpdate, EarlyDue, FragmentState, Island, PendingCheckpoint, RunState } from './state.ts';
 import { NEVER_MS } from './transition.ts';
 
-/**
- * Upgrades a snapshot from an earlier version by filling in the fields that it lacks. An evaluation in an old format is
- * dropped.
- */
+/** Fills in the fields that a snapshot of an earlier version lacks. An evaluation in an old format is dropped. */
 export function upgradeState(state: RunState): RunState {
   const islands = islandsOf(state);
   const { training, away, overdue, tallies } = recounted(valuesOf(islands), state.fragments.length);

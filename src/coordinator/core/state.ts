@@ -78,7 +78,6 @@ export interface RunState {
   readonly early: PersistentMap<EarlyDue>;
   /** The next time at which `early` is examined. */
   readonly earlyFromMs: number;
-  /** Fragment merges so far. */
   readonly merges: number;
   /** The value of `merges` after the last tail averaging. */
   readonly settled?: number;
@@ -167,16 +166,11 @@ export interface Island {
   /** Set while it is away. */
   readonly rest?: Absence;
   readonly shard: number;
-  /**
-   * The public key that owns this name. Empty after a run is moved without keys; the next admitted island then claims
-   * the name.
-   */
+  /** The public key that owns the name. Empty after a move without keys, until an admitted island claims it. */
   readonly key: string;
-  /** ID of the invitation that it joined with. */
   readonly invitation: string | null;
   /** The number of its protocol violations. */
   readonly offences: number;
-  /** Whether it can validate. */
   readonly evaluates: boolean;
   /** Evaluation parts that it missed or got wrong. Islands with fewer are asked first. */
   readonly lapses: number;
@@ -222,13 +216,9 @@ export interface Island {
   /** Its uplink bandwidth, if slow, and its upload plan, if not the default. */
   readonly upBitsPerS?: number | undefined;
   readonly thin?: SlowLinkSettings | undefined;
-  /**
-   * For a butterfly island: its link looked slow for the first time at the last merge, or it reported a bandwidth cap.
-   */
+  /** For a butterfly island: its link first looked slow at the last merge, or it reported a bandwidth cap. */
   readonly seemsThin?: boolean;
-  /**
-   * For a very slow uplink: the share of a round's steps after which it uploads, so that its update arrives in time.
-   */
+  /** For a very slow uplink: the share of a round's steps after which it uploads, so as to arrive in time. */
   readonly earlyShare?: number | undefined;
   /** Set while its downlink is much slower than the others'. `holds`: it was told to stop training. */
   readonly downlink?:
@@ -401,7 +391,6 @@ export interface PendingCheckpoint {
   readonly sinceMs: number;
 }
 
-/** The step of the next merge. */
 export const nextMergeStepOf = ({ fragments }: Pick<RunState, 'fragments'>): number =>
   Math.min(...fragments.map(({ nextStep }) => nextStep));
 

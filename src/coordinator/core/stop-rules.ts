@@ -32,10 +32,7 @@ export function whyComplete(tx: Transition): string | null {
 const isBudgetSpent = ({ state, settings }: Transition): boolean =>
   state.fragments.every(({ stage }) => stage.kind !== 'unmasking') && isEpsilonSpent(settings.outer, state);
 
-/**
- * Whether an open-ended run was asked to stop. If an island is available, the result is validated before the final
- * checkpoint.
- */
+/** Whether an open-ended run was asked to stop. An available island validates it before the final checkpoint. */
 export const isStopping = ({ state, settings }: Transition): boolean =>
   state.stopRequested &&
   isEndless(settings.steps) &&
@@ -43,10 +40,7 @@ export const isStopping = ({ state, settings }: Transition): boolean =>
   state.merges > 0 &&
   countTraining(state) > 0;
 
-/**
- * Validates the newest merge of an interrupted run while its last checkpoint is written. Without this the summary would
- * report the loss of an older model, or none.
- */
+/** Validates an interrupted run's newest merge during its last checkpoint, so the summary has that model's loss. */
 export function validateBeforeStop(tx: Transition): void {
   const { merges, lastLossMerges, evaluation } = tx.state;
   const isCovered = lastLossMerges === merges || evaluation?.merges === merges;

@@ -74,7 +74,6 @@ export class Transition {
     this.put({ ...this.islandOf(name), ...change });
   }
 
-  /** Adds or replaces an island. */
   put(island: Island): void {
     const { name } = island;
     const could = canUpload(islandOf(this.state.islands, name));

@@ -17,7 +17,6 @@ import type { ServerFeature } from './feature.ts';
 import { Handshake, OWN_VERSIONS, requireVersion } from './handshake.ts';
 import { newPeer, type Peer } from './peer.ts';
 
-/** The timeout of the closing handshake. */
 const CLOSE_MS = 2_000;
 
 /** Closes WebSockets, and terminates those that do not respond in time. */

@@ -18,9 +18,7 @@ export interface FeatureContext {
   /** Feeds an event to the state machine. */
   readonly take: (event: Event) => void;
   readonly peer: (island: string) => Peer | undefined;
-  /** Adds a record to the run's history. */
   readonly record: (record: RunRecord) => void;
-  /** Sends a peer the error, and closes its connection. */
   readonly refuse: (peer: Peer, error: unknown) => void;
   /** Lifts the limits on unauthenticated connections from a peer. */
   readonly letIn: (peer: Peer) => void;

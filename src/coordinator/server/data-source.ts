@@ -1,7 +1,4 @@
-/**
- * Provides a run's data for delivery (`protocol/delivery.ts`). The host prepares the data; the coordinator only
- * controls access.
- */
+/** A run's data for delivery (`protocol/delivery.ts`). The host prepares them; the coordinator controls access. */
 export interface DataSource {
   /** @param part a shard index, or the validation set @throws HelioError if it cannot be prepared, as on a full disk */
   index(part: DataPart): Promise<DataIndex | PendingPart>;
@@ -20,13 +17,11 @@ export type DataPart = number | 'held-out';
 export interface DataIndex {
   /** A `ShardIndex` as JSON. */
   readonly json: Uint8Array;
-  /** Number of pieces in the index. */
   readonly pieces: number;
   /** A gzipped piece; undefined if this part has none with that hash. */
   read(hash: string): Promise<Uint8Array | undefined>;
 }
 
-/** A part that is still being prepared. */
 export interface PendingPart {
   /** Progress, from 0 to 1. */
   readonly done: number;

@@ -70,7 +70,6 @@ export interface ExecutorContext {
   features(): readonly ServerFeature[];
   /** Starts timing a merge. @returns a function that stops the timer */
   startMergeTimer(): () => void;
-  /** Where an island gets its training data. */
   dataFor(peer: Peer): DataOffer;
   /** A transfer to the peer failed; closes its connection. */
   unsent(peer: Peer, error: unknown): void;
@@ -125,7 +124,6 @@ export class EffectExecutor {
     if (!this.#busy) this.#working = this.#work();
   }
 
-  /** Resolves when the queue is empty. */
   settled(): Promise<void> {
     return this.#working;
   }
@@ -321,10 +319,7 @@ export class EffectExecutor {
     return whole;
   }
 
-  /**
-   * Sends a payload that an island or relay requests by hash, one at a time per peer. A missing payload is not an
-   * error, as a merge may have replaced it.
-   */
+  /** Sends a payload requested by hash, one at a time per peer. It may be missing, if a merge has replaced it. */
   async fetch(peer: Peer, hash: string): Promise<void> {
     if (peer.isFetching) return;
     peer.isFetching = true;
@@ -340,9 +335,7 @@ export class EffectExecutor {
     }
   }
 
-  /**
-   * Sends a payload, or disconnects an island whose send queue is too long; it then reconnects for the latest model.
-   */
+  /** Sends a payload, or disconnects an island with too long a send queue; it reconnects for the latest model. */
   #transfer(peer: Peer, packed: Packed): void {
     if (this.#context.features().some((feature) => feature.send?.(peer, packed))) return;
     if (peer.channel.waitingBytes > this.mostBehind) return this.#context.overrun(peer);

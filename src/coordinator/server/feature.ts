@@ -7,10 +7,8 @@ import type { Peer } from './peer.ts';
 
 type Kind<Union, K> = Union & { readonly kind: K };
 
-/** The header of an uploaded update. */
 export type UpdateHeader = Kind<Content, 'contribution'>;
 
-/** Receives one kind of binary upload. */
 export interface UploadHandler<Header> {
   maxBytes(header: Header): number;
   /** Whether to buffer an upload that is starting. Otherwise it is skipped. */
@@ -38,7 +36,6 @@ export interface ServerFeature {
   intercept?(peer: Peer, message: IslandMessage): boolean;
   /** Whether a peer that is not an island may upload. */
   owns?(peer: Peer): boolean;
-  /** Extends the welcome message. */
   welcome?(
     message: Kind<CoordinatorMessage, 'welcome'>,
     peer: Peer,
@@ -77,7 +74,6 @@ export interface ServerFeature {
   close?(): void;
 }
 
-/** The first result of `call` that is not undefined. */
 export function firstFeatureResult<T>(
   features: readonly ServerFeature[],
   call: (feature: ServerFeature) => T | undefined,

@@ -10,8 +10,7 @@ import type { Event } from '../core/events.ts';
 import { leaseOf } from '../core/leases.ts';
 import { countOf, islandOf } from '../core/roster.ts';
 import type { LocalFragmentState, RunState } from '../core/state.ts';
-import type { JoinRequest } from './join-requests.ts';
-import { JOIN_REQUEST_MS, JoinRequests } from './join-requests.ts';
+import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
 import { requireTableReader } from './table-readers.ts';
@@ -19,11 +18,8 @@ import { requireTextReader } from './text-readers.ts';
 
 export const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
-/** The retry delay after a temporary refusal. */
 const RETRY_AFTER_S = 10;
-/**
- * Timeout for the `resume` message. The island must hash its parameters first, and may be in a step that takes minutes.
- */
+/** Timeout for `resume`. The island must hash its parameters first, and may be in a step that takes minutes. */
 const RESUME_TIMEOUT_MS = 600_000;
 
 export interface HandshakeContext {
@@ -41,18 +37,12 @@ export interface HandshakeContext {
   failed(error: unknown): void;
 }
 
-/**
- * Takes a connection from `hello` to joined: authenticates the island, admits it, and compares its state with the
- * run's.
- */
+/** Takes a connection from `hello` to joined: authenticates and admits the island, and compares its state. */
 export class Handshake {
   readonly #options: ServerOptions;
   readonly #context: HandshakeContext;
   readonly #joinRequests: JoinRequests;
-  /**
-   * Admitted islands that have not sent `resume`. Until they do, no event is logged and their invitation use is not
-   * counted.
-   */
+  /** Admitted islands that have not sent `resume`. Until then, no event is logged and no invitation use counted. */
   readonly #resuming = new Map<Peer, NodeJS.Timeout>();
 
   constructor(options: ServerOptions, context: HandshakeContext) {
@@ -195,7 +185,6 @@ export class Handshake {
     );
   }
 
-  /** Cancels the `resume` timeout. */
   #clearResumeTimeout(peer: Peer): void {
     clearTimeout(this.#resuming.get(peer));
     this.#resuming.delete(peer);
@@ -249,10 +238,7 @@ export class Handshake {
     });
   }
 
-  /**
-   * Checks an island's fragments against the coordinator's hashes. After a restore from backup, the same version number
-   * may hold different parameters.
-   */
+  /** Compares an island's fragments by hash: after a restore from backup, a version may hold other parameters. */
   async #compare(peer: Peer, holds: Resume['holds']): Promise<readonly LocalFragmentState[]> {
     const { aggregation } = this.#options;
     const own = await Promise.all(aggregation.fragments.map((_, fragment) => aggregation.digest(fragment)));
@@ -266,10 +252,7 @@ export class Handshake {
   }
 }
 
-/**
- * Checks the protocol version before the schema, so that an incompatible hello is reported as version skew, not as
- * malformed.
- */
+/** Checks the protocol version before the schema, so that version skew is not reported as a malformed hello. */
 export function requireVersion(text: string): void {
   if (text.length > MAX_HELLO_BYTES) return;
   let hello: Readonly<Record<string, unknown>>;

@@ -102,7 +102,6 @@ export class JoinRequests {
     return request;
   }
 
-  /** Remembers a declined request's key and address. */
   decline({ hello: { key }, address }: PendingRequest): void {
     const nowMs = this.#nowMs();
     for (const keyOrAddress of [key, address]) this.#declined.set(keyOrAddress, [...this.#recent(keyOrAddress), nowMs]);

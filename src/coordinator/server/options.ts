@@ -35,7 +35,6 @@ export interface ServerOptions {
   readonly aggregation: WorkerAggregation;
   readonly store: RunStore;
   readonly blobs: BlobStore;
-  /** Complete checkpoints to keep. */
   readonly keepCheckpoints: number;
   /** Timeout for an admitted island's `resume` message. */
   readonly resumeMs?: number;

@@ -23,13 +23,10 @@ export interface Machine {
   readonly host: Hello['host'];
   readonly device: string;
   readonly threads: number;
-  /** Its location, if reported. */
   readonly place?: IslandLocation | undefined;
-  /** The relay that it connects through. */
   readonly relay?: string | undefined;
 }
 
-/** One open connection. */
 export interface Peer {
   readonly socket: WebSocket;
   /** The underlying TCP socket, whose byte counts include incomplete messages. */
@@ -79,7 +76,6 @@ export interface Peer {
   number: number;
 }
 
-/** Creates the state of a new, unauthenticated connection. */
 export function newPeer(
   socket: WebSocket,
   wire: Socket,

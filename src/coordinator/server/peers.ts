@@ -50,9 +50,7 @@ export interface PeersContext {
   readonly relays: () => ReadonlyMap<string, Peer>;
 }
 
-/**
- * The current connection of each island, and what outlasts a connection: traffic totals, hardware and partial uploads.
- */
+/** Each island's current connection, and what outlasts it: traffic totals, hardware and partial uploads. */
 export class Peers {
   readonly #peers = new Map<string, Peer>();
   readonly #traffic: TrafficCounter;
@@ -96,7 +94,6 @@ export class Peers {
     return this.#peers.keys();
   }
 
-  /** The number of the most recently admitted connection. */
   get newest(): number {
     return this.#hellos;
   }
@@ -127,7 +124,6 @@ export class Peers {
     return this.#traffic.of(island);
   }
 
-  /** The last known hardware of each island. */
   get machines(): ReadonlyMap<string, Machine> {
     return this.#machines.with(this.#peers.values());
   }
@@ -158,7 +154,6 @@ export class Peers {
     });
   }
 
-  /** Whether any tensors are queued for sending. */
   get isAnySending(): boolean {
     for (const { channel } of this.#peers.values()) if (channel.waitingBytes > 0) return true;
     return false;
@@ -184,7 +179,6 @@ export class Peers {
     this.#leases.seen(name, this.#nowMs(), leaseMs);
   }
 
-  /** Records a heartbeat. */
   heard(peer: Peer, island: string): void {
     peer.heardBytes = peer.wire.bytesRead;
     this.#leases.seen(island, this.#nowMs());

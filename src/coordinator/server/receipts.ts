@@ -37,7 +37,6 @@ export class Receipts {
     this.#waiting[fragment].set(island, what);
   }
 
-  /** The content hash of a pending update. */
   hashOf(fragment: number, island: string): string | undefined {
     return this.#waiting[fragment]?.get(island)?.hash;
   }

@@ -40,7 +40,6 @@ const BURST_SHARDS = 4;
 const BURST_PIECES = 1_000;
 const PIECES_PER_S = 20;
 const RETRY_AFTER_S = 1;
-/** Timeout for a client that stops reading a response. */
 const IDLE_TIMEOUT_MS = 120_000;
 
 /** Serves each authenticated island its own shard and the validation data, and nothing else. */
@@ -54,7 +53,6 @@ export class ShardServer {
     this.#options = options;
   }
 
-  /** The data offer for an admitted island's welcome message. */
   offerTo(island: string, key: string): DataOffer {
     if (this.#options.source === undefined) return { kind: 'private' };
     // Several runs can share a port, so the path names the run.

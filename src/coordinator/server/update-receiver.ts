@@ -51,10 +51,7 @@ export class UpdateReceiver {
     return limit;
   }
 
-  /**
-   * Whether to buffer an upload that is starting. An unrequested upload may just be late, so it is skipped without
-   * penalty.
-   */
+  /** Whether to buffer a starting upload. An unrequested one may just be late, so it is skipped without penalty. */
   accepts(peer: Peer, content: Content): boolean {
     if (content.kind !== 'contribution') return this.#handlerOf(content).accepts(peer, content);
     if (peer.name === undefined) return false;

@@ -1,10 +1,7 @@
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { SignedWork } from '../../protocol/work.ts';
 
-/**
- * Verifies islands' work by recomputing it; implemented by a host that pays for the work. The coordinator supplies the
- * inputs.
- */
+/** Verifies work by recomputing it from the coordinator's inputs. Implemented by a host that pays for the work. */
 export interface WorkChecks {
   /** Whether islands with this invitation are verified, and so must commit to each round's starting state. */
   isChecked(invitation: string | null): invitation is string;
@@ -35,12 +32,8 @@ export interface SubmittedWork {
   readonly work: SignedWork;
   /** Requests the optimizer state that the round started from. */
   readonly moments: () => Promise<OptimizerStateAnswer>;
-  /** Bans the island. */
   readonly refute: (reason: string) => void;
 }
 
-/**
- * The optimizer state, or why it is missing: the connection closed (`cut-off`), or the island did not answer
- * (`not-shown`).
- */
+/** The optimizer state, `cut-off` if the connection closed, or `not-shown` if the island did not answer. */
 export type OptimizerStateAnswer = Uint8Array | 'cut-off' | 'not-shown';

@@ -13,10 +13,7 @@ export interface BlobStore {
   putPieces(hash: string, size: number, pieces: Pieces): Promise<void>;
   /** @throws HelioError HELIO-3001 when it is missing or damaged */
   get(hash: string): Promise<Uint8Array>;
-  /**
-   * Streams a blob in pieces of at most {@link PIECE_BYTES}. The hash is checked at the end, so the data is valid only
-   * once the iteration has finished without an error.
-   */
+  /** Streams pieces of at most {@link PIECE_BYTES}. Trust them only after the last, when the hash is checked. */
   getPieces(hash: string): AsyncIterable<Uint8Array>;
   delete(hash: string): Promise<void>;
   list(): Promise<readonly string[]>;

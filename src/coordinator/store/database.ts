@@ -29,12 +29,7 @@ export const isHeld = (error: unknown): boolean => error instanceof HelioError &
 /** Rows per statement. More would save round trips, but SQLite parses many numbered parameters slowly. */
 const MAX_ROWS = 128;
 
-/**
- * Inserts rows in batches.
- *
- * @param head `INSERT INTO TABLE (COLUMNS)`
- * @param tail a clause after the values, such as `ON CONFLICT …`
- */
+/** Inserts rows in batches, between `head` (`INSERT INTO TABLE (COLUMNS)`) and `tail` (such as `ON CONFLICT …`). */
 export async function insertRows(
   transaction: Transaction,
   head: string,

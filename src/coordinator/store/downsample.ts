@@ -24,10 +24,7 @@ export const RESOLUTIONS: readonly Resolution[] = [
   { resolutionS: 60, keptS: 86_400 },
   { resolutionS: 600, keptS: Number.POSITIVE_INFINITY },
 ];
-/**
- * Run-level metrics take far fewer rows: 1 s for an hour, 10 s for ten hours, 1 min for a week, 10 min without a time
- * limit.
- */
+/** Run metrics take far fewer rows: 1 s for an hour, 10 s for ten hours, 1 min for a week, 10 min forever. */
 export const RUN_RESOLUTIONS: readonly Resolution[] = [
   { resolutionS: 1, keptS: 3_600 },
   { resolutionS: 10, keptS: 36_000 },

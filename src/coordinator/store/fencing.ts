@@ -10,31 +10,22 @@ import type { Transaction } from './database.ts';
 const TABLE = `CREATE TABLE IF NOT EXISTS helio_holders (run TEXT PRIMARY KEY, epoch BIGINT NOT NULL, number BIGINT NOT NULL,
   holder TEXT NOT NULL, renewed_s DOUBLE PRECISION NOT NULL, released BIGINT NOT NULL)`;
 
-/**
- * Values of `released`: 0, owned and backed by a session lock; 1, released; 2, owned by a host with pooled connections,
- * which has no session locks.
- */
+/** `released` is 0 if owned with a session lock, 1 if released, 2 if owned over pooled connections (no lock). */
 const [BY_SESSION, RELEASED, BY_HOST] = [0, 1, 2];
 
 /** Ownership expires after this long without a renewal, whatever the state of the session. */
 const STALE_S = 45;
 
-/**
- * A run that was never taken has epoch 0. Version 0.1 hosts runs without taking them; only its session lock shows that.
- */
+/** A run that was never taken has epoch 0. Version 0.1 hosts runs without taking them, holding only a session lock. */
 const isFree = (nowS: string): string => `epoch > 0 AND (released = ${RELEASED} OR renewed_s < ${nowS} - ${STALE_S})`;
 
-/**
- * A run's assignment to one of several hosts, from `helio_runs` in the same database. Only the current assignee can
- * take the run.
- */
+/** A run's assignment to a host, from `helio_runs` in the same database. Only the current assignee can take it. */
 export interface RunAssignment {
   readonly copy: string;
   readonly host: string;
   readonly term: number;
 }
 
-/** One process's claim on a run. */
 export interface RunOwnership {
   readonly run: string;
   /** The process name, with a random suffix. */

@@ -107,9 +107,7 @@ const SERVER_SIDE = [
   ['tcp_keepalives_count', '3'],
 ] as const;
 
-/**
- * Adds an error code to network errors, which the driver reports only as text. Authentication and TLS errors get none.
- */
+/** Adds a code to network errors, which the driver reports only as text. Authentication and TLS errors get none. */
 function withCode(error: Error): Error {
   const { code } = error as NodeJS.ErrnoException;
   const final = /SASL|SSL|password|certificate/i.test(error.message);

@@ -229,9 +229,7 @@ class PostgresDatabase implements Database {
   }
 }
 
-/**
- * Retryable errors: network codes, and SQLSTATEs for connections, resources, a full disk, shutdown, locks and standbys.
- */
+/** Network error codes, and SQLSTATEs for connections, resources, a full disk, shutdown, locks and standbys. */
 const RETRYABLE = /^(E[A-Z]+|08...|53[013]00|57...|40001|40P01|55P03|25006|25P0[234])$/;
 const FINAL = new Set(['ENOTFOUND', 'EACCES', 'ENOENT']);
 
@@ -257,7 +255,6 @@ const messageOf = (error: unknown): string => {
   return error.message || String((first as Error | undefined)?.message ?? error.name);
 };
 
-/** Wraps a database error with advice for the operator. */
 export function explainDatabase(error: unknown, place: string): HelioError {
   if (error instanceof HelioError) return error;
   return new HelioError(

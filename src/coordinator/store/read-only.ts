@@ -5,7 +5,6 @@ import type { Row, Transaction, Value } from './database.ts';
 import type { RunStore } from './run-store.ts';
 import { selectRecords, selectSeries } from './series.ts';
 
-/** Read access to a run's records and time series. */
 export type StoredHistory = Pick<RunStore, 'records' | 'series' | 'close'>;
 
 /**

@@ -5,7 +5,6 @@ import type { Transaction } from './database.ts';
 
 export interface SignedReceipt {
   readonly receipt: Receipt;
-  /** The host's signature. */
   readonly signature: string;
 }
 
@@ -13,7 +12,6 @@ export interface SignedReceipt {
 const RETENTION_S = 400 * 86_400;
 /** The gap between two merges counts as at most a day of age, so that a clock jump cannot expire receipts. */
 const MAX_PAUSE_S = 86_400;
-/** Maximum receipts per query. */
 const MAX_RECEIPTS = 10_000;
 /** Rows in one statement. */
 const ROWS = 500;

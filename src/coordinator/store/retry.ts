@@ -19,7 +19,6 @@ export interface RetryPolicy {
 
 export const DEFAULT_RETRY: RetryPolicy = { forMs: 60_000, sayAfterMs: 5_000, answerMs: 15_000, say: () => {} };
 
-/** The context of one attempt. */
 export interface Attempt {
   /** Time left for all retries. */
   readonly leftMs: number;
@@ -85,7 +84,6 @@ const HOUR_MS = 3_600_000;
 
 export const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`;
 
-/** A timeout. */
 export class ResponseTimeoutError extends Error {
   readonly code = 'ETIMEDOUT';
 

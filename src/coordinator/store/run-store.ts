@@ -5,10 +5,7 @@ import type { Bucket } from './downsample.ts';
 import type { SignedReceipt } from './receipts.ts';
 import type { RecordQuery, SeriesPoint, SeriesQuery, StoredRecord } from './series.ts';
 
-/**
- * A run's durable state: an append-only event log, the committed merges, and snapshots to replay from. Only committed
- * data survives a restart.
- */
+/** A run's event log, committed merges, and snapshots to replay from. Only committed data survives a restart. */
 export interface RunStore {
   /** Buffers an event until the next {@link flush}. @returns its sequence number */
   append(atMs: number, event: Event): number;
@@ -35,11 +32,7 @@ export interface RunStore {
   load(history: History): Promise<void>;
   /** Deletes the events after `seq`, which led to nothing that was committed. */
   truncate(seq: number): Promise<void>;
-  /**
-   * Stores the receipts of a merge for 400 days (`receipts.ts`).
-   *
-   * @param purgeAtS the current Unix time, if expired receipts should be deleted now
-   */
+  /** Stores a merge's receipts for 400 days. With `purgeAtS`, the current Unix time, also deletes expired ones. */
   addReceipts(receipts: readonly SignedReceipt[], purgeAtS?: number): Promise<void>;
   /** The latest receipts, for one island or all. */
   receipts(island: string | null): Promise<readonly SignedReceipt[]>;
@@ -49,15 +42,9 @@ export interface RunStore {
   keep(what: TelemetryBatch): Promise<void>;
   records(query: RecordQuery): Promise<readonly StoredRecord[]>;
   series(query: SeriesQuery): Promise<readonly SeriesPoint[]>;
-  /**
-   * Buckets that have not been rolled up into coarser ones yet.
-   *
-   * @param nowS Unix time; later buckets, written under a wrong clock, are ignored
-   */
+  /** Buckets not yet rolled up into coarser ones. Ignores those after `nowS` (Unix time), from a wrong clock. */
   unfinishedSeries(nowS: number): Promise<readonly Bucket[]>;
-  /** The stored checkpoints, with their blob hashes. */
   checkpoints(): Promise<readonly Pick<Checkpoint, 'id' | 'blobs'>[]>;
-  /** The hashes of all referenced blobs. */
   blobs(): Promise<readonly string[]>;
   /** @throws HelioError within a few seconds if the store is unavailable */
   ping(): Promise<void>;
@@ -131,12 +118,7 @@ export interface History {
 
 export type Merge = Effect & { readonly kind: 'merge' };
 
-/**
- * Builds the record that is committed for a merge.
- *
- * @param state the state after the merge
- * @param sha256Of the content hash of an island's update
- */
+/** Builds the record to commit, from the state after the merge and the content hash of each island's update. */
 export function recordOf(
   { fragment, contributions }: Merge,
   state: RunState,

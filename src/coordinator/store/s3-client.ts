@@ -67,9 +67,7 @@ export class S3Client {
     return `${(endpoint ?? amazon).replace(/\/$/, '')}/${new URL(url).host}`;
   }
 
-  /**
-   * @throws HelioError HELIO-1006 if no credentials are found. A failed refresh is left to the next request's retries.
-   */
+  /** @throws HelioError HELIO-1006 without credentials. A failed refresh is left to the next request's retries. */
   async requireCredentials(): Promise<void> {
     await this.#credentials.get().catch((error: unknown) => {
       if (error instanceof HelioError) throw error;
@@ -200,7 +198,6 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
   return Buffer.concat(chunks, length);
 }
 
-/** An error response from the store. */
 class RefusedError extends Error {
   readonly passes: boolean;
   /** The bucket's region, where the request was refused for naming another. */

@@ -216,7 +216,6 @@ async function selectBuckets(
     .toReversed();
 }
 
-/** Applies the retention limits. */
 export async function prune(
   transaction: Transaction,
   run: string,

@@ -40,7 +40,6 @@ export class SqlRunStore implements RunStore {
   readonly #database: Database;
   readonly #run: string;
   #seq: number;
-  /** The number of the newest record. */
   #records: number;
   #pending: LoggedEvent[] = [];
   /** The tail of the queue; transactions run one at a time. */

@@ -81,7 +81,6 @@ export class Telemetry {
     this.#sample = sample;
   }
 
-  /** The amount of buffered data. */
   get waiting(): { readonly records: number; readonly buckets: number } {
     return { records: this.#records.length, buckets: this.#downsampler.waiting };
   }

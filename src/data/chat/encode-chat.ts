@@ -134,10 +134,7 @@ function turnsOf(template: ChatTemplate, conversation: Conversation): readonly R
     : turns;
 }
 
-/**
- * Tokenizes a rendered conversation. A token contributes to the loss if it overlaps a span, as with `char_to_token` in
- * `transformers`.
- */
+/** Tokenizes a conversation. A token counts in the loss if it overlaps a span (`char_to_token` in `transformers`). */
 function encodeRendered(tokenizer: Tokenizer, { text, spans }: Rendered, marked: boolean): readonly number[] {
   const ids = tokenizer.encode(text);
   const lengthOf = (list: readonly number[]): number =>

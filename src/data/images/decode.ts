@@ -15,10 +15,7 @@ declare const WebAssembly: {
 
 type Rgba = Uint8Array | Uint8ClampedArray;
 
-/**
- * @returns [height, width, 4] as stored, without the orientation applied
- * @throws DamagedImage
- */
+/** Decodes to [height, width, 4] without applying the orientation. Throws {@link DamagedImage} on failure. */
 export async function decodeImage(bytes: Buffer, header: ImageHeader): Promise<Rgba> {
   // Loaded outside the try block, so that a load failure is not reported as a damaged image.
   const decode = await (header.type === 'png' ? pngDecoder() : header.isCmyk ? cmykDecoder(header) : jpegDecoder());

@@ -19,7 +19,6 @@ export interface ImageSize {
   readonly width: number;
 }
 
-/** Why a file is not a usable image. */
 export type ImageProblem = 'damaged' | 'too large' | 'unreadable' | 'not PNG or JPEG';
 
 export const SKIPPED: Readonly<Record<ImageProblem, string>> = {

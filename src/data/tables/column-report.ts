@@ -28,11 +28,7 @@ const MAX_EXAMPLES = 3;
 /** With fewer rows, a column's own standard deviation is unreliable. */
 const MIN_ROWS = 10;
 
-/**
- * Checks every column that a run reads, so that all problems are reported at once.
- *
- * @param scaling statistics of the run's table, one entry per model input
- */
+/** Checks all columns that a run reads, to report every problem at once. `scaling` has one entry per model input. */
 export function reportColumns(
   rows: readonly Row[],
   { features, targets }: TableLayout,

@@ -19,10 +19,7 @@ export type Column =
       readonly symbol?: string;
       /** A cell that is not a number counts as missing. */
       readonly lenient?: true;
-      /**
-       * Marks a missing-value indicator, which is not in the file. It is 1 where the named column, which precedes it,
-       * has no value.
-       */
+      /** Marks a missing-value indicator, which is not in the file: 1 where the named, preceding column is empty. */
       readonly indicates?: string;
     }
   | {

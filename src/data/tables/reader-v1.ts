@@ -13,7 +13,6 @@ import type { Column, TableLayout } from './layout.ts';
  */
 
 export type Row = Readonly<Record<string, unknown>>;
-/** Maximum decompressed size of a Parquet table. */
 const MAX_PARQUET_BYTES = 2 ** 34;
 const MAX_CSV_BYTES = 2 ** 29 - 24;
 

@@ -22,7 +22,6 @@ export interface TablePart
   where(row: number): string;
 }
 
-/** Maximum decompressed size of a Parquet table. */
 const MAX_PARQUET_BYTES = 2 ** 34;
 
 /**
@@ -106,7 +105,6 @@ export function requireColumn(part: TablePart, name: string): readonly unknown[]
   );
 }
 
-/** What the readers of the files skipped or assumed. */
 export const fileNotices = (parts: readonly TablePart[]): readonly string[] =>
   parts.flatMap(({ file, notices }) => notices.map((notice) => (parts.length > 1 ? `${file}: ${notice}` : notice)));
 

@@ -4,7 +4,6 @@ import { HelioError } from '../../util/errors.ts';
 
 /** Finds the files of a corpus by path, folder or glob, and determines their format from their extensions. */
 
-/** Whether a path is a glob. */
 export const GLOB = /[*?[{]/;
 
 /** A file holds either one document, or one record per line. */

@@ -38,7 +38,6 @@ export interface Passages {
   documents(): Iterable<Document>;
 }
 
-/** Training and held-out text. */
 export interface Corpus {
   readonly files: readonly CorpusFile[];
   readonly training: Passages;
@@ -224,10 +223,7 @@ function passagesOf(parts: readonly FilePart[], held: boolean, from: number, to:
   };
 }
 
-/**
- * The documents between the offsets `from` and `to` of the concatenated spans. Both offsets advance to the next line or
- * word boundary.
- */
+/** The documents between two offsets of the concatenated spans. Both advance to the next line or word boundary. */
 function* readParts(
   parts: readonly FilePart[],
   held: boolean,

@@ -10,14 +10,12 @@ export interface TextFile {
 }
 
 const PIECE_BYTES = 2 ** 20;
-/** Maximum length of one record. */
 const MAX_LINE_BYTES = 2 ** 26;
 /** How far a split point may move to reach a line or word boundary. */
 const CUT_BYTES = 2 ** 16;
 
 const NEWLINE = 10;
 const SPACE = 32;
-/** Whether a byte is a UTF-8 continuation byte. */
 const isContinuationByte = (byte: number): boolean => (byte & 0xc0) === 0x80;
 
 /** @throws HelioError HELIO-1003 if the file is empty or unreadable, or does not begin as UTF-8 */
@@ -57,10 +55,7 @@ const CONVERSIONS: Readonly<Record<string, string>> = {
   ZIP: 'Extract it. If it is an office document, save it as plain text.',
 };
 
-/**
- * Decodes a byte range in pieces that end at line ends. With `anywhere`, a long line may be split between any two
- * characters.
- */
+/** Decodes a byte range in pieces of whole lines. With `anywhere`, a long line may be split at any character. */
 export function* readPieces(
   text: TextFile,
   begin: number,

@@ -8,9 +8,7 @@ export interface TextStream {
   end(): string;
 }
 
-/**
- * Earlier tokens that are decoded with a new one: its text may depend on them, and a character has up to four bytes.
- */
+/** Earlier tokens decoded with a new one: its text may depend on them, and a character has up to four bytes. */
 const WINDOW = 8;
 
 /** @param ids tokens whose text has already been printed */

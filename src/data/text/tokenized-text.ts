@@ -138,7 +138,6 @@ export interface TokenizeOptions {
 
 /** Text up to this size is tokenized in memory, without a cache. */
 const MEMORY_BYTES = 64 * 2 ** 20;
-/** Size of the write buffer. */
 const BLOCK_TOKENS = 2 ** 18;
 
 /** Tokenizes a small text into memory. */

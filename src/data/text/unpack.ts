@@ -104,7 +104,6 @@ function frameEnd(begin: number, bytes: (at: number, count: number) => number): 
 }
 
 export interface UnpackOptions {
-  /** The cache folder. */
   readonly folder: string;
   /** The text column of a Parquet file, if the run names one. */
   readonly field: string | undefined;

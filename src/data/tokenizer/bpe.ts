@@ -1,6 +1,5 @@
 import { type Part, vocabularyOf } from './tokenizer-json.ts';
 
-/** Encodes one pre-tokenized word. */
 export type WordModel = (word: string) => readonly number[];
 
 /** Packs a pair of ids into one number. Ids are below 2²⁶. */
@@ -112,7 +111,6 @@ function merge(ids: number[], { ranks, makes: results }: Merges): readonly numbe
 
 const REMOVED = -1;
 
-/** A binary min-heap. */
 class NumberHeap {
   readonly #items: number[] = [];
 

@@ -71,7 +71,6 @@ const MODELS: Readonly<Record<string, (part: Part) => WordModel>> = {
   WordPiece: wordPiece,
 };
 
-/** Limits of the word cache. */
 const MAX_WORDS = 200_000;
 const MAX_WORD_LENGTH = 64;
 

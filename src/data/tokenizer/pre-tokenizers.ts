@@ -2,19 +2,14 @@ import { byteSymbols } from './byte-symbols.ts';
 import { choose, type Part, type Pattern } from './tokenizer-json.ts';
 import { escaped, expressionOf, PUNCTUATION, SPACE, WORD, WORDS } from './unicode.ts';
 
-/**
- * Splits normalized text into words, as the pre-tokenizer of the same name in Hugging Face's `tokenizers` does. No
- * token crosses a word boundary.
- */
+/** Splits normalized text into words, like its namesake in Hugging Face's `tokenizers`. No token spans two words. */
 export interface PreTokenizer {
   readonly cut: (text: string, place: Place) => readonly string[];
   /** Converts a word to the vocabulary's alphabet, such as byte-level characters. */
   readonly spell: (word: string) => string;
 }
 
-/**
- * A text's position: at the start of the input, continuing earlier text (no prefix is added), or after another section.
- */
+/** A text starts the input, continues earlier text (no prefix is added), or follows another section. */
 export type Place = 'first' | 'goes on' | 'later';
 
 type Cut = PreTokenizer['cut'];

@@ -25,7 +25,6 @@ export function expressionOf(pattern: Pattern): RegExp {
   return translated;
 }
 
-/** Escapes a string for a regular expression. */
 export const escaped = (text: string): string => text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&');
 
 /** Lowercases each character on its own, as `tokenizers` does, so there is no Greek final sigma. */

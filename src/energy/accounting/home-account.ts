@@ -55,7 +55,6 @@ export const accountAfter = ({ actual, shadow }: Flows, { energyWh, grams }: Sto
   stored: { energyWh, grams },
 });
 
-/** Energy flows of one step, with and without compute. */
 export function flowsOf(
   home: Home,
   before: Pick<HomeAccount, 'actual' | 'shadow'>,

@@ -1,7 +1,4 @@
-/**
- * Energy and carbon accounting. Attributional and counterfactual emissions are reported separately and never summed.
- * Pure.
- */
+/** Pure energy and carbon accounting. Attributional and counterfactual emissions are never summed. */
 
 export { estimateEnergy } from './cpu-estimate.ts';
 export {

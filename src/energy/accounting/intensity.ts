@@ -14,10 +14,7 @@ export const originSchema: z.ZodType<Origin> = z.strictObject({
   insteadOf: description.exactOptional(),
 });
 
-/**
- * The dirtiest coal is below 1,500 g/kWh; far larger values indicate a wrong unit. Marginal intensity can be negative
- * in theory, but that is not supported.
- */
+/** Coal stays below 1,500 g/kWh, so far more indicates a wrong unit. Negative marginal intensity is not supported. */
 const gPerKWh = z.number().min(0).max(5_000);
 const zone = shortText(60);
 const factor = { gPerKWh, zone, origin: originSchema };
@@ -33,10 +30,7 @@ export const averageSchema = z.strictObject({
 });
 export type AverageIntensity = z.output<typeof averageSchema>;
 
-/**
- * Marginal carbon intensity: the emissions of one additional kWh of demand. Used for decisions and counterfactual
- * accounting.
- */
+/** Marginal intensity: the emissions of one more kWh of demand. Used for decisions and counterfactual accounting. */
 export const marginalSchema = z.strictObject({ kind: z.literal('marginal'), ...factor });
 export type MarginalIntensity = z.output<typeof marginalSchema>;
 

@@ -8,7 +8,6 @@ const MAX_INTERVAL_MS = 3_600_000;
 
 export const SOURCES = ['pv', 'battery', 'grid', 'unallocated'] as const;
 export type Source = (typeof SOURCES)[number];
-/** The components of a run that consume energy. */
 export const PARTS = ['island', 'coordinator', 'network'] as const;
 
 const amount = z.number().min(0).max(1e12);
@@ -28,10 +27,7 @@ const fields = z.strictObject({
   zone: z.string().min(1).max(60),
   /** Tokens trained in the interval; null if not counted. */
   tokens: z.int().min(0).nullable(),
-  /**
-   * The machine's consumption by source. The sum equals its meter reading; `unallocated` is the part that no source
-   * explains.
-   */
+  /** The machine's consumption by source. It sums to the meter reading; no source explains `unallocated`. */
   computeWh: bySource,
   /** Provenance of the total, and of its split by source. */
   energyOrigin: originSchema,
@@ -44,10 +40,7 @@ const fields = z.strictObject({
   contract: contractSchema.nullable(),
   /** Location-based emissions at average intensity. Unallocated energy counts as grid energy. */
   attributionalG: bySource,
-  /**
-   * Market-based emissions: grid and unallocated energy at the contract intensity, PV and battery as above. Null
-   * without a contract.
-   */
+  /** Market-based: grid and unallocated energy at contract intensity, PV and battery as above. Null if no contract. */
   marketG: amount.nullable(),
   /** Cost of grid and unallocated energy; absent if no tariff is configured. */
   cost: z
@@ -76,10 +69,7 @@ const fields = z.strictObject({
 const near = (found: number, wanted: number): boolean =>
   Math.abs(found - wanted) <= 1e-6 * Math.max(1, Math.abs(found), Math.abs(wanted));
 
-/**
- * One line of `energy.jsonl`: energy and emissions of one component of a run over an interval (usually 15 minutes, at
- * most an hour).
- */
+/** One line of `energy.jsonl`: a run component's energy and emissions over usually 15 minutes, at most an hour. */
 export const intervalSchema = fields.check(({ value: r, issues }) => {
   const addIssue = (path: string, message: string): void => {
     issues.push({ code: 'custom', path: [path], message, input: r });

@@ -57,7 +57,6 @@ export interface Tariff {
   readonly currency: string;
 }
 
-/** Metadata of an energy record. */
 export interface RecordMetadata {
   readonly part: EnergyInterval['part'];
   readonly name: string;
@@ -70,7 +69,6 @@ export interface RecordMetadata {
   readonly average: AverageIntensity;
   readonly marginal?: MarginalIntensity;
   readonly contract?: ContractIntensity;
-  /** Price of grid energy. */
   readonly tariff?: Tariff;
   /** Default {@link ROOFTOP_PV}. */
   readonly pv?: AverageIntensity;

@@ -5,10 +5,7 @@ import type { StoredCarbon } from './stored-carbon.ts';
 
 type Metadata = Omit<RecordMetadata, 'startMs' | 'endMs'>;
 
-/**
- * Aggregates time steps into 15-minute energy records. A record ends early when its metadata (such as an intensity or a
- * method) changes or time is discontinuous.
- */
+/** Sums time steps into 15-minute records. One ends early at a time gap or new metadata, such as an intensity. */
 export class IntervalRecorder {
   readonly #battery: Battery;
   readonly #emit: (record: EnergyInterval) => void;

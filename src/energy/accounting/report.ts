@@ -10,9 +10,7 @@ export interface Share {
   readonly counterfactualG: number;
 }
 
-/**
- * Totals over many intervals. Average, marginal and market-based emissions are reported separately and never summed.
- */
+/** Totals over many intervals. Average, marginal and market-based emissions are separate and never summed. */
 export interface EnergyReport {
   readonly intervals: number;
   readonly fromMs: number;

@@ -24,10 +24,7 @@ export function embodiedG({ totalG, lifeHours, reservedHours, share }: Embodied)
   return totalG * (reservedHours / lifeHours) * share;
 }
 
-/**
- * Software Carbon Intensity, ISO/IEC 21031:2024: (O + M) per R. The standard requires location-based emissions, without
- * contracts or offsets.
- */
+/** Software Carbon Intensity (ISO/IEC 21031:2024): (O + M) per R, location-based, without contracts or offsets. */
 export interface CarbonRate {
   readonly gPerUnit: number;
   readonly operationalG: number;

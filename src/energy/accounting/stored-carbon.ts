@@ -1,9 +1,6 @@
 import type { Battery } from '../home/battery.ts';
 
-/**
- * Energy in a battery and the emissions attributed to it. Discharge has the mean intensity of the charging mix,
- * increased by losses.
- */
+/** A battery's energy and its emissions. Discharge has the mean intensity of the charging mix, increased by losses. */
 export interface StoredCarbon {
   readonly energyWh: number;
   readonly grams: number;

@@ -26,13 +26,11 @@ export const NO_TOTALS: EnergyTotals = {
   embodiedG: null,
 };
 
-/** Embodied emissions and expected lifetime of a machine. */
 export interface MachineFootprint {
   readonly totalG: number;
   readonly lifeHours: number;
 }
 
-/** Converts one record to totals. */
 export function totalsOfRecord(record: EnergyInterval, footprint?: MachineFootprint): EnergyTotals {
   const { computeWh, counterfactual: c, marketG, cost } = record;
   const seconds = (record.endMs - record.startMs) / 1000;

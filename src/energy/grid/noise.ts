@@ -26,11 +26,7 @@ export function nearlyNormal(seed: number, stream: number, index: number): numbe
   return (((a & 0xffff) + (a >>> 16) + (b & 0xffff) + (b >>> 16)) / 65536 - 2) * Math.sqrt(3);
 }
 
-/**
- * An hourly AR(1) process with mean 0 and standard deviation 1.
- *
- * @param memory hour-to-hour autocorrelation, 0 to 0.995
- */
+/** An hourly AR(1) process with mean 0, standard deviation 1 and autocorrelation `memory` (0 to 0.995). */
 export function noise(seed: number, stream: number, memory: number, firstHour: number, hours: number): Float64Array {
   const values = new Float64Array(hours);
   const fresh = Math.sqrt(1 - memory * memory);

@@ -3,7 +3,6 @@ import { isWithin, localTime } from '../policy/local-time.ts';
 import type { Hours } from '../policy/policy-schema.ts';
 import { resampled, type Series, valueAt } from '../series.ts';
 
-/** Price of grid energy over time. */
 export type Tariff =
   | { readonly kind: 'constant'; readonly perKWh: number }
   | {

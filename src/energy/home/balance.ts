@@ -2,7 +2,6 @@ import { HelioError } from '../../util/errors.ts';
 import { type Battery, type BatteryState, checkBattery, checkStored } from './battery.ts';
 import { checkNumber, MAX_POWER_W, WATTS } from './check.ts';
 
-/** Sources that the energy policy allows compute to use. */
 export interface ComputeMayUse {
   readonly pv: boolean;
   readonly battery: boolean;
@@ -12,7 +11,6 @@ export interface ComputeMayUse {
 /** Whether compute or the battery gets the solar surplus first. */
 export type PvOrder = 'compute-first' | 'battery-first';
 
-/** Static parameters of a home. */
 export interface Home {
   readonly battery: Battery;
   /** Battery reserve. Compute never uses it; the household uses it only during an outage. See reserve.ts. */

@@ -66,7 +66,6 @@ export function checkBattery(battery: Battery): void {
   checkNumber('dischargeEfficiency', battery.dischargeEfficiency, EFFICIENCY);
 }
 
-/** Tolerance for rounding errors. */
 const SLACK_WH = 1e-6;
 
 /** @throws HelioError HELIO-1010 unless `energyWh` is between 0 and the capacity */

@@ -5,11 +5,7 @@ const BY_HOUR = [
 ];
 const MEAN = BY_HOUR.reduce((sum, share) => sum + share, 0) / 24;
 
-/**
- * Household load relative to its daily mean.
- *
- * @param hour local time, 0 to 24 (18.5 is 18:30)
- */
+/** Household load relative to its daily mean, at a local `hour` from 0 to 24 (18.5 is 18:30). */
 export function householdShare(hour: number): number {
   const whole = Math.floor(hour) % 24;
   const part = hour - Math.floor(hour);

@@ -1,7 +1,6 @@
 import type { Battery } from './battery.ts';
 import { checkNumber, WATTS } from './check.ts';
 
-/** The owner's battery reserve settings. */
 export interface ReserveSettings {
   /** Minimum reserve as a share of the capacity, 0 to 1. */
   readonly minimumShare: number;

@@ -110,14 +110,10 @@ function decideBySurplus(situation: Situation, memory: PolicyMemory): Decision {
   return stopped(situation, next, surplusStop(situation, next, surplus, neededW));
 }
 
-/** Electric vehicles that have priority for the solar surplus. */
 const waitingVehicles = ({ site, policy }: Situation): readonly Vehicle[] =>
   takenFirst(site.vehicles ?? [], homeSurplusW(site, policy) ?? 0);
 
-/**
- * Hysteresis while paused: start after a sustained surplus, subject to the minimum off time and the limit on starts per
- * hour.
- */
+/** Hysteresis while paused: starts after a sustained surplus, within the minimum off time and hourly start limit. */
 function waiting({ policy, nowMs }: Situation, memory: PolicyMemory, isEnough: boolean): PolicyMemory {
   const timerSinceMs = isEnough ? (memory.timerSinceMs ?? nowMs) : null;
   const startsMs = memory.startsMs.filter((ms) => ms > nowMs - HOUR_MS);
@@ -163,10 +159,7 @@ function running(
   return stops ? { ...continued, isOn: false, sinceMs: nowMs, timerSinceMs: null, importWh: 0 } : continued;
 }
 
-/**
- * Whether training may use the battery. The start threshold is above the stop threshold (hysteresis), and the reserve
- * is never used.
- */
+/** Whether training may use the battery. It starts at a higher level than it stops, and never uses the reserve. */
 function batteryAllows(situation: Situation, { isOn }: PolicyMemory): boolean {
   const { site, policy } = situation;
   // Recharging the battery would take solar power from the vehicle.
@@ -223,10 +216,7 @@ function surplusStop(situation: Situation, memory: PolicyMemory, surplus: number
   };
 }
 
-/**
- * First future step from which the forecast surplus lasts for the minimum on time. The current step is skipped, because
- * the measured surplus is too low.
- */
+/** The first step whose forecast surplus lasts the minimum on time. Skips the current step, measured as too low. */
 function nextSurplusMs(
   { pvW, loadW }: SiteForecast,
   neededW: number,

@@ -22,7 +22,6 @@ export function linkCapsAt({ link }: Pick<Policy, 'link'>, atMs: number, timeZon
   return { upBitsPerS: capOf('maxUpMbitPerS'), downBitsPerS: capOf('maxDownMbitPerS') };
 }
 
-/** The lower limit in each direction. */
 export function lowerCaps(a: LinkCaps, b: LinkCaps): LinkCaps {
   const lower = (one: number | null, other: number | null): number | null =>
     one === null ? other : other === null ? one : Math.min(one, other);

@@ -21,7 +21,6 @@ export interface Situation {
   readonly policy: Policy;
   readonly timeZone: string;
   readonly nowMs: number;
-  /** Whether the machine is currently training. */
   readonly isOn: boolean;
 }
 
@@ -211,10 +210,7 @@ export function strictestSignal(site: SiteNow, nowMs: number): Allowed | null {
     );
 }
 
-/**
- * For a whole-home limit, subtracts the rest of the home's import: from the grid meter if available, else from PV, load
- * and battery power.
- */
+/** A whole-home limit minus the rest of the home's import, from the grid meter or else from PV, load and battery. */
 function leftToMachineW(
   { limitW, of }: Signal,
   { gridW, computeW, loadW = 0, pvW = 0, batteryW = 0 }: SiteNow['power'],

@@ -14,7 +14,6 @@ export interface SiteNow {
     readonly batteryW?: number | undefined;
     /** Household load, excluding this machine. */
     readonly loadW?: number | undefined;
-    /** Power draw of this machine. */
     readonly computeW: number;
     /** PV power curtailed by the feed-in limit. */
     readonly curtailedW?: number | undefined;
@@ -36,7 +35,6 @@ export interface SiteNow {
   readonly idleProblem?: string | undefined;
   readonly intensityGPerKWh?: number | undefined;
   readonly pricePerKWh?: number | undefined;
-  /** Electric vehicles that have priority for the solar surplus. */
   readonly vehicles?: readonly Vehicle[] | undefined;
   /** The home's energy manager reports a low grid price and is using grid power itself. */
   readonly isCheapNow?: boolean | undefined;
@@ -72,10 +70,7 @@ export interface Signal {
 }
 
 export interface Override {
-  /**
-   * `drain` uploads the current update and then pauses. `resume` trains regardless of the surplus; hard rules still
-   * apply.
-   */
+  /** `drain` uploads the current update, then pauses. `resume` ignores the surplus, but not the hard rules. */
   readonly kind: 'pause' | 'resume' | 'drain';
   readonly untilMs: number | null;
 }
@@ -94,7 +89,6 @@ const ms = z.number().min(0).max(8.64e15);
 export const policyMemorySchema = z
   .strictObject({
     isOn: z.boolean(),
-    /** Time of the last start or stop. */
     sinceMs: ms,
     /** Start of the current surplus (while paused) or deficit (while training); null if there is none. */
     timerSinceMs: ms.nullable(),

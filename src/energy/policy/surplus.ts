@@ -18,10 +18,7 @@ export function surplusW(site: SiteNow, policy: Policy): number | undefined {
     : ofHomeW - takenFirst(site.vehicles ?? [], ofHomeW).reduce((sum, { moreW }) => sum + moreW, 0);
 }
 
-/**
- * The vehicles that would use the surplus, in priority order. A charging vehicle always does; a waiting one needs its
- * minimum power.
- */
+/** Vehicles that would use the surplus, by priority. A charging one always does; a waiting one needs its minimum. */
 export function takenFirst(vehicles: readonly Vehicle[], surplusW: number): readonly Vehicle[] {
   let leftW = surplusW;
   return vehicles.filter(({ leastW, moreW }) => {

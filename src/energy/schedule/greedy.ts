@@ -208,10 +208,7 @@ function choose(problem: Problem, scratch: Scratch, lambda: number): Choice {
   return { members: able.subarray(0, at), tokens };
 }
 
-/**
- * Cheapest allocation for these islands: first each island's minimum, then the cheapest remaining slots up to the exact
- * target.
- */
+/** The cheapest allocation: each island's minimum first, then the cheapest remaining slots up to the exact target. */
 function fill(problem: Problem, members: Int32Array): Planned {
   const { islands, steps, job, capWh, pricePerToken, gaps } = problem;
   const usedWh = new Float64Array(islands.length * steps);

@@ -1,10 +1,7 @@
 import { HOUR_MS } from '../series.ts';
 import type { Conflict, Gap, PlanIsland, PlanJob, PlanResult } from './types.ts';
 
-/**
- * Input of both schedulers: slots (island × step), each with a capacity and a price. Row-major, `steps` slots per
- * island.
- */
+/** Input of both schedulers: a capacity and a price per slot (island × step). Row-major, `steps` slots per island. */
 export interface Problem {
   readonly islands: readonly PlanIsland[];
   readonly job: Required<PlanJob>;

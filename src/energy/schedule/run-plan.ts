@@ -12,22 +12,16 @@ export interface RunGoal {
   readonly trust: 'low' | 'mid' | 'high';
 }
 
-/** The coordinator's information about an island. */
 export interface IslandEnergyOutlook {
   readonly island: string;
   readonly forecast: IslandForecast;
-  /**
-   * Measured efficiency, or the island's own claim as far as it is trusted. Null if unknown; the mean of the other
-   * islands is then used.
-   */
+  /** Measured efficiency, or the island's claim as far as trusted. If null, the other islands' mean is used. */
   readonly tokensPerWh: number | null;
 }
 
 export interface IslandBudget {
   readonly island: string;
-  /**
-   * Energy per hour from the plan's start, Wh: solar energy, which the island may always use, and planned grid energy.
-   */
+  /** Wh per hour from the plan's start: solar energy, which the island may always use, and planned grid energy. */
   readonly sunWh: readonly number[];
   readonly gridWh: readonly number[];
 }
@@ -36,7 +30,6 @@ export interface IslandBudget {
 export interface RunPlan {
   readonly startMs: number;
   readonly rule: Conflict | 'no-forecast' | 'refused' | null;
-  /** A one-sentence summary. */
   readonly message: string;
   readonly islands: readonly IslandBudget[];
   /** Tokens expected from solar energy alone. */
@@ -177,10 +170,7 @@ interface Hourly {
   readonly price: readonly number[];
 }
 
-/**
- * An island's forecast from the plan's start to the deadline or the end of the forecast, capped at the machine's
- * maximum power.
- */
+/** An island's forecast from the plan's start until the deadline or its own end, capped at the machine's power. */
 function hourly(
   { startS, sunW, gridW, intensityGPerKWh, pricePerKWh, unclampedPricePerKWh, mostW }: IslandForecast,
   startMs: number,

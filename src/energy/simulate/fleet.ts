@@ -18,9 +18,7 @@ export interface FleetHome {
   readonly loadW: Float64Array;
   /** Mean household load by UTC hour of the day, as learned from the meter. */
   readonly usualLoadW: Float64Array;
-  /**
-   * Typical solar surplus available to the machine by day of the year, Wh, from the location and its mean cloud cover.
-   */
+  /** Typical solar surplus for the machine by day of the year, Wh, from the location and its mean cloud cover. */
   readonly usualSurplusWh: Float64Array;
   /** Training power above idle. Idle power counts as household load. */
   readonly machineW: number;

@@ -3,7 +3,6 @@ import { decide, newMemory, type Policy, type SiteNow } from '../policy/index.ts
 import { HOUR_MS } from '../series.ts';
 import type { FleetHome } from './fleet.ts';
 
-/** The data of a simulated home that the hourly decision needs. */
 export type HourlyHome = Pick<FleetHome, 'home' | 'pvW' | 'loadW' | 'leastW' | 'machineW'>;
 
 export interface Hour {

@@ -17,11 +17,7 @@ export const modeOf = (text: string): Mode | undefined => {
   return Object.entries(PLAIN_MODES).find((names) => (names as readonly string[]).includes(word))?.[1];
 };
 
-/**
- * Sets `policy.mode` in a site file, preserving all other text, comments and line endings.
- *
- * @param source a valid site file
- */
+/** Sets `policy.mode` in a valid site file, preserving all other text, comments and line endings. */
 export function withMode(source: string, mode: Mode): string {
   const text = tidyYaml(source);
   const document = parseDocument(text);

@@ -5,10 +5,7 @@ import { MODULES, MOUNTINGS } from '../sun/system.ts';
 import { gridOperatorSchema } from './grid-operator-schema.ts';
 import { evccAddress, intensitySchema, tariffSchema, weatherSchema } from './sources-schema.ts';
 
-/**
- * Schema of `site.yaml`, which describes a home, lab or data center. The type, the validator and the JSON Schema derive
- * from it.
- */
+/** Schema of `site.yaml`, for a home, lab or data center. The type, validator and JSON Schema derive from it. */
 
 const powerW = z.number().min(0).max(10_000_000);
 

@@ -10,8 +10,6 @@ import {
 } from '../sun/index.ts';
 import type { Site } from './site-schema.ts';
 
-/** Modelled and forecast PV power of a site. */
-
 /** Typical ratio of array power to inverter power (the PVWatts default). */
 const DC_TO_AC = 1.2;
 /** Lower bound of the default inverter size, for very small balcony systems. */
@@ -61,11 +59,7 @@ const DAY_AHEAD_ERROR = 0.25;
 /** The z-score of the 90th percentile. */
 const NORMAL_90 = 1.2816;
 
-/**
- * PV power forecast in 15-minute steps, with a prediction interval that widens with lead time.
- *
- * @param origin provenance of the weather data
- */
+/** PV forecast in 15-minute steps; its prediction interval widens with lead time. `origin` is the weather's source. */
 export function pvForecast(
   plant: SolarPlant,
   weatherAt: WeatherAt,
@@ -87,8 +81,5 @@ export function pvForecast(
   return { low: band(-1), mid: { startMs, stepMs, origin, values: mid }, high: band(1) };
 }
 
-/**
- * Relative forecast error by lead time: 10 % at first (measured on Solcast data for ten cities), rising to 25 % at six
- * hours.
- */
+/** Relative forecast error by lead time: 10 % at first (measured on Solcast data, ten cities), 25 % at six hours. */
 const errorAfter = (hours: number): number => 0.1 + (DAY_AHEAD_ERROR - 0.1) * Math.min(1, hours / 6);

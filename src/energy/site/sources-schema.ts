@@ -120,7 +120,6 @@ export const intensitySchema = z.discriminatedUnion('kind', [
 ]);
 export type IntensityConfig = z.output<typeof intensitySchema>;
 
-/** Address of an evcc instance. */
 export const evccAddress = {
   host: z
     .string()

@@ -189,7 +189,6 @@ const ratesSchema = z.object({ rates: z.array(rate).max(2_000) });
 const HOUR_MS = 3_600_000;
 const MIN_STEP_MS = 60_000;
 
-/** A feed of evcc's grid prices. */
 export const evccTariff = (address: EvccAddress, deps: SourceDeps): Feed<Points> =>
   new Feed(
     {

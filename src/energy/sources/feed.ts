@@ -34,7 +34,6 @@ const feedFileSchema = z.object({
   peace: z.object({ untilMs: z.number(), what: z.string().max(1_000), remedy: z.string().max(1_000) }).optional(),
 });
 
-/** A feed's value and its age. */
 export interface FeedValue<T> {
   readonly value: T;
   readonly fetchedMs: number;
@@ -58,7 +57,6 @@ const FRESH_MS = 15 * 60_000;
 const STALE_MS = 6 * 3_600_000;
 const MIN_BACKOFF_MS = 30_000;
 const MAX_BACKOFF_MS = 3_600_000;
-/** Tolerated clock skew. */
 const SKEW_MS = 60_000;
 
 /** A web service behind a disk cache, with exponential backoff on failure. */

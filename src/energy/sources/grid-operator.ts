@@ -21,7 +21,6 @@ import {
 } from './openadr.ts';
 import { Vtn } from './vtn.ts';
 
-/** Status of the connection to the grid operator. */
 export interface GridOperatorStatus {
   readonly isHeard: boolean;
   /** Time of the last successful poll, Unix ms; null if none. */
@@ -85,9 +84,7 @@ export class GridOperator {
     this.#load();
   }
 
-  /**
-   * Returns at once if no poll is due. Concurrent calls share one request. Errors of the VTN do not reject the promise.
-   */
+  /** Returns at once if no poll is due. Concurrent calls share one request. VTN errors do not cause a rejection. */
   poll(): Promise<void> {
     if (
       this.#polling === undefined &&
@@ -101,11 +98,7 @@ export class GridOperator {
     return this.#polling;
   }
 
-  /**
-   * The power limits currently in force.
-   *
-   * @param drawsW the machine's current power draw
-   */
+  /** The power limits in force. `drawsW` is the machine's current power draw. */
   signals(nowMs: number, machine: SiteNow['machine'], drawsW = machine.mostW): readonly Signal[] {
     const limits = inForce(this.#timeline, nowMs).flatMap(({ wish, ...entry }) =>
       wish === null ? [] : [{ ...entry, wish }],
@@ -273,7 +266,6 @@ function limitOf(
   }
 }
 
-/** Sanitizes an untrusted name for use in a message. */
 const sanitized = (text: string): string =>
   text
     .replaceAll(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ')

@@ -117,9 +117,7 @@ export function openSources(config: SourcesConfig, deps: SourceDeps): Sources {
   };
 }
 
-/**
- * The result of the first source in the chain that has data. A fallback's result records why the primary source failed.
- */
+/** The result of the first source in the chain that has data. A fallback's records why the primary source failed. */
 async function firstOf<T>(
   chain: readonly Link<T>[],
   fromMs: number,

@@ -256,11 +256,7 @@ const DURATION = new RegExp(
 );
 const PARTS_MS = [365 * DAY_MS, 30 * DAY_MS, 7 * DAY_MS, DAY_MS, 3_600_000, 60_000, 1_000];
 
-/**
- * An ISO 8601 duration in ms, with years of 365 days and months of 30.
- *
- * @returns null when it is absent, malformed or infinite ("P9999Y")
- */
+/** An ISO 8601 duration in ms (365-day years, 30-day months); null if absent, malformed or infinite ("P9999Y"). */
 export function durationMs(duration: string | null | undefined): number | null {
   const parts = duration == null ? null : DURATION.exec(duration);
   if (parts === null) return null;

@@ -6,7 +6,6 @@ import type { Series } from '../series.ts';
 export interface Points {
   readonly stepMs: number;
   readonly points: readonly (readonly [startMs: number, value: number])[];
-  /** A caveat to show with the values. */
   readonly remark?: string;
   /** The newest observation of a service that publishes each step late; see {@link withLatestHeld}. */
   readonly latest?: readonly [startMs: number, value: number];
@@ -29,10 +28,7 @@ export const HOLD_MS = 2 * 3_600_000;
 /** A series is used for some minutes after it was read, so the step that is about to begin is filled too. */
 const LOOKAHEAD_MS = 15 * 60_000;
 
-/**
- * Fills the steps between the latest observation and now with its value. Later steps stay unknown, because it is not a
- * forecast.
- */
+/** Holds the latest observation's value until now. Later steps stay unknown, because it is not a forecast. */
 export function withLatestHeld(given: Points, nowMs: number): Points {
   const { latest, points, stepMs, remark } = given;
   if (latest === undefined) return given;

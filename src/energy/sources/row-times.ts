@@ -30,10 +30,7 @@ export interface RowTime {
 const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
 
-/**
- * @returns the rows that have a time, in no particular order
- * @throws HelioError for a time that is invalid or ambiguous
- */
+/** The rows that have a time, in no particular order. Throws for an invalid or ambiguous time. */
 export function rowTimes(column: TimeColumn, options: RowTimeOptions, notices: string[]): readonly RowTime[] {
   const { source, stepMs, placeOf, hasData } = options;
   const order = orderOf(column, options, notices);

@@ -17,11 +17,7 @@ const MAX_ROWS = 20_000;
 const moment = z.iso.datetime({ offset: true }).or(z.string().regex(/^\d{4}-\d\d-\d\dT\d\d:\d\d(Z|[+-]\d\d:\d\d)$/));
 const iso = (ms: number): string => `${new Date(ms).toISOString().slice(0, 16)}Z`;
 
-/**
- * Validates a response against a schema.
- *
- * @throws NoAnswer naming the first invalid field
- */
+/** @throws NoAnswer naming the first invalid field */
 export function parseResponse<T>(name: string, schema: z.ZodType<T>, answer: unknown): T {
   const parsed = schema.safeParse(answer);
   if (parsed.success) return parsed.data;
@@ -33,11 +29,7 @@ export function parseResponse<T>(name: string, schema: z.ZodType<T>, answer: unk
   );
 }
 
-/**
- * Reads a secret from an environment variable or a file.
- *
- * @throws HelioError HELIO-6203 if it is missing
- */
+/** Reads a secret from an environment variable or a file. Throws HELIO-6203 if it is missing. */
 export function secret(
   from: { env?: string | undefined; file?: string | undefined },
   deps: SourceDeps,

@@ -15,7 +15,6 @@ import { findTimeColumn } from './time-column.ts';
 
 export interface TableFile {
   readonly path: string;
-  /** Name of the column of the times. */
   readonly time: string;
   readonly stepMinutes: number;
   /** The zone of times that name none. */
@@ -38,7 +37,6 @@ export type TableRow = readonly [startMs: number, ...values: number[]];
 
 const MAX_BYTES = 2 ** 25;
 const MINUTE_MS = 60_000;
-/** Limit on the steps that intervals are split into. */
 const MAX_STEPS = 2 ** 21;
 
 const wrong = (what: string, remedy: string): HelioError => new HelioError('HELIO-6203', what, remedy);

@@ -17,7 +17,6 @@ export interface TimeText {
 }
 
 export interface TimeColumn {
-  /** The columns that the times come from. */
   readonly names: readonly string[];
   readonly times: readonly TimeText[];
   /** The zone that the column's name or the lines above the table give, and where. */

@@ -107,11 +107,7 @@ export class Vtn {
     return wanted.id;
   }
 
-  /**
-   * The events of a program. Malformed events are counted and skipped.
-   *
-   * @throws NoAnswer
-   */
+  /** A program's events. Malformed ones are counted and skipped. Throws {@link NoAnswer} on failure. */
   async events(programID: string): Promise<VtnEvents> {
     const list = async (query: Query): Promise<Listing> =>
       this.#withTargeted(await this.#list('/events', query), '/events', query);

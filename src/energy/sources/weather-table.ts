@@ -5,7 +5,6 @@ export interface WeatherTable {
   readonly stepMs: number;
   /** Weather by step start, Unix ms. Steps with missing data are absent. */
   readonly steps: ReadonlyMap<number, Weather>;
-  /** Notes on corrections applied to the data. */
   readonly remarks: readonly string[];
 }
 

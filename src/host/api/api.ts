@@ -18,7 +18,6 @@ import { addWriteRoutes } from './write-handlers.ts';
 
 export interface HostApi {
   readonly app: Api;
-  /** Closes all event streams. */
   close(): void;
 }
 

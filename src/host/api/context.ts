@@ -12,7 +12,6 @@ export interface ApiOptions {
   readonly version: string;
   readonly runs: Runs;
   readonly market?: MarketHost | undefined;
-  /** Directory that contains the run folders. */
   readonly folder: string;
   readonly grants: Grants;
   /** Allowed host names (in addition to the host's addresses) and allowed cross-origin sites. */
@@ -29,7 +28,6 @@ export interface ApiOptions {
   readonly elsewhere?: ((run: string | undefined) => Promise<RequestProxy | undefined>) | undefined;
   /** Directory of the built dashboard. */
   readonly pages: string;
-  /** Called on unexpected errors. */
   readonly onFault: (error: unknown, place: string) => void;
   /** Called when a connection is authenticated, to lift the limits on unauthenticated connections. */
   readonly onKnown?: (socket: IncomingMessage['socket']) => void;
@@ -42,7 +40,6 @@ export type RequestProxy = (
   visitor: Visitor | null,
 ) => Promise<void>;
 
-/** Variables of the request context. */
 export interface ApiEnvironment {
   readonly Variables: { readonly visitor: Visitor };
 }

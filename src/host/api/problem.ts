@@ -31,7 +31,6 @@ export function problem(
   return c.body(JSON.stringify(body), status, { 'content-type': 'application/problem+json' });
 }
 
-/** HTTP status of each error code. */
 const STATUS: Readonly<Partial<Record<ErrorCode, ContentfulStatusCode>>> = {
   'HELIO-1001': 400,
   'HELIO-1002': 400,

@@ -38,7 +38,6 @@ const problem = (description: string) => ({
   content: { 'application/problem+json': { schema: problemSchema } },
 });
 const file = (type: string) => ({ [type]: { schema: z.any().openapi({ type: 'string', format: 'binary' }) } });
-/** Error responses that any route can return. */
 export const ERROR_RESPONSES = {
   400: problem('The request is invalid.'),
   401: problem('Authentication is required.'),

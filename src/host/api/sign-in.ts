@@ -14,7 +14,6 @@ const SESSION_S = 30 * 86_400;
 
 export interface SignInOptions {
   readonly grants: Grants;
-  /** Directory that contains the run folders. */
   readonly folder: string;
   /** Whether connections use TLS, terminated here or at a proxy. */
   readonly secure: boolean;

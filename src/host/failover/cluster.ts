@@ -50,7 +50,6 @@ export interface ClusterOptions {
   /** URLs of the shared database (postgres://…) and blob store (s3://…). Only state in them survives a host. */
   readonly store: string;
   readonly blobs: string;
-  /** Directory that contains the run folders. */
   readonly runs: string;
   readonly mostRuns: number;
   /** HOST:PORT addresses at which peers reach this host. Empty means the listening addresses. */
@@ -73,11 +72,9 @@ export class Cluster {
   /** Shared HMAC key that signs proxied requests. */
   key = '';
   readonly ask: SqlQuery;
-  /** Free space in the runs directory. */
   readonly disk: DiskSpaceMonitor;
   readonly misfits: ConfigMismatchCheck;
   readonly #statements: Statements;
-  /** Connection pool for the stores of this host's runs. */
   readonly #sessions: SessionPool;
   readonly #thread: ThreadClient;
   readonly #pulse = new SharedArrayBuffer(4);
@@ -125,10 +122,7 @@ export class Cluster {
     }
   }
 
-  /**
-   * All hosts present the same certificate, so that an invitation stays valid after a failover.
-   * @param folder where this host stores its certificate
-   */
+  /** Stores the cluster's certificate in `folder`. All hosts present it, so invitations survive a failover. */
   async shareCertificate(tls: TlsOptions, folder: string): Promise<void> {
     if (tls.tls === undefined) return;
     makeFolder(folder);
@@ -169,7 +163,6 @@ export class Cluster {
     return silentMs < HOST_TIMEOUT_MS ? null : `the database has not responded for ${Math.round(silentMs / 1000)} s`;
   }
 
-  /** Number of active runs on this host. */
   get load(): number {
     return [...this.held.values()].filter(({ isUnderWay }) => isUnderWay).length;
   }
@@ -199,10 +192,7 @@ export class Cluster {
     return held && { ...held.given, sessions: this.#sessions };
   }
 
-  /**
-   * The peer that owns a run, or undefined if the run is local, unowned or unknown.
-   * @param called the run's name, or the identity that islands use in data requests
-   */
+  /** The peer that owns a run (by name, or its identity in data requests); undefined if local, unowned or unknown. */
   async whoHas(called: string): Promise<Peer | undefined> {
     for (const name of new Set([called, nameIn(called)])) {
       if (this.held.has(name)) return undefined;

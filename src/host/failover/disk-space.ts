@@ -7,7 +7,6 @@ const MIN_FREE_BYTES = 2 ** 22;
 /** Free space that optional copies of finished runs must leave for active runs. */
 const RESERVED_BYTES = 2 ** 30;
 
-/** Monitors free space in the runs directory. */
 export class DiskSpaceMonitor {
   readonly #folder: string;
   #isFull = false;

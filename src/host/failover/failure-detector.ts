@@ -12,7 +12,6 @@ export const HOST_TIMEOUT_MS = 10_000;
 /** A longer interval between polls is treated as a database outage and resets all timeouts. */
 const GAP_MS = 3 * HOST_HEARTBEAT_MS;
 
-/** A host's heartbeat, as read from the database. */
 export interface HostHeartbeat {
   readonly host: string;
   /** Counter that increases with each heartbeat. */

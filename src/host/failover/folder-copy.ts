@@ -251,10 +251,7 @@ async function writeFiles(
   return restored;
 }
 
-/**
- * Checks that this version can parse a run file that the previous owner accepted.
- * @throws HelioError HELIO-3007 if it cannot, which means that the previous owner was a newer version
- */
+/** @throws HelioError HELIO-3007 if the run file does not parse: the previous owner, which accepted it, was newer */
 export function requireParsableRunFile(runFile: string): void {
   try {
     readRunFile(runFile);

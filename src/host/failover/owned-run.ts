@@ -11,7 +11,6 @@ const FINAL_SYNC_TIMEOUT_MS = 10_000;
 
 export interface OwnedRunOptions {
   readonly ask: SqlQuery;
-  /** Directory that contains the run folders. */
   readonly runs: string;
   /** Blob store for the replica of the run's folder. */
   readonly blobs: BlobStore;

@@ -63,7 +63,6 @@ export function respondRetryLater(response: ServerResponse, error: unknown): voi
   response.end(`${JSON.stringify({ error: 'The run is moving to another host.' })}\n`);
 }
 
-/** Calls a peer's readiness check. */
 export async function isReady(peer: Peer): Promise<boolean> {
   const socket = await connectTo(peer).catch(() => undefined);
   if (socket === undefined) return false;

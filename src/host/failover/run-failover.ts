@@ -29,7 +29,6 @@ const HOST_SPECIFIC_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'HELIO-3006',
 ]);
 
-/** Callbacks with which failover controls the runs on this host. */
 export interface FailoverCallbacks {
   /** Resumes a run whose folder has been restored. @returns whether it resumed; the callee reports failures */
   readonly begin: (held: OwnedRun) => Promise<boolean>;

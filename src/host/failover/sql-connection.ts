@@ -2,7 +2,6 @@ import type { Row, Value } from '../../coordinator/store/database.ts';
 import { PostgresSession } from '../../coordinator/store/postgres-session.ts';
 import { within } from '../../coordinator/store/retry.ts';
 
-/** Timeouts for connecting and for a query. */
 const CONNECT_TIMEOUT_MS = 5_000;
 const QUERY_TIMEOUT_MS = 10_000;
 

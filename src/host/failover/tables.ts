@@ -22,7 +22,6 @@ const TABLES = `SELECT pg_advisory_xact_lock(hashtextextended('heliotrope tables
 
 export const makeTables = async (ask: SqlQuery): Promise<void> => void (await ask(TABLES));
 
-/** The information that a host publishes to its peers. */
 export const hostInfoSchema = z.object({
   /** Human-readable process and machine name. */
   name: z.string().max(300),
@@ -43,7 +42,6 @@ export interface Peer extends HostInfo {
   readonly host: string;
 }
 
-/** A run's row in the database. */
 export interface SharedRun {
   readonly name: string;
   /** Stable ID under which the run's files are stored. The name can change. */

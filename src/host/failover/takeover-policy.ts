@@ -9,13 +9,11 @@ export const MAX_CONCURRENT_TAKEOVERS = 4;
 const DEFER_POLLS = 3;
 
 export interface FailoverState {
-  /** ID of this host. */
   readonly host: string;
   /** Runs that this host owns, by copy ID. */
   readonly held: ReadonlyMap<string, { readonly term: number }>;
   readonly load: number;
   readonly mostRuns: number;
-  /** Number of takeovers in progress. */
   readonly taking: number;
   /** For each run, the number of polls that found it without a host. */
   readonly seen: ReadonlyMap<string, number>;
@@ -50,7 +48,6 @@ export const lostRuns = ({ runs }: ClusterSnapshot, { held }: Pick<FailoverState
     return own !== undefined && run.term > own.term;
   });
 
-/** Whether any peer has capacity for another run. */
 export const hasPeerCapacity = (peers: readonly Peer[]): boolean => peers.some(({ runs, mostRuns }) => runs < mostRuns);
 
 /** Runs to release to peers when the disk is full. Here they could write neither logs nor data for new islands. */

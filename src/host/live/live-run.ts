@@ -107,7 +107,6 @@ function isWritable(target: string): boolean {
   }
 }
 
-/** Operator commands that apply to a whole run. */
 export type RunChange = Extract<RunCommand['kind'], 'stop' | 'pause' | 'resume' | 'remove'>;
 
 /** The API's view of a live run, read from the coordinator's current state and from its store. */
@@ -142,7 +141,6 @@ export class LiveRun implements RunSource {
     this.#ownHome = new OwnHome(home, handle.served.run);
   }
 
-  /** Called with every record of the run. */
   saw(record: LiveRecord): void {
     this.#view = fold(this.#view, record);
     this.#lastRecordMs = performance.now();

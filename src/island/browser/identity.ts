@@ -1,9 +1,6 @@
 import { base64url, type Identity } from '../../protocol/identity.ts';
 
-/**
- * The browser island's signing key. It is non-extractable, so no script can read it, and is stored in IndexedDB. A
- * private window gets a new key each time.
- */
+/** The browser island's signing key: in IndexedDB, and not extractable by scripts. A private window gets a new one. */
 
 const DATABASE = 'heliotrope';
 const KEYS = 'keys';

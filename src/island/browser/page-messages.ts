@@ -5,7 +5,6 @@ import type { DeviceNow, VisitorSettings } from './visitor-rules.ts';
 
 export interface IslandStart {
   readonly kind: 'start';
-  /** WebSocket URL of the coordinator. */
   readonly url: string;
   readonly name: string;
   readonly invitation: string | null;
@@ -24,7 +23,6 @@ export type ToIsland =
   /** Leaves the run gracefully. */
   | { readonly kind: 'leave' };
 
-/** Island status shown on the page. */
 export interface BrowserIslandStatus {
   readonly state: 'joining' | 'waiting' | 'training' | 'away';
   /** Why training is paused, and how to resume it; null while not paused. */

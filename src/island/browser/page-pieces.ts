@@ -1,9 +1,7 @@
 import { MAX_PACKED_BYTES } from '../../protocol/delivery.ts';
 import type { PieceStore } from '../data/data-port.ts';
 
-/**
- * Caches pieces of training data with the browser's Cache API. Caches of other runs are deleted to limit disk usage.
- */
+/** Caches training data with the browser's Cache API. Deletes the caches of other runs to limit disk usage. */
 export async function pagePieces(run: string, maxBytes: number): Promise<PieceStore> {
   const prefix = 'heliotrope-pieces-';
   const cache = await openCache(`${prefix}${run}`, prefix).catch(() => undefined);

@@ -1,6 +1,5 @@
 import type { OpenWire, Wire } from '../transport/coordinator-socket.ts';
 
-/** Polling interval for `bufferedAmount`. */
 const POLL_MS = 20;
 
 /**

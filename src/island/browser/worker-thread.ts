@@ -1,6 +1,5 @@
 import { RemoteCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 
-/** Remote procedure calls to a Web Worker. */
 export class WorkerThread implements Thread {
   readonly #worker: Worker;
   readonly #calls: RemoteCalls;

@@ -34,14 +34,10 @@ export const contractSchema = z.object({
 });
 export type Contract = z.output<typeof contractSchema>;
 
-/** The text that the site signs. */
 export const contractText = (terms: Terms, atS: number): string =>
   `heliotrope contract\n${JSON.stringify([atS, terms])}`;
 
-/**
- * @param key the site's public key
- * @throws HelioError HELIO-4011 if this site has not approved these terms
- */
+/** @throws HelioError HELIO-4011 if the site with the public key `key` has not approved these terms */
 export async function requireApproved({ terms, approval }: Contract, key: string): Promise<Terms> {
   const isSigned =
     approval?.key === key && (await isSignedBy(key, contractText(terms, approval.atS), approval.signature));

@@ -18,10 +18,7 @@ export type DataAccess =
     }
   | { readonly kind: 'shared'; readonly data: Job['data']; readonly folder: string };
 
-/**
- * The files, folders and globs in a job. For images: a folder, or the images followed by the labels. Empty for external
- * models.
- */
+/** A job's files, folders and globs. For images: a folder, or images and then labels. Empty for external models. */
 export function namedData({ data }: Pick<Job, 'data'>): readonly string[] {
   if ('paths' in data) return data.paths;
   if ('table' in data) return data.table;

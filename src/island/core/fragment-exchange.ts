@@ -101,10 +101,7 @@ export class FragmentExchange {
     return encoded;
   }
 
-  /**
-   * Encodes the delta from the base for regional averaging. One byte per value is precise enough to omit error
-   * feedback.
-   */
+  /** Encodes the delta from the base for regional averaging. At one byte per value, no error feedback is needed. */
   meet(fragment: number, own: Float32Array): EncodedFragment {
     const { layout, base } = this.#fragments[fragment]!;
     const codec = codecFor(REGIONAL_CODEC, layout);

@@ -9,7 +9,6 @@ import { HelioError } from '../../util/errors.ts';
 import type { IslandPlatform } from './platform.ts';
 import type { Welcome } from './state.ts';
 
-/** The platform fields that go into a `hello`. */
 export type HelloFields = Pick<
   IslandPlatform,
   | 'name'

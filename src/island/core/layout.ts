@@ -21,10 +21,7 @@ import type { OuterSettings } from '../../outer/settings.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/**
- * Translates a job into a model configuration and trainer options (`ml/`), and its parameters into fragments
- * (`outer/`).
- */
+/** Translates a job into a model configuration and trainer options (`ml/`), and its parameters into fragments. */
 
 /** Model dimensions that depend on the data: the vocabulary size, or the input shape and number of outputs. */
 export type DataSizes =
@@ -202,9 +199,7 @@ function layoutOf(spec: ParameterSpec): TensorLayout {
   };
 }
 
-/**
- * The layer index in a name such as `transformer.h.3.`, `model.layers.3.`, `conv.3.` or `3.`; undefined if it has none.
- */
+/** The layer index in a name such as `transformer.h.3.`, `model.layers.3.`, `conv.3.` or `3.`, if it has one. */
 export function layerOf(name: string): number | undefined {
   const number = /(?:^|\.)(\d+)\./.exec(name)?.[1];
   return number === undefined ? undefined : Number(number);

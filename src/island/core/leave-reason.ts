@@ -1,9 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
 
-/**
- * The reason for leaving that is sent to the coordinator. Local error messages may name files and quote their content,
- * so the host learns only the kind of error.
- */
+/** Tells the coordinator only the kind of error, because local messages may name files and quote their content. */
 export function leaveReason(error: unknown): string {
   if (!(error instanceof HelioError)) return 'an unexpected internal error; its log has the details';
   // Protocol errors reveal only what the coordinator already knows.

@@ -21,7 +21,6 @@ export interface IslandPlatform {
   readonly threads: number;
   /** The engine's device, and the operators that fall back to the CPU on it. */
   readonly engine: { readonly device: Provider; readonly onProcessor: readonly string[] };
-  /** Folder for the island's checkpoints of a run. */
   stateFolder(run: string): string;
   /** The data that the owner allows training on. Paths are absolute. */
   readonly data: DataAccess;
@@ -47,13 +46,11 @@ export interface IslandPlatform {
   requireMemory?(need: MemoryNeed): void;
   /** The coordinator allows a browser tab a longer silence than a process. */
   readonly kind: 'process' | 'tab' | 'cluster';
-  /** Stores a receipt for merged work, signed by the host. */
   keepReceipt(receipt: Receipt, signature: string, hostKey: string): void;
   nowMs(): number;
   cpuS(): number;
   peakMemoryBytes(): number;
   trace(span: Span): void;
-  /** Logs a line for the island's owner. */
   say(sentence: string): void;
 }
 
@@ -67,7 +64,6 @@ export interface OwnerRules {
   readonly share?: SiteShare | undefined;
   /** Sets the run's schedule for using grid power; null to follow only the site's own rules. */
   planned?(plan: GridPlan | null): void;
-  /** Called after each training step. */
   stepped?(tokens: number, computeMs: number): void;
   /** @param changed called when the pause status or power budget changes */
   watch(changed: () => void): void;
@@ -86,16 +82,10 @@ export interface RunEnergyLog {
   end(): void;
 }
 
-/**
- * The connection to the coordinator. It reconnects when broken. Messages sent in between are lost, and the coordinator
- * requests them again.
- */
+/** Reconnects when broken. Messages sent in between are lost, and the coordinator requests them again. */
 export interface CoordinatorConnection {
   send(message: IslandMessage): void;
-  /**
-   * Resolves when the last byte has left this process or the connection is lost.
-   * @param from number of bytes that the coordinator already has
-   */
+  /** Sends the bytes from offset `from`. Resolves once they have left this process or the connection is lost. */
   transfer(packed: Packed, from: number): Promise<void>;
   /**
    * The next incoming item, `'timeout'` after `timeoutMs`, or null once this side has closed the connection.
@@ -119,7 +109,6 @@ export type Incoming =
   /** @property sinceMs arrival time of the first frame */
   | (Transfer & { readonly kind: 'received'; readonly sinceMs: number });
 
-/** A time span in the island's trace. */
 export interface Span {
   readonly lane: 'training' | 'exchange' | 'upload' | 'download';
   readonly name: string;

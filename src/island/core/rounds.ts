@@ -117,10 +117,7 @@ export const isNewerVersion = (
   { fragment, version }: Pick<Merged, 'fragment' | 'version'>,
 ): boolean => version > newest[fragment]!.version;
 
-/**
- * The step to continue from. With asynchronous merges, the run's step is only a mean, so an island keeps its own if
- * higher.
- */
+/** The step to continue from. With asynchronous merges the run's step is a mean, so an island keeps a higher one. */
 function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number): number {
   if (work!.outer.pull === 'due') return Math.max(place, runStep);
   const places = clocks.map(({ version, steps }, fragment) => {

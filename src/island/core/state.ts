@@ -8,22 +8,16 @@ import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 
-/** State, events and effects of the island's state machine. */
-
 /** The island-specific round number and due step for a fragment version, sent before the fragment itself. */
 export type FragmentCursor = CoordinatorMessage & { readonly kind: 'place' };
 export type Merged = Content & { readonly kind: 'merged' } & Pick<FragmentCursor, 'stepsUntilDue' | 'round'>;
 export type Global = Content & { readonly kind: 'global' } & Pick<FragmentCursor, 'stepsUntilDue' | 'round'>;
 export type Welcome = Omit<CoordinatorMessage & { readonly kind: 'welcome' }, 'job'> & { readonly job: Job };
 
-/** A coordinator message, with the job in a welcome message parsed. */
 export type InboundMessage = Exclude<CoordinatorMessage, { readonly kind: 'welcome' }> | Welcome;
 
 export interface IslandState {
-  /**
-   * `lost`: disconnected. `joining`: in the handshake or downloading the run's state. `joined`: may send reports and
-   * updates.
-   */
+  /** `joining`: in the handshake or downloading the run's state. `joined`: may send reports and updates. */
   readonly link: 'lost' | 'joining' | 'joined';
   /** The run and its settings; null before the first welcome message. */
   readonly work: {
@@ -55,10 +49,7 @@ export interface IslandState {
   readonly opened: number;
   /** Messages queued behind fragments that are still being decoded, so that all take effect in order. */
   readonly later: readonly { readonly after: number; readonly word: OrderedMessage }[];
-  /**
-   * Position in the learning-rate schedule and the data: the run's step plus local steps since. Dropped steps are
-   * repeated.
-   */
+  /** Position in the learning-rate schedule and data: the run's step plus local steps. Dropped steps repeat. */
   readonly place: number;
   /** Regional merges per round; 1 without regional averaging. */
   readonly regionMerges: number;
@@ -103,11 +94,9 @@ export type IslandEffect =
   | { readonly kind: 'resume'; readonly run: string | null; readonly holds: readonly HeldFragment[] }
   /** Uploads the optimizer state at the start of a round, for verification. */
   | { readonly kind: 'show-moments'; readonly hash: string }
-  /** Stores a receipt signed by the host. */
   | { readonly kind: 'receipt'; readonly message: CoordinatorMessage & { readonly kind: 'receipt' } }
   /** Applies the run's schedule for using grid power. */
   | { readonly kind: 'planned'; readonly plan: GridPlan | null }
-  /** Logs a line for the island's owner. */
   | { readonly kind: 'say'; readonly sentence: string }
   | { readonly kind: 'send'; readonly message: IslandMessage }
   /** Loads the data, compute graph, parameters and local checkpoint. Answered by `prepared`. */
@@ -124,9 +113,7 @@ export type IslandEffect =
   | { readonly kind: 'rebase'; readonly fragment: number; readonly version: number }
   /** Snapshots a fragment for a later upload. */
   | { readonly kind: 'read'; readonly fragment: number }
-  /**
-   * Encodes and uploads an update in the background, from a new snapshot or the one taken `stepsSinceRead` steps ago.
-   */
+  /** Encodes and uploads an update in the background, from a new snapshot or one `stepsSinceRead` steps old. */
   | {
       readonly kind: 'contribute';
       readonly content: Omit<Contribution, 'form' | 'codec' | 'signature'>;

@@ -18,10 +18,7 @@ export interface IslandTrainer {
    * @throws HelioError HELIO-4006 if the local model does not match the assignment's fragments
    */
   prepare(assignment: Assignment, fragments: readonly Float32Array[]): Promise<void>;
-  /**
-   * Runs one step. Returns null if its data does not arrive within a second, so that the caller can handle messages and
-   * retry.
-   */
+  /** Runs one step. Returns null if its data takes over a second, so the caller can handle messages and retry. */
   step(): Promise<IslandStep | null>;
   /** A flat copy of a fragment's local parameters at a step boundary. */
   snapshot(fragment: number): Promise<Float32Array>;
@@ -62,10 +59,7 @@ export interface IslandStep extends StepResult {
   readonly epsilon?: number;
 }
 
-/**
- * The local progress kept when global parameters are loaded: a fraction α, or the change since the flat parameters
- * `from`.
- */
+/** Local progress kept when loading global parameters: a fraction α, or the change since the parameters `from`. */
 export type KeptProgress =
   | { readonly kind: 'share'; readonly share: number }
   | { readonly kind: 'moved'; readonly from: Float32Array };
@@ -77,10 +71,7 @@ export interface IslandExchange {
     settings: ExchangeSettings,
     parameters: readonly Float32Array[],
   ): Promise<void>;
-  /**
-   * @param own ownership is transferred
-   * @param fallback the codec to use instead of the run's codec on a slow link
-   */
+  /** Takes ownership of `own`. On a slow link, `fallback` replaces the run's codec. */
   contribute(fragment: number, own: Float32Array, round: number, fallback?: CodecName): Promise<EncodedFragment>;
   /** Encodes parameters for regional averaging. @param own ownership is transferred */
   meet(fragment: number, own: Float32Array): Promise<EncodedFragment>;
@@ -101,13 +92,10 @@ export interface IslandExchange {
   release(): Promise<void>;
 }
 
-/** The island's assignment from the coordinator. */
 export interface Assignment {
   readonly run: string;
   readonly job: Job;
-  /** The fragment layout from the run's manifest. */
   readonly fragments: readonly Fragment[];
-  /** The island's name in the run. */
   readonly island: string;
   readonly data: {
     /** The data that the owner allows training on. */
@@ -124,7 +112,6 @@ export interface Assignment {
   readonly base: { readonly file: string } | Uint8Array | null;
   readonly threads: number;
   readonly device: Provider;
-  /** Folder for the island's checkpoints. */
   readonly stateFolder: string;
   /** Whether the host verifies this island's work by recomputing some rounds. */
   readonly checked?: boolean;

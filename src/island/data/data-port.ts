@@ -13,13 +13,9 @@ import { HelioError } from '../../util/errors.ts';
 
 /** Platform services needed to download training data: a `fetch`-like function and a piece cache. */
 export interface DataPlatform {
-  /**
-   * Sends one GET request to the coordinator. Like `fetch`, it rejects on network errors.
-   * @param path starts with a slash
-   */
+  /** Sends a GET request to the coordinator; `path` starts with a slash. Rejects on network errors. */
   get(path: string, headers: Readonly<Record<string, string>>): Promise<Response>;
   readonly store: PieceStore;
-  /** Logs a line for the island's owner. */
   say(sentence: string): void;
   /** How long to keep retrying an unreachable host. */
   readonly patienceMs: number;
@@ -38,7 +34,6 @@ export interface PieceStore {
 const UNAUTHORIZED_TIMEOUT_MS = 60_000;
 const FIRST_WAIT_MS = 250;
 const MAX_WAIT_MS = 15_000;
-/** Upper limit on a Retry-After delay. */
 const MAX_RETRY_AFTER_S = 60;
 
 /** HTTP client for an island's training data. It resumes interrupted downloads and retries with backoff. */

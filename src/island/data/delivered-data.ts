@@ -107,7 +107,6 @@ export interface LoadedExamples extends Pick<ExampleReader, 'count'> {
 
 /** Cache of decompressed pieces: fits one shuffle chapter (`data/permutation.ts`) and the prefetched pieces. */
 const MEMORY_BYTES = 80 * 2 ** 20;
-/** Prefetch depth. */
 const STEPS_AHEAD = 32;
 
 /**

@@ -49,7 +49,6 @@ export interface NodeIslandOptions {
   /** How long to keep reconnecting to an unreachable coordinator. */
   readonly patienceS: number;
   readonly log: (sentence: string) => void;
-  /** File for the island's trace, if any. */
   readonly traceFile: string | undefined;
   /** Location, if the owner chooses to share it. */
   readonly place?: IslandLocation | undefined;
@@ -61,7 +60,6 @@ export interface NodeIslandOptions {
   readonly onBytes?: ((bytes: number) => void) | undefined;
   /** Port for butterfly exchange with other islands; 0 for any, undefined to go through the coordinator only. */
   readonly listen?: number | undefined;
-  /** Bandwidth limits, if any. */
   readonly link?: IslandLink | undefined;
   /** When aborted, the island leaves the run and exits. */
   readonly signal: AbortSignal;
@@ -73,7 +71,6 @@ export interface NodeIslandOptions {
   readonly over?: (connection: CoordinatorConnection) => CoordinatorConnection;
 }
 
-/** Upload and download bandwidth limiters. */
 export interface IslandLink {
   readonly up: BandwidthLimiter;
   readonly down: BandwidthLimiter;

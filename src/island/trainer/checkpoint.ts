@@ -10,7 +10,6 @@ import type { Variates } from './control-variates.ts';
 
 /** Storage for an island's checkpoints: a folder on disk, or OPFS in a browser. */
 export interface IslandCheckpointStore {
-  /** Lists all file names. */
   names(): Promise<readonly string[]>;
   /** Writes a file atomically, in chunks. */
   write(name: string, file: SafetensorsLayout): Promise<void>;

@@ -38,11 +38,9 @@ export interface TrainerPlatform {
   openBase(base: NonNullable<Assignment['base']>): Safetensors;
   /** The checkpoint store for this run; undefined if the platform has no storage. */
   checkpoints(assignment: Assignment): Promise<IslandCheckpointStore | undefined>;
-  /** Logs a line for the island's owner. */
   say(sentence: string): void;
   /** Saves the island's full personalized model, if the platform can. @returns its folder */
   keepModel?(assignment: Assignment, model: ModelConfig, parameters: ParameterArrays): string;
-  /** Releases resources at the end of the run. */
   close(): void;
 }
 
@@ -66,7 +64,6 @@ const DATA_WAIT_MS = 1_000;
 /** Trains in the current thread: runs the engine, loads batches and saves checkpoints. */
 export class LocalTrainer implements IslandTrainer {
   readonly #platform: TrainerPlatform;
-  /** Batches being loaded for the next step. */
   #next: { readonly first: number; readonly batches: Promise<readonly Batch[] | null> } | undefined;
   #work:
     | {
@@ -369,10 +366,7 @@ async function privateExamples(
   return PrivateExamples.open({ job, examples, trained, place, random, say: (sentence) => platform.say(sentence) });
 }
 
-/**
- * The seed for an island's batch order and dropout. It differs between islands that share a shard, and is stable across
- * restarts.
- */
+/** Seeds an island's batch order and dropout. It differs between islands on one shard, and survives restarts. */
 export async function seedOf({ seed }: Job, island: string): Promise<number> {
   const hash = await digest(new TextEncoder().encode(`${seed} ${island}`));
   return new DataView(hash.buffer).getUint32(0, true);

@@ -67,10 +67,7 @@ export class RemoteTrainer implements IslandTrainer {
   }
 }
 
-/**
- * Serves {@link RemoteTrainer} calls inside the worker thread. Snapshots and restored arrays are transferred, not
- * copied.
- */
+/** Serves {@link RemoteTrainer} calls in the worker thread. Snapshots and restored arrays are moved, not copied. */
 export function answerAsTrainer(port: ThreadPort, trainer: IslandTrainer): void {
   answerCalls(port, trainer, (method, result) => {
     if (method === 'snapshot') return [(result as Float32Array<ArrayBuffer>).buffer];

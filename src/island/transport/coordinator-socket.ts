@@ -66,7 +66,6 @@ export interface ConnectionOptions {
   readonly before: readonly PartialTransfer[];
   /** Where downloads are assembled. Defaults to memory. */
   readonly sink?: Reception['sink'];
-  /** Peer-to-peer exchange, if the island supports it. */
   readonly direct?: DirectExchange | undefined;
   /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: SendScheduler | undefined;
@@ -89,10 +88,7 @@ export interface ConnectionHandlers {
   ended(ended: ConnectionEnd, fault: unknown): void;
 }
 
-/**
- * One WebSocket connection to the coordinator, from connect to close. It sends heartbeats, and closes when the
- * coordinator is silent for too long.
- */
+/** One WebSocket connection to the coordinator. It sends heartbeats, and closes after too long a silence. */
 export class CoordinatorSocket {
   readonly #options: ConnectionOptions;
   readonly #wire: Wire;
@@ -196,7 +192,6 @@ export class CoordinatorSocket {
     };
   }
 
-  /** Aborts the connection or the connection attempt. */
   end(why: string): void {
     this.#why ??= why;
     this.#wire.terminate();
@@ -308,9 +303,7 @@ export class CoordinatorSocket {
     this.#heardMs = this.#options.nowMs();
   }
 
-  /**
-   * Filters out items that the session must not see. A temporary refusal ends the connection, which is retried later.
-   */
+  /** Filters out items that the session must not see. A temporary refusal ends the connection, for a later retry. */
   #isForSession(item: Incoming): boolean {
     if (item.kind === 'received' && item.content.kind === 'piece') return false;
     if (item.kind !== 'told' || item.message.kind !== 'refused') return true;
@@ -322,7 +315,6 @@ export class CoordinatorSocket {
     return false;
   }
 
-  /** Starts heartbeats and the liveness check. */
   #startHeartbeat(): void {
     clearInterval(this.#heartbeat);
     let checks = 0;

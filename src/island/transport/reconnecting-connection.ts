@@ -11,9 +11,7 @@ import { type ConnectionEnd, describeRoute, type Route, RouteSearch } from './ro
 
 /** Number of unread items at which the island stops reading from the socket. */
 const MAX_INBOX = 256;
-/**
- * Fraction of the lease after which a silent route is abandoned. With several routes, this leaves time for failover.
- */
+/** Share of the lease after which a silent route is abandoned. With several routes, this leaves time for failover. */
 const OF_LEASE = { alone: 1, ofSeveral: 2 / 3 };
 /** Consecutive protocol errors per route after which the peer is assumed to be another program or version. */
 const MAX_FAULTS = 5;
@@ -29,7 +27,6 @@ export interface ReconnectingConnectionOptions {
   readonly log: (sentence: string) => void;
   /** Where downloads are assembled. Defaults to memory. */
   readonly sink?: Reception['sink'];
-  /** Peer-to-peer exchange, if the island supports it. */
   readonly direct?: DirectExchange | undefined;
   /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: SendScheduler | undefined;
@@ -90,7 +87,6 @@ export class ReconnectingConnection implements CoordinatorConnection {
     return this.#partialDownloads.map(({ hash, received }) => ({ hash, bytes: received }));
   }
 
-  /** The route in use or being tried. */
   get route(): Route {
     return this.#search.route;
   }
@@ -256,7 +252,6 @@ export class ReconnectingConnection implements CoordinatorConnection {
   }
 }
 
-/** Sleeps for `ms`, or until aborted. */
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {
     if (signal.aborted) return resolve();

@@ -1,7 +1,6 @@
 import { backoffMs, withJitter } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/** One network path to the coordinator. */
 export interface Route {
   readonly url: string;
   /** SHA-256 of the pinned certificate, if it is not signed by a CA. */
@@ -21,7 +20,6 @@ export interface RouteError {
   readonly remedy: string | undefined;
 }
 
-/** Why a connection ended or could not be opened. */
 export interface ConnectionEnd {
   readonly why: string;
   /** How the island's owner can fix it, if known. */
@@ -35,10 +33,7 @@ export interface ConnectionEnd {
   readonly toFirst?: boolean;
   /** The retry delay in a temporary refusal by the coordinator. */
   readonly retryAfterS: number | null;
-  /**
-   * A Retry-After delay, possibly from a proxy. It does not prove that the coordinator is up, so the timeout keeps
-   * running.
-   */
+  /** A Retry-After delay. It may be a proxy's while the coordinator is down, so the timeout keeps running. */
   readonly routeAfterS?: number | null;
 }
 
@@ -99,10 +94,7 @@ export class RouteSearch {
     return Math.min(CONNECT_MS.most, (1 + rounds) * first, leftMs);
   }
 
-  /**
-   * Records how a connection ended and selects the next route.
-   * @returns the delay before the next attempt, or null if the reconnect timeout has expired
-   */
+  /** Selects the next route after a disconnect. Returns the retry delay, or null after the reconnect timeout. */
   after(ended: ConnectionEnd, nowMs: number): number | null {
     this.#tried.set(this.route, ended);
     if (ended.heardMs !== null) this.#heardMs = Math.max(this.#heardMs, ended.heardMs);

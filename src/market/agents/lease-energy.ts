@@ -10,7 +10,6 @@ interface IslandEnergy {
   readonly energy?: IslandShare | undefined;
 }
 
-/** Energy by island name. */
 export const energyByIsland = (islands: readonly IslandEnergy[]): ReadonlyMap<string, LeaseEnergy> =>
   new Map(
     islands.flatMap(({ island, energy }) =>

@@ -26,7 +26,6 @@ const RETRY_DELAY_MS = 1_000;
 /** Longer than the market's long-poll timeout. */
 const LONG_POLL_TIMEOUT_MS = 20_000;
 
-/** One participant's HTTP client for a market. */
 export class MarketClient {
   readonly identity: Identity;
   readonly about: MarketSummary;

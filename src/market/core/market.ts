@@ -36,7 +36,6 @@ export interface CommandResult {
   readonly changes: readonly MarketChange[];
   /** Undefined if the command produced no events or ledger entries. */
   readonly record: StoredJournalRecord | undefined;
-  /** The id of the created or changed object. */
   readonly id: string;
 }
 
@@ -52,19 +51,11 @@ export interface CommandRequest {
   readonly receipts?: readonly GenuineReceipt[];
 }
 
-/**
- * Executes a command atomically. On error the market is unchanged.
- *
- * @throws HelioError HELIO-7001 to 7006
- */
+/** Executes a command atomically. On an error (HELIO-7001 to 7006) the market is unchanged. */
 export const executeCommand = (market: Market, { command, receipts = [], ...asked }: CommandRequest): CommandResult =>
   transact({ market, events: [], entries: [], ...asked }, (context) => dispatch(context, command, receipts));
 
-/**
- * Applies timeouts and periodic billing. Call it about once per second.
- *
- * @param isTidy also prune objects that were closed long ago
- */
+/** Applies timeouts and billing; call it about once per second. `isTidy` also prunes objects closed long ago. */
 export const tick = (market: Market, nowS: number, heardS: MarketContext['heardS'], isTidy = false): CommandResult =>
   transact(
     { market, id: `tick-${market.head.number + 1}`, by: null, nowS, heardS, events: [], entries: [] },

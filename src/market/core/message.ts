@@ -23,7 +23,6 @@ export const messageSchema = z.strictObject({
 });
 export type Message = z.output<typeof messageSchema>;
 
-/** The JSON text in `signed`. */
 export const contentSchema = z.object({
   /** The market's public key. */
   market: key,
@@ -106,11 +105,7 @@ export async function signReading(identity: Identity, market: string, path: stri
   return `Heliotrope ${identity.publicKey}.${atS}.${await identity.sign(readingText(market, atS, path))}`;
 }
 
-/**
- * Verifies the header of a read request and returns the signer's key.
- *
- * @throws HelioError HELIO-7005 if it is missing, invalid or expired
- */
+/** Verifies a read request's header and returns the signer's key. Throws HELIO-7005 if missing, invalid or expired. */
 export async function readerOf(
   header: string | undefined,
   market: string,

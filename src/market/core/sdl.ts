@@ -79,7 +79,6 @@ export const sdlSchema = z
   });
 export type Sdl = z.output<typeof sdlSchema>;
 
-/** The requirements of one SDL service in one placement. */
 export interface SdlGroup {
   readonly service: string;
   readonly placement: string;
@@ -91,7 +90,6 @@ export interface SdlGroup {
 /** The attributes in which Akash providers state their region. */
 const REGIONS = new Set(['region', 'location-region']);
 
-/** The highest price that an order can have. */
 const MAX_PRICE_MICRO = 1e12;
 
 /** One order per service and placement. One ACT is converted to one credit. */

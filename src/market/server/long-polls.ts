@@ -2,9 +2,7 @@ import { HelioError } from '../../util/errors.ts';
 import { fundsOf } from '../core/ledger/accounts.ts';
 import type { MarketChange, Offer, Order } from '../core/model/state.ts';
 
-/**
- * Long polls of participants that wait for changes. Long polling works through any proxy and doubles as a heartbeat.
- */
+/** Limit on participants that wait for changes. Long polling works through any proxy and doubles as a heartbeat. */
 const MAX_WATCHERS = 12_000;
 const MAX_WATCHERS_PER_ADDRESS = 200;
 

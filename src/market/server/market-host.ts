@@ -23,14 +23,12 @@ import { MarketStore } from './market-store.ts';
 import type { MarketSummary, ParticipantView } from './schema.ts';
 import { participantViewOf } from './views.ts';
 
-/** The market's folder, inside the host's runs folder. */
 export const marketFolder = (runs: string): string => path.join(runs, '.market');
 
 export interface MarketHostOptions {
   readonly folder: string;
   /** A postgres:// URL; default: a SQLite file in `folder`. */
   readonly store: string | undefined;
-  /** Overrides of the default rules. */
   readonly rules?: Partial<MarketRules> | undefined;
   /** Receives errors of background work. */
   readonly onFault: (error: unknown, place: string) => void;
@@ -48,10 +46,7 @@ const NEWCOMERS: Rate = { burst: 50, perS: 0.05 };
 const LONG_POLL_MS = 8_000;
 const MAX_RECORDS = 1_000;
 
-/**
- * The I/O shell of the market's state machine: clock, store and keys. Commands execute one at a time, and are
- * acknowledged once they are durable.
- */
+/** The market's I/O shell: clock, store and keys. Commands run one at a time, and are acknowledged once durable. */
 export class MarketHost {
   readonly #identity: Identity;
   readonly #store: MarketStore;
@@ -92,7 +87,6 @@ export class MarketHost {
     return host;
   }
 
-  /** The market's public key. */
   get key(): string {
     return this.#identity.publicKey;
   }
@@ -214,7 +208,6 @@ export class MarketHost {
     }));
   }
 
-  /** Whether this key has an account or a lease. */
   isParticipant(key: string): Promise<boolean> {
     return this.look((market) => market.accounts.get(fundsOf(key)) !== undefined || market.leases.of(key).length > 0);
   }
@@ -224,11 +217,7 @@ export class MarketHost {
     return at(await this.#market(), this.nowS);
   }
 
-  /**
-   * A participant's view of the market.
-   *
-   * @param after a known version: the call then long-polls until the view changes or it times out
-   */
+  /** A participant's view. With `after`, a known version, long-polls until the view changes or a timeout. */
   async mine(by: string, after: string | undefined, address: string): Promise<ParticipantView> {
     // Only a long poll counts as a heartbeat. A plain read may come from `market status`.
     if (after !== undefined) {
@@ -240,11 +229,7 @@ export class MarketHost {
     return this.look((market, nowS) => ({ version, ...participantViewOf(market, by, nowS) }));
   }
 
-  /**
-   * An account statement.
-   *
-   * @param deployment selects this deployment's escrow; default: the participant's funds
-   */
+  /** The statement of a deployment's escrow, or by default of the participant's funds. */
   async statement(by: string, deployment: string | undefined): Promise<readonly StatementLine[]> {
     const isOwn =
       deployment === undefined || (await this.look(({ deployments }) => deployments.get(deployment)?.tenant === by));
@@ -275,12 +260,7 @@ export class MarketHost {
 
 // Verification of the signatures inside commands, which the pure state machine takes as given.
 
-/**
- * Checks that each island has signed that it works for this provider, so that no provider is paid for another's
- * islands.
- *
- * @throws HelioError HELIO-7005
- */
+/** @throws HelioError HELIO-7005 unless each island signed for this provider, so none is paid for another's islands */
 export async function requireIslands(market: Market, provider: string, command: CommandOf<'islands'>): Promise<void> {
   // The handler rejects an unknown lease, so skip the signature checks.
   if (market.leases.get(command.lease)?.provider !== provider) return;

@@ -12,10 +12,7 @@ import {
   runSchema,
 } from '../core/model/terms.ts';
 
-/**
- * Response schemas of the market API. Amounts are integer micro-credits, times are Unix seconds, and participants are
- * identified by public key.
- */
+/** Response schemas of the market API, with integer micro-credits, Unix seconds, and public keys as participants. */
 
 const micro = z.int();
 const seconds = z.number();
@@ -159,7 +156,6 @@ const bid = z.object({
   id: z.string(),
   order: z.string(),
   provider: z.string(),
-  /** The name of the provider's offer. */
   name: z.string(),
   islands: count,
   price: priceSchema,
@@ -224,10 +220,7 @@ const payment = z.object({
   standing: explainedStatusSchema,
 });
 
-/**
- * GET /v1/market/mine: one participant's view, as tenant and as provider. Lists are newest first, with at most {@link
- * MAX_LIST_LENGTH} entries.
- */
+/** GET /v1/market/mine: a tenant's or provider's view. Lists hold the newest {@link MAX_LIST_LENGTH}, newest first. */
 export const participantViewSchema = z.object({
   /** Changes whenever the view does. */
   version: z.string(),
@@ -247,7 +240,6 @@ export const participantViewSchema = z.object({
 export type ParticipantView = z.output<typeof participantViewSchema>;
 export const MAX_LIST_LENGTH = 500;
 
-/** The id of the created or changed object. */
 export const doneSchema = z.object({ id: z.string() });
 
 export const statementSchema = z.array(

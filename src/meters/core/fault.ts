@@ -39,7 +39,6 @@ export const meterTimeout = (device: string, address: string, what: string, time
 export const meterRefused = (device: string, address: string, what: string, remedy: string): HelioError =>
   new HelioError('HELIO-6104', `${device} at ${address} refused: ${what}.`, remedy);
 
-/** The device responded, but the value cannot be used. */
 export const unusableResponse = (
   device: string,
   what: string,
@@ -53,11 +52,7 @@ export class MissingValue extends HelioError {
   }
 }
 
-/**
- * Awaits `promise` with a timeout.
- *
- * @throws the result of `otherwise` after `timeoutMs`
- */
+/** @throws the result of `otherwise` if `promise` has not settled after `timeoutMs` */
 export async function within<T>(promise: Promise<T>, timeoutMs: number, otherwise: () => Error): Promise<T> {
   let timer: NodeJS.Timeout | undefined;
   const end = new Promise<never>((_, reject) => {

@@ -52,10 +52,7 @@ export interface Reading {
   readonly origin: Origin;
 }
 
-/**
- * The result of polling one quantity: a reading or an error. `ageMs` is the age of a value that the device pushed
- * earlier.
- */
+/** A reading or an error from polling one quantity. `ageMs` is the age of a value that the device pushed earlier. */
 export type Outcome =
   | { readonly ok: true; readonly quantity: Quantity; readonly reading: Reading; readonly ageMs?: number }
   | {
@@ -66,7 +63,6 @@ export type Outcome =
       readonly absent?: boolean;
     };
 
-/** A source of readings. */
 export interface Meter {
   readonly name: string;
   readonly quantities: readonly Quantity[];

@@ -1,7 +1,6 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
 
-/** An NVIDIA GPU as reported by `nvidia-smi`. */
 export interface Gpu {
   readonly index: number;
   readonly name: string;
@@ -19,9 +18,7 @@ export const NVIDIA_QUERY = [
 const MAX_GPUS = 64;
 const MAX_LAPTOP_GPU_W = 300;
 
-/**
- * Parses lines such as `0, NVIDIA GeForce RTX 3090, 118.43, 350.00`. Unknown values are `[N/A]` or `[Not Supported]`.
- */
+/** Parses lines such as `0, NVIDIA GeForce RTX 3090, 118.43, 350.00`, with `[N/A]` or `[Not Supported]` if unknown. */
 export function parseNvidia(output: string): readonly Gpu[] {
   const gpus: Gpu[] = [];
   for (const line of output.split('\n').slice(0, MAX_GPUS)) {

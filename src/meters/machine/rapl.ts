@@ -2,10 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { HelioError } from '../../util/errors.ts';
 
-/**
- * A RAPL zone: a CPU energy counter in microjoules under /sys/class/powercap (kernel documentation, power/powercap).
- * AMD CPUs use the same paths.
- */
+/** An Intel or AMD CPU's energy counter in microjoules under /sys/class/powercap (kernel docs, power/powercap). */
 export interface RaplZone {
   /** `package-0`, `dram`, `psys`. */
   readonly name: string;
@@ -53,10 +50,7 @@ export function findZones(root: string): readonly RaplZone[] {
   return zones.some(({ name }) => name.startsWith('package')) ? zones : [];
 }
 
-/**
- * @throws HelioError HELIO-6104 if permission is denied, with the command that grants it; HELIO-6102 for an invalid
- * value
- */
+/** @throws HelioError HELIO-6104, with the command that grants a denied permission; HELIO-6102 for an invalid value */
 export function sampleZones(zones: readonly RaplZone[], atMs: number): RaplSample {
   const energyUj = zones.map(({ name, file }) => {
     let text: string;
@@ -96,11 +90,7 @@ function explained(name: string, error: unknown): HelioError {
   );
 }
 
-/**
- * Mean power between two samples, handling each counter's wraparound.
- *
- * @returns undefined if a counter was reset or may have wrapped more than once
- */
+/** Mean power between two samples, across wraparound; undefined if a counter was reset or may have wrapped twice. */
 export function powerBetween(zones: readonly RaplZone[], before: RaplSample, after: RaplSample): number | undefined {
   const seconds = (after.atMs - before.atMs) / 1_000;
   if (!(seconds > 0)) return undefined;
@@ -116,11 +106,7 @@ export function powerBetween(zones: readonly RaplZone[], before: RaplSample, aft
   return joules / seconds;
 }
 
-/**
- * Describes whether RAPL is readable. `fix` is a command that grants access.
- *
- * @param root directory that contains /sys
- */
+/** Whether RAPL is readable under `root`, which contains /sys. `fix` is a command that grants access. */
 export function raplFinding(root: string): { readonly found: string; readonly fix?: string } {
   const zones = findZones(root);
   if (zones.length === 0) return { found: 'no RAPL energy counters: power is modelled from CPU load' };

@@ -1,14 +1,10 @@
-/**
- * Evaluates a template's value expressions. A term is one raw value read from a device: a JSON field, register or
- * topic.
- */
+/** Evaluates a template's value expressions. A term is one raw value of a device: a JSON field, register or topic. */
 
 import { HelioError } from '../../util/errors.ts';
 import { MissingValue, unusableResponse } from '../core/fault.ts';
 import { at, matches, parsePath } from './json-path.ts';
 import type { Expression, Simple } from './schema.ts';
 
-/** Fields common to the terms of all sources. */
 export interface AnyTerm {
   readonly scale?: number | undefined;
   readonly optional?: boolean | undefined;
@@ -27,7 +23,6 @@ interface Condition {
 /** Reads one term. Returns null if the device reports "not available"; throws on failure. */
 export type ReadTerm<T> = (term: T, isCondition?: boolean) => Promise<number | null>;
 
-/** The result of an expression. */
 export interface Evaluated {
   /** Null if the device reports "not available". */
   readonly value: number | null;
@@ -176,12 +171,7 @@ export function numberOf(raw: unknown, { is, isNot }: StateMapping, device: stri
   throw unusableResponse(device, `${where} is ${shown}, which is not a number`);
 }
 
-/**
- * Extracts a number from a response body or MQTT message.
- *
- * @param path JSON path; if undefined, the whole body is the value
- * @throws HelioError HELIO-6102
- */
+/** The number at a JSON path of an HTTP or MQTT body, or without a path the whole body. Throws HELIO-6102 if none. */
 export function numberInText(
   body: string,
   path: string | undefined,

@@ -5,15 +5,10 @@ import { decodeYaml } from '../../formats/yaml-text.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type MeterTemplate, templateSchema } from './schema.ts';
 
-/** Maximum size of a template file. */
 export const MAX_TEMPLATE_BYTES = 200_000;
 const PUBLISHED = 'schema/meter-template.schema.json';
 
-/**
- * @param source YAML or JSON text
- * @param file file name for error messages
- * @throws HelioError HELIO-6103 with file, line and column
- */
+/** Parses YAML or JSON text. Throws HELIO-6103 with file, line and column. */
 export function parseTemplate(source: string, file: string): MeterTemplate {
   if (source.length > MAX_TEMPLATE_BYTES)
     throw new HelioError(
@@ -44,7 +39,6 @@ export function checkFilled(filled: unknown, name: string): MeterTemplate {
 const FOLDER = path.resolve(import.meta.dirname, '../../../data/meters');
 const EXTENSION = '.yaml';
 
-/** Names of the built-in templates. */
 export const templateNames = (): readonly string[] =>
   readdirSync(FOLDER)
     .filter((file) => file.endsWith(EXTENSION))

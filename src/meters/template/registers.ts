@@ -1,7 +1,4 @@
-/**
- * Modbus register types: size in 16-bit words, and the bit pattern for "not available" (SunSpec §4.3, SMA's Modbus
- * profile).
- */
+/** Modbus types: size in 16-bit words, and the "not available" bit pattern (SunSpec §4.3, SMA's Modbus profile). */
 export const REGISTER_TYPES = {
   int16: { words: 1, none: 0x8000n },
   uint16: { words: 1, none: 0xffffn },

@@ -122,10 +122,7 @@ const TERMS = {
 
 export type Source = keyof typeof TERMS;
 
-/**
- * A value is one term, a sum (the phases of a meter), a product (load percentage × rated power), or the first available
- * alternative.
- */
+/** A value is a term, a sum (a meter's phases), a product (load percentage × rated power), or the first available. */
 const expression = <T extends z.ZodType>(term: T) => {
   const simple = z.union([
     term,

@@ -11,7 +11,6 @@ export interface EntityState {
   readonly unit: string | undefined;
 }
 
-/** The home's location from Home Assistant's general settings. */
 export interface HomeLocation {
   readonly latitudeDeg: number;
   readonly longitudeDeg: number;
@@ -144,7 +143,6 @@ export class HomeAssistantClient {
     return { latitudeDeg: data.latitude, longitudeDeg: data.longitude, timeZone: data.time_zone };
   }
 
-  /** Subscribes to the states of these entities. */
   async follow(entities: readonly string[]): Promise<void> {
     const id = this.#id + 1;
     this.#subscriptionId = id;

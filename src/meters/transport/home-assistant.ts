@@ -24,11 +24,7 @@ function inUnit(unit: 'W' | 'Wh', factors: Readonly<Record<string, number>>) {
 }
 
 export interface HomeAssistantTransport extends Transport<TermOf<'home-assistant'>> {
-  /**
-   * The sensors in Home Assistant's Energy settings.
-   *
-   * @throws HelioError HELIO-6102 if there are none
-   */
+  /** The sensors in Home Assistant's Energy settings. Throws HELIO-6102 if there are none. */
   dashboard(): Promise<Dashboard>;
   follow(entities: readonly string[]): void;
 }

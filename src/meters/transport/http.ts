@@ -23,14 +23,9 @@ export interface Request {
   readonly selfSigned: boolean;
 }
 
-/** Maximum response size. */
 const MAX_RESPONSE_BYTES = 2 ** 20;
 
-/**
- * Sends one HTTP request to a local device, without following redirects or using a proxy.
- *
- * @throws HelioError HELIO-6101 or HELIO-6105
- */
+/** Sends one HTTP request to a local device, without redirects or a proxy. Fails with HELIO-6101 or HELIO-6105. */
 export function request(device: string, url: URL, options: Request): Promise<Answer> {
   const { method, headers, body, timeoutMs, selfSigned } = options;
   const { promise, resolve, reject } = Promise.withResolvers<Answer>();

@@ -4,10 +4,7 @@ import { meterRefused, meterTimeout, unreachable, unusableResponse } from '../co
 
 const MAX_LINE_LENGTH = 2_000;
 
-/**
- * Client for the line-based protocol of Network UPS Tools (networkupstools.org, Developer Guide, "Network protocol
- * information"). One request at a time.
- */
+/** Client of Network UPS Tools (Developer Guide, "Network protocol information"). One request at a time. */
 export class NutClient {
   readonly #device: string;
   readonly #address: string;

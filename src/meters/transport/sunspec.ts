@@ -12,7 +12,6 @@ const HEADER = 2;
 /** Registers per request: slightly below the Modbus limit, which some devices get wrong. */
 const CHUNK = 120;
 
-/** Location of a SunSpec model in the register map. */
 export interface SunSpecModelLocation {
   readonly id: number;
   /** Address of the model id, which is followed by the length and the points. */

@@ -1,6 +1,5 @@
 import type { DeviceUnit, Quantity } from '../core/reading.ts';
 
-/** Context for reading a term. */
 export interface TermContext {
   readonly quantity: Quantity;
   /** The device's unit. If undefined, the device reports its unit and the transport converts the value. */
@@ -14,7 +13,6 @@ export interface TermContext {
 /** Reads one term. Returns null if the device reports "not available"; throws on failure. */
 export type TermReader<T> = (term: T, context: TermContext) => Promise<number | null>;
 
-/** A connection to one device. */
 export interface Transport<T> {
   /**
    * Starts a poll. Each resource is fetched at most once per poll, so that its values are consistent.

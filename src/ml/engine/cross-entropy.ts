@@ -8,7 +8,6 @@ const LOGITS_AT_ONCE = 2 ** 25;
 /** Block sizes are a multiple of this, so that kernels partition the work as they would without blocks. */
 const ROWS = 128;
 
-/** Rows per block for a given number of classes. */
 export const rowsAtOnce = (classes: number): number =>
   Math.max(ROWS, Math.floor(LOGITS_AT_ONCE / classes / ROWS) * ROWS);
 
@@ -28,7 +27,6 @@ export function crossEntropySum(g: Builder, logits: Value, targets: Value, weigh
 }
 
 export interface BlockOptions {
-  /** Rows per block. */
   readonly block: number;
   readonly smoothing?: number;
   readonly dSum?: Value | undefined;
@@ -114,10 +112,7 @@ function crossEntropy(g: Builder, logits: Value, targets: Value, weights: Value,
   return { sum, p, targets: column };
 }
 
-/**
- * dLogits = w (softmax(z) − target distribution), without a one-hot matrix. `spread` is the value before the target
- * entries are subtracted.
- */
+/** dLogits = w (softmax(z) − targets), without a one-hot matrix. `spread` is the value before subtracting targets. */
 function gradientOf(g: Builder, { p, targets }: CrossEntropy, weight: Value, smoothing: number) {
   const [rows, classes] = p.shape as readonly [number, number];
   const even = g.one('Mul', [p, weight]);

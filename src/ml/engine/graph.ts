@@ -36,7 +36,6 @@ export class Graph implements Builder {
     this.#segment = segment;
   }
 
-  /** Declares a named input. */
   input(name: string, dtype: DType, shape: Shape): Value {
     if (this.inputs.some((i) => i.name === name)) throw graphError('input', `the name ${name} is taken`);
     const value: Value = { name, dtype, shape };
@@ -44,7 +43,6 @@ export class Graph implements Builder {
     return value;
   }
 
-  /** Declares a named output. */
   output(name: string, value: Value): void {
     this.outputs.push({ name, value });
   }

@@ -125,10 +125,7 @@ export function requireMemory(need: MemoryNeed, { resident, allocated }: MemoryL
     refuse(need.allocatedBytes, ' in one process', allocated);
 }
 
-/**
- * Explains an allocation that failed despite {@link requireMemory}. It matches on text, because errors from other
- * threads arrive as stack traces.
- */
+/** Explains an allocation failure despite {@link requireMemory}. Matches on text: other threads send stack traces. */
 export function explainAllocationFailure(error: unknown): HelioError | undefined {
   const failed = /Array buffer allocation failed|WebAssembly\.\w+\(\): (?:could not allocate|Out of memory)/;
   if (!(error instanceof Error) || !failed.test(error.message)) return undefined;

@@ -61,7 +61,6 @@ export function intTensor(data: BigInt64Array, shape: readonly number[]): Tensor
 
 export const scalarTensor = (x: number): Tensor => floatTensor(Float32Array.of(x), []);
 
-/** The data of a tensor in CPU memory. */
 export function floatsOf(tensor: Tensor): Float32Array {
   return tensor.data as Float32Array;
 }

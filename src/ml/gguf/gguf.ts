@@ -16,7 +16,6 @@ const ALIGNMENT = 32;
 const TENSOR_TYPE: Readonly<Record<GgufType, number>> = { f32: 0, f16: 1, q8_0: 8 };
 /** `general.file_type`: the type of most tensors. */
 const FILE_TYPE: Readonly<Record<GgufType, number>> = { f32: 0, f16: 1, q8_0: 7 };
-/** Values per Q8_0 block. */
 const BLOCK = 32;
 
 const VALUE_TYPE = { uint8: 0, uint32: 4, int32: 5, float32: 6, bool: 7, string: 8, array: 9 } as const;
@@ -27,7 +26,6 @@ interface GgufTensor {
   readonly shape: readonly number[];
   readonly type: GgufType;
   readonly byteLength: number;
-  /** Encodes the data on demand. */
   encode(): Uint8Array;
 }
 

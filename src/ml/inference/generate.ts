@@ -107,7 +107,6 @@ export interface GenerateOptions extends SamplingOptions {
   readonly prompt: string;
   /** Format the prompt as a user message with the chat template. */
   readonly chat?: boolean | undefined;
-  /** Maximum number of new tokens. */
   readonly tokens: number;
   readonly seed: number;
   readonly threads: number;
@@ -143,12 +142,7 @@ export class Generator {
     return new Generator(model, weights, prefill, decode);
   }
 
-  /**
-   * Generates tokens after `ids` indefinitely. When the context is full, it keeps the newer half and prefills that
-   * again.
-   *
-   * @param ids at least one token
-   */
+  /** Generates tokens forever after `ids` (not empty). When the context is full, prefills its newer half again. */
   async *continue(ids: readonly number[], options: SamplingOptions, seed: number): AsyncGenerator<number> {
     const { contextLength } = this.#model;
     const random = seededRandom(seed);

@@ -39,10 +39,7 @@ export class Predictor {
     return new Predictor(model, batch, session, weights);
   }
 
-  /**
-   * @param inputs [count, inputSize], standardized as in training
-   * @returns each example's logits or regression outputs
-   */
+  /** Maps `inputs` [count, inputSize], standardized as in training, to each example's logits or outputs. */
   async run(inputs: Float32Array | Float64Array): Promise<Float32Array[]> {
     const count = inputs.length / this.inputSize;
     const width = this.#model.outputs;

@@ -1,13 +1,9 @@
-/** Options for sampling the next token. */
 export interface SamplingOptions {
   /** 0 is greedy decoding. */
   readonly temperature: number;
   /** Sample only from the k most likely tokens. Default: all. */
   readonly topK?: number;
-  /**
-   * Sample only from the smallest set of tokens with this total probability (nucleus sampling, Holtzman et al., arXiv
-   * 1904.09751). Default 1.
-   */
+  /** Nucleus sampling (Holtzman et al., arXiv 1904.09751): the total probability of the tokens kept. Default 1. */
   readonly topP?: number;
   /** Mask by token id. Ids marked 0 or beyond its length are never sampled. Default: no mask. */
   readonly known?: Uint8Array;

@@ -4,7 +4,6 @@ import { HelioError } from '../../util/errors.ts';
 export interface ConfigReader {
   readonly modelType: string;
   value(key: string): unknown;
-  /** Creates the error for an invalid `key`. */
   wrong(key: string, wanted: string): HelioError;
   /** An integer from 1 to `max`. */
   size(key: string, max?: number): number;
@@ -16,7 +15,6 @@ export interface ConfigReader {
   text(key: string, allowed: readonly string[]): string;
   /** Rejects other values of `key`. A missing key is accepted, because `transformers` omits defaults. */
   expect(key: string, allowed: readonly unknown[]): void;
-  /** A reader for a nested object. */
   inside(key: string): ConfigReader;
   /**
    * Checks the unread keys. Call it last.

@@ -108,10 +108,7 @@ function decoderParameters(config: DecoderConfig): readonly ParameterSpec[] {
   ];
 }
 
-/**
- * @param tokens int64 [batch, sequence]
- * @returns logits float32 [batch · sequence, vocabularySize]
- */
+/** Maps int64 `tokens` [batch, sequence] to float32 logits [batch · sequence, vocabularySize]. */
 function decoderLogits(pass: ForwardPass, config: DecoderConfig, tokens: Value): Value {
   const { g, parameter } = pass;
   const [batch, sequence] = tokens.shape as readonly [number, number];
@@ -163,7 +160,6 @@ export const decoder = {
   keyValueWidth: (config) => headWidthOf(config) * config.keyValueHeads,
 } as const satisfies Partial<LanguageFamily<DecoderConfig>>;
 
-/** The config.json keys common to all decoder families. */
 export function decoderHuggingFaceConfig(config: DecoderConfig): Readonly<Record<string, unknown>> {
   return {
     hidden_act: 'silu',

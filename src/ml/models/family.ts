@@ -18,15 +18,10 @@ interface Family<C> {
   outputs(pass: ForwardPass, config: C, input: Value): Value;
   /** The config.json keys that define the architecture. */
   huggingFaceConfig(config: C): Readonly<Record<string, unknown>>;
-  /**
-   * Parses a config written by `transformers` or {@link huggingFaceConfig}. Unsupported keys are rejected.
-   *
-   * @throws HelioError HELIO-3001
-   */
+  /** Parses a config of `transformers` or {@link huggingFaceConfig}. Throws HELIO-3001 for unsupported keys. */
   readConfig(config: ConfigReader): C;
 }
 
-/** A family whose input is token sequences. */
 export interface LanguageFamily<C extends LanguageSizes> extends Family<C> {
   readonly kind: 'language';
   /** Default LoRA targets: every attention and MLP matrix. */
@@ -45,7 +40,6 @@ export interface ExampleFamily<C> extends Family<C> {
   head(config: C): string;
 }
 
-/** Config fields common to all language models. */
 export interface LanguageSizes {
   readonly architecture: string;
   readonly vocabularySize: number;

@@ -3,10 +3,7 @@ import type { Builder, Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import { type LoraConfig, loraDelta, loraTargets } from './lora.ts';
 
-/**
- * The building blocks of a model definition. They hide the differences between full-sequence training and
- * token-by-token generation, so each model is defined once.
- */
+/** Building blocks that hide how training and token-by-token generation differ, so each model is defined once. */
 export interface ForwardPass {
   readonly g: Builder;
   parameter(name: string): Value;

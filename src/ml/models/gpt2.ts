@@ -72,10 +72,7 @@ export function gpt2Parameters(config: Gpt2Config): readonly ParameterSpec[] {
   ];
 }
 
-/**
- * @param tokens int64 [batch, sequence]
- * @returns logits float32 [batch · sequence, vocabularySize]
- */
+/** Maps int64 `tokens` [batch, sequence] to float32 logits [batch · sequence, vocabularySize]. */
 function gpt2Logits(pass: ForwardPass, config: Gpt2Config, tokens: Value): Value {
   const { g, parameter } = pass;
   const [batch, sequence] = tokens.shape as readonly [number, number];

@@ -18,7 +18,6 @@ import {
 import { requireModelFolder } from './model-folder.ts';
 import { readText, SHARD_BYTES, weightFiles, writeShards } from './shards.ts';
 
-/** A model config with its weights. */
 export interface SavedModel {
   readonly model: ModelConfig;
   readonly parameters: ParameterArrays;
@@ -119,7 +118,6 @@ function collect(
 const summary = (list: readonly string[]): string =>
   list.slice(0, 12).join('; ') + (list.length > 12 ? `; and ${list.length - 12} more` : '');
 
-/** The base model of a LoRA config. */
 export function withoutLora(model: ModelConfig): ModelConfig {
   if (!isLanguage(model) || loraOf(model) === undefined) return model;
   const { lora: _, ...base } = model;

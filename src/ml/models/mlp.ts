@@ -3,10 +3,7 @@ import type { ParameterArrays, ParameterSpec } from '../tensor/parameters.ts';
 import type { ExampleFamily } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';
 
-/**
- * A multilayer perceptron with ReLU, for tables and small images. Its weights have the names and layout of
- * `torch.nn.Sequential(Linear, ReLU, Linear, ReLU, …, Linear)`.
- */
+/** A perceptron for tables and small images, with the weights of `torch.nn.Sequential(Linear, ReLU, …, Linear)`. */
 export interface MlpConfig {
   readonly architecture: 'mlp';
   /** Features per example. Images are flattened. */

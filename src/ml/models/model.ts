@@ -9,7 +9,6 @@ import { type LoraConfig, withLora } from './lora.ts';
 /** The functions of this file dispatch to a config's family in `families.ts`. */
 
 type AnyFamily = (typeof FAMILIES)[keyof typeof FAMILIES];
-/** Configs of language models. */
 export type LanguageConfig = AnyFamily extends infer F ? (F extends LanguageFamily<infer C> ? C : never) : never;
 /** Configs of models for tables and images. */
 export type ExampleConfig = AnyFamily extends infer F ? (F extends ExampleFamily<infer C> ? C : never) : never;
@@ -41,7 +40,6 @@ export function parametersOf(config: ModelConfig): readonly ParameterSpec[] {
 export const outputsOf = (pass: ForwardPass, config: ModelConfig, input: Value): Value =>
   familyOf(config).outputs(pass, config as never, input);
 
-/** Shape of the input for a batch. */
 export const inputShapeOf = (config: ModelConfig, batch: number): readonly number[] =>
   isLanguage(config) ? [batch, config.contextLength] : familyOf(config).inputShape(config, batch);
 
@@ -54,15 +52,12 @@ export function headOf(config: ExampleConfig): readonly ParameterSpec[] {
 export const isRegression = (config: ModelConfig): boolean =>
   config.architecture === 'mlp' && config.task === 'regression';
 
-/** Size of one token's keys, or values, in one layer. */
 export const keyValueWidth = (config: LanguageConfig): number => familyOf(config).keyValueWidth(config);
 
-/** Layers that get an adapter by default. */
 export const loraTargetsOf = (config: LanguageConfig): readonly string[] => familyOf(config).loraTargets;
 
 export const ggufLayoutOf = (config: LanguageConfig): GgufLayout => familyOf(config).gguf(config);
 
-/** The same model, used at a shorter context. */
 export const withContext = (config: LanguageConfig, contextLength: number): LanguageConfig => ({
   ...config,
   contextLength,
@@ -75,11 +70,7 @@ export interface TokenIds {
   readonly eos_token_id: number;
 }
 
-/**
- * Builds `config.json` for `transformers`. A base's other keys are preserved.
- *
- * @param special BOS and EOS ids; a base's own take precedence
- */
+/** Builds `config.json` for `transformers`. A base keeps its other keys, and its BOS and EOS ids override `special`. */
 export function huggingFaceConfigOf(config: ModelConfig, special?: TokenIds): Readonly<Record<string, unknown>> {
   const family = familyOf(config);
   const own = { model_type: family.modelType, ...family.huggingFaceConfig(config as never), torch_dtype: 'float32' };

@@ -7,7 +7,6 @@ import type { LazyArrays, TensorSource } from '../tensor/tensor-source.ts';
 
 /** Tensors are page-aligned so that runtimes can memory-map them. */
 const ALIGNMENT = 4096;
-/** Elements read at a time. */
 const PIECE_ELEMENTS = 2 ** 24;
 
 /**

@@ -13,7 +13,6 @@ export interface SafetensorsLayout {
   readonly length: number;
   /** Copies bytes [begin, end). */
   subarray(begin: number, end: number): Uint8Array<ArrayBuffer>;
-  /** Streams the whole file. */
   pieces(): Iterable<Uint8Array>;
 }
 

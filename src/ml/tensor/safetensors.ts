@@ -13,7 +13,6 @@ export interface Safetensors {
   readonly types: ReadonlyMap<string, string>;
   /** Float tensors are read as float32. Others, such as unused masks, are listed, but reading them throws. */
   readonly tensors: ReadonlyMap<string, TensorSource>;
-  /** Reads a whole tensor. */
   read(name: string): Float32Array;
   close(): void;
 }
@@ -24,29 +23,21 @@ const MAX_HEADER_BYTES = 100_000_000;
 /** Elements converted to float32 at a time. */
 const WIDEN_ELEMENTS = 2 ** 24;
 
-/** Element size of each dtype. */
 const BYTES: ReadonlyMap<unknown, number> = new Map([
   ...['F64', 'I64', 'U64', 'C64'].map((type) => [type, 8] as const),
   ...['F32', 'I32', 'U32'].map((type) => [type, 4] as const),
   ...['F16', 'BF16', 'I16', 'U16'].map((type) => [type, 2] as const),
   ...['BOOL', 'U8', 'I8', 'F8_E4M3', 'F8_E5M2', 'F8_E8M0'].map((type) => [type, 1] as const),
 ]);
-/** Dtypes that can be read as float32. */
 export const FLOAT_TYPES: readonly string[] = ['F32', 'F16', 'BF16', 'F64'];
 
-/**
- * Opens an in-memory file. Reads return copies.
- *
- * @param source the file's name, for messages
- * @throws HelioError HELIO-3001 if the file is truncated or malformed
- */
+/** Opens an in-memory file, named `source` in messages. Reads return copies. Throws HELIO-3001 if it is damaged. */
 export const readSafetensors = (file: Uint8Array, source: string): Safetensors =>
   openBytes(
     { length: file.length, read: (begin, end) => new Uint8Array(file.subarray(begin, end)), close: () => {} },
     source,
   );
 
-/** Random access to the bytes of a file. */
 export interface ByteSource {
   readonly length: number;
   /** Returns a copy. */
@@ -61,12 +52,7 @@ interface Entry {
   readonly end: number;
 }
 
-/**
- * Reads the header and validates it against the file's length.
- *
- * @param source the file's name, for messages
- * @throws HelioError HELIO-3001 if the file is truncated or malformed
- */
+/** Reads the header and checks it against the length of the file named `source`. Throws HELIO-3001 if it is damaged. */
 export function openBytes(bytes: ByteSource, source: string): Safetensors {
   if (bytes.length < 8) throw damaged(source, `it has ${bytes.length} bytes, too few for a header`);
   const headerBytes = Number(new DataView(bytes.read(0, 8).buffer).getBigUint64(0, true));

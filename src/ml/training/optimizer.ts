@@ -23,10 +23,7 @@ export type InnerOptimizer =
       readonly corrected?: boolean;
     } & Common);
 
-/**
- * A second, slow moving average of gradients that spans several rounds, mixed with Muon's momentum (quasi-hyperbolic,
- * after MT-DAO, arXiv 2510.05361).
- */
+/** A slow gradient average over several rounds, mixed with Muon's (quasi-hyperbolic; MT-DAO, arXiv 2510.05361). */
 export interface SlowMomentum {
   readonly halfLifeSteps: number;
   /** Weight of the slow average in the mix that is orthogonalized. */
@@ -40,10 +37,7 @@ interface Common {
    * the anchor is the last global parameters received. Default 0.
    */
   readonly proximal?: number;
-  /**
-   * Decoupled weight decay (Loshchilov and Hutter, arXiv 1711.05101). Either one value for all but biases and norms, or
-   * a value per role.
-   */
+  /** Decoupled weight decay (arXiv 1711.05101): one value for all but biases and norms, or a value per role. */
   readonly weightDecay: number | Readonly<Partial<Record<Role, number>>>;
 }
 
@@ -74,7 +68,6 @@ export function momentsOf(optimizer: InnerOptimizer, rule: Rule): readonly strin
   return optimizer.kind === 'muon' && optimizer.slowMomentum !== undefined ? ['momentum', 'slow'] : ['momentum'];
 }
 
-/** Key of one optimizer state tensor of a parameter. */
 export const momentName = (parameter: string, moment: string): string => `${parameter}:${moment}`;
 
 /**
@@ -152,10 +145,7 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
   return g;
 }
 
-/**
- * Updates the slow momentum and mixes it with the fast one. @param fast a decayed sum; times 1 − `momentum` it is an
- * average like the slow one
- */
+/** Updates the slow momentum, an average, and mixes in `fast`, a decayed sum that 1 − `momentum` scales to one. */
 function withSlow(
   g: Graph,
   { halfLifeSteps, share }: SlowMomentum,

@@ -32,7 +32,6 @@ import { gradientName, sumName } from './training-graph.ts';
 
 /** Elements per call of an elementwise update, so that its intermediates stay in the CPU cache. */
 const CHUNK_ELEMENTS = 2 ** 18;
-/** Maximum elements in one batch of Muon matrices. */
 const STACK_ELEMENTS = 2 ** 22;
 
 /** Parameters that share an update rule and weight decay, stored in one flat array. Muon groups also share a shape. */

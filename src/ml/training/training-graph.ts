@@ -22,7 +22,6 @@ export interface GradientGraphOptions {
   readonly precision: FloatType;
   /** Activation checkpointing of each block. */
   readonly recompute: boolean;
-  /** Dropout probability. */
   readonly dropout: number;
   readonly labelSmoothing: number;
   /** Add to the gradients of earlier micro-batches. */
@@ -125,7 +124,6 @@ export function outputsGraph(
   return graph;
 }
 
-/** Shape of the `targets` input. */
 export function targetShapeOf(model: ModelConfig, batchSize: number): readonly number[] {
   if (isLanguage(model)) return [batchSize * model.contextLength];
   return isRegression(model) ? [batchSize, (model as { outputs: number }).outputs] : [batchSize];

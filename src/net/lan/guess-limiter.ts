@@ -27,7 +27,6 @@ const REMEMBER_MS = 86_400_000;
 /** The sustained maximum over all addresses. */
 export const GUESSES_PER_DAY = 86_400_000 / FRESH.everyMs + 86_400_000 / KNOWN.everyMs;
 
-/** One guess that was allowed. */
 export interface Guess {
   readonly block: string;
   readonly lane: 'fresh' | 'known';
@@ -87,10 +86,7 @@ const wait = (fullMs: number, { burst, everyMs }: Rate, nowMs: number): number =
 /** An IPv4 address mapped into IPv6 counts as IPv4; the zone of a link-local address is ignored. */
 const withoutZone = (address: string): string => address.replace(/%.*$/, '').replace(/^::ffff:(?=\d+\.)/i, '');
 
-/**
- * Whether an address is private, link-local, loopback, or in one of this machine's subnets, as any multicast client's
- * is.
- */
+/** Whether an address is private, link-local, loopback, or in a local subnet, as any multicast client's is. */
 export function isLocal(address: string): boolean {
   const local = new BlockList();
   for (const [network, bits] of PRIVATE) local.addSubnet(network, bits, network.includes(':') ? 'ipv6' : 'ipv4');

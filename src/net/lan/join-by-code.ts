@@ -81,7 +81,6 @@ export interface Candidate {
   readonly secure: boolean | undefined;
 }
 
-/** The result of trying one candidate. */
 type Outcome =
   | { readonly kind: 'link'; readonly link: InvitationLink }
   | { readonly kind: 'passed over'; readonly why: string }
@@ -99,7 +98,6 @@ export interface Search {
   readonly code: string;
   /** Calls `found` for each candidate, and resolves when the search ends. */
   readonly candidates: (found: (candidate: Candidate) => void, signal: AbortSignal) => Promise<void>;
-  /** Reports progress to the user. */
   readonly say: (sentence: string) => void;
   readonly signal: AbortSignal;
 }

@@ -46,9 +46,6 @@ export const CODE_BITS = Math.log2(ADJECTIVES.length * NOUNS.length * NUMBERS);
 
 export const CODE_PATTERN = /^[a-z]+-[a-z]+-\d{1,2}$/i;
 
-/**
- * Generates a join code that is short enough to say aloud. @param random returns an unpredictable integer below its
- * argument
- */
+/** A join code short enough to say aloud. `random` returns an unpredictable integer below its argument. */
 export const newCode = (random: (below: number) => number): string =>
   `${ADJECTIVES[random(ADJECTIVES.length)]}-${NOUNS[random(NOUNS.length)]}-${random(NUMBERS)}`;

@@ -10,10 +10,7 @@ import { orUndefined } from '../../util/attempt.ts';
 
 const USER = 'code';
 const IDENTIFIERS = { client: 'heliotrope joiner', server: 'heliotrope host' };
-/**
- * Key stretching only protects stored records, and none is stored, so this is the smallest setting: 64 MiB, about 0.2
- * s.
- */
+/** Key stretching only protects stored records, and there are none, so this is the minimum: 64 MiB, about 0.2 s. */
 const STRETCHING = 'memory-constrained';
 
 export interface HostSecrets {

@@ -37,7 +37,6 @@ interface Attempt {
   readonly timer: NodeJS.Timeout;
 }
 
-/** The host's side of the join code exchange. */
 export class OpaqueServer implements JoinCodeServer {
   readonly #options: OpaqueServerOptions;
   readonly #secrets: HostSecrets;

@@ -1,7 +1,4 @@
-/**
- * Averaging rules by their run-file name (`outer.averaging`).
- * To add one, add a file to this folder and a line here (docs/design/extending.md).
- */
+/** Rules by their `outer.averaging` name. To add one, add a file and a line here (docs/design/extending.md). */
 
 export { coordinateMedian as median, trimmedMean as 'trimmed-mean' } from './coordinate.ts';
 export { geometricMedian as 'geometric-median' } from './geometric-median.ts';

@@ -1,4 +1,3 @@
-/** L2 norm. */
 export function length(a: Float32Array): number {
   let sum = 0;
   for (let i = 0; i < a.length; i++) sum += a[i]! ** 2;

@@ -27,7 +27,6 @@ import { withStatisticsCodec } from './with-statistics.ts';
 export { type Codec, malformed, type Update } from './codec.ts';
 export { addChunk, addDifference, differenceTo, squaresOf } from './sums.ts';
 
-/** Creates the named codec for a fragment. */
 export function codecFor(name: CodecName, fragment: Fragment): Codec {
   if (fragment.tensors.at(-1)?.statistic !== undefined) {
     const [parameters, statistics] = splitStatistics(fragment);

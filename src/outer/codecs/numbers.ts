@@ -129,12 +129,7 @@ export function readNumbers(name: NumberCodecName, elements: number, payload: Ui
   }
 }
 
-/**
- * Slices a payload. The result equals the encoding of elements [begin, end) alone.
- *
- * @param begin a block boundary
- * @param end a block boundary, or the number of elements
- */
+/** The encoding of elements [begin, end) alone, cut from a payload. Both are block boundaries or the payload's end. */
 export function cutNumbers(
   name: NumberCodecName,
   elements: number,
@@ -152,7 +147,6 @@ export function cutNumbers(
   return cut;
 }
 
-/** Creates a dense codec for fragments of `elements` values. */
 export function numberCodec(name: NumberCodecName, elements: number): Codec {
   const bytes = encodedBytes(name, elements);
   return {
@@ -189,10 +183,7 @@ function sendNumbers(name: NumberCodecName, update: Update): Sent {
   return { payload, arrives, residual: left, memory };
 }
 
-/**
- * @param prepare fills `wanted` with a chunk, zero-padded to whole blocks
- * @param settle called after each chunk is encoded
- */
+/** For each chunk, `prepare` fills `wanted`, zero-padded to whole blocks, and `settle` is called after encoding. */
 function encodeChunks(
   name: NumberCodecName,
   elements: number,

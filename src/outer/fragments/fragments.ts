@@ -2,7 +2,6 @@ import { elementsOfShape, type Manifest, type Statistic } from '../../protocol/m
 import type { FRAGMENTATIONS } from '../../protocol/run-file/outer-names.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/** The description of a parameter tensor that merging needs. */
 export interface TensorLayout {
   readonly name: string;
   readonly elements: number;
@@ -131,7 +130,6 @@ export function unpack(fragment: Fragment, packed: Float32Array): ReadonlyMap<st
 export const shapeOf = ({ shape, rows, elements }: TensorLayout): readonly number[] =>
   shape ?? (rows === undefined ? [elements] : [rows, elements / rows]);
 
-/** Builds the manifest that describes the fragments to islands. */
 export const manifestOf = (fragments: readonly Fragment[]): Manifest => ({
   tensors: fragments.flatMap(({ tensors }, fragment) => {
     let end = 0;

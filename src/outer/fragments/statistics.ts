@@ -10,7 +10,6 @@ import type { Fragment, TensorLayout } from './fragments.ts';
 export const statisticsOffset = ({ tensors, elements }: Fragment): number =>
   tensors.reduce((offset, tensor) => (tensor.statistic === undefined ? offset : offset - tensor.elements), elements);
 
-/** Splits a fragment into its parameters and its statistics. */
 export function splitStatistics(fragment: Fragment): readonly [parameters: Fragment, statistics: Fragment] {
   const offset = statisticsOffset(fragment);
   const isParameter = ({ statistic }: TensorLayout): boolean => statistic === undefined;
@@ -43,12 +42,7 @@ export function withStatistics(
 
 const SMALLEST_NORMAL_FLOAT32 = 2 ** -126;
 
-/**
- * θ − Δ of the statistics alone: the mean of the islands' values.
- *
- * @param theta the whole fragment before the merge
- * @param delta the whole fragment's averaged pseudo-gradient
- */
+/** θ − Δ of only the statistics, which is the islands' mean. `theta` (pre-merge) and `delta` span the fragment. */
 export function mergedStatistics(fragment: Fragment, theta: Float32Array, delta: Float32Array): Float32Array {
   const [{ elements: offset }, statistics] = splitStatistics(fragment);
   const merged = new Float32Array(statistics.elements);

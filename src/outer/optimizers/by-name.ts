@@ -1,7 +1,4 @@
-/**
- * Outer optimizers by their run-file name (`outer.optimizer`).
- * To add one, add a file to this folder and a line here (docs/design/extending.md).
- */
+/** Optimizers by their `outer.optimizer` name. To add one, add a file and a line here (docs/design/extending.md). */
 
 export { adam, yogi } from './adaptive.ts';
 export { delayedNesterov as 'delayed-nesterov' } from './delayed-nesterov.ts';

@@ -6,7 +6,6 @@
 export interface NoisySums {
   /** Noise multiplier z: standard deviation divided by the clipping norm. */
   readonly noise: number;
-  /** δ of (ε, δ)-differential privacy. */
   readonly delta: number;
 }
 

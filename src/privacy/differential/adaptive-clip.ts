@@ -10,10 +10,7 @@ const SHARE = 0.05;
 const TARGET_QUANTILE = 0.5;
 const RATE = 0.2;
 
-/**
- * Noise multipliers for the update and for the unclipped indicator. Together they cost the same privacy as one sum with
- * multiplier `noise` (theorem 1).
- */
+/** Noise multipliers for the update and the unclipped indicator. Together they cost as much as `noise` (theorem 1). */
 export const splitNoise = (noise: number) => ({
   ofUpdate: noise / Math.sqrt(1 - SHARE),
   ofWithin: noise / (2 * Math.sqrt(SHARE)),

@@ -12,10 +12,7 @@ export class DiscreteGaussian {
   #taken = WORDS_AT_ONCE;
   #block = 0;
 
-  /**
-   * @param deviation σ, an integer below 2³²
-   * @param seed 32 random bytes; never reuse a seed
-   */
+  /** `deviation` is σ, an integer below 2³². `seed` is 32 random bytes, and must never be reused. */
   constructor(deviation: number, seed: Uint8Array) {
     this.#deviation = deviation;
     this.#seed = seed;

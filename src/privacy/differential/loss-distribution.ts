@@ -143,16 +143,12 @@ function upperTail(z: number): number {
   return density / fraction;
 }
 
-/** Complex numbers: real and imaginary parts. */
 export interface Complex {
   readonly real: Float64Array;
   readonly imaginary: Float64Array;
 }
 
-/**
- * In-place FFT (Cooley and Tukey 1965). The length must be a power of two. Applying it twice reverses the input and
- * scales it by the length.
- */
+/** In-place FFT (Cooley and Tukey 1965); length n is a power of two. Applied twice, it reverses and scales by n. */
 export function fourier({ real, imaginary }: Complex): void {
   const count = real.length;
   for (let i = 1, reversed = 0; i < count; i++) {

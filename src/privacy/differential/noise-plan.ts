@@ -4,7 +4,6 @@ import { epsilonByStep, type NoisySteps, noiseForSteps } from './sampled-gaussia
 /** A DP-SGD noise multiplier and step limit that stay within a privacy budget. */
 export interface NoisePlan {
   readonly noise: number;
-  /** Maximum number of steps. */
   readonly steps: number;
   /** ε after the last step. */
   readonly epsilon: number;
@@ -19,10 +18,7 @@ export interface Wanted {
   readonly noise?: number | undefined;
 }
 
-/**
- * @param before earlier training on the same examples, which counts against the budget
- * @returns undefined if not even one step fits
- */
+/** `before` is earlier training on the same examples, which uses up budget. Undefined if not even one step fits. */
 export function planNoise(
   wanted: Wanted,
   { rate, steps }: Omit<NoisySteps, 'noise'>,
@@ -57,10 +53,7 @@ function maxSteps(fits: (steps: number) => boolean, few: number, many: number): 
   return fitting;
 }
 
-/**
- * Starts at the Rényi accountant's noise, which always suffices, and lowers it by secant steps on ln ε against ln
- * noise, which is nearly linear.
- */
+/** Lowers the Rényi accountant's noise, which always suffices, by secant steps on ln ε, nearly linear in ln noise. */
 function minNoise(
   { epsilon, delta }: Wanted,
   steps: Omit<NoisySteps, 'noise'>,

@@ -69,10 +69,7 @@ export function noiseForSteps(
 export const MIN_NOISE_MULTIPLIER = 0.2;
 export const MAX_NOISE_MULTIPLIER = 1e5;
 
-/**
- * Total Rényi divergence at each order. Divergence grows with the order and high orders are slow to compute, so they
- * are skipped once it is too large to matter.
- */
+/** Total Rényi divergence per order. It grows with the order, so slow high orders are skipped once it is too large. */
 function divergencesOf(done: readonly NoisySteps[], orders = ORDERS): readonly number[] {
   let last = 0;
   return orders.map((order) => {

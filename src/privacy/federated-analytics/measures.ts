@@ -73,7 +73,6 @@ export const numbersIn = (measures: readonly Measure[]): number => {
   return last.first + last.cells;
 };
 
-/** A question's noise multiplier and the resulting privacy guarantee. */
 export interface QuestionNoise {
   /** Noise multiplier z (standard deviation / sensitivity), equal for all measures to split the budget evenly. */
   readonly noise: number;

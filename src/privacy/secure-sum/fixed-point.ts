@@ -8,7 +8,6 @@ import { HelioError } from '../../util/errors.ts';
 export interface FixedPoint {
   /** Values are clamped to ±`range`. */
   readonly range: number;
-  /** Maximum number of sites in the sum. */
   readonly sites: number;
   /** Extra capacity for noise, in multiples of `range`. */
   readonly headroom: number;

@@ -8,7 +8,6 @@ import { packWhole } from './whole-numbers.ts';
 
 /** Masks updates and decodes their sum. The arrays are large, so callers run this in worker threads. */
 
-/** Parameters for masking one site's update. */
 export interface MaskingOptions {
   readonly masks: readonly Mask[];
   readonly rule: SumRule;
@@ -27,7 +26,6 @@ export interface MaskedUpdate {
   readonly clipped: number;
 }
 
-/** Size in bytes of a masked update with `numbers` values. */
 export const maskedBytes = (numbers: number): number => 4 * wordsOf(numbers);
 
 /** @throws HelioError HELIO-2002 if a value is not finite */

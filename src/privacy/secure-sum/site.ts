@@ -24,7 +24,6 @@ export interface Masking {
   readonly sealed: readonly Uint8Array[];
 }
 
-/** The round and model that an update belongs to. */
 export interface Part {
   readonly round: number;
   /**

@@ -9,7 +9,6 @@ import { seedsToOpen, signOf } from './site.ts';
 /** Committee members' responses, by position in the committee. */
 export type Answers = ReadonlyMap<number, Uint8Array>;
 
-/** Expected size of a response. */
 export const answerBytes = (context: SumContext, contributors: readonly Contributor[]): number =>
   SEED_BYTES * seedsToOpen(context, contributors).reduce((sum, { seeds }) => sum + seeds.length, 0);
 

@@ -41,12 +41,7 @@ export function packWhole(
   return { encoded: { form: 'masked', codec: 'f32', payload: new Uint8Array(words.buffer) }, clipped };
 }
 
-/**
- * Unmasks the sum of all sites and returns it as pairs.
- *
- * @param payloads the contributors' payloads
- * @param masks the masks that did not cancel
- */
+/** Unmasks the sum of the contributors' payloads, given the masks that did not cancel, and returns it as pairs. */
 export function openWhole(
   payloads: readonly (() => Uint8Array)[],
   elements: number,

@@ -1,7 +1,5 @@
 import { z } from 'zod';
 
-/** The `data` and `tokenizer` sections of a run file. */
-
 const heldOut = z.number().gt(0).max(0.5).default(0.1);
 const paths = z.union([
   z

@@ -1,8 +1,6 @@
 import { z } from 'zod';
 import { count, positive } from './numbers.ts';
 
-/** The `model` section of a run file. */
-
 /** `base`: defined by `model.config`. `external`: defined by the islands' PyTorch code. `question`: no model. */
 const ARCHITECTURES = ['llama', 'gpt2', 'mlp', 'cnn', 'base', 'external', 'question'] as const;
 

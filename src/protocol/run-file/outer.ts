@@ -252,7 +252,6 @@ export const outerFields = {
 };
 export const strategy = z.enum(STRATEGY_NAMES);
 
-/** The averaging rules and outer optimizers that a coordinator has registered. */
 export interface RuleNames {
   readonly averagings: readonly string[];
   readonly optimizers: readonly string[];

@@ -307,10 +307,7 @@ function checkData(
     refuse('does not apply to model.architecture external, where islands load their own data: remove it');
 }
 
-/**
- * Checks that a job's settings match its `question`. Islands rely on this: each site uploads its statistics exactly
- * once, under secure aggregation.
- */
+/** Checks that a job fits its `question`. Islands rely on each site uploading once, under secure aggregation. */
 function checkQuestion(
   {
     question,

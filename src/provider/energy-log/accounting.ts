@@ -25,7 +25,6 @@ import type { Site } from '../../energy/site/site-schema.ts';
 import type { GovernedSpan } from '../../island/features/energy/governor.ts';
 import type { Quantity } from '../../meters/index.ts';
 
-/** Inputs that energy accounting needs in addition to the governor's intervals. */
 export interface AccountingInputs {
   /** Origin of a fresh meter reading; undefined if the quantity is not measured. */
   measured(quantity: Quantity): Origin | undefined;
@@ -88,7 +87,6 @@ export class SiteEnergyAccounting {
     if (isKnown) this.#account = accountAfter(flows, account.stored);
   }
 
-  /** The record in progress. */
   get open(): EnergyInterval | undefined {
     return this.#recorder?.open;
   }
@@ -146,9 +144,7 @@ export class SiteEnergyAccounting {
     return { flows: unknownFlows(computeW * hours), splitOrigin: UNKNOWN, isKnown: false };
   }
 
-  /**
-   * Measured energy flows, only if all of the home's flows are metered. A subset cannot attribute energy to sources.
-   */
+  /** Measured energy flows, only if all of the home's are metered. A subset cannot attribute energy to sources. */
   #measured({ power: { pvW, gridW, batteryW } }: SiteNow, hours: number): MeasuredHome | undefined {
     const has = (quantity: Quantity): boolean => this.#inputs.measured(quantity) !== undefined;
     const { solar, battery } = this.#site;

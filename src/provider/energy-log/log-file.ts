@@ -130,9 +130,7 @@ export class EnergyLogFile {
     }
   }
 
-  /**
-   * Whether the record is already the last line of its month. First terminates a truncated line, to protect the next.
-   */
+  /** Whether the record is already its month's last line. First ends a truncated line, to protect the next. */
   #isWritten(record: EnergyInterval): boolean {
     const file = this.#monthOf(record);
     const text = readText(file);

@@ -71,10 +71,7 @@ export class PowerCurve {
     this.#measured.set(part, { tokens: keep * before + tokens, ms: keep * ms + computeMs });
   }
 
-  /**
-   * The fraction of the original limits below which energy per token rises again.
-   * @param drawnW the machine's power at a given fraction
-   */
+  /** The share of the original limits below which energy per token rises again, given the power at each share. */
   floor(drawnW: (share: number) => number): number {
     let best = { share: FLOOR, perWh: 0 };
     for (const [part, { tokens, ms }] of [...this.#measured].sort(([a], [b]) => a - b)) {
@@ -99,7 +96,6 @@ const MAX_GPUS = 64;
 const savedSchema = z.record(z.string().regex(/^\d+$/), z.number().positive().max(1e5));
 
 export interface GpuPowerOptions {
-  /** Folder in which the original limits are saved. */
   readonly folder: string;
   /** Uncapped power of the whole machine under load, W. */
   readonly machineW: number;

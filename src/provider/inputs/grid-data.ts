@@ -122,10 +122,7 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
   };
 }
 
-/**
- * Logs once when a value switches from its configured source to a fallback, and once when it switches back. The source
- * logs the cause.
- */
+/** Logs once when a value switches to a fallback source, and once when it switches back. The source logs the cause. */
 export function fallbackNotice(what: string, say: (sentence: string) => void): (origin: Origin | undefined) => void {
   let before: 'own' | 'stand-in' | 'unknown' = 'own';
   return (origin) => {

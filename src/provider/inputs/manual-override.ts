@@ -4,9 +4,7 @@ import { z } from 'zod';
 import type { Override } from '../../energy/policy/index.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 
-/**
- * The owner's manual override. It is a file, so that it survives restarts and the owner's other programs can write it.
- */
+/** The owner's manual override. As a file, it survives restarts and the owner's other programs can write it. */
 
 const overrideSchema = z.strictObject({
   kind: z.enum(['pause', 'resume', 'drain']),

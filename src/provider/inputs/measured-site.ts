@@ -38,10 +38,7 @@ const AT_LIMIT_W = 50;
 /** Inverters switch off before sunset and start after sunrise. Below this solar elevation, output is negligible. */
 const SUN_DOWN_DEG = 5;
 
-/**
- * The policy's view of a real site: meter readings, with gaps filled from the solar model and the average household
- * load.
- */
+/** The policy's view of a real site: meter readings, with gaps filled by the solar model and the average load. */
 export class MeasuredSite implements SiteView {
   readonly #site: Site;
   readonly #meters: MeterSet;

@@ -1,18 +1,13 @@
 import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 
-/** The state of other islands that remains on this machine. */
 export interface Remaining {
   /** The number of their run folders. */
   readonly folders: number;
   readonly isKeyKept: boolean;
 }
 
-/**
- * Deletes an island's run folders, and the machine's key unless another island uses it.
- *
- * @param name the island's name; if undefined, nothing is deleted
- */
+/** Deletes an island's run folders, and the machine's key unless another island uses it. No-op without a name. */
 export function forgetIsland(state: string, name: string | undefined): Remaining {
   const islands = path.join(state, 'islands');
   const all = existsSync(islands) ? readdirSync(islands) : [];

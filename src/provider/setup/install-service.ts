@@ -74,11 +74,7 @@ export function installService(service: Service, folder: string, warn: (warning:
   return service.install.map(([program, ...args]) => runOrWarn(program!, args, warn)).every(Boolean);
 }
 
-/**
- * Stops the installed service and deletes its files.
- *
- * @throws HelioError if an island is still running with this site
- */
+/** Stops the installed service and deletes its files. Throws if an island is still running with this site. */
 export function removeService(folder: string, warn: (warning: string) => void): void {
   const service = serviceOf('home', path.join(folder, 'site.yaml'), folder, 'none');
   const known = readInstalled(folder);

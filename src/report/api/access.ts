@@ -16,7 +16,6 @@ export const sessionSchema = z.object({
   /** The name of the token or session. */
   name: z.string(),
   version: z.string(),
-  /** Whether this host has a market, under /v1/market. */
   hasMarket: z.boolean(),
 });
 export type Session = z.output<typeof sessionSchema>;

@@ -69,7 +69,6 @@ export const timelineSchema = z.object({
 });
 export type Timeline = z.output<typeof timelineSchema>;
 
-/** An entry of the event log. */
 export const eventSchema = z.object({
   atS: amount,
   kind: z.string(),

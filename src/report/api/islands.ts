@@ -34,10 +34,7 @@ export const islandsSchema = z.object({ total: count, islands: z.array(islandSch
 export type Islands = z.output<typeof islandsSchema>;
 export const ISLAND_SORTS = ['island', 'status', 'tokens', 'tokensPerS', 'energy'] as const;
 
-/**
- * GET /v1/runs/{run}/sites: model quality on each federation site's own examples. Operators see all sites, owners see
- * their own, and viewers see none.
- */
+/** GET /v1/runs/{run}/sites: model quality on each site's examples. Operators see all, owners theirs, viewers none. */
 export const siteSchema = siteQualitySchema.extend({ island: z.string() });
 export const sitesSchema = z.array(siteSchema);
 export type Site = z.output<typeof siteSchema>;
@@ -67,10 +64,7 @@ export const replaySchema = z.object({
 });
 export type Replay = z.output<typeof replaySchema>;
 
-/**
- * GET /v1/runs/{run}/islands/{island}: 15 minutes of a home's energy log, if the host can read it. Power is in W, and
- * sources are positive.
- */
+/** GET /v1/runs/{run}/islands/{island}: 15 minutes of a home's energy log, if readable. In W; sources are positive. */
 export const homeQuarterSchema = z.object({
   atS: amount,
   sunW: amount,

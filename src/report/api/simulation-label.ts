@@ -28,7 +28,6 @@ export const SIMULATED_WORLD: Simulation = {
   note: 'Times, traffic, kWh and emissions are those of simulated machines in accelerated time, not measurements.',
 };
 
-/** Label and note as one line of text. */
 export const simulationNotice = ({ label, note }: Simulation): string =>
   `${label[0]!.toUpperCase()}${label.slice(1)}: ${note[0]!.toLowerCase()}${note.slice(1)}`;
 

@@ -30,10 +30,7 @@ const RUN_FILES: readonly RegExp[] = [
 /** The host's secrets, which are enough to impersonate it. */
 const SECRET = /^(run\.key|tls\.(key|cert)\.pem)$/;
 
-/**
- * Whether a file belongs in an archive. Python files are excluded, because they would be untrusted code.
- * @param name relative to the run's folder, with forward slashes
- */
+/** Whether a file (relative to the run, with forward slashes) is archived. Python files are not: untrusted code. */
 export const isArchivedFile = (name: string, withKeys: boolean): boolean =>
   (isModelFile(name) && !name.endsWith('.py')) ||
   RUN_FILES.some((each) => each.test(name)) ||
@@ -56,7 +53,6 @@ const MAX_RATIO = 20;
 const FREE_BYTES = 2 ** 30;
 
 export interface Unpacked {
-  /** Whether the archive contains the host's keys. */
   readonly hasKeys: boolean;
   /** Number of unknown files that were skipped. */
   readonly others: number;

@@ -44,7 +44,6 @@ import { BLOBS, HISTORY, isArchivedFile, unpackRun } from './archive-file.ts';
 
 // Archives include receipts, so that they can be verified wherever the run is imported.
 
-/** Streams a run's receipts as JSON lines. */
 export async function receiptsOf(store: RunStore, folder: string): Promise<Readable> {
   const publicKey = await runPublicKeyOf(folder);
   return Readable.from(

@@ -19,7 +19,6 @@ import { type Fragment, shapeOf, type TensorLayout } from '../../outer/fragments
  * the model's tensor names and shapes. A tensor that is split across files is stored flat, as `NAME#BEGIN`.
  */
 
-/** Maximum tensor bytes per blob. */
 const BLOB_BYTES = 2 ** 27;
 
 /** Name of the files with per-fragment state: codec memory by fragment index, and outer step counts. */

@@ -15,10 +15,7 @@ import { withTrained } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { openCheckpoint } from './run-checkpoint.ts';
 
-/**
- * Saves the data preprocessing: the tokenizer in the Hugging Face layout, or `preparation.json` for other data.
- * External models have none.
- */
+/** Saves the tokenizer in the Hugging Face layout, or `preparation.json` for other data. External models have none. */
 export function savePreparation(folder: string, { model, preparation, tokenizer }: PreparedRun): void {
   if (model === null || preparation.kind === 'external') return;
   if (preparation.kind !== 'text')

@@ -11,7 +11,6 @@ import { resumeCommand } from '../folder/resume-command.ts';
 import { findRun } from '../folder/run-folder.ts';
 import { isHosted } from '../folder/run-lock.ts';
 
-/** A language model and its tokenizer, from a run or a folder in the Hugging Face layout. */
 export interface TrainedLanguageModel extends SavedModel, FolderTokenizer {
   readonly folder: string;
   readonly model: LanguageConfig;
@@ -66,7 +65,6 @@ export const hasModel = (folder: string): boolean =>
     existsSync(path.join(folder, name)),
   );
 
-/** Whether a folder belongs to a run with an external (PyTorch) model. */
 export function isExternalRun(folder: string): boolean {
   const file = path.join(folder, 'run.yaml');
   return existsSync(file) && isExternal(storedJobOf(folder));

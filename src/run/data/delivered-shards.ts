@@ -98,7 +98,6 @@ export class DeliveredShards implements DataSource {
   }
 }
 
-/** The open piece file of one part. */
 class OpenPart implements DataIndex {
   readonly json: Uint8Array;
   readonly pieces: number;

@@ -42,10 +42,7 @@ export interface Plan {
   /** Size of the model that an island downloads when it joins, including the base model of an adapter. */
   readonly bytesToBegin: number;
   readonly bytesPerIslandDataParallel: number;
-  /**
-   * Throughput of one island on its share of the threads. It is measured alone, without contention for memory and
-   * caches.
-   */
+  /** One island's throughput on its share of the threads, measured without contention for memory and caches. */
   readonly tokensPerS: number;
   readonly threadsPerIsland: number;
   readonly timeS: number;

@@ -4,10 +4,7 @@ import type { Invitation } from '../../protocol/invitation.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { secretFile } from './run-secrets.ts';
 
-/**
- * An issued invitation. Each is recorded so that it can be revoked before use: the coordinator knows only the
- * invitations that islands have joined with.
- */
+/** Each invitation is recorded so that it can be revoked before use. The coordinator knows only the used ones. */
 export interface IssuedInvitation extends Pick<Invitation, 'id' | 'uses' | 'expiresAt'> {
   /** The command that created it. */
   readonly by: 'serve' | 'invite';

@@ -5,10 +5,7 @@ import { logParts } from '../../util/log-file.ts';
 /** Longer lines cannot be valid records and are skipped. */
 const MAX_LINE_CHARS = 16 * 2 ** 20;
 
-/**
- * Streams the records of a run's metrics.jsonl, skipping truncated lines. The files can be of any size.
- * @param kinds the record kinds to return; all by default
- */
+/** Streams a run's metrics.jsonl of any size, skipping truncated lines. `kinds` selects records; default all. */
 export async function* streamMetrics(
   folder: string,
   kinds?: readonly LiveRecord['kind'][],
@@ -65,7 +62,6 @@ async function* linesOf(file: string): AsyncGenerator<string> {
   if (last !== undefined && last !== '') yield last;
 }
 
-/** Maximum points in a validation curve. */
 const MAX_POINTS = 2_000;
 
 /** [step, loss] */

@@ -2,7 +2,6 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { readHosting } from './hosting-file.ts';
 
-/** The command that resumes a run in the way it was started. */
 export function resumeCommand(folder: string): string {
   const run = path.basename(folder);
   const hosting = readHosting(folder);

@@ -85,7 +85,6 @@ export function listRuns(runs: string): readonly string[] {
     .sort();
 }
 
-/** Run names, newest first. */
 export function newestRuns(runs: string): readonly string[] {
   const begunMs = (name: string): number => statSync(path.join(runs, name, 'run.yaml')).birthtimeMs;
   return listRuns(runs)

@@ -16,7 +16,6 @@ const lockIn = (folder: string): string => path.join(folder, 'run.lock.sqlite');
 const databaseIn = (folder: string): string => path.join(folder, 'run.sqlite');
 const holderFileIn = (folder: string): string => path.join(folder, 'run.lock');
 
-/** Identifies the lock holder in messages. */
 interface LockHolder {
   readonly pid: number;
   readonly host: string;
@@ -29,7 +28,6 @@ export function refuseIfHosted(folder: string): void {
   refuseIfLocked(databaseIn(folder), folder);
 }
 
-/** Whether any process currently hosts the run. */
 export function isHosted(folder: string): boolean {
   try {
     refuseIfHosted(folder);

@@ -113,7 +113,6 @@ function isInFolder(folder: string, name: SecretName): boolean {
   }
 }
 
-/** The secrets that are still inside a run folder. */
 export function secretsInFolder(folder: string): readonly SecretName[] {
   const islands = path.join(folder, 'islands');
   const names = existsSync(islands) ? readdirSync(islands) : [];

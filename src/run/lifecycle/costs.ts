@@ -6,10 +6,7 @@ import type { Traffic } from '../../net/traffic-counter.ts';
 import { islandLocationSchema } from '../../protocol/location.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 
-/**
- * The cost of hosting a run so far, summed over every process that hosted it. Islands count their own work, which is
- * kept in the coordinator's state.
- */
+/** A run's hosting cost so far, over all its host processes. Islands count their own, in the coordinator's state. */
 export interface Costs {
   /** When the first process started, in ISO 8601. */
   readonly startedAt: string;
@@ -21,7 +18,6 @@ export interface Costs {
   readonly traffic: ReadonlyMap<string, Traffic>;
   /** Traffic with relays and other clients that are not islands of the run. */
   readonly otherTraffic: Traffic;
-  /** Each island's hardware. */
   readonly machines: ReadonlyMap<string, Machine>;
 }
 
@@ -53,7 +49,6 @@ const costsSchema = z.object({
     .default([]),
 });
 
-/** The point from which this process counts a run's costs. */
 export interface CostOrigin {
   readonly date: Date;
   readonly ms: number;
@@ -157,7 +152,6 @@ export class CostCounter {
   }
 }
 
-/** Whether the run has saved its costs at least once. */
 export const hasCosts = (folder: string): boolean => existsSync(path.join(folder, FILE));
 
 /** The costs saved by earlier processes, or undefined for a new run. A damaged file is renamed and ignored. */

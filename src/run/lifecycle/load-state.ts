@@ -36,7 +36,6 @@ export interface LoadedRunState {
   readonly aggregation: WorkerAggregation;
 }
 
-/** A resumed run has nothing left to train. */
 export class AlreadyFinished extends HelioError {}
 
 /**
@@ -108,7 +107,6 @@ const isFinished = (settings: RunSettings, { state, trainedMs }: Recovery): bool
   state.phase === 'finished' &&
   transition(settings, state, { kind: 'recovered', trainedMs }, 0).state.phase === 'finished';
 
-/** The run-file keys that stop the run. */
 function stopKeysOf({ steps, stop }: RunSettings): string {
   const { tokens, loss, patience, minutes } = stop;
   const rules = { steps: isEndless(steps) ? undefined : steps, minutes, tokens, patience, loss };

@@ -139,7 +139,6 @@ function reopenExternal(job: Job, folder: string): OpenedRun | AwaitedRun {
   }
 }
 
-/** Reads the stored tokenizer or data preparation of a run. */
 function storedPreparation(folder: string, text: boolean): Preparation {
   const file = path.join(folder, text ? 'tokenizer.json' : 'preparation.json');
   const remedy = 'Restore the folder from a backup, or start the run again.';

@@ -47,7 +47,6 @@ import { loadRunState } from './load-state.ts';
 import type { OpenedRun } from './open-run.ts';
 import { recoverCosts } from './recovered-costs.ts';
 
-/** Host settings that apply to each run. */
 export interface StartRunOptions {
   readonly gatherS: number;
   readonly leaseS: number;
@@ -82,7 +81,6 @@ export interface RunHandle {
   readonly identity: Identity;
   readonly checkpoints: Checkpoints;
   readonly served: Served;
-  /** The invitation link for islands. */
   readonly invitation: string;
   /** The federation sites that were connected when the run finished and that will download its result. */
   readonly resultFetchers: () => RunServer['resultFetchers'];
@@ -107,7 +105,6 @@ interface Parts extends Omit<RunHandle, 'over' | 'stop' | 'interrupt' | 'handOve
   readonly shards: DeliveredShards | undefined;
   readonly checks: Verification | undefined;
   readonly hide: (() => Promise<void>) | undefined;
-  /** Emits a notice. */
   readonly say: (sentence: string) => void;
 }
 

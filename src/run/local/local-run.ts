@@ -1,7 +1,4 @@
-/**
- * The process supervisor behind `train`: starts one `serve` process and one `join` process per island on this machine,
- * and restarts them after a crash.
- */
+/** Behind `train`: supervises a local `serve` process and one `join` process per island, and restarts crashed ones. */
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
@@ -23,7 +20,6 @@ type Serving = ServeLine & { readonly kind: 'serving' };
 export interface LocalRunOptions {
   /** Arguments of `serve`: a run file, or `--resume RUN`. */
   readonly serveArguments: readonly string[];
-  /** The device that islands train on. */
   readonly device: string;
   /** Name and extra `join` arguments of each island. Default: island-1, island-2 and so on. */
   readonly homes?: readonly { readonly name: string; readonly joinArguments: readonly string[] }[];
@@ -33,7 +29,6 @@ export interface LocalRunOptions {
   readonly threads?: number;
   readonly onServing: (line: Serving) => void;
   readonly onRecord: (record: LiveRecord) => void;
-  /** Receives messages for the user. */
   readonly onNotice: (sentence: string) => void;
   readonly signal: AbortSignal;
 }

@@ -19,11 +19,7 @@ function invitationIdOf(link: string): string | undefined {
   }
 }
 
-/**
- * Creates an invitation link for rented islands.
- *
- * @param reliability the provider's reliability, which sets how often their work is verified
- */
+/** An invitation link for rented islands. The provider's `reliability` sets how often their work is verified. */
 export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {
   const terms = { id: newInvitationId(), uses: islands, expiresAt: Math.floor(Date.now() / 1000 + INVITATION_VALID_S) };
   const link = await inviteTo(readServed(folder), await runKeyOf(folder), terms);
@@ -31,9 +27,7 @@ export async function invitationTo(folder: string, islands: number, reliability:
   return link;
 }
 
-/**
- * The islands that joined with a lease's invitation. With an older coordinator, islands are matched by name instead.
- */
+/** The islands that joined with a lease's invitation. With an older coordinator, they are matched by name. */
 export function islandsOfLease<Island extends { readonly island: string; readonly invitation?: string | null }>(
   islands: readonly Island[],
   lease: Pick<LeaseView, 'id' | 'invitation'>,

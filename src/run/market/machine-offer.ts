@@ -14,10 +14,7 @@ import {
 } from '../../provider/setup/simulate-site.ts';
 import { BENCHMARK_PARAMETERS } from '../estimate/benchmark.ts';
 
-/**
- * Builds a home's market offer from its measured speed and the hours in which its energy policy is expected to allow
- * training.
- */
+/** Builds a home's market offer from its measured speed and the hours that its energy policy is expected to allow. */
 
 const AHEAD_DAYS = 2;
 const AHEAD_MS = AHEAD_DAYS * 24 * 3_600_000;

@@ -8,11 +8,7 @@ import { whyUnverifiable } from '../verification/verifiable.ts';
 
 /** Reports the verification of rented islands' work to their tenant. */
 
-/**
- * A notice if this run's work cannot be verified; otherwise undefined.
- *
- * @param folder the run's folder
- */
+/** A notice if the work of the run in `folder` cannot be verified; otherwise undefined. */
 export function verificationNotice(folder: string, { flopPerToken }: OrderRequirements): string | undefined {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   // Adapters are small regardless of the base model's size.
@@ -29,7 +25,6 @@ export const refutedIn = (folder: string): ReadonlyMap<string, string> =>
     ),
   );
 
-/** Summary lines of the verification results. */
 export function* verificationLines(folder: string): Generator<string> {
   const { handedInTokens, repeatedTokens, islands } = findingsIn(folder);
   if (repeatedTokens === 0) return;

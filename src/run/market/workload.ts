@@ -14,19 +14,14 @@ import { readJson } from '../../util/files.ts';
 import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../estimate/benchmark.ts';
 import { type BuiltinRun, folderPreparation, prepareRun } from '../prepare/prepare-run.ts';
 
-/**
- * One FLOP count for both sides of a bid: tenants describe their runs with it, and providers measure their machines
- * with it.
- */
+/** One FLOP count for both sides of a bid: for describing tenants' runs, and for measuring providers' machines. */
 
 type Training = Pick<TrainerOptions, 'model' | 'optimizer' | 'batchSize' | 'microBatches' | 'recompute'>;
 
 /** Assumed FLOPs per trained parameter to encode an update and apply a merge. */
 const MERGE_FLOP_PER_PARAMETER = 2_000;
 
-/**
- * Forward FLOPs of one token or example: two per weight and use, plus attention (PaLM, arXiv 2204.02311, appendix B).
- */
+/** Forward FLOPs per token or example: two per weight use, plus attention (PaLM, arXiv 2204.02311, appendix B). */
 function forwardFlop(model: ModelConfig): number {
   const weights = 2 * countParameters(parametersOf(model));
   if (isLanguage(model)) return weights + 4 * model.layers * model.width * model.contextLength;
@@ -43,7 +38,6 @@ function forwardFlop(model: ModelConfig): number {
 const positionsPerStep = ({ model, batchSize, microBatches = 1 }: Training): number =>
   batchSize * microBatches * (isLanguage(model) ? model.contextLength : 1);
 
-/** Floating-point operations of one training step. */
 export function flopPerStep(training: Training): number {
   const { model, optimizer, recompute } = training;
   const specs = parametersOf(model);
@@ -60,9 +54,7 @@ export function flopPerStep(training: Training): number {
   return passes + (optimizer.newtonSchulzSteps ?? 3) * iteration;
 }
 
-/**
- * An island's cost per paid token. Only loss targets are paid, so prompts, padding, validation and merges add to it.
- */
+/** An island's cost per paid token. Only loss targets are paid; prompts, padding, validation and merges add cost. */
 export function workloadOf(run: BuiltinRun): Workload {
   const { job, model, targets, fragments, trainedCount, heldOutTokens } = run;
   const { outer, evaluation } = job;
@@ -104,11 +96,7 @@ export interface MachineSpeeds {
   readonly speeds: Speeds;
 }
 
-/**
- * Measures a few training steps at three model sizes.
- *
- * @param nowMs the clock; benchmarks pass CPU time
- */
+/** Measures a few training steps at three model sizes. Benchmarks pass CPU time as `nowMs`. */
 export async function measureSpeeds(threads: number, nowMs?: () => number): Promise<MachineSpeeds> {
   const pointOf = (training: Training, parameters: number, tokensPerS: number) => ({
     flopPerToken: flopPerTokenOf(parameters),

@@ -15,7 +15,6 @@ const DISK_SHARE = 0.5;
 const MIN_BYTES_PER_MINUTE = 2 ** 20;
 const MINUTE_MS = 60_000;
 
-/** The size and hash that an upload declares in its headers. */
 export interface DeclaredUpload {
   readonly length: number;
   /** SHA-256 of the whole body. */

@@ -64,11 +64,7 @@ export interface ModelEvaluation {
 
 type Notify = (notice: string) => void;
 
-/**
- * Evaluates a trained model on its run's held-out data, or on other data.
- *
- * @param onDataReady called once the data are prepared, before the forward passes start
- */
+/** Evaluates a model on its run's held-out data or other data. Calls `onDataReady` before the forward passes. */
 export async function evaluateModel(
   runs: string,
   run: string,

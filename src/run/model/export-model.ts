@@ -42,7 +42,6 @@ export function copyExternal(folder: string, out: string | undefined): string {
   return place;
 }
 
-/** Copies the adapter that PEFT islands trained. */
 function copyExternalAdapter(folder: string, out: string | undefined): string {
   requireWeights(folder);
   const files = ['adapter_config.json', 'adapter_model.safetensors'];

@@ -5,7 +5,6 @@ import type { Served } from './addresses.ts';
 /** The listening address of the host of a runs directory, for local CLI commands. */
 export type HostAddress = Pick<Served, 'listens' | 'secure' | 'certificate'>;
 
-/** Folder for the host's own files. */
 export const hostFolder = (runs: string): string => path.join(runs, '.host');
 
 /** @param folder the folder of the host or of its market */

@@ -75,7 +75,6 @@ export interface PortOptions {
   readonly others?: (() => readonly (readonly string[])[]) | undefined;
 }
 
-/** Maximum number of addresses in a link. */
 const MAX_ADDRESSES = 8;
 
 /** A host's listening port. All runs share the port, the certificate and the limits on unauthenticated connections. */

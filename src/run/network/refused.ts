@@ -1,6 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** An error with an HTTP status. */
 export class Refused extends HelioError {
   readonly status: number;
   readonly retryAfterS: number | undefined;

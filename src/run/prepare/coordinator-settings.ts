@@ -5,7 +5,6 @@ import { holdsOutOwn, isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
-/** The settings with which the coordinator's state machine runs a prepared run. */
 export function settingsOf(
   { job, heldOutTokens, fragments }: PreparedRun,
   { gatherS, leaseS }: { readonly gatherS: number; readonly leaseS: number },

@@ -4,10 +4,7 @@ import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safet
 import { joinArrays, LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
-/**
- * The initial parameters: random initialization, overridden by the base model or by an external model's weights.
- * Tensors are created or read lazily.
- */
+/** The initial parameters: random, unless the base or an external model has them. Created or read lazily. */
 export function initialParameters({ model, job, base, fragments }: PreparedRun): ParameterArrays {
   const lazy = lazySources();
   const fresh = (model === null ? [] : parametersOf(model)).map(

@@ -3,8 +3,6 @@ import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { type BuiltinRun, prepareRun } from './prepare-run.ts';
 
-/** Worker thread for `prepare-in-thread.ts`. */
-
 export type Prepared = Pick<BuiltinRun, 'preparation' | 'notices'> & Pick<Job, 'data'>;
 
 const calls = {

@@ -127,7 +127,6 @@ function loadBase({ model }: Job, folder: string): (OpenedModel & { readonly pre
   return { ...saved, preparation: folderPreparation(place) };
 }
 
-/** Loads the tokenizer of the model in a folder. */
 export function folderPreparation(folder: string): Preparation {
   const { tokenizer, tokenizerJson, beside } = loadFolderTokenizer(folder);
   return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...storedReaderVersion(folder) };

@@ -35,7 +35,6 @@ export function readRecipients(folder: string): readonly string[] | undefined {
 }
 
 export interface ResultDownloadsOptions {
-  /** Directory that contains the run folders. */
   readonly runs: string;
   /** Whether a run is training or being saved, in which case any model in its folder is outdated. */
   readonly isRunning: (run: string) => boolean;

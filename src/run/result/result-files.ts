@@ -11,7 +11,6 @@ import { sharedJob } from '../prepare/shared-job.ts';
 
 /** Allowlist of shareable run files. Summaries, reports, logs and the database would reveal each site's scores. */
 
-/** A file on disk, or generated text. */
 export type ResultFile = { readonly name: string; readonly bytes: number } & (
   | { readonly file: string }
   | { readonly text: string }

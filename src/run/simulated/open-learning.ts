@@ -86,10 +86,7 @@ export async function openLearning(
   };
 }
 
-/**
- * A trainer with large batches for validation. With the clients' small batches it would take longer than a training
- * round.
- */
+/** A trainer with large batches for validation, which in the clients' small batches would outlast a training round. */
 async function evaluatorOf(
   { job, ...prepared }: BuiltinRun,
   data: ClientData,

@@ -61,10 +61,7 @@ export async function trainInWorld(
   }
 }
 
-/**
- * Resolves the world's `train` entry with the world's number of islands. Relative paths start at the file that has
- * them.
- */
+/** Resolves the world's `train` entry with its number of islands. Relative paths start at the file that has them. */
 function jobOf(train: LearningWorld['train'], file: string, islands: number): { job: Job; folder: string } {
   const place = typeof train === 'string' ? path.resolve(path.dirname(file), train) : path.resolve(file);
   const folder = path.dirname(place);

@@ -18,12 +18,8 @@ import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { writeStoredHomes } from '../folder/stored-homes.ts';
 import { energyOf } from '../views/with-homes.ts';
 
-/** Maximum characters to buffer before writing. */
 const MAX_BUFFERED_CHARACTERS = 2 ** 22;
-/**
- * Approximate number of progress records to keep per island. Few islands get more, because the dashboard shows an
- * island as waiting between records.
- */
+/** Approximate progress records per island. Few islands get more, as the dashboard shows gaps as waiting. */
 const progressRecordsPerIsland = (islands: number): number => Math.max(200, 20_000 / islands);
 
 interface WorldInfo {

@@ -105,7 +105,6 @@ export function startVerification({
 }: {
   readonly run: string;
   readonly prepared: PreparedRun;
-  /** The run's folder. */
   readonly folder: string;
   readonly say: (sentence: string) => void;
 }): Verification | undefined {

@@ -34,7 +34,6 @@ const MAX_UNREVEALED = 2;
 const MAX_INCONCLUSIVE = 8;
 /** Rounds that an island's data position may be ahead of the run, as happens when its updates were dropped. */
 const MAX_ROUNDS_AHEAD = 4;
-/** Timeout for the remaining checks after the run has ended. */
 const FINISH_TIMEOUT_MS = 120_000;
 
 /** Verifies rented islands: samples their updates, recomputes them one at a time, and records the verdicts. */

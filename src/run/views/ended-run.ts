@@ -26,7 +26,6 @@ import { machineOf } from './islands.ts';
 import { type Replayed, type ReplayedIsland, replayMetricsLog } from './replay-metrics.ts';
 import type { IslandHome, RunNow, RunSource } from './run-source.ts';
 
-/** The fields of `costs.json` that are needed here. */
 interface Costs {
   readonly startedAt?: string;
   readonly cpuS?: number;
@@ -234,10 +233,7 @@ function islandOf(
 /** Summaries of earlier versions have no per-island energy. */
 const NO_FACTORS = { wattsPerCore: 0, intensityGPerKWh: 0 };
 
-/**
- * The islands of a run without a summary, from its records.
- * @param hosted whether another process hosts the run; if so, islands keep their last recorded status
- */
+/** The islands of a run without a summary, from its records. If `hosted` elsewhere, they keep their last status. */
 function islandsOf(
   { islands }: Replayed,
   job: Job,

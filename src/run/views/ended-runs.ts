@@ -41,7 +41,6 @@ export class EndedRuns implements Runs {
     this.#isShown = isShown;
   }
 
-  /** Run names, newest first. */
   names(): readonly string[] {
     return newestRuns(this.#runs).filter(this.#isShown);
   }

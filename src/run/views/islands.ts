@@ -5,7 +5,6 @@ import { siteClockOf } from '../folder/stored-homes.ts';
 import { type IslandPage, type IslandsQuery, islandPage } from './island-page.ts';
 import type { RunSource } from './run-source.ts';
 
-/** One page of a run's islands. */
 export const islandsOf = (source: RunSource, query: IslandsQuery): IslandPage => islandPage(source.islands(), query);
 
 /** Island locations for the map, where owners have published them. */
@@ -39,7 +38,6 @@ export const sitesOf = (source: RunSource, may: (island: string) => boolean): re
 /** For a long run, only the newest changes are returned. */
 const MAX_CHANGES = 10_000;
 
-/** The status changes of a run's islands, in order. */
 export async function replayOf(source: RunSource): Promise<Replay> {
   const clock = siteClockOf(source);
   const { startedAtS, endedAtS } = source.now();

@@ -8,7 +8,6 @@ interface CacheEntry {
 }
 
 const caches = new WeakMap<object, Map<string, CacheEntry>>();
-/** Maximum cache entries per owner. */
 const MAX_ENTRIES = 64;
 
 /** Caches the result of `make` for `ttlMs`. @param owner the entries are garbage-collected with this object */
@@ -30,10 +29,7 @@ export function memoized<T>(owner: object, key: string, ttlMs: number, make: () 
 const TIMEOUT_MS = 1_000;
 const last = new WeakMap<object, Map<string, unknown>>();
 
-/**
- * A cached read of a store that may be unavailable. Returns the last known value if the store fails or is slow.
- * @param fallback returned if the store has never responded
- */
+/** A cached read. If the store fails or is slow, returns the last known value, or `fallback` if there is none. */
 export async function lastKnown<T>(
   owner: object,
   key: string,

@@ -13,7 +13,6 @@ import type { RunSource } from './run-source.ts';
 
 const SPARKLINE_POINTS = 40;
 
-/** The run's entry in the list of runs. */
 export async function lineOf(source: RunSource): Promise<RunLine> {
   const now = source.now();
   const { state, standing, startedAtS, endedAtS, runStep, islands, tokens, tokensPerS, energy } = now;

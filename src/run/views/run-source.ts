@@ -7,15 +7,11 @@ import type { Checkpoint } from '../../report/api/history.ts';
 import type { IslandDetail, IslandView, Site } from '../../report/api/islands.ts';
 import type { Run, RunLine } from '../../report/api/runs.ts';
 
-/**
- * The API's interface to one run, live or ended. It provides the current state directly, and the history through the
- * run's store. Authorization is left to the API.
- */
+/** The API's view of a live or ended run: its current state, and its history from the store. The API authorizes. */
 export interface RunSource {
   /** The name of the run's folder, used in URL paths. */
   readonly run: string;
   readonly folder: string;
-  /** The resolved run file. */
   readonly job: Job;
   readonly parameters: number;
   /** Called once a second per open page, so it must be cheap with ten thousand islands. */
@@ -74,7 +70,6 @@ export type IslandHome = Pick<IslandDetail, 'timeZone' | 'day' | 'forecast' | 'm
 
 export type RunAction = Run['may'][number];
 
-/** All runs that one server exposes. */
 export interface Runs {
   /** One list entry per run (see `lineOf`), newest first. */
   list(): Promise<readonly RunLine[]>;

@@ -14,7 +14,6 @@ export interface TimelineQuery {
   readonly most: number;
 }
 
-/** Maximum time buckets per island. */
 const MAX_BUCKETS = 500;
 /** Only this many of the newest merges are returned. */
 const MAX_MERGES = 2_000;

@@ -7,7 +7,6 @@ import { siteMs } from '../../simulate/homes/site-clock.ts';
 import { readHomeIntervals, readStoredHomes, type StoredHomes } from '../folder/stored-homes.ts';
 import type { RunSource } from './run-source.ts';
 
-/** The energy series of a run. Each is cumulative. */
 export const ENERGY_SERIES = [
   'energyWh',
   'sunWh',
@@ -29,11 +28,7 @@ const sumsOf = ({ computeWh, attributionalG, counterfactual }: EnergyInterval): 
   counterfactualG: counterfactual.averageG,
 });
 
-/**
- * Cumulative energy and emissions at each time, interpolated linearly within an interval.
- * @param intervals one home's energy log, oldest first
- * @param momentsMs times in ascending order
- */
+/** Cumulative energy and emissions at ascending times, interpolated linearly in a home's energy log (oldest first). */
 export function cumulativeEnergy(
   intervals: readonly EnergyInterval[],
   momentsMs: readonly number[],
@@ -58,10 +53,7 @@ export function cumulativeEnergy(
 const FRESH_MS = 5_000;
 const known = new WeakMap<RunSource, RunSource>();
 
-/**
- * For a run in simulated homes, replaces the energy figures with those from the homes' energy logs, on the homes'
- * clock. Other runs are returned unchanged.
- */
+/** For a run in simulated homes, takes the energy figures from the homes' logs, on their clock. No-op otherwise. */
 export function withHomes<Source extends RunSource>(source: Source): Source {
   const before = known.get(source);
   if (before !== undefined) return before as Source;

@@ -16,7 +16,6 @@ import { withHomes } from './with-homes.ts';
 
 /** The data embedded in the report, read by the dashboard's offline data source. */
 export interface Saved {
-  /** The initial route. */
   readonly start: string;
   /** API responses by path, some including the query string. */
   readonly answers: Readonly<Record<string, unknown>>;

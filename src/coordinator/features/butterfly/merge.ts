@@ -77,10 +77,7 @@ export function startReduction(
   });
 }
 
-/**
- * Handles the end of a reduction. If it failed, the offered updates are pulled to the coordinator, so that no work is
- * lost.
- */
+/** Ends a reduction. If it failed, the coordinator pulls the offered updates, so that no work is lost. */
 export function handleReduced(
   tx: Transition,
   { fragment: index, version, lost }: Event & { readonly kind: 'reduced' },

@@ -17,7 +17,6 @@ export interface ReductionPart {
   readonly scale: number;
 }
 
-/** A chunk that is assigned to an island. */
 interface Task {
   readonly chunk: number;
   readonly island: string;
@@ -29,7 +28,6 @@ export type ReductionOutcome = 'open' | 'whole' | 'failed';
 /** The delay before an unreachable island is probed again. */
 export const REPROBE_MS = 600_000;
 
-/** Maximum islands assigned to one chunk. */
 const MAX_TRIES = 3;
 /** A task is late after this multiple of the median duration. */
 const STRAGGLER_FACTOR = 4;
@@ -125,7 +123,6 @@ export class Reduction {
     return encodedBytes(this.parts[0]!.offer.codec, this.#sizeOf(chunk));
   }
 
-  /** The request to sum a chunk. */
   questionOf(chunk: number): Reduce {
     const { fragment, codec } = this.parts[0]!.offer;
     return {
@@ -191,10 +188,7 @@ export class Reduction {
     return [...this.#missing].flatMap(([island, chunks]) => (2 * chunks > this.#count ? [island] : []));
   }
 
-  /**
-   * Islands to exclude so that all others can reach each other: the late ones, and then greedily those in the most
-   * failed pairs.
-   */
+  /** Islands to exclude so the rest can reach each other: late ones, then greedily those in most failed pairs. */
   get unreachable(): readonly string[] {
     const out = new Set(this.#late);
     for (;;) {

@@ -3,7 +3,6 @@ import type { Packed } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import type { Peer } from '../../server/peer.ts';
 
-/** An island that takes part in an all-gather. */
 export interface AllGatherMember {
   readonly peer: Peer;
   readonly holder: PeerAddress;

@@ -44,17 +44,13 @@ interface ActiveReduction {
 
 const POLL_MS = 250;
 
-/**
- * Directs the butterfly exchange: assigns chunks to islands and collects the chunk sums. The individual updates stay on
- * the islands.
- */
+/** Assigns the chunks of a butterfly exchange to islands and collects their sums. Updates stay on the islands. */
 export class Butterfly {
   readonly #options: Options;
   readonly #context: ButterflyContext;
   readonly #endpoints = new Map<string, Endpoint>();
   /** Offers for the current merge, by fragment and island. */
   readonly #offers = new Map<number, Map<string, Offer>>();
-  /** The current reduction of each fragment. */
   readonly #reductions = new Map<number, ActiveReduction>();
   /** The latest all-gathers, kept for islands that fail to get a piece from a peer. */
   readonly #gatherings = new Map<string, AllGather>();
@@ -101,7 +97,6 @@ export class Butterfly {
     this.#offers.set(offer.fragment, offers.set(island, offer));
   }
 
-  /** Starts the reduction of the offered updates. */
   async reduce({ fragment, version, contributions }: Reducing): Promise<void> {
     const { aggregation, settings } = this.#options;
     const offers = this.#offers.get(fragment);
@@ -174,7 +169,6 @@ export class Butterfly {
     if (asked !== undefined) this.#context.peer(asked.island)?.channel.send(asked.question);
   }
 
-  /** The maximum size in bytes of a chunk sum. */
   mostBytes({ fragment, chunk }: Reduced): number {
     const reduction = this.#reductions.get(fragment)?.reduction;
     // A late chunk is ignored without penalty.
@@ -242,10 +236,7 @@ export class Butterfly {
     return gathering;
   }
 
-  /**
-   * Prepares a peer-to-peer download for a joining island; undefined if fewer than two reachable islands have the
-   * fragment.
-   */
+  /** Prepares a joining island's peer-to-peer download; undefined without two reachable holders of the fragment. */
   async gatherWhole(peer: Peer, packed: Packed, held: NonNullable<Gather['held']>): Promise<AllGather | undefined> {
     if (!peer.capabilities.includes('gather') || peer.relay !== undefined) return undefined;
     const { fragment, version } = held;

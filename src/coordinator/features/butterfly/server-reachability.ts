@@ -9,17 +9,13 @@ import {
 } from '../../../protocol/butterfly.ts';
 import type { Island } from '../../core/state.ts';
 
-/**
- * How peers can reach an island. The address is always that of its coordinator connection, so that an island cannot
- * direct its peers at a third party.
- */
+/** Peers reach an island only at the address of its coordinator connection, so it cannot aim them at a third party. */
 
 export interface Reachability {
   readonly holder: PeerAddress;
   readonly reach: NonNullable<Island['reach']>;
 }
 
-/** The timeout of a probe. */
 const PROBE_TIMEOUT_MS = 3_000;
 
 const LOOPBACK = new BlockList();
@@ -46,12 +42,7 @@ export function isNearby(address: string): boolean {
   return (isIPv4(plain) || isIPv6(plain)) && (isIn(LOOPBACK, plain) || isIn(PRIVATE, plain));
 }
 
-/**
- * Probes an island's peer-to-peer port.
- *
- * @param address the remote address of its coordinator connection
- * @returns undefined if it is unreachable
- */
+/** Probes an island's peer-to-peer port at the address of its coordinator connection; undefined if unreachable. */
 export async function probeReachability(
   address: string,
   { port, key }: Omit<Listens, 'kind'>,
@@ -67,9 +58,7 @@ export async function probeReachability(
   };
 }
 
-/**
- * Whether the listener knows the island's key. If not, it is another program, or another machine behind the same NAT.
- */
+/** Whether the listener knows the island's key. If not, it is another program, or another machine behind the NAT. */
 async function isAnswering(address: string, { port, key }: Omit<Listens, 'kind'>): Promise<boolean> {
   try {
     const answer = await fetch(`http://${isIPv6(address) ? `[${address}]` : address}:${port}${piecePath(PROBE.name)}`, {

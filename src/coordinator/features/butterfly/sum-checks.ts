@@ -2,7 +2,6 @@ import type { Reduce } from '../../../protocol/butterfly.ts';
 import type { Content } from '../../../protocol/frame.ts';
 import type { Reduction } from './reduction.ts';
 
-/** A chunk sum, and the island that computed it. */
 export interface ChunkSumReport {
   readonly island: string;
   readonly hash: string;
@@ -28,10 +27,7 @@ export interface RecomputeRequest {
 
 /** With fewer islands, no third one can break a tie. */
 const MIN_ISLANDS = 3;
-/**
- * A disagreement needs three equal sums, or a majority in a small run, so that two colluding islands cannot get an
- * honest one banned.
- */
+/** Three equal sums (a majority in a small run) settle a dispute, so two colluders cannot frame an honest island. */
 const MAX_NEEDED = 3;
 
 /** At least one in this many chunks is checked. With fewer chunks, only some merges are. */

@@ -66,7 +66,6 @@ export function checkEnergyReport(
 
 const near = (a: number, b: number): boolean => Math.abs(a - b) <= 1e-3 * Math.max(1, Math.abs(a), Math.abs(b));
 
-/** Checks that each breakdown adds up to the total energy. */
 function checkBreakdowns(totals: EnergyTotals): EnergyRejection | null {
   const { qualityWh, counterfactual: c, cost, market } = totals;
   const wh = drawnWh(totals);
@@ -120,7 +119,6 @@ function checkEmissions(
   return null;
 }
 
-/** The name of the first cumulative total that decreased, if any. */
 function firstDecreased(before: EnergyTotals, after: EnergyTotals): string | undefined {
   const sums = (t: EnergyTotals): readonly (readonly [string, number])[] => [
     ['time', t.coveredS],

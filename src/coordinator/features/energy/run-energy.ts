@@ -23,9 +23,7 @@ const amount = z.number();
 const bySource = z.object({ pv: amount, battery: amount, grid: amount, unallocated: amount });
 const byQuality = z.object({ measured: amount, modelled: amount, assumed: amount });
 
-/**
- * Energy in Wh, emissions in gCO2e. Each breakdown sums to `totalWh`; estimates count as `unallocated` and `assumed`.
- */
+/** In Wh and gCO2e. Each breakdown sums to `totalWh`; estimates count as `unallocated` and `assumed`. */
 const shareFields = {
   totalWh: amount,
   /** The part of `totalWh` that no energy log covers. */
@@ -34,10 +32,7 @@ const shareFields = {
   qualityWh: byQuality,
   /** Location-based, with average intensity. */
   attributionalG: amount,
-  /**
-   * Emissions that would not have occurred without the run, at average intensity. Excludes the network, whose share is
-   * unknown.
-   */
+  /** Emissions that the run caused, at average intensity. Excludes the network, whose share is unknown. */
   counterfactualG: amount,
   /** Marginal emissions, where a marginal intensity is known. */
   marginal: z.object({ extraImportWh: amount, g: amount, lostExportG: amount }),

@@ -24,14 +24,12 @@ export interface PlannerOptions {
   /** A monotonic clock, for durations. */
   readonly nowMs: () => number;
   readonly state: () => RunState;
-  /** Sends a plan to an island, if it is connected and supports plans. */
   readonly tell: (island: string, plan: GridPlan | null) => void;
   /** Tells an island why its forecast is ignored. */
   readonly refuse: (island: string, reason: string) => void;
   readonly record: (record: RunRecord) => void;
 }
 
-/** The plan as shown to the host. */
 export interface PlanView extends RunPlan {
   readonly tokensLeft: number;
   readonly deadlineMs: number;
@@ -50,20 +48,13 @@ interface IslandRecord {
   trainsSinceMs: number | null;
 }
 
-/**
- * Replanning intervals without and with new forecasts. A plan costs milliseconds, and there may be thousands of
- * islands.
- */
+/** Replanning intervals without and with new forecasts. A plan takes milliseconds, and islands may be thousands. */
 const PLAN_MS = 10 * 60_000;
 const REPLAN_MS = 10_000;
-/** A forecast expires after this time. */
 const STALE_MS = 6 * 3_600_000;
 /** Maximum offset between a forecast's start and the coordinator's clock. */
 const SKEW_S = 2 * 3_600;
-/**
- * After this much training time, an island's measured efficiency replaces its reported one, which is capped at a
- * multiple of the median.
- */
+/** After this much training, measured efficiency replaces the reported one, which is capped relative to the median. */
 const MEASURED_MS = 10 * 60_000;
 const MAX_CLAIM_FACTOR = 4;
 /** An island with a lower power limit cannot train. */
@@ -198,10 +189,7 @@ export class EnergyPlanner {
     return { ...this.#plan, tokensLeft, deadlineMs, objective };
   }
 
-  /**
-   * The planner's input per island. For unmeasured islands, tokens per Wh and per hour are capped at a multiple of the
-   * median.
-   */
+  /** Planner input per island. Unmeasured tokens per Wh and per hour are capped at a multiple of the median. */
   #expected(nowMs: number): readonly IslandEnergyOutlook[] {
     const state = this.#options.state();
     const active = [...this.#islands].filter(

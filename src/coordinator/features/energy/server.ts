@@ -39,9 +39,7 @@ type Options = Pick<ServerOptions, 'hostCpuS' | 'isLocal' | 'job'>;
 
 const ownCpuS = (): number => (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
 
-/**
- * Computes the run's energy use and emissions, including the coordinator's. The sum over islands is cached per state.
- */
+/** Computes the run's energy and emissions, including the coordinator's. The sum over islands is cached per state. */
 export class EnergyTotalsCache {
   readonly #options: Options;
   #summed: { readonly of: RunState['islands']; readonly energy: IslandsEnergy } | undefined;

@@ -40,12 +40,8 @@ export interface RelaysContext {
   ended(name: string): void;
 }
 
-/** Maximum connected relays per run. */
 const MAX_RELAYS = 1_000;
-/**
- * An island that bypassed its relay during an outage is sent back this often, with backoff, as it may no longer reach
- * the relay.
- */
+/** How often an island that bypassed its relay in an outage is sent back, with backoff: it may no longer reach it. */
 const MAX_REDIRECTS = 3;
 const REDIRECT_BACKOFF_MS = 30_000;
 const FULL_S = 600;
@@ -107,7 +103,6 @@ export class Relays {
     return new Map([...this.#links.values()].map(({ name, peer }) => [relaySumName(name), peer]));
   }
 
-  /** Connected relays, with the number of islands behind each. */
   get list(): readonly { readonly relay: string; readonly islands: number }[] {
     return [...this.#links.values()].map(({ name, islands }) => ({ relay: name, islands: islands.size }));
   }
@@ -242,9 +237,7 @@ export class Relays {
     });
   }
 
-  /**
-   * Sends islands back to their recovered relay. Connected directly, each of them uses the site's slow link separately.
-   */
+  /** Sends islands back to their recovered relay, since each direct connection loads the site's slow link. */
   #redirectIslands(): void {
     const nowMs = this.#options.nowMs();
     // A silent relay is probably why they connected directly, so they are not sent back to it.
@@ -316,10 +309,7 @@ export class Relays {
     transferMetered(peer.channel, peer.link, packed).catch((error: unknown) => this.#context.refuse(peer, error));
   }
 
-  /**
-   * Drops a relay that can never catch up. A message would queue behind its backlog, so it learns the reason when it
-   * reconnects.
-   */
+  /** Drops a relay that can never catch up. It learns why on reconnecting, as a message would wait in its backlog. */
   #overrun(peer: Peer): void {
     const name = peer.name!;
     this.sums.rest(name, `Merges arrive faster than the relay ${name} can download them.`);
@@ -327,7 +317,6 @@ export class Relays {
     this.forget(peer);
   }
 
-  /** Sends a message to every relay. */
   tell(message: ControlMessage): void {
     for (const { peer } of this.#links.values()) peer.channel.send(message);
   }

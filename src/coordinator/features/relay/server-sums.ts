@@ -24,7 +24,6 @@ export interface RelaySumsContext {
   /** The updates of the merge that relays are summing. */
   arrived(fragment: number): PersistentMap<ArrivedUpdate> | undefined;
   take(event: Event): void;
-  /** A relay's open connection. */
   relay(name: string): Peer | undefined;
   sendAway(relay: Peer, why: RefusedForNow): void;
 }
@@ -76,7 +75,6 @@ export class RelaySums {
       );
   }
 
-  /** Requests the relays' averages for a merge. */
   ask({ fragment, session, regions }: Effect & { readonly kind: 'sum' }): void {
     const { settings, nowMs } = this.#options;
     const arrived = this.#context.arrived(fragment);
@@ -109,7 +107,6 @@ export class RelaySums {
     return this.#options.aggregation.mostBytes[fragment] ?? 0;
   }
 
-  /** Whether this peer is a relay that was asked for this sum. */
   awaits(peer: Peer, sum: Sum): boolean {
     const { name = '' } = peer;
     return this.#context.relay(name) === peer && this.#sessions.get(keyOf(sum))?.asked.has(name) === true;
@@ -136,7 +133,6 @@ export class RelaySums {
     this.#end(name, key, false);
   }
 
-  /** Continues all merges without a disconnected relay. */
   lose(name: string): void {
     for (const key of [...this.#sessions.keys()]) this.#end(name, key, false);
   }

@@ -66,9 +66,7 @@ export function requestUnmasking(tx: Transition, index: number, sum: Sum, { aske
   tx.effect({ kind: 'unmask', fragment: index, version, sum, contributors: contributorsOf(sum, arrived) });
 }
 
-/**
- * Counts a sum against the privacy budget. With client sampling, the island that took part most often sets the count.
- */
+/** Charges a sum to the privacy budget. With client sampling, the most frequent participant sets the count. */
 function countSum(tx: Transition, sites: readonly string[]): void {
   const { sums = 0 } = tx.state;
   if (tx.settings.outer.sampling === undefined) return tx.update({ sums: sums + 1 });
@@ -82,10 +80,7 @@ const contributorsOf = ({ sites }: Sum, arrived: Pulling['arrived']) =>
     return contribution === undefined ? [] : [{ site, round: contribution.round }];
   });
 
-/**
- * Marks the rounds of an interrupted unmasking as merged. The sum may have been revealed, and no round may be in two
- * sums.
- */
+/** Marks an interrupted unmasking's rounds as merged: the sum may be revealed, and no round may be in two sums. */
 export function withInterruptedSums(state: RunState, name: string, merged: readonly number[]): readonly number[] {
   return merged.map((round, index) => {
     const { stage } = state.fragments[index]!;
@@ -122,10 +117,7 @@ export function handleUnmasked(
   else dropSum(tx, fragment, stage, 'the shares from a participant or from committee members are inconsistent');
 }
 
-/**
- * Drops a secure sum and its rounds. The coordinator may have learned the sum anyway, so no round may be uploaded
- * again.
- */
+/** Drops a secure sum and its rounds. The coordinator may know the sum anyway, so no round may be uploaded again. */
 function dropSum(tx: Transition, index: number, { arrived }: Unmasking, why: string): void {
   tx.fragment(index, { stage: { kind: 'open' } });
   for (const [island, { round }] of entriesOf(arrived))

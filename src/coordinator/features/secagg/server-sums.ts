@@ -98,7 +98,6 @@ interface Answer {
   length: number;
 }
 
-/** A secure sum that is being unmasked. */
 interface Unmasking {
   readonly session: string;
   readonly fragment: number;
@@ -124,10 +123,7 @@ export interface SecureSumsContext {
 
 type Options = Pick<ServerOptions, 'run' | 'sign' | 'settings'>;
 
-/**
- * Each member of a large committee is sent megabytes. Sending pauses above this many buffered bytes, up to a total
- * wait.
- */
+/** Sending pauses above this many buffered bytes, up to a total wait: members of a large committee get megabytes. */
 const MAX_WAITING_BYTES = 64 * 1024 * 1024;
 const MAX_WAIT_MS = 10_000;
 
@@ -149,11 +145,7 @@ export class SecureSums {
     this.#context = context;
   }
 
-  /**
-   * Stores an island's shares. Shares for a finished sum are ignored.
-   *
-   * @throws HelioError HELIO-4004 if their number is wrong
-   */
+  /** Stores an island's shares, unless their sum is finished. Throws HELIO-4004 if their number is wrong. */
   handIn(island: string, shares: Shares): void {
     const stage = this.#context.state().fragments[shares.fragment]?.stage;
     if (stage?.kind !== 'pulling' || stage.sum?.session !== shares.session || has(stage.arrived, island)) return;

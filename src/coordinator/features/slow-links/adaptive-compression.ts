@@ -14,17 +14,11 @@ import type { Transition } from '../../core/transition.ts';
  * the run's own codec is used (see `heliotrope plan`).
  */
 
-/**
- * Tolerated extra upload time: at least one second per round, or a fifth of a round. Less with many fragments, as each
- * can delay the other islands.
- */
+/** Tolerated extra upload time: a second or a fifth of a round. Less with many fragments, as each can delay others. */
 const MIN_TOLERANCE_MS = 1_000;
 const ROUND_SHARE = 0.2;
 const FRAGMENT_SHARE = 0.25;
-/**
- * Extra tolerance for the run's own codec, as a share of the median upload time: islands share a saturated host link
- * unevenly.
- */
+/** Extra tolerance for the run's own codec, relative to the median upload time: a saturated link is shared unevenly. */
 const MEDIAN_SHARE = 0.5;
 /** Hysteresis: a better codec must fit within this share of the tolerance. */
 const UPGRADE_MARGIN = 0.7;
@@ -45,9 +39,7 @@ const MAX_MISSED = 3;
 export const fallbackCodecs = ({ upCodecs = [] }: RunSettings): Pick<Manifest, 'thriftyCodecs'> =>
   upCodecs.length < 2 ? {} : { thriftyCodecs: upCodecs.slice(1).map(({ codec }) => codec as NumberCodecName) };
 
-/**
- * Records a measured uplink bandwidth. Only slow links are recorded, so measuring does not affect a run on fast links.
- */
+/** Records a measured uplink bandwidth, but only of a slow link, so measuring does not affect runs on fast links. */
 export function linkMeasured(
   tx: Transition,
   { island: name, upBitsPerS, isCap }: Event & { readonly kind: 'link' },

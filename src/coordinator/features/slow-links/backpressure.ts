@@ -36,9 +36,7 @@ const mergesUntilHold = ({ fragments }: OuterSettings): number => Math.min(MAX_M
 /** If each broadcast holds the full parameters, a longer queue does not help an island that has stopped training. */
 const maxMerges = (outer: OuterSettings): number => (sendsWhole(outer) ? mergesUntilHold(outer) : MAX_MERGES);
 
-/**
- * Stops an island that is too far behind. Called before the broadcast, so that the message does not queue behind it.
- */
+/** Stops an island that is too far behind. Called before the broadcast, so the message does not queue behind it. */
 export function holdIfBehind(tx: Transition, { name, downlink }: Island): void {
   if (downlink?.is !== 'receiving' || downlink.holds === true) return;
   const behind = tx.state.merges + 1 - downlink.sinceMerges;

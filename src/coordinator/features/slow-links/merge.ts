@@ -84,10 +84,7 @@ export function countEmptyUpdate(tx: Transition, name: string, steps: number): v
   if (empty !== before) tx.island(name, { empty, ...(rounds > MAX_EMPTY ? { missed: rounds - MAX_EMPTY } : {}) });
 }
 
-/**
- * The islands that the merge waits for. Skips those with a pending late update, and asks slow ones for a late update
- * instead.
- */
+/** The islands that a merge waits for. Skips those with a pending late update, and asks slow ones for a late one. */
 function islandsToAwait(tx: Transition, index: number, islands: readonly Island[]): readonly Island[] {
   const followed = adaptUploads(
     tx,

@@ -22,16 +22,10 @@ import { handleDownloadFinished, holdIfBehind } from './backpressure.ts';
 const SLOW_FACTOR = 10;
 const SLOW_FACTOR_WHEN_DUE = 3;
 const MARGIN_MS = 10_000;
-/**
- * Hysteresis: a slow island stays slow until it is below this share of the threshold, as sending it less makes it look
- * faster.
- */
+/** Hysteresis: an island stays slow until below this share of the threshold, as sending less makes it look faster. */
 const RECOVERY_SHARE = 0.5;
 
-/**
- * Whether to detect slow downlinks. Asynchronous and sampled merges never wait for them, and secure aggregation needs
- * every participant.
- */
+/** Off for asynchronous and sampled merges, which never wait for downlinks, and secure sums, which need everyone. */
 export const detectsSlowDownlinks = ({ pull, sampling, secureAggregation }: OuterSettings): boolean =>
   pull === 'present' && sampling === undefined && secureAggregation === undefined;
 
@@ -56,7 +50,6 @@ export function classifyDownlinks(
   );
 }
 
-/** Events for the training islands whose downlink class has changed. */
 export function downlinkEvents(islands: Roster, deliveries: readonly Delivery[]): readonly Event[] {
   const before = (island: string): Downlink => downlinkOf(islandOf(islands, island) ?? {});
   const areDue = islands.tallies.some(({ due }) => 2 * due.size > islands.training.size);

@@ -63,10 +63,7 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
   };
 }
 
-/**
- * Timeout for the optimizer state, which queues behind other uploads: a fixed time, plus the transfer at this
- * bandwidth.
- */
+/** Timeout for the optimizer state, which queues behind other uploads: a fixed time plus transfer at this bandwidth. */
 const ANSWER_TIMEOUT_MS = 120_000;
 const BITS_PER_S = 4e6;
 /** Size limit of the optimizer state: two float32 moments per parameter, plus metadata. */

@@ -60,7 +60,6 @@ export class SessionContext implements SessionResources {
     if (this.state.training) this.counters.tellOwner(progress);
   }
 
-  /** A copy of a fragment's local parameters. */
   async snapshot(fragment: number): Promise<Float32Array> {
     const [seconds, own] = await this.timed('copy', () => this.trainer.snapshot(fragment));
     this.counters.took('exchangeS', seconds);

@@ -5,12 +5,10 @@ import type { IslandTrainer } from '../trainer-interface.ts';
 
 /** Minimum interval between periodic progress reports to the coordinator. */
 const REPORT_INTERVAL_MS = 400;
-/** Interval between progress lines in the island's log. */
 const LOG_INTERVAL_MS = 60_000;
 
 type Counted = 'computeS' | 'waitS' | 'exchangeS' | 'evaluateS';
 
-/** Progress shown to the island's owner. */
 export interface IslandProgress extends Pick<Progress, 'tokens' | 'computeS' | 'tokensPerS' | 'loss'> {
   readonly steps: number;
   readonly unit: Unit;

@@ -13,7 +13,6 @@ export interface IslandFeature extends FeatureTransitions {
 export interface SessionHooks {
   /** The effects that only this feature performs. */
   readonly effects?: Handlers<IslandEffect, [], void | Promise<void>>;
-  /** Extra fields for the `hello` message. */
   helloFields?(hello: IslandEffect & { readonly kind: 'hello' }): Promise<Partial<IslandMessage & { kind: 'hello' }>>;
   onWelcome?(welcome: Welcome): void;
   /** Called once, before the data and model are loaded. */
@@ -21,7 +20,6 @@ export interface SessionHooks {
   /** Called between steps, before and after the decoded merges are applied. */
   beforeMerges?(): Promise<void>;
   afterMerges?(): Promise<void>;
-  /** How long to delay the next step. */
   stepDelayMs?(): number;
   onStep?(tokens: number, computeMs: number): void;
   /** Called around each message that the state machine sends. */
@@ -34,7 +32,6 @@ export interface SessionHooks {
     effect: IslandEffect & { readonly kind: 'contribute' },
     own: Float32Array,
   ): Promise<UploadPlan | undefined>;
-  /** Called when the island leaves or the run ends. */
   onLeave?(): void;
 }
 

@@ -2,7 +2,6 @@ import type { CoordinatorConnection, Incoming } from '../platform.ts';
 
 /** After a task has run this long, handshake messages are handled concurrently with it. */
 const LONG_MS = 500;
-/** Timeout of each wait for a message during a task. */
 const WAIT_MS = 1_000;
 
 /** Whether an item belongs to the reconnection handshake, which precedes any message about the model. */
@@ -23,7 +22,6 @@ export class ConnectionInbox {
   readonly #connection: CoordinatorConnection;
   #deferred: { readonly item: Incoming | null } | undefined;
   #isLeaving = false;
-  /** Cancels the wait for the current task. */
   #stopWaiting = (): void => {};
 
   constructor(connection: CoordinatorConnection) {

@@ -72,10 +72,7 @@ export class Outbox {
     return { outgoing, from: there.bytes };
   }
 
-  /**
-   * @param run the run that the signature is bound to
-   * @param work the round's commitment, if the run verifies work
-   */
+  /** Signs for this run only. `work` is the round's commitment, if the run verifies work. */
   sign(
     run: string,
     content: Omit<Contribution, 'form' | 'codec' | 'signature' | 'work'>,

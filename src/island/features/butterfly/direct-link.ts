@@ -46,10 +46,7 @@ export class DirectLink {
     this.#closed.promise.catch(() => {});
   }
 
-  /**
-   * @returns a transfer to deliver to the session instead of the message, undefined to pass the message on, or null to
-   * drop it
-   */
+  /** Returns a transfer that replaces the message for the session, undefined to pass it on, or null to drop it. */
   told(message: CoordinatorMessage): Promise<Transfer> | null | undefined {
     switch (message.kind) {
       case 'welcome': {
@@ -124,12 +121,8 @@ export class DirectLink {
   }
 }
 
-/**
- * Peer-to-peer exchange between islands (`outer.topology: butterfly`), as used by the coordinator connection. Browser
- * islands do not support it.
- */
+/** The coordinator connection's view of peer-to-peer exchange (`outer.topology: butterfly`). Not in browsers. */
 export interface DirectExchange {
-  /** Total bytes exchanged with other islands. */
   readonly traffic: { readonly sentBytes: number; readonly receivedBytes: number };
   /** Starts serving peers. @returns this island's addresses, or undefined if it cannot listen */
   listen(): Promise<Listens | undefined>;

@@ -20,15 +20,12 @@ const MAX_WAITING = 1_024;
 const MAX_GROUPS = 2_048;
 /** Enough for all islands of a merge, including retries. */
 const MAX_CONNECTIONS = 1_024;
-/** Idle timeout for peer connections. */
 const IDLE_TIMEOUT_MS = 30_000;
 
 interface Serving {
-  /** Called with the number of bytes sent. */
   readonly onBytes?: (bytes: number) => void;
   /** Looks up a byte range of a merged fragment. */
   readonly held?: (part: HeldPart) => Uint8Array | undefined;
-  /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: BandwidthLimiter | undefined;
 }
 

@@ -5,10 +5,7 @@ export const PEER_STALL_MS = 10_000;
 /** Minimum bandwidth, so that a peer that trickles data eventually times out. */
 const MIN_BYTES_PER_S = 16 * 1024;
 
-/**
- * Timeout for one piece.
- * @param atOnce total size of the concurrently requested pieces; the peer uploads about as much to other islands
- */
+/** Timeout for one piece. `atOnce` is the size of all concurrent requests; the peer uploads about as much to others. */
 export const pieceTimeoutMs = (atOnce: number): number => PEER_STALL_MS + Math.ceil((1000 * atOnce) / MIN_BYTES_PER_S);
 
 /** Stragglers may take this multiple of the time that the first half took. */

@@ -140,9 +140,7 @@ export class Governor implements OwnerRules {
     this.#announce(before, decision, nowMs);
   }
 
-  /**
-   * The coordinator resends its plan hourly. A stale plan expires, because planning stopped or the coordinator changed.
-   */
+  /** The coordinator resends its plan hourly. A stale one expires: planning stopped or the coordinator changed. */
   #planAt(nowMs: number): GridPlan | undefined {
     const isFresh = this.#plan !== undefined && Math.abs(nowMs - this.#plan.toldMs) < PLAN_TTL_MS;
     return isFresh ? this.#plan?.plan : undefined;
@@ -155,10 +153,7 @@ export class Governor implements OwnerRules {
     this.#share = { forecast, hour, share: shareOf(site, forecast, this.#options, nowMs) };
   }
 
-  /**
-   * Notifies watchers of any change. The pause status, which goes to the coordinator, changes only with its reason or
-   * end time.
-   */
+  /** Notifies watchers of any change. The coordinator's pause status changes only with its reason or end time. */
   #announce(before: Decision | undefined, decision: Decision, nowMs: number): void {
     const isAway = decision.powerW === 0;
     const statusChanged =

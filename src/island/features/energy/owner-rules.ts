@@ -26,10 +26,7 @@ export class OwnerRulesEnforcer {
     return this.#rules.rest === rest ? undefined : this.#rules.rest;
   }
 
-  /**
-   * The site's energy forecast, if the coordinator does not have it yet.
-   * @param tokensPerS throughput while computing; 0 before the first step
-   */
+  /** The site's energy forecast, if the coordinator lacks it. `tokensPerS` excludes pauses; 0 before the first step. */
   forecast({ link }: IslandState, tokensPerS: number): IslandForecast | undefined {
     const { share } = this.#rules;
     // Resend after a reconnection, because the coordinator may have restarted.

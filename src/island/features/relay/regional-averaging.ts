@@ -67,10 +67,7 @@ export class RegionAverages {
   }
 }
 
-/**
- * The index of the regional merge due at this step, if any. The `merges` are evenly spaced, and the last is the
- * coordinator's.
- */
+/** The index of the regional merge due at this step, if any. Merges are evenly spaced; the coordinator's is last. */
 export function regionalMergeAt({ steps, stepsUntilDue }: FragmentClock, merges: number): number | undefined {
   for (let part = 1; part < merges; part++)
     if (steps === Math.round((part * stepsUntilDue) / merges)) return steps === 0 ? undefined : part;

@@ -22,7 +22,6 @@ import {
 } from '../../../protocol/secure-sum.ts';
 import { HelioError } from '../../../util/errors.ts';
 
-/** The properties of an update that determine its weight and masks. */
 interface UpdateInfo {
   readonly fragment: number;
   readonly round: number;
@@ -100,10 +99,7 @@ export class SecAggClient {
     return { masking, signature: await this.#identity.sign(maskingKeyText(run, this.#name, masking)) };
   }
 
-  /**
-   * Rotates the masking key after each sum. This gives forward secrecy: a later compromise cannot unmask recorded
-   * updates.
-   */
+  /** Rotates the masking key after each sum, so a later compromise cannot unmask old updates (forward secrecy). */
   renewMaskingKey(run: string): Promise<MaskingKey> {
     this.#previousKeys = this.#keys;
     this.#keys = newMaskingKeys(random);
@@ -111,10 +107,7 @@ export class SecAggClient {
     return this.maskingKey(run);
   }
 
-  /**
-   * @throws HelioError HELIO-4011 if there are too few sites, one is not authentic, or this island's weight is
-   * negligible
-   */
+  /** @throws HelioError HELIO-4011 for too few sites, an unauthentic site, or a negligible weight of this island */
   async mask(run: string, outer: OuterSettings, version: number, sum: Sum, work: UpdateInfo): Promise<Masked> {
     const { secureAggregation, differentialPrivacy } = outer;
     const { committee, ...rule } = secureAggregation!;

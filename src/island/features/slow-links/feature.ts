@@ -26,9 +26,7 @@ export function exchangeBytesOf({ manifest, job: { outer } }: Pick<Welcome, 'man
   return { upBytes: bytesIn(outer.upCodec), downBytes: bytesIn(mergedCodec(outer)) };
 }
 
-/**
- * Logs changes in how updates are sent. @throws HelioError HELIO-4004 for a codec not in the manifest
- */
+/** Logs changes in how updates are sent. Throws HELIO-4004 for a codec that is not in the manifest. */
 function followLink(turn: IslandTransition, thin: SlowLinkSettings | undefined): void {
   const { thin: before, work } = turn.state;
   const { codec, merges = 1 } = thin ?? {};

@@ -54,10 +54,7 @@ export function unpackOptimizerState(bytes: Uint8Array, like: ParameterArrays, i
   return { step: step!, age: age!, lossScale: lossScale!, goodSteps: goodSteps!, moments };
 }
 
-/**
- * Moments are sums of clipped gradients, so their norm is bounded. With larger moments, a malicious island could steer
- * its update regardless of its data.
- */
+/** Moments sum clipped gradients, so their norm is bounded. Larger ones would let an island steer its update. */
 function requirePlausible(moments: ParameterArrays, { clipNorm, muonMomentum, sgdMomentum }: Job['inner']): void {
   const squaredNorms = new Map<string, number>();
   for (const [name, data] of moments) {

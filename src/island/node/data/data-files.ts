@@ -5,10 +5,7 @@ import { type DataAccess, namedData, withOwnData } from '../../core/data-access.
 import { datasetFiles, isHubDataset } from './hub-dataset-files.ts';
 import { downloadPathOf, fetchWebFiles, isWebFile, ownDownloads, webFileOf } from './web-files.ts';
 
-/**
- * Resolves the data files of a job from a trusted, local source. Expands globs and folders of text. Images come before
- * their labels.
- */
+/** Resolves a trusted, local job's data files, expanding globs and folders of text. Images precede their labels. */
 export const trustedFiles = (job: Pick<Job, 'data'>, folder: string): readonly string[] =>
   namedData(job).flatMap((named) => {
     if (isHubDataset(named)) return datasetFiles(named, 'paths' in job.data ? job.data.field : undefined);

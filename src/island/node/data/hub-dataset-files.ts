@@ -28,10 +28,7 @@ export const cacheKeyOf = (...parts: readonly unknown[]): string =>
 
 const manifestSchema = z.array(z.object({ name: z.string(), bytes: z.int(), share: z.number().optional() }));
 
-/**
- * The cached files of a pinned data set, in reading order. If it is streamed, `share` is a file's fraction of the
- * split.
- */
+/** A pinned data set's cached files, in reading order. If streamed, `share` is a file's fraction of the split. */
 export type DatasetManifest = z.infer<typeof manifestSchema>;
 
 /** @param pinned a data set's name with its commit and number of row groups */

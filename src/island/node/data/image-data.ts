@@ -10,7 +10,6 @@ import { heldOutShare } from '../../../protocol/run-file/job.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 
-/** A run's image preprocessing. */
 export interface ImagePreparation {
   readonly kind: 'images';
   /** Per-channel mean and standard deviation. */

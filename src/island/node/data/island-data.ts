@@ -47,7 +47,6 @@ export interface IslandData extends TrainingData {
 
 export interface DataRequest {
   readonly access: DataAccess;
-  /** From the coordinator's welcome message. */
   readonly offer: DataOffer;
   readonly shard: Shard;
   /** Seed of the batch order, from `seedOf`. */
@@ -98,9 +97,7 @@ export async function openIslandData(
   }
 }
 
-/**
- * Downloads the run's public files. Returns undefined if they are too large or unreachable, to fall back to delivery.
- */
+/** Downloads the run's public files. If too large or unreachable, returns undefined to fall back to delivery. */
 async function downloadPublicFiles(
   files: readonly WebFile[],
   { downloads }: TextOptions,

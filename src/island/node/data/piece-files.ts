@@ -9,7 +9,6 @@ const NAME = /^[0-9a-f]{64}$/;
 /** An island's piece cache for one run, beside its checkpoints. */
 export const piecesIn = (stateFolder: string): string => path.join(stateFolder, 'pieces');
 
-/** Deletes the piece cache after the run has ended. */
 export function deletePieceCache(stateFolder: string): void {
   try {
     rmSync(piecesIn(stateFolder), { recursive: true, force: true });

@@ -7,9 +7,7 @@ import { loadTokenizer, type Tokenizer } from '../../../data/tokenizer.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { ImagePreparation } from './image-data.ts';
 
-/**
- * The preprocessing of a run's data. The host decides it once, sends it to every island and saves it with the model.
- */
+/** A run's data preprocessing. The host decides it once, sends it to every island and saves it with the model. */
 export type Preparation =
   | {
       readonly kind: 'text';

@@ -23,7 +23,6 @@ const TUNNELS = new BlockList();
 TUNNELS.addSubnet('2002::', 16, 'ipv6');
 TUNNELS.addSubnet('2001::', 32, 'ipv6');
 
-/** Whether an IP address is on the public internet. */
 export const isPublic = (address: string): boolean =>
   isIP(address) !== 0 &&
   (isIPv6(address)

@@ -18,10 +18,7 @@ import { checkText, openJobCorpus, openOwnPassages, readExamples, textNotices, t
 import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } from './preparation.ts';
 import type { DownloadOptions } from './web-files.ts';
 
-/**
- * Tokenizes or encodes a run's data and splits it into shards. Local islands and delivery to remote islands both use
- * this, so they train on identical data.
- */
+/** Encodes a run's data and splits it into shards, identically for local islands and for delivery to remote ones. */
 
 export interface Shard {
   readonly index: number;
@@ -103,7 +100,6 @@ function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer
   };
 }
 
-/** A subset of the rows of a scaled example set. */
 export interface ExampleSubset {
   readonly set: ExampleSet;
   readonly rows: Uint32Array;
@@ -119,10 +115,7 @@ export interface RunExamples {
   readonly notices?: readonly string[];
 }
 
-/**
- * @param scaled whether to apply the run's feature scaling
- * @throws HelioError HELIO-1003 when there are too few examples
- */
+/** Applies the run's feature scaling if `scaled`. Throws HELIO-1003 if there are too few examples. */
 export async function openRunExamples(
   job: Job,
   preparation: ExamplePreparation,

@@ -25,7 +25,6 @@ const NAMED = /^(?:https|s3):\/\/[^#\s]+#sha256=[0-9a-f]{64}$/;
 const MAX_REDIRECTS = 5;
 const STALL_TIMEOUT_MS = 30_000;
 const TRIES = 5;
-/** Interval between progress messages. */
 const LOG_INTERVAL_MS = 15_000;
 
 export const isWebFile = (named: string): boolean => /^(https?|s3):\/\//i.test(named);
@@ -54,7 +53,6 @@ export interface DownloadOptions {
   readonly folder: string;
   readonly mostBytes: number;
   readonly say: (sentence: string) => void;
-  /** Download bandwidth limiter, if there is a cap. */
   readonly down?: BandwidthLimiter | undefined;
   /** For tests: overrides the allowed addresses and the trusted CA. */
   readonly mayReach?: (address: string) => boolean;
@@ -65,7 +63,6 @@ export interface DownloadOptions {
   readonly explain?: ((status: number, headers: IncomingHttpHeaders) => HelioError | undefined) | undefined;
   /** Attempts while the server is unreachable. */
   readonly tries?: number;
-  /** The remedy to show if a download fails. */
   readonly remedy?: string;
 }
 

@@ -35,11 +35,7 @@ export function readAnswered(file: string): readonly Answered[] {
 export const epsilonIn = (answered: readonly Answered[]): number =>
   answered.reduce((sum, { epsilon }) => sum + (epsilon ?? 0), 0);
 
-/**
- * Checks the site's privacy budget before it answers a query.
- * @param maxEpsilon the budget per row, over all answers
- * @throws HelioError HELIO-4012 if this query would exceed it
- */
+/** @throws HelioError HELIO-4012 if the query would exceed `maxEpsilon`, the site's budget per row over all answers */
 export function requireEpsilon(
   answered: readonly Answered[],
   epsilon: number | null,
@@ -67,7 +63,6 @@ export function addAnswered(file: string, answered: Answered): void {
   }
 }
 
-/** A summary for the site's owner. */
 export function describeAnswered(answered: readonly Answered[]): string {
   if (answered.length === 0) return 'this site has not answered any question yet';
   const plain = answered.filter(({ epsilon }) => epsilon === null).length;

@@ -6,10 +6,7 @@ import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
 import type { CoordinatorConnection } from '../../core/platform.ts';
 
-/**
- * Audit log of everything an island sent, one entry per line. Entries form a hash chain, so changing or removing one
- * invalidates all later hashes.
- */
+/** One line of the log of all that an island sent. Entries are hash-chained, so a change or removal is detected. */
 export interface AuditEntry {
   /** Unix time in seconds. */
   readonly atS: number;

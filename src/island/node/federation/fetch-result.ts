@@ -23,7 +23,6 @@ export interface FetchResultOptions {
   /** How long to retry while the host responds that the run has not ended. */
   readonly patienceS: number;
   readonly signal: AbortSignal;
-  /** Download bandwidth limiter, if there is a cap. */
   readonly down?: BandwidthLimiter | undefined;
   /** Called before each request is sent, for the audit log. */
   readonly onRequest?: ((path: string, authorization: string) => void) | undefined;

@@ -64,10 +64,7 @@ function categoriesOf(part: TablePart, name: string, categories: readonly string
     .map((cell) => (indexOf(cell) === MISSING ? null : (categories[indexOf(cell)] ?? labelText(cell))));
 }
 
-/**
- * @throws HelioError HELIO-1003 if most values of a numeric column are not numbers, which suggests a wrong column or
- * format
- */
+/** @throws HelioError HELIO-1003 if most of a numeric column is not numbers, which suggests a wrong column or format */
 function noteOn({ columns }: Question, name: string, values: Values): readonly string[] {
   const column = columns[name]!;
   const given = values.filter((value) => value !== null);

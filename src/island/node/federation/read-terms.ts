@@ -22,7 +22,6 @@ export interface RunOffer {
   readonly preparation: string;
 }
 
-/** An offer that includes the initial model. */
 export interface RunOfferWithModel extends RunOffer {
   readonly model: {
     readonly fragments: readonly Fragment[];
@@ -69,7 +68,6 @@ export async function readModel(
   return offer as RunOfferWithModel | undefined;
 }
 
-/** The downloads received so far. */
 interface Received {
   welcome: Welcome | undefined;
   preparation: Uint8Array | undefined;

@@ -50,9 +50,7 @@ export class ReceiptFile {
   }
 }
 
-/**
- * Terminates a line truncated by a crash or a full disk, so that it does not corrupt the next. @returns the file size
- */
+/** Ends a line truncated by a crash or a full disk, so that it does not corrupt the next. Returns the file size. */
 function endWithLine(file: string): number {
   const size = statSync(file, { throwIfNoEntry: false })?.size ?? 0;
   if (size === 0) return 0;

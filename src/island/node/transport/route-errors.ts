@@ -16,7 +16,6 @@ const UNKNOWN_AUTHORITY = new Set([
   'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
 ]);
 
-/** Explains a socket error and suggests a fix. */
 export function routeErrorOf(error: Error & { readonly code?: string }, { url }: Pick<Route, 'url'>): RouteError {
   const { code = '', message } = error;
   const isSecure = url.startsWith('wss:');

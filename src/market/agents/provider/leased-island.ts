@@ -56,7 +56,6 @@ function textFrom(file: string, from: number): string {
   }
 }
 
-/** The child process of an island that was started for a lease. */
 export interface StartedIsland {
   /** Resolves when the island starts training; stays pending if it never does. */
   readonly trains: Promise<void>;
@@ -77,7 +76,6 @@ export interface LeasedIslandSpec {
 export type StartIsland = (spec: LeasedIslandSpec) => StartedIsland;
 /** Interval between receipt submissions. Each submission creates a payment. */
 const PAYMENT_INTERVAL_MS = 60_000;
-/** Restart limit for an island that keeps crashing. */
 const MAX_STARTS = 20;
 
 /** Supervises one island of a lease: restarts it after a crash, and submits its receipts to the market. */
@@ -188,7 +186,6 @@ export class LeasedIsland {
     return keys.includes((await loadOrCreateIdentity(this.#keyFile)).publicKey);
   }
 
-  /** Resolves when the process has exited. */
   async stop(): Promise<void> {
     const started = this.#started;
     if (started === undefined) return;

@@ -67,9 +67,7 @@ function readPrices(file: string): Prices {
 
 const UTILIZATION_REFRESH_MS = 60_000;
 
-/**
- * Returns a function that prices an order by market utilization, the tenant's trust score and the provider's script.
- */
+/** Prices an order by market utilization, the tenant's trust score and the provider's script. */
 export function priceAsker(prices: Prices, client: MarketClient): NonNullable<ProviderOptions['priceFor']> {
   let known = { atMs: performance.now(), islands: client.about.islands };
   return async (order, usualMicro) => {

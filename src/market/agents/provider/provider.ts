@@ -18,10 +18,7 @@ export interface ProviderOptions {
   readonly name: string;
   /** The current offer, which changes with the solar forecast. Undefined if nothing is available in the coming days. */
   readonly offer: () => OfferTerms | undefined;
-  /**
-   * The Unix time until which the energy policy pauses training despite the offer, for example after an early sunset.
-   * Undefined if the machine is training or about to.
-   */
+  /** Unix time until which the energy policy pauses despite the offer; undefined if training or about to. */
   readonly restsUntilS?: () => number | undefined;
   readonly rules: BiddingRules;
   /** Overrides the offer's hourly price for one order. Undefined means no bid. */
@@ -40,10 +37,7 @@ const REPORT_INTERVAL_MS = 2_000;
 /** Initial backoff before bidding again on an order that was lost. It doubles with each attempt. */
 const REBID_BACKOFF_S = 300;
 
-/**
- * A provider's agent: publishes the offer, bids by the provider's rules, and runs islands for each lease. It makes only
- * outgoing connections.
- */
+/** A provider's agent: publishes the offer, bids by its rules, and runs each lease's islands. It only dials out. */
 export class Provider {
   readonly #options: ProviderOptions;
   readonly #islands = new Map<string, readonly LeasedIsland[]>();
@@ -59,11 +53,7 @@ export class Provider {
     this.#options = options;
   }
 
-  /**
-   * Runs until the signal is aborted and the last lease has ended.
-   *
-   * @throws HelioError if the market rejects the offer
-   */
+  /** Runs until the signal is aborted and the last lease has ended. Throws if the market rejects the offer. */
   async run(): Promise<void> {
     const { client, signal, say, rules } = this.#options;
     let version: string | undefined;

@@ -10,7 +10,6 @@ import type { LeaseView } from '../../server/schema.ts';
  * providers share (a closed port, a start delay) does not replace one island after the other for ever.
  */
 
-/** An island as the coordinator's status lists it. */
 export interface SeenIsland {
   readonly standing: ExplainedStatus;
   /** Tokens trained so far, merged or not. */

@@ -11,7 +11,6 @@ export interface TenantOptions {
   readonly wants: OrderRequirements;
   /** Held in escrow for the run; the unused part is refunded. */
   readonly budgetMicro: number;
-  /** Whether bids are accepted automatically. */
   readonly accepts: boolean;
   /** How matching bids are ranked; default: by price. */
   readonly prefer?: Preference | undefined;

@@ -7,7 +7,6 @@ import type { Hours, OrderRequirements } from '../../core/model/terms.ts';
 import { flopPerTokenOf } from '../../core/model/throughput.ts';
 import type { SdlGroup } from '../../core/sdl.ts';
 
-/** A tenant's requirements for islands, as command options. */
 export interface Conditions {
   /** g/kWh */
   readonly maxCarbon?: number;
@@ -50,10 +49,7 @@ export function hoursOf(text: string, nowMs: number): Hours {
   return { fromS: Math.floor((fromMs > untilMs ? nowMs : fromMs) / 1000), untilS: Math.floor(untilMs / 1000) };
 }
 
-/**
- * Island memory in bytes per parameter: 80 % of what `npm run bench sizes` measures, so that no adequate machine is
- * excluded.
- */
+/** Island memory per parameter: 80 % of what `npm run bench sizes` measures, so no adequate machine is excluded. */
 const FULL_TRAINING_BYTES = 50;
 const ADAPTER_BYTES = 11;
 

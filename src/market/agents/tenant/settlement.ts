@@ -24,9 +24,7 @@ export class MergedTokens {
     }
   }
 
-  /**
-   * Total tokens of these islands. Each fragment's receipts cover the same tokens, so an island counts their maximum.
-   */
+  /** Total tokens of these islands. All fragments' receipts cover the same tokens, so the largest count is used. */
   of(keys: readonly string[]): number {
     return keys.reduce((sum, key) => {
       const fragments = [...(this.#counted.get(key)?.values() ?? [])];
@@ -35,10 +33,7 @@ export class MergedTokens {
   }
 }
 
-/**
- * The newest receipts that cover `tokens` tokens of each fragment, oldest first: the market ignores a receipt that is
- * older than one it has.
- */
+/** The newest receipts covering `tokens` per fragment, oldest first, as the market ignores out-of-order receipts. */
 export function newestReceipts(
   all: readonly SignedReceipt[],
   keys: readonly string[],
@@ -65,7 +60,6 @@ export function newestReceipts(
 export class Settlement {
   readonly #options: TenantOptions;
   readonly #merged = new MergedTokens();
-  /** The receipts last fetched from the host. */
   #receipts: readonly SignedReceipt[] = [];
   /** Island names by public key. */
   readonly #names = new Map<string, string>();
@@ -73,9 +67,7 @@ export class Settlement {
   readonly #unchecked = new Map<string, { readonly tokens: number; readonly atMs: number; readonly merged: number }>();
   /** The newest model version in any receipt. */
   #newest = 0;
-  /** Leases whose energy was reported. */
   readonly #energyReported = new Set<string>();
-  /** Leases whose work was rejected. */
   readonly #rejected = new Set<string>();
 
   constructor(options: TenantOptions) {
@@ -136,7 +128,6 @@ export class Settlement {
     }
   }
 
-  /** Reports the energy use of each lease's islands. */
   async reportEnergy(leases: readonly LeaseView[]): Promise<void> {
     if (leases.length === 0) return;
     const energy = await this.#options.energy();
@@ -151,9 +142,7 @@ export class Settlement {
     }
   }
 
-  /**
-   * Fetches and counts the host's receipts. Returns false if the host is unreachable, as it briefly is when a run ends.
-   */
+  /** Fetches and counts the host's receipts. False if the host is unreachable, as it briefly is when a run ends. */
   async countReceipts(): Promise<boolean> {
     try {
       this.#receipts = await this.#options.receipts();
@@ -170,10 +159,7 @@ export class Settlement {
     }
   }
 
-  /**
-   * Submits receipts that providers lack because an island was killed or left before its last merge, so that all merged
-   * work is paid.
-   */
+  /** Submits the receipts that providers lack because an island was killed or left early, so all work is paid. */
   async submitMissingReceipts(deployment: string): Promise<void> {
     const { client, banned } = this.#options;
     const mine = await client.mine();

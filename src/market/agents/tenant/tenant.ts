@@ -25,10 +25,7 @@ export interface RentalSummary {
 /** Length of the bidding period, for a new or reopened order. */
 const BIDDING_S = 120;
 const RETRY_DELAY_MS = 5_000;
-/**
- * After the run, how long to wait for providers' last receipts: since the latest one, and in total. Later receipts are
- * still paid.
- */
+/** How long to wait for the last receipts after a run: since the latest, and in total. Later ones are still paid. */
 const SETTLE_MS = 6_000;
 const SETTLE_ALL_MS = 30_000;
 

@@ -2,9 +2,7 @@ import type { CommandOf } from '../model/commands.ts';
 import { invalidState } from '../model/transitions.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
 
-/**
- * Audits: a tenant attests the throughput of islands that it rented, as an independent check of the provider's claim.
- */
+/** Audits: a tenant attests the throughput of rented islands, as an independent check of the provider's claim. */
 
 /** A shorter lease does not measure throughput reliably. */
 const MIN_DURATION_S = 300;

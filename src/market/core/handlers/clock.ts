@@ -15,7 +15,6 @@ import { end } from './payments.ts';
 const JOIN_TIMEOUT_S = 900;
 /** Heartbeat timeout of a tenant. It is long enough for the tenant to restart and resume its run. */
 const TENANT_TIMEOUT_S = 900;
-/** Billing interval of fixed hourly prices. */
 const BILLING_INTERVAL_S = 600;
 /** How long closed objects stay visible. The journal keeps them permanently. */
 const RETENTION_S = 86_400;

@@ -36,16 +36,11 @@ const MIN_NOTICE_S = 60;
 /** A provider's agent polls at least every 8 s. */
 const MISSED_HEARTBEATS_S = 18;
 
-/**
- * A replacement is based on the tenant's report. It counts against the provider only if the market has also lost
- * contact.
- */
+/** A replacement rests on the tenant's report. It counts against the provider only if the market also lost contact. */
 const hasVanished = ({ heardS, nowS }: MarketContext, provider: string, end: LeaseEnd): boolean =>
   end === 'replaced' && heardS(provider) < nowS - MISSED_HEARTBEATS_S;
 
-/**
- * Whether the closure counts against the provider. If no island of the run ever joined, the run is assumed unreachable.
- */
+/** Whether the closure counts against the provider. A run that no island ever joined is assumed unreachable. */
 const isBroken = (context: MarketContext, { deployment, provider, life, noticeS }: Lease, end: LeaseEnd): boolean =>
   (BROKEN.has(end) || hasVanished(context, provider, end) || (end === 'reclaimed' && noticeS < MIN_NOTICE_S)) &&
   // A provider has no obligation while the tenant is overdrawn.

@@ -12,17 +12,12 @@ export interface MarketContext {
   readonly nowS: number;
   /** The sender's public key; null for the market's clock or operator. */
   readonly by: string | null;
-  /** The time of a participant's last heartbeat. */
   readonly heardS: (provider: string) => number;
   readonly events: JournalEvent[];
   readonly entries: JournaledEntry[];
 }
 
-/**
- * Records an entry in the ledger and the journal.
- *
- * @throws HelioError like {@link enter}
- */
+/** Records an entry in the ledger and the journal. Throws like {@link enter}. */
 export function recordEntry(context: MarketContext, entry: Entry): void {
   const entered = enter(context.market, entry, context.nowS);
   if (entered !== undefined) context.entries.push(entered);
@@ -32,11 +27,7 @@ export function recordEvent(context: MarketContext, kind: string, id: string, re
   context.events.push(reason === undefined ? { kind, id } : { kind, id, reason });
 }
 
-/**
- * Looks up a row that the sender owns.
- *
- * @throws HelioError HELIO-7005 if it is missing or belongs to someone else; the error does not reveal which
- */
+/** @throws HelioError HELIO-7005 if the row is missing or is not the sender's; the error does not reveal which */
 export function ownRow<Row extends object>(
   context: MarketContext,
   table: Table<Row>,

@@ -108,11 +108,7 @@ function moveLeases(
       market.groups.set(group.id, { ...group, life: moved(GROUP, group.id, group.life, after, nowS) });
 }
 
-/**
- * Refunds a closed deployment's available escrow to its tenant.
- *
- * @param because makes the id of each refund unique
- */
+/** Refunds a closed deployment's available escrow to its tenant. `because` makes each refund's id unique. */
 export function refundEscrow(context: MarketContext, { id, tenant, life }: Deployment, because: string): void {
   const amountMicro = availableMicro(context.market, escrowOf(id));
   if (life.state !== 'closed' || amountMicro === 0) return;
@@ -127,10 +123,7 @@ export function refundEscrow(context: MarketContext, { id, tenant, life }: Deplo
   });
 }
 
-/**
- * Maximum time billed at once, as after a long outage; the rest follows. This keeps amounts within the safe integer
- * range.
- */
+/** Maximum time billed at once, as after a long outage, to keep amounts safe integers. The rest is billed later. */
 const MAX_BILLED_S = 86_400;
 
 /** Bills a lease's fixed hourly price up to its provider's last heartbeat. */

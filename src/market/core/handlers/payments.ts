@@ -7,9 +7,7 @@ import { closed, invalidState, moved } from '../model/transitions.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
 import { hold, refundEscrow, release } from './escrow.ts';
 
-/**
- * Without an hourly cap, billing is limited to this multiple of the promised throughput, so inflated claims do not pay.
- */
+/** Without an hourly cap, billing stops at this multiple of the promised throughput, so inflated claims do not pay. */
 const MAX_SPEED_FACTOR = 2;
 
 const elapsedS = ({ life, beganS }: Lease, nowS: number): number =>

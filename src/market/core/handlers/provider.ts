@@ -14,7 +14,6 @@ import { closeBid, closeLease } from './closing.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
 import { islandId } from './payments.ts';
 
-/** Maximum open bids per order. */
 const MAX_BIDS = 1_000;
 
 const providerOf = ({ provider }: { readonly provider: string }): readonly string[] => [provider];
@@ -168,7 +167,6 @@ export function reclaim(context: MarketContext, { lease: id }: CommandOf<'reclai
   return id;
 }
 
-/** Closes a lease on behalf of its tenant or its provider. */
 export function endLease(context: MarketContext, { lease: id }: CommandOf<'close-lease'>): string {
   const lease = ownRow(context, context.market.leases, 'lease', id, ({ tenant, provider }) => [tenant, provider]);
   closeLease(context, lease, context.by === lease.tenant ? 'closed-by-tenant' : 'closed-by-provider');

@@ -26,11 +26,7 @@ export function reportHealth(context: MarketContext, { lease: id, state, detail 
   return id;
 }
 
-/**
- * Closes stalled leases until the order has no more islands than requested.
- *
- * @param hours the hours of the new lease
- */
+/** Closes stalled leases until the order has no more islands than requested during `hours`, those of the new lease. */
 export function replaceStalled(context: MarketContext, { id, wants }: Order, hours: Hours | undefined): void {
   const { market } = context;
   for (const lease of openLeases(market, id).filter((each) => isStalled(each) && overlap(each.hours, hours)))

@@ -88,7 +88,6 @@ export function deposit(context: MarketContext, { deployment: id, amountMicro }:
   return id;
 }
 
-/** Turns a bid into a lease. */
 export function accept(
   context: MarketContext,
   { bid: id, islands, hours: part, invitation }: CommandOf<'accept'>,
@@ -305,7 +304,6 @@ function forModel({ price, tokensPerS }: Lease, times: number): Pick<Lease, 'pri
   return { price: { ...price, perMTokensMicro }, tokensPerS: tokensPerS / times };
 }
 
-/** The initial counters of a new lease. */
 const nothingBilled = (nowS: number) =>
   ({
     tokens: 0,

@@ -3,9 +3,7 @@
  * transfers are internal. The balances always sum to zero.
  */
 export const OUTSIDE = 'outside';
-/** The market's fee income. */
 export const FEES = 'fees';
-/** A participant's funds, by public key. */
 export const fundsOf = (key: string): string => `funds:${key}`;
 /** The credits that a tenant has reserved for a deployment. */
 export const escrowOf = (deployment: string): string => `escrow:${deployment}`;

@@ -163,10 +163,7 @@ function move(ledger: Ledger, from: string, to: string, amountMicro: number): vo
 const isSame = (a: OpeningEntry, b: OpeningEntry): boolean =>
   a.kind === b.kind && a.from === b.from && a.to === b.to && a.amountMicro === b.amountMicro;
 
-/**
- * Prunes old completed transfers; the journal keeps them. Top-ups are never pruned, because an operator may enter one
- * again weeks later.
- */
+/** Prunes old completed transfers (the journal keeps them), but no top-ups: an operator may repeat one weeks later. */
 export function pruneTransfers({ transfers }: Ledger, nowS: number): void {
   for (const { asked, atS } of transfers.of('ended')) if (atS < nowS - TRANSFER_RETENTION_S) transfers.delete(asked.id);
 }

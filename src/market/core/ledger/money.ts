@@ -6,11 +6,7 @@ import { HelioError } from '../../../util/errors.ts';
  */
 export const MICRO = 1_000_000;
 
-/**
- * Adds two amounts.
- *
- * @throws HelioError HELIO-7001 on overflow
- */
+/** @throws HelioError HELIO-7001 on overflow */
 export function plus(a: number, b: number): number {
   const sum = a + b;
   if (Number.isSafeInteger(sum)) return sum;
@@ -38,11 +34,7 @@ export function costMicro(quantity: number, priceMicro: number, per: number): nu
   );
 }
 
-/**
- * Parses `20` or `0.02` into micro-credits: at most six decimals, no exponent.
- *
- * @throws HelioError HELIO-7001
- */
+/** Parses `20` or `0.02` into micro-credits: at most six decimals, no exponent. Throws HELIO-7001 otherwise. */
 export function parseCredits(text: string): number {
   const [, whole, part = ''] = /^(\d{1,10})(?:\.(\d{1,6}))?$/.exec(text.trim()) ?? [];
   const micro = whole === undefined ? Number.NaN : Number(whole) * MICRO + Number(part.padEnd(6, '0'));

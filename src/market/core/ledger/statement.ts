@@ -17,7 +17,6 @@ function cell(value: Cell): string {
   return /[",\r\n]/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 
-/** One transfer in an account statement. */
 export interface StatementLine {
   /** The journal record number. */
   readonly record: number;
@@ -31,11 +30,7 @@ export interface StatementLine {
   readonly transfer: string;
 }
 
-/**
- * The posted transfers of an account, with a running balance. Pending transfers are omitted.
- *
- * @param records all journal records that involve the account, oldest first
- */
+/** An account's posted (not pending) transfers with a running balance, from all its journal records, oldest first. */
 export function statementOf(account: string, records: readonly JournalRecord[]): readonly StatementLine[] {
   const lines: StatementLine[] = [];
   let balanceMicro = 0;

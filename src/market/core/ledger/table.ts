@@ -1,10 +1,7 @@
 /** A changed row; undefined if it was deleted. */
 export type RowChange<Row> = readonly [id: string, row: Row | undefined];
 
-/**
- * An in-memory table of immutable rows, with a secondary index. Changes are staged until `keep` commits them or `drop`
- * rolls them back.
- */
+/** An indexed in-memory table of immutable rows. Changes are staged until `keep` commits or `drop` rolls back. */
 export class Table<Row extends object> {
   readonly #rows = new Map<string, Row>();
   readonly #changed = new Map<string, Row | undefined>();
@@ -56,7 +53,6 @@ export class Table<Row extends object> {
     return changes;
   }
 
-  /** Rolls back the staged changes. */
   drop(): void {
     this.#changed.clear();
   }

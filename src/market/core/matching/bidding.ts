@@ -34,13 +34,9 @@ export const MIN_LEASE_S = 300;
 export const isLongEnoughToLease = ({ fromS, untilS }: Hours, nowS: number): boolean =>
   untilS - Math.max(fromS, nowS) >= MIN_LEASE_S;
 
-/** Maximum open bids per provider and order. */
 export const MAX_BIDS_PER_PROVIDER = 20;
 
-/**
- * @param taken the provider's reserved islands
- * @returns one bid for each time range in which the provider has free islands for the order
- */
+/** One bid for each time range in which the provider has islands for the order, beyond those that are `taken`. */
 export function bidsOn(
   { id, wants, room }: { readonly id: string; readonly wants: OrderRequirements; readonly room: number },
   offer: OfferTerms,
@@ -92,10 +88,7 @@ type Availability = Pick<Window, 'islands' | 'perHourMicro' | 'gPerKWh' | 'chanc
   readonly hours: Hours | undefined;
 };
 
-/**
- * The offer's availability windows for an order, earliest first. A lease ends with its window, so sunset does not count
- * as a failure.
- */
+/** The offer's windows for an order, earliest first. A lease ends with its window, so sunset is not a failure. */
 function timesFor(offer: OfferTerms, wants: OrderRequirements, nowS: number): readonly Availability[] {
   const { windows, islands, perHourMicro, gPerKWh } = offer;
   const { hours: wanted, maxGPerKWh = Number.POSITIVE_INFINITY } = wants;

@@ -2,7 +2,6 @@ import { isStalled } from '../model/health.ts';
 import type { Bid, Lease, Market, Order } from '../model/state.ts';
 import type { Hours } from '../model/terms.ts';
 
-/** A number of islands during a time range. */
 export interface IslandBlock {
   readonly islands: number;
   /** Undefined: always. */
@@ -36,10 +35,7 @@ export function coverage(
   return { least, most };
 }
 
-/**
- * Splits the free capacity in a time range into blocks, longest first. A machine that is leased for one hour can still
- * be rented for the other hours.
- */
+/** Splits a time range's free capacity into blocks, longest first, so a partly leased machine can still be rented. */
 export function freeParts(
   offered: number,
   taken: readonly IslandBlock[],
@@ -95,7 +91,6 @@ export function freeIslandsOf({ market }: { readonly market: Market }, provider:
   return offered - coverage(reservedIslands(market, provider), hours).most;
 }
 
-/** A provider's islands that bids and leases reserve. */
 export const reservedIslands = (market: Market, provider: string): readonly IslandBlock[] => [
   ...market.bids
     .of(provider)

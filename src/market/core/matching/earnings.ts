@@ -9,10 +9,7 @@ export interface Earnings {
   readonly mostMicro: number;
 }
 
-/**
- * @param perHourMicro the prices of current offers
- * @returns undefined if there are no offers
- */
+/** Estimates earnings from the prices of current offers; undefined if there are none. */
 export function earningsOf(
   perHourMicro: readonly number[],
   islands: { readonly offered: number; readonly rented: number },

@@ -8,9 +8,7 @@ import { type Choosable, type Chosen, choose } from './choose.ts';
 import { reliabilityOf } from './reputation.ts';
 import { fittingIn, screenAll, shortlistProviders, workPriceMicro } from './screen.ts';
 
-/**
- * A non-binding quote for an order's hours: which offers would be accepted, their cost, and the price of more islands.
- */
+/** A non-binding quote for an order's hours: the offers it would accept, their cost, and the price of more islands. */
 export interface Quote extends Hours {
   /** The fraction of the requested island-hours that is available. */
   readonly filled: number;
@@ -32,7 +30,6 @@ export interface Level extends Hours {
   readonly taken: number;
 }
 
-/** The quoted duration for an order without hours. */
 const DEFAULT_DURATION_S = 3_600;
 /** Limits the cost of this unauthenticated request, which is quadratic in the number of levels. */
 const MAX_LEVELS = 500;

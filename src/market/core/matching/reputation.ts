@@ -36,7 +36,6 @@ export function updateReputation(
   });
 }
 
-/** The estimated probability that a provider fulfills a lease. */
 export function reliabilityOf({ reputations }: Pick<Market, 'reputations'>, provider: string): number {
   const { kept, broken } = reputations.get(provider) ?? NO_HISTORY;
   return (kept + PRIOR.kept) / (kept + broken + PRIOR.all);
@@ -54,7 +53,6 @@ export const trustIn = ({ reputations }: Pick<Market, 'reputations'>, tenant: st
 
 /** An offer may claim this multiple of the audited speed, since a home machine has other load at times. */
 const TOLERANCE = 1.25;
-/** How long an audit is valid. */
 export const AUDIT_VALID_S = 90 * 86_400;
 
 /** Whether one of the auditors has recently confirmed the speed that the offer claims. */

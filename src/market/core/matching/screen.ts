@@ -52,9 +52,7 @@ function windowsIn({ windows, islands, perHourMicro, gPerKWh }: OfferTerms, want
   return windows.filter((window) => overlap(window, hours));
 }
 
-/**
- * The overlapping windows within the order's price and carbon limits. One cloudy day does not exclude the whole offer.
- */
+/** The overlapping windows within the order's price and carbon limits. One cloudy day does not exclude an offer. */
 export const fittingIn = (terms: OfferTerms, wants: OrderRequirements, nowS: number): readonly Window[] =>
   windowsIn(terms, wants, nowS).filter(
     ({ perHourMicro, gPerKWh }) =>
@@ -149,7 +147,6 @@ export const isCheap = (
 const isClean = ({ maxGPerKWh }: Pick<OrderRequirements, 'maxGPerKWh'>, gPerKWh: number): boolean =>
   maxGPerKWh === undefined || gPerKWh <= maxGPerKWh;
 
-/** The result of screening all offers against an order. */
 export interface Screening {
   readonly offers: number;
   /** The cheapest first. */
@@ -174,7 +171,6 @@ export function screenAll(
   return { offers: screened.length, fit, excluded };
 }
 
-/** Maximum providers invited to bid on an order. */
 const MAX_INVITED = 200;
 
 /**

@@ -32,7 +32,6 @@ export const commandSchema = z.discriminatedUnion('kind', [
       .array(
         z.object({
           wants: orderRequirementsSchema,
-          /** Length of the bidding period. */
           biddingS: z
             .int()
             .min(1)
@@ -137,7 +136,6 @@ export const commandSchema = z.discriminatedUnion('kind', [
 export type Command = z.output<typeof commandSchema>;
 export type CommandOf<Kind extends Command['kind']> = Extract<Command, { readonly kind: Kind }>;
 
-/** Commands that only the market's operator may send. */
 export const OPERATOR_COMMANDS: ReadonlySet<Command['kind']> = new Set(['top-up', 'end-payout', 'decide']);
 
 /** The text that an island signs to prove that it works for this provider in this lease. */

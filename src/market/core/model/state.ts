@@ -157,7 +157,6 @@ export interface Reputation {
 
 export const HALF_LIFE_S = 30 * 86_400;
 
-/** A provider's throughput as measured by an auditor. */
 export interface Audit {
   readonly provider: string;
   readonly auditor: string;
@@ -198,7 +197,6 @@ export interface Market extends Ledger {
   readonly reputations: Table<Reputation>;
   readonly audits: Table<Audit>;
   readonly payouts: Table<Payout>;
-  /** The last record of the journal. */
   head: ChainHead;
 }
 
@@ -263,7 +261,6 @@ export interface MarketChange {
   readonly row: object | undefined;
 }
 
-/** Commits the pending changes of all tables, and returns them. */
 export const commitAllTables = (market: Market): readonly MarketChange[] =>
   TABLES.flatMap((table) =>
     (market[table].keep() as readonly RowChange<object>[]).map(([id, row]) => ({ table, id, row })),
@@ -273,7 +270,6 @@ export function rollBackAllTables(market: Market): void {
   for (const table of TABLES) market[table].drop();
 }
 
-/** Loads stored rows into a market. */
 export function restore(market: Market, changes: Iterable<MarketChange>, head: ChainHead): void {
   for (const { table, id, row } of changes) if (row !== undefined) (market[table] as Table<object>).set(id, row);
   commitAllTables(market);

@@ -106,7 +106,6 @@ export const offerSchema = z.object({
 });
 export type OfferTerms = z.output<typeof offerSchema>;
 
-/** A provider's response to an order. */
 export const bidSchema = z.object({
   order: idSchema,
   islands,
@@ -123,9 +122,7 @@ export const bidSchema = z.object({
 });
 export type BidTerms = z.output<typeof bidSchema>;
 
-/**
- * Energy use by physical source and location-based emissions of a lease's islands, as counted by the run's coordinator.
- */
+/** Energy by physical source and location-based emissions of a lease's islands, as the coordinator counts them. */
 export const leaseEnergySchema = z.object({
   computeWh: z.object({ pv: wattHours, battery: wattHours, grid: wattHours, unallocated: wattHours }),
   gCO2e: z.number().min(0).max(1e12),

@@ -19,9 +19,7 @@ export const workloadSchema = z.object({
 });
 export type Workload = z.output<typeof workloadSchema>;
 
-/**
- * FLOP/s measured at several model sizes (`flopPerToken` is 6 × parameters), counting operations as a workload does.
- */
+/** FLOP/s at several model sizes (`flopPerToken` is 6 × parameters), with operations counted as in a workload. */
 export const speedsSchema = z
   .array(z.object({ flopPerToken: flop, flopPerS: flop }))
   .min(1)
@@ -33,7 +31,6 @@ const MERGE_LATENCY_S = 0.05;
 /** Used if the offer states no upload bandwidth. */
 const DEFAULT_UPLINK_MBIT_PER_S = 20;
 
-/** The measured fields of an offer. */
 interface Measured {
   readonly flopPerS: number;
   readonly speeds?: Speeds | undefined;
@@ -53,10 +50,7 @@ export function sustainedTokensPerS(
   return 1 / (computeS + (blockingMerges * MERGE_LATENCY_S + uploadS) / tokensPerRound);
 }
 
-/**
- * Small models use the hardware far less efficiently. Interpolates on log-log axes, and is constant beyond the measured
- * sizes.
- */
+/** Interpolates on log-log axes, as small models are far less efficient. Constant beyond the measured sizes. */
 function flopPerSAt(speeds: Speeds, flopPerToken: number): number {
   const sorted = speeds.toSorted((a, b) => a.flopPerToken - b.flopPerToken);
   const below = sorted.findLast((point) => point.flopPerToken <= flopPerToken);

@@ -18,18 +18,13 @@ export type CloseReasons<End extends string> = Readonly<
   Record<End, { readonly said: string; readonly fix: string | null }>
 >;
 
-/** The state machine of one kind of object. */
 export interface LifecycleSpec<State extends string, End extends string> {
   readonly name: string;
   readonly ways: Transitions<State>;
   readonly ends: CloseReasons<End>;
 }
 
-/**
- * Moves to another state.
- *
- * @throws HelioError HELIO-7002 if the transition is not allowed
- */
+/** @throws HelioError HELIO-7002 if the transition to the new state is not allowed */
 export function moved<State extends string, End extends string>(
   kind: LifecycleSpec<State, End>,
   id: string,
@@ -47,11 +42,7 @@ export function moved<State extends string, End extends string>(
   );
 }
 
-/**
- * Moves to `closed`.
- *
- * @throws HelioError HELIO-7002 if the object is already closed
- */
+/** @throws HelioError HELIO-7002 if the object is already closed */
 export function closed<State extends string, End extends string>(
   kind: LifecycleSpec<State, End>,
   id: string,
@@ -88,7 +79,6 @@ export function lifecycleStatus<State extends string, End extends string>(
   return toStatus('closed', { reason: end, next: `It is closed: ${said}.`, fix });
 }
 
-/** Shorthand for a status. */
 export interface StatusDetails {
   readonly reason: string;
   /** What happens next; `atS` is its time, if known. */

@@ -41,9 +41,7 @@ export type Build = (inputs: readonly Value[]) => Value;
 
 /** The part of a graph that operators and gradient rules use to add nodes. */
 export interface Builder {
-  /** Applies an operator that has one output. */
   one(op: string, inputs: readonly Value[], attributes?: Attributes): Value;
-  /** Applies an operator with several outputs. */
   many(op: string, inputs: readonly Value[], attributes?: Attributes): readonly Value[];
   /** A float32 scalar constant; equal numbers share one value. */
   scalar(x: number): Value;

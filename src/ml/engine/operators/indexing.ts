@@ -5,10 +5,7 @@ import { sizeOf, wholeNumbers } from '../ir/shape.ts';
 /** Up to this table size, a one-hot matrix product is faster than a scatter-add, and is deterministic. */
 const ONE_HOT_ROWS = 2048;
 
-/**
- * Embedding lookup: (table [V, C], int64 indices […]) → […, C]. The gradient is OneHotᵀ · dy for a small table and a
- * scatter-add for a large one.
- */
+/** Embedding: (table [V, C], int64 […]) → […, C]. Gradient: OneHotᵀ · dy for a small table, else a scatter-add. */
 const Gather: Operator = {
   infer: ([table, indices]) => [{ dtype: table!.dtype, shape: [...indices!.shape, ...table!.shape.slice(1)] }],
   emit: () => ({ opType: 'Gather', attributes: { axis: int(0) } }),

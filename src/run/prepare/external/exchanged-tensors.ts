@@ -8,10 +8,7 @@ import { abbreviatedList } from '../../../util/format.ts';
 
 /** Decides from names, shapes and values which tensors of an external (PyTorch) model are trained, and how. */
 
-/**
- * `parameters`: an island's `named_parameters()`, used as is. `state`: a saved `state_dict()`, which may also contain
- * buffers and tied weights.
- */
+/** `parameters` is an island's `named_parameters()`. `state` is a `state_dict()`, with any buffers and tied weights. */
 export type Origin = 'parameters' | 'state';
 
 export interface Exchanged {
@@ -37,10 +34,7 @@ const isMask = (name: string, { shape }: TensorSource): boolean => shape.length 
 /** Limits of a manifest. */
 const LIMITS = { tensors: 100_000, nameCharacters: 512, dimensions: 8 };
 
-/**
- * @param place the files' location, for messages
- * @throws HelioError HELIO-3001 if no tensor is trainable or a weight is quantized
- */
+/** @throws HelioError HELIO-3001, naming `place`, if no tensor is trainable or a weight is quantized */
 export function exchangedTensors(files: readonly Safetensors[], place: string, origin: Origin): Exchanged {
   const sources = new Map<string, TensorSource>();
   const kept = new Map<string, TensorSource>();

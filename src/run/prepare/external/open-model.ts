@@ -17,7 +17,6 @@ export interface OpenedExternal extends Exchanged {
   readonly beside: ReadonlyMap<string, Uint8Array>;
 }
 
-/** The open files of `model.weights`. */
 export interface Weights {
   readonly files: readonly Safetensors[];
   readonly tensors: ReadonlyMap<string, TensorSource>;
@@ -58,10 +57,7 @@ const safetensorsIn = (folder: string): readonly string[] =>
     .filter((name) => name.endsWith('.safetensors'))
     .map((name) => path.join(folder, name));
 
-/**
- * A folder's only safetensors file is used whatever its name, because PEFT, diffusers and variants such as
- * `model.fp16.safetensors` name it differently.
- */
+/** A folder's only safetensors file is used under any name, as PEFT, diffusers and fp16 variants use other names. */
 function filesIn(folder: string): readonly string[] {
   const [usual, all] = [weightFiles(folder), safetensorsIn(folder)];
   const isIndexed = existsSync(path.join(folder, 'model.safetensors.index.json'));

@@ -12,8 +12,8 @@ import { benchmarkTrainer } from './benchmark-trainer.ts';
 import { browserFigures } from './browser.ts';
 import { Contender, inTurn, type Round } from './contender.ts';
 import { WORKS, type Work } from './engine-models.ts';
+import { FigureCache } from './figure-cache.ts';
 import { type Figure, median, publish } from './figures.ts';
-import { Kept } from './kept.ts';
 import { describeMachine, thisMachine } from './machine.ts';
 import { blasEnvironment, compiles, findPyTorch } from './pytorch.ts';
 
@@ -43,7 +43,7 @@ export async function engine({ short, json, profile, only }: EngineOptions): Pro
   }
   const withCompiler = !short && compiles(python);
   const threadCounts = [1, 2].filter((t) => t <= availableParallelism());
-  const kept = new Kept(path.join(import.meta.dirname, `../runs/bench/engine${short ? '-short' : ''}.jsonl`));
+  const kept = new FigureCache(path.join(import.meta.dirname, `../runs/bench/engine${short ? '-short' : ''}.jsonl`));
   const figures: Figure[] = [];
   const part = async (name: string, measure: () => Promise<readonly Figure[]>): Promise<void> => {
     console.error(`${name} …`);

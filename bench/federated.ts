@@ -2,8 +2,8 @@ import path from 'node:path';
 import { examplePrivacy } from './federated/example-privacy.ts';
 import { PARTS } from './federated/learning.ts';
 import { secureSums } from './federated/secure-sum.ts';
+import { FigureCache } from './figure-cache.ts';
 import { type Figure, publish } from './figures.ts';
-import { Kept } from './kept.ts';
 
 /**
  * Measures the overhead of secure aggregation and DP-SGD. `--only PART` runs a simulated federated learning experiment
@@ -26,7 +26,7 @@ export async function federated({
 }
 
 async function partsOf(only: readonly string[]): Promise<readonly Figure[]> {
-  const cache = new Kept(path.resolve(import.meta.dirname, '../.heliotrope/federated.jsonl'));
+  const cache = new FigureCache(path.resolve(import.meta.dirname, '../.heliotrope/federated.jsonl'));
   const figures: Figure[] = [];
   for (const part of only) {
     const measure = PARTS[part];

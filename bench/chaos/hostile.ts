@@ -54,7 +54,7 @@ export async function databaseBehindProxy(): Promise<Database | undefined> {
  * Injects seeded random faults into the database link: resets, latency, stalls, outages and lost COMMIT responses.
  * @returns the number of faults
  */
-export async function harm(
+export async function injectDatabaseFaults(
   { proxy }: Database,
   processes: Processes,
   random: Random,

@@ -3,8 +3,8 @@ import { parseArgs } from 'node:util';
 import type { Summary } from '../../src/report/summary.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { type Figure, publish } from '../figures.ts';
-import { type Books, checkBooks } from './books.ts';
-import { crowd, type Database, databaseBehindProxy, harm } from './hostile.ts';
+import { crowd, type Database, databaseBehindProxy, injectDatabaseFaults } from './hostile.ts';
+import { auditMerges, type MergeAudit } from './merge-audit.ts';
 import { Processes, type Setup } from './processes.ts';
 
 /**
@@ -125,7 +125,7 @@ const failures: Disturb = async (processes, random) => {
 
 interface Outcome {
   readonly summary: Summary;
-  readonly books: Books;
+  readonly books: MergeAudit;
   readonly processes: Processes;
   readonly seconds: number;
 }
@@ -139,7 +139,7 @@ async function runScenario(name: string, setup: Partial<Setup>, disturb?: Distur
   if (disturb !== undefined) void disturb(processes, seededRandom(SEED));
   const summary = await running;
   const seconds = (performance.now() - startMs) / 1000;
-  const books = await checkBooks(processes.runFolder, Number(whole.outer.fragments));
+  const books = await auditMerges(processes.runFolder, Number(whole.outer.fragments));
   console.error(
     `  ${seconds.toFixed(0)} s, loss ${summary.validationLoss.after?.toFixed(4)}, ${books.merges} merges, ${books.wrongVersions} lost or duplicated, ${books.doubledRounds} rounds merged twice`,
   );
@@ -235,7 +235,7 @@ async function hostile(database: Database): Promise<void> {
   let connectionsOpened = (): number => 0;
   let faults = Promise.resolve(0);
   const everything: Disturb = async (processes, random) => {
-    faults = harm(database, processes, random, EVERY_MS / 2);
+    faults = injectDatabaseFaults(database, processes, random, EVERY_MS / 2);
     connectionsOpened = await crowd(processes, CONNECTIONS_PER_S);
     await coordinatorAfterMerge(Math.max(10_000, EVERY_MS))(processes, random);
   };

@@ -11,7 +11,7 @@ import type { Random } from '../../src/util/random.ts';
 /** Cost of an honest round (electricity and wear) as a fraction of its payment. */
 const COST = 0.6;
 
-export interface Way {
+export interface CheatingStrategy {
   /** Fraction of the honest work that the provider does when cheating. */
   readonly costs: number;
   /** Probability that a spot check detects the cheat. */
@@ -28,7 +28,12 @@ export interface Way {
  * new key. No other penalty is modeled, not even the loss of a reputation's price premium.
  * @param rate spot-check frequency as a multiple of the default
  */
-export function gainOf({ costs, found, honestFor }: Way, rate: number, contributions: number, random: Random) {
+export function gainOf(
+  { costs, found, honestFor }: CheatingStrategy,
+  rate: number,
+  contributions: number,
+  random: Random,
+) {
   let [gain, held, passed, isFirst, looks] = [0, 0, 0, true, 0];
   for (let i = 0; i < contributions; i++) {
     const cheats = passed >= honestFor;

@@ -1,6 +1,6 @@
 import { seededRandom } from '../../src/util/random.ts';
 import type { Figure } from '../figures.ts';
-import { gainOf, type Way } from './gain.ts';
+import { type CheatingStrategy, gainOf } from './gain.ts';
 import { CHEATS, checkedRounds } from './rounds.ts';
 
 /** Does cheating pay? Detection rates are measured on real training rounds; profit follows from the market's rules. */
@@ -14,7 +14,7 @@ const LEASE = 960;
 export async function cheaters(short: boolean): Promise<readonly Figure[]> {
   const { honest, cheats } = await checkedRounds(short ? 2 : 5);
   const contributions = short ? 20_000 : 200_000;
-  const gain = (way: Way, rate: number): number => gainOf(way, rate, contributions, seededRandom(1)).gain;
+  const gain = (way: CheatingStrategy, rate: number): number => gainOf(way, rate, contributions, seededRandom(1)).gain;
   const honestGain = gain({ costs: 1, found: 0, honestFor: Number.POSITIVE_INFINITY }, 1);
   const bestGain = (costs: number, found: number, rate: number): number =>
     Math.max(...HONEST_CHECKS.map((honestFor) => gain({ costs, found, honestFor }, rate))) / honestGain;

@@ -35,7 +35,7 @@ export interface Crowd {
   close(): void;
 }
 
-export interface Ways {
+export interface CrowdOptions {
   /** Number of loopback source addresses, starting at 127.0.100.1. By default the OS chooses one. */
   readonly addresses?: number;
   /** Maximum concurrent connection attempts. */
@@ -53,7 +53,7 @@ export async function strangers(
   host: string,
   port: number,
   count: number,
-  { addresses, atOnce = 64 }: Ways = {},
+  { addresses, atOnce = 64 }: CrowdOptions = {},
 ): Promise<Crowd> {
   const identity = await newIdentity();
   const lines = { at: `${host}:${port}`, identity, wrongHello: await wrongHello(identity) };

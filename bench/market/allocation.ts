@@ -12,7 +12,7 @@ import {
 } from '../../src/market/core/model/terms.ts';
 import { type Random, seededRandom } from '../../src/util/random.ts';
 import { loadHighs } from '../energy/solvers/milp.ts';
-import { keyOf, offerOf } from './people.ts';
+import { keyOf, offerOf } from './participants.ts';
 
 /**
  * Allocation efficiency in small markets. Orders for future hours arrive one at a time and accept bids by the market's

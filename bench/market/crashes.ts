@@ -8,7 +8,7 @@ import { MarketStore } from '../../src/market/server/market-store.ts';
 import { HelioError } from '../../src/util/errors.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { receiptOf } from '../../test/market/world.ts';
-import { bidFor, keyOf, offerOf, orderFor } from './people.ts';
+import { bidFor, keyOf, offerOf, orderFor } from './participants.ts';
 
 /**
  * Crash-consistency test: kills the market repeatedly between store writes, and retries unacknowledged commands as

@@ -13,7 +13,7 @@ import { type Figure, median, publish } from '../figures.ts';
 import { allocation } from './allocation.ts';
 import { surviveCrashes } from './crashes.ts';
 import { earnings, throughput } from './earnings.ts';
-import { bidFor, keyOf, offerOf, orderFor } from './people.ts';
+import { bidFor, keyOf, offerOf, orderFor } from './participants.ts';
 
 /** A market with 10,000 providers and 1,000 open orders: matching latency and durable command throughput. */
 

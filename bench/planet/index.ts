@@ -3,12 +3,12 @@ import { chosen } from '../sections.ts';
 import { butterfly } from './butterfly.ts';
 import { homes } from './homes.ts';
 import { links } from './links.ts';
-import { oneThin } from './one-thin.ts';
+import { oneThin } from './one-slow-link.ts';
 import { published } from './published.ts';
 import { regions } from './regions.ts';
 import { relays } from './relays.ts';
-import { right } from './right.ts';
 import type { Section } from './section.ts';
+import { right } from './simulator-accuracy.ts';
 import { worlds } from './worlds.ts';
 
 const SECTIONS: readonly Section[] = [worlds, homes, published, right, oneThin, relays, regions, butterfly, links];

@@ -5,7 +5,7 @@ import type { RealRun, RealSpan } from '../real-run.ts';
 import type { Link } from '../throttle.ts';
 
 /** The metrics on which a run and its simulation are compared. */
-export interface Course {
+export interface RunProfile {
   /** From the first step to the end of the last. */
   readonly seconds: number;
   /** Mean fraction of that time that islands spent in training steps. */
@@ -29,7 +29,7 @@ type Steps = readonly RealSpan[];
 const named = (spans: readonly RealSpan[], name: string): Steps => spans.filter((span) => span.name === name);
 const mean = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0) / values.length;
 
-export function courseOf({ islands, merges, mergedTokens }: RealRun, fragments: number): Course {
+export function runProfileOf({ islands, merges, mergedTokens }: RealRun, fragments: number): RunProfile {
   const steps = islands.map(({ spans }) => named(spans, 'step'));
   const began = (span: RealSpan): number => span.beganMs;
   const ended = (span: RealSpan): number => span.beganMs + span.tookMs;
@@ -47,7 +47,10 @@ export function courseOf({ islands, merges, mergedTokens }: RealRun, fragments: 
  * Simulates the same run. Uses each island's measured step times, so that machine load is not counted as simulator
  * error, and the mean encode, merge and decode times. Everything else is predicted.
  */
-export function predict({ islands }: RealRun, { outer, steps, parameters, tokensPerStep, links }: Predicted): Course {
+export function predict(
+  { islands }: RealRun,
+  { outer, steps, parameters, tokensPerStep, links }: Predicted,
+): RunProfile {
   const described = islands.map(({ spans }, i): SimulatedIsland => {
     const meanMs = (name: string): number => mean(named(spans, name).map(({ tookMs }) => tookMs));
     const { bitsPerS, roundTripMs } = links[i]!;

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { type Figure, publish } from '../figures.ts';
-import { type Road, walk } from './walk.ts';
+import { type SizeCase, walk } from './workflow.ts';
 
 /**
  * `npm run bench sizes`: the full workflow with realistic base models from the Hugging Face Hub: dry run, a few steps
@@ -10,7 +10,7 @@ import { type Road, walk } from './walk.ts';
  * select one with `--only 135m`, `--only 360m-lora`, …
  */
 const lora = { rank: 8, alpha: 16 };
-const MODELS: Readonly<Record<string, Road>> = {
+const MODELS: Readonly<Record<string, SizeCase>> = {
   gpt2: { model: { base: 'distilbert/distilgpt2' } },
   '135m': { model: { base: 'HuggingFaceTB/SmolLM2-135M' } },
   '135m-lora': { model: { base: 'HuggingFaceTB/SmolLM2-135M', lora } },

@@ -2,8 +2,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
-import { checkBooks } from '../../bench/chaos/books.ts';
 import { CuttableProxy } from '../../bench/chaos/cuttable-proxy.ts';
+import { auditMerges } from '../../bench/chaos/merge-audit.ts';
 import { findPostgres } from '../../scripts/postgres.mjs';
 import { askHost } from '../../src/cli/common/host-client.ts';
 import { PostgresSession } from '../../src/coordinator/store/postgres-session.ts';
@@ -157,7 +157,7 @@ describe.skipIf(findPostgres() === undefined)('hosts that share a database', { t
       await left.command(run, 'stop');
       const own = path.join(folder, 'left', run);
       // The last line may be partially written.
-      const books = await vi.waitFor(() => checkBooks(own, 1), { timeout: TIMEOUT_MS, interval: 200 });
+      const books = await vi.waitFor(() => auditMerges(own, 1), { timeout: TIMEOUT_MS, interval: 200 });
       expect(books).toMatchObject({ wrongVersions: 0, doubledRounds: 0 });
       expect(books.merges).toBeGreaterThan(12);
       expect(readFileSync(path.join(own, 'run.yaml'), 'utf8')).toContain(path.join(ROOT, 'data/iris/iris.csv'));

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { compare, INT4, offBy } from '../../bench/planet/right.ts';
+import { compare, INT4, predictionErrorOf } from '../../bench/planet/simulator-accuracy.ts';
 
 /** `npm run bench planet -- --only right` compares three kinds of longer runs. */
 // Retried, because other processes may take the CPU between steps.
@@ -22,6 +22,6 @@ describe('predicts a real run within 5 %: duration, bytes, utilization, merges a
     // In synchronous rounds, all islands train the same number of steps.
     if (setup.id === 'rounds') expect(compared.simulated.tokens, details).toBe(compared.real.tokens);
     for (const measure of ['seconds', 'computing', 'upBytes', 'tokens'] as const)
-      expect(offBy(compared, measure), `${measure}: ${details}`).toBeLessThan(0.05);
+      expect(predictionErrorOf(compared, measure), `${measure}: ${details}`).toBeLessThan(0.05);
   });
 });

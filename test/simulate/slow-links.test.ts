@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { besideGood } from '../../bench/planet/one-thin.ts';
+import { simulateOneSlowLink } from '../../bench/planet/one-slow-link.ts';
 import { simulated } from './simulated.ts';
 
 it.each([
@@ -8,7 +8,7 @@ it.each([
   ['sends slowly', { uplinkMbitPerS: 10 }, 1.2, 0.9],
   ['sends slowly, behind a relay', { uplinkMbitPerS: 4, relay: { uplinkMbitPerS: 1_000 } }, 1.2, 0.1],
 ])('an island that %s barely delays the run, and its work is merged', (_, eighth, maxSlowdown, minMerged) => {
-  const { timesWithStart, merged } = besideGood(eighth);
+  const { timesWithStart, merged } = simulateOneSlowLink(eighth);
   expect(timesWithStart).toBeLessThan(maxSlowdown);
   expect(merged).toBeGreaterThan(minMerged);
 });
@@ -21,7 +21,7 @@ it.each([
   ['in f32, behind a relay', { uplinkMbitPerS: 4, relay: { uplinkMbitPerS: 1_000 } }, FEDAVG],
   ['in f32, downwards', { downlinkMbitPerS: 20 }, FEDAVG],
 ])('a slow link barely delays the run %s', (_, eighth, outer) => {
-  const { times, merged } = besideGood(eighth, { outer });
+  const { times, merged } = simulateOneSlowLink(eighth, { outer });
   expect(times).toBeLessThan(1.1);
   expect(merged).toBeGreaterThan(0.4);
 });
@@ -32,14 +32,14 @@ it.each([
   ['for the link of its relay', { downlinkMbitPerS: 100, relay: { uplinkMbitPerS: 100, downlinkMbitPerS: 8 } }, {}],
   ['behind a relay', { relay: { uplinkMbitPerS: 1_000 } }, {}],
 ])('an island that cannot keep up with the merges trains little and delays no others: %s', (_, more, outer) => {
-  const { times, trained } = besideGood({ downlinkMbitPerS: 8, ...more }, { outer });
+  const { times, trained } = simulateOneSlowLink({ downlinkMbitPerS: 8, ...more }, { outer });
   expect(times).toBeLessThan(1.05);
   expect(trained).toBeLessThan(0.25);
 });
 
 it('a relay with a slow uplink compresses its sum', () => {
   // With the run's default codec, it would take four times as long.
-  expect(besideGood({ relay: { uplinkMbitPerS: 4, downlinkMbitPerS: 100 } }).times).toBeLessThan(2);
+  expect(simulateOneSlowLink({ relay: { uplinkMbitPerS: 4, downlinkMbitPerS: 100 } }).times).toBeLessThan(2);
 });
 
 it('identical islands contribute equally to a decoupled run when the host has a slow link', () => {

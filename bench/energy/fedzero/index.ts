@@ -1,6 +1,6 @@
 import type { Figure } from '../../figures.ts';
 import type { Section } from '../section.ts';
-import { type Outcome, runToTarget, WAYS } from './run.ts';
+import { type Outcome, runToTarget, SELECTION_METHODS } from './run.ts';
 import { worldOf } from './world.ts';
 
 /** Target accuracy on held-out images, smoothed over the last merges. */
@@ -16,7 +16,7 @@ const DESCRIPTIONS = {
   fedzero: 'FedZero-style selection: shortest round for ten clients, highest utility first, with fair participation',
   'fedzero-ours': 'FedZero-style selection with our outer optimizer',
   ours: 'all clients with solar power; merge when ten have finished, including partial work',
-} as const satisfies Record<keyof typeof WAYS, string>;
+} as const satisfies Record<keyof typeof SELECTION_METHODS, string>;
 
 /**
  * FedZero's scenario with real training: the time and energy that 100 clients on surplus solar power need to learn
@@ -26,11 +26,11 @@ export const fedzero: Section = {
   id: 'fedzero',
   figures: async ({ data, short }) => {
     const seeds = short ? SEEDS.slice(0, 1) : SEEDS;
-    const ids = Object.keys(WAYS) as (keyof typeof WAYS)[];
+    const ids = Object.keys(SELECTION_METHODS) as (keyof typeof SELECTION_METHODS)[];
     const outcomes = new Map<string, readonly Outcome[]>();
     for (const id of ids) {
       const each: Outcome[] = [];
-      for (const seed of seeds) each.push(await runToTarget(worldOf(data, seed), WAYS[id], TARGET));
+      for (const seed of seeds) each.push(await runToTarget(worldOf(data, seed), SELECTION_METHODS[id], TARGET));
       outcomes.set(id, each);
     }
     const mean = (id: string, of: (outcome: Outcome) => number): number =>

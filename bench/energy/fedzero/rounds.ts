@@ -1,11 +1,11 @@
 import { exclusionAfterRound, type Participation } from './exclusion.ts';
-import { forecastOf, MINUTES, MOST_MINUTES, spareAt, type World } from './world.ts';
+import { forecastOf, MAX_ROUND_MINUTES, MINUTES, spareAt, type World } from './world.ts';
 
 /** Client selection and the energy simulation of a round. No model is trained in this file. */
 
 export const PER_ROUND = 10;
-export const LEAST_EPOCHS = 1;
-export const MOST_EPOCHS = 5;
+export const MIN_EPOCHS = 1;
+export const MAX_EPOCHS = 5;
 
 /** Oort's statistical utility of a client, |B| √(mean loss²). */
 export type Utility = (client: number) => number;
@@ -46,9 +46,9 @@ function eligibleClients(world: World, minute: number): readonly Candidate[] {
     let minutes = Number.POSITIVE_INFINITY;
     for (let m = 0; m < power.length; m++) {
       epochs += Math.min(rate, power[m]! / 60 / client.whPerEpoch);
-      if (epochs >= LEAST_EPOCHS) minutes = Math.min(minutes, m + 1);
+      if (epochs >= MIN_EPOCHS) minutes = Math.min(minutes, m + 1);
     }
-    return minutes <= MOST_MINUTES ? [{ client: i, epochs: Math.min(MOST_EPOCHS, epochs), minutes }] : [];
+    return minutes <= MAX_ROUND_MINUTES ? [{ client: i, epochs: Math.min(MAX_EPOCHS, epochs), minutes }] : [];
   });
 }
 
@@ -97,7 +97,7 @@ export const likeFedZero = (random: () => number): Selection => {
     const waits = owners;
     const forecast = forecastOf(world, minute);
     const open = eligibleClients(world, minute).filter(({ client }) => !waits[client]!.excluded);
-    for (let length = 1; length <= MOST_MINUTES; length++) {
+    for (let length = 1; length <= MAX_ROUND_MINUTES; length++) {
       const within = open.filter(({ minutes }) => minutes <= length);
       if (within.length < PER_ROUND) continue;
       const leftWh = forecast.map((watts) => watts.subarray(0, length).reduce((sum, w) => sum + w / 60, 0));
@@ -106,8 +106,8 @@ export const likeFedZero = (random: () => number): Selection => {
       const chosen: number[] = [];
       for (const { client } of [...within].sort((a, b) => worth(b) - worth(a))) {
         const { domain, whPerEpoch } = world.clients[client]!;
-        if (chosen.length === PER_ROUND || leftWh[domain]! < LEAST_EPOCHS * whPerEpoch) continue;
-        leftWh[domain]! -= LEAST_EPOCHS * whPerEpoch;
+        if (chosen.length === PER_ROUND || leftWh[domain]! < MIN_EPOCHS * whPerEpoch) continue;
+        leftWh[domain]! -= MIN_EPOCHS * whPerEpoch;
         chosen.push(client);
       }
       if (chosen.length < PER_ROUND) continue;
@@ -121,7 +121,7 @@ export const likeFedZero = (random: () => number): Selection => {
 };
 
 /** All clients that have solar power and spare capacity. */
-export const everybody: Selection = (world, minute) =>
+export const allAvailableClients: Selection = (world, minute) =>
   world.clients.flatMap((client, i) =>
     world.powerW[client.domain]![minute]! > 0 && spareAt(client, minute) > 0 ? [i] : [],
   );
@@ -131,7 +131,7 @@ export const everybody: Selection = (world, minute) =>
  * ends when `quorum` clients reach the minimum, or after an hour.
  * @param keepsParts whether work below the minimum is merged instead of discarded
  */
-export function live(
+export function simulateClientRound(
   { clients, powerW }: World,
   startMinute: number,
   members: readonly number[],
@@ -144,13 +144,13 @@ export function live(
   const epochs = new Map(members.map((i) => [i, 0]));
   let usedWh = 0;
   let minutes = 0;
-  const ready = (): number => members.filter((i) => epochs.get(i)! >= LEAST_EPOCHS - 1e-9).length;
-  for (; minutes < MOST_MINUTES && startMinute + minutes < MINUTES && ready() < quorum; minutes++) {
+  const ready = (): number => members.filter((i) => epochs.get(i)! >= MIN_EPOCHS - 1e-9).length;
+  for (; minutes < MAX_ROUND_MINUTES && startMinute + minutes < MINUTES && ready() < quorum; minutes++) {
     const minute = startMinute + minutes;
     const leftWh = powerW.map((watts) => watts[minute]! / 60);
     // Epochs that each machine can still train in this minute.
     const canDo = members.map((i) => clients[i]!.epochsPerMinute * spareAt(clients[i]!, minute));
-    for (const epochLimit of [LEAST_EPOCHS, mostEpochs]) {
+    for (const epochLimit of [MIN_EPOCHS, mostEpochs]) {
       const wanted = members.map(
         (i, k) => Math.min(canDo[k]!, Math.max(0, epochLimit - epochs.get(i)!)) * clients[i]!.whPerEpoch,
       );
@@ -167,6 +167,6 @@ export function live(
     }
   }
   const work = [...epochs].map(([client, done]) => ({ client, epochs: done }));
-  const minEpochs = keepsParts ? 0 : LEAST_EPOCHS - 1e-9;
+  const minEpochs = keepsParts ? 0 : MIN_EPOCHS - 1e-9;
   return { startMinute, minutes, usedWh, work: work.filter(({ epochs: done }) => done > 0 && done >= minEpochs) };
 }

@@ -3,15 +3,15 @@ import { STRATEGIES } from '../../../src/outer/strategies.ts';
 import { seeded } from '../../../test/energy/schedule/islands.ts';
 import { Learning } from './learning.ts';
 import {
+  allAvailableClients,
   atRandom,
-  everybody,
-  LEAST_EPOCHS,
   likeFedZero,
   likeOort,
-  live,
-  MOST_EPOCHS,
+  MAX_EPOCHS,
+  MIN_EPOCHS,
   PER_ROUND,
   type Selection,
+  simulateClientRound,
 } from './rounds.ts';
 import { MINUTES, type World } from './world.ts';
 
@@ -20,7 +20,7 @@ const FEDAVG = STRATEGIES.fedavg({ islands: PER_ROUND, steps: 1, inner: 'sgd' })
 /** The default outer optimizer settings for islands that use Muon (docs/design/decisions.md). */
 const OURS = { rate: 0.8, momentum: 0.7 };
 
-export interface Ways {
+export interface SelectionMethod {
   readonly select: (random: () => number) => Selection;
   /** A round ends when this many clients have trained the minimum epochs; null means all selected clients. */
   readonly quorum: number | null;
@@ -31,13 +31,13 @@ export interface Ways {
   readonly outer: Partial<OuterSettings>;
 }
 
-export const WAYS = {
-  random: { select: atRandom, quorum: null, mostEpochs: MOST_EPOCHS, keepsParts: false, outer: {} },
-  oort: { select: likeOort, quorum: null, mostEpochs: MOST_EPOCHS, keepsParts: false, outer: {} },
-  fedzero: { select: likeFedZero, quorum: null, mostEpochs: MOST_EPOCHS, keepsParts: false, outer: {} },
-  'fedzero-ours': { select: likeFedZero, quorum: null, mostEpochs: MOST_EPOCHS, keepsParts: false, outer: OURS },
-  ours: { select: () => everybody, quorum: PER_ROUND, mostEpochs: LEAST_EPOCHS, keepsParts: true, outer: OURS },
-} as const satisfies Record<string, Ways>;
+export const SELECTION_METHODS = {
+  random: { select: atRandom, quorum: null, mostEpochs: MAX_EPOCHS, keepsParts: false, outer: {} },
+  oort: { select: likeOort, quorum: null, mostEpochs: MAX_EPOCHS, keepsParts: false, outer: {} },
+  fedzero: { select: likeFedZero, quorum: null, mostEpochs: MAX_EPOCHS, keepsParts: false, outer: {} },
+  'fedzero-ours': { select: likeFedZero, quorum: null, mostEpochs: MAX_EPOCHS, keepsParts: false, outer: OURS },
+  ours: { select: () => allAvailableClients, quorum: PER_ROUND, mostEpochs: MIN_EPOCHS, keepsParts: true, outer: OURS },
+} as const satisfies Record<string, SelectionMethod>;
 
 export interface Outcome {
   /** Time to reach the target accuracy; the full week if it was not reached. */
@@ -51,7 +51,7 @@ export interface Outcome {
 /** Trains until the smoothed accuracy reaches `target`. */
 export async function runToTarget(
   world: World,
-  { select, quorum, mostEpochs, keepsParts, outer }: Ways,
+  { select, quorum, mostEpochs, keepsParts, outer }: SelectionMethod,
   target: number,
 ): Promise<Outcome> {
   const learning = await Learning.create(world.clients.length, world.seed, { ...FEDAVG, ...outer });
@@ -64,7 +64,11 @@ export async function runToTarget(
         minute++;
         continue;
       }
-      const round = live(world, minute, members, { quorum: quorum ?? members.length, mostEpochs, keepsParts });
+      const round = simulateClientRound(world, minute, members, {
+        quorum: quorum ?? members.length,
+        mostEpochs,
+        keepsParts,
+      });
       minute += Math.max(1, round.minutes);
       usedWh += round.usedWh;
       await learning.merge(round.work);

@@ -15,7 +15,7 @@ import { FORECAST_ERRORS, forecastFrom } from '../simulation/forecast.ts';
 
 export const MINUTES = 7 * 24 * 60;
 /** Maximum round length and forecast horizon. */
-export const MOST_MINUTES = 60;
+export const MAX_ROUND_MINUTES = 60;
 const DOMAINS = 10;
 const DOMAIN_W = 800;
 const MINUTE_MS = 60_000;
@@ -131,10 +131,10 @@ export function forecastOf({ powerW, startMs, seed }: World, minute: number): re
     const truth: Series = seriesOf(
       startMs + minute * MINUTE_MS,
       MINUTE_MS,
-      watts.subarray(minute, minute + MOST_MINUTES),
+      watts.subarray(minute, minute + MAX_ROUND_MINUTES),
       { quality: 'modelled', method: 'trace' },
     );
-    const issued = { issuedMs: truth.startMs, hours: MOST_MINUTES / 60, error: FORECAST_ERRORS.sun };
+    const issued = { issuedMs: truth.startMs, hours: MAX_ROUND_MINUTES / 60, error: FORECAST_ERRORS.sun };
     const predicted = forecastFrom(truth, { ...issued, seed: seed + domain }).mid.values;
     predicted[0] = watts[minute]!;
     return predicted;

@@ -39,7 +39,7 @@ export function registerStatus({ command, finish, context }: Registrar): void {
   command(
     'admit <run> <island>',
     "accept an island's request to join a run that is hosted on this machine",
-    '  heliotrope admit my-run attic\n  heliotrope admit my-run stranger --refuse',
+    '  heliotrope admit my-run attic\n  heliotrope admit my-run garage --refuse',
   )
     .option('--refuse', 'refuse the request')
     .option('--key <key>', "prefix of the island's key, if several requests have the same name")

@@ -34,7 +34,7 @@ const WORLD = {
   origin: {
     quality: 'assumed',
     method: "the world's average",
-    insteadOf: 'an intensity of the zone, which nobody told',
+    insteadOf: 'the zone’s carbon intensity, which is not configured',
   },
 } as const;
 

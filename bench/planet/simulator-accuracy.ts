@@ -2,7 +2,7 @@ import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { type Figure, median } from '../figures.ts';
 import { realRun, smallRun } from '../real-run.ts';
 import type { Link } from '../throttle.ts';
-import { type Course, courseOf, predict } from './prediction.ts';
+import { predict, type RunProfile, runProfileOf } from './prediction.ts';
 import type { Section } from './section.ts';
 
 export const INT4 = { upCodec: 'int4', downCodec: 'int4' } as const;
@@ -41,8 +41,8 @@ export const right: Section = {
 };
 
 export interface Compared {
-  readonly real: Course;
-  readonly simulated: Course;
+  readonly real: RunProfile;
+  readonly simulated: RunProfile;
 }
 
 /** Trains two real islands, then simulates the same run. */
@@ -54,7 +54,7 @@ export async function compare({ steps, outer }: Setup): Promise<Compared> {
   const { parameters } = run.summary;
   const tokensPerStep = job.batch * job.context;
   return {
-    real: courseOf(run, job.outer.fragments),
+    real: runProfileOf(run, job.outer.fragments),
     simulated: predict(run, { outer: job.outer, steps, parameters, tokensPerStep, links }),
   };
 }
@@ -62,12 +62,12 @@ export async function compare({ steps, outer }: Setup): Promise<Compared> {
 const MEASURES = ['seconds', 'computing', 'upBytes', 'merges', 'tokens'] as const;
 
 /** Prediction error: absolute for the compute fraction, relative for all other metrics. */
-export const offBy = ({ real, simulated }: Compared, measure: (typeof MEASURES)[number]): number =>
+export const predictionErrorOf = ({ real, simulated }: Compared, measure: (typeof MEASURES)[number]): number =>
   Math.abs(simulated[measure] - real[measure]) / (measure === 'computing' ? 1 : real[measure]);
 
 function figuresOf(id: string, compared: readonly Compared[]): readonly Figure[] {
   return MEASURES.map((measure) => {
-    const off = median(compared.map((each) => offBy(each, measure)));
+    const off = median(compared.map((each) => predictionErrorOf(each, measure)));
     const { real, simulated } = compared[0]!;
     return {
       id: `planet.right.${id}.${measure}`,

@@ -8,7 +8,7 @@ const GOOD = { name: 'good', count: 7, tokensPerS: 1_000, uplinkMbitPerS: 20, do
 
 const RELAY = { relay: { uplinkMbitPerS: 1_000 } };
 const BUTTERFLY = { outer: { topology: 'butterfly' } };
-const CASES: Readonly<Record<string, Parameters<typeof besideGood>>> = {
+const CASES: Readonly<Record<string, Parameters<typeof simulateOneSlowLink>>> = {
   'up-10': [{ uplinkMbitPerS: 10 }],
   'up-4': [{ uplinkMbitPerS: 4 }],
   'down-20': [{ downlinkMbitPerS: 20 }],
@@ -26,7 +26,7 @@ export const oneThin: Section = {
   id: 'one-thin',
   figures: async () =>
     Object.entries(CASES).map(([id, given]) => {
-      const { times, timesWithStart, trained, merged } = besideGood(...given);
+      const { times, timesWithStart, trained, merged } = simulateOneSlowLink(...given);
       const note = `slowdown of the other islands (${Math.round(100 * (timesWithStart - 1))} % including the initial model download); the slow island trains ${Math.round(100 * trained)} % of the steps, and ${Math.round(100 * merged)} % are merged`;
       return { id: `planet.one-thin.${id}`, value: 100 * (times - 1), unit: '%', target: null, met: null, note };
     }),
@@ -38,7 +38,7 @@ export const oneThin: Section = {
  * @param eighth overrides for the eighth island, in world file syntax
  * @param change overrides for the run
  */
-export function besideGood(eighth: object, change: object = {}) {
+export function simulateOneSlowLink(eighth: object, change: object = {}) {
   const run = { ...RUN, ...change };
   const simulate = (more: object) => {
     const world = {

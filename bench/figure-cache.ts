@@ -13,7 +13,7 @@ interface Line {
  * Caches a long benchmark's figures part by part, so that an interrupted run resumes on the same machine and commit.
  * Disabled when the sources have uncommitted changes.
  */
-export class Kept {
+export class FigureCache {
   readonly #file: string;
   readonly #keySuffix: string | undefined;
 

@@ -7,10 +7,10 @@ import type { Plan } from '../../src/run/estimate/dry-run.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import type { Figure } from '../figures.ts';
 import { ask, begin } from './command.ts';
-import { readByOthers } from './others.ts';
+import { readByOthers } from './external-readers.ts';
 
 /** The `model` section of the run file. */
-export interface Road {
+export interface SizeCase {
   readonly model: { readonly base: string; readonly lora?: object };
 }
 
@@ -31,7 +31,7 @@ const MAX_LOSS_INCREASE = 0.02;
 /** Two sample lengths, to separate the time per token from the load time. */
 const SAMPLED = [8, 40] as const;
 
-export async function walk(folder: string, name: string, road: Road): Promise<readonly Figure[]> {
+export async function walk(folder: string, name: string, road: SizeCase): Promise<readonly Figure[]> {
   const logStage = (what: string): void => console.error(`${name}: ${what} …`);
   const figure = (id: string, value: number, unit: string, note: string): Figure => ({
     ...{ id: `sizes.${name}.${id}`, value, unit, target: null, met: null, note },

@@ -2,7 +2,7 @@ import type { LiveRecord } from '../../src/report/records.ts';
 import { streamMetrics } from '../../src/run/folder/metrics-file.ts';
 
 /** Consistency checks on the merge records in a run's metrics log. */
-export interface Books {
+export interface MergeAudit {
   readonly merges: number;
   /** Missing or duplicate fragment versions, that is, outer steps that were lost or applied twice. */
   readonly wrongVersions: number;
@@ -12,7 +12,7 @@ export interface Books {
   readonly mergedTokens: number;
 }
 
-export async function checkBooks(folder: string, fragments: number): Promise<Books> {
+export async function auditMerges(folder: string, fragments: number): Promise<MergeAudit> {
   const merges: (LiveRecord & { readonly kind: 'merge' })[] = [];
   for await (const record of streamMetrics(folder, ['merge'])) if (record.kind === 'merge') merges.push(record);
   let wrongVersions = 0;

@@ -4,8 +4,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { readRunFile } from '../config/run-file.ts';
-import type { HostRunOptions } from '../host/serve-one.ts';
-import { hostRun } from '../host/serve-one.ts';
+import { type HostRunOptions, hostRun } from '../host/serve-one.ts';
 import type { Summary } from '../report/summary.ts';
 import { findRun } from '../run/folder/run-folder.ts';
 import type { RunOrigin } from '../run/lifecycle/open-run.ts';
@@ -13,8 +12,7 @@ import { lastServed } from '../run/network/addresses.ts';
 import { readJson } from '../util/files.ts';
 import { abbreviatedList } from '../util/format.ts';
 import type { OperationContext } from './context.ts';
-import type { ServeOptions } from './host-options.ts';
-import { hostOptions, listenAddress } from './host-options.ts';
+import { hostOptions, listenAddress, type ServeOptions } from './host-options.ts';
 
 export const SERVE_DEFAULTS = { lan: true, wait: 3_600, lease: 15, storePatience: 86_400 } as const;
 

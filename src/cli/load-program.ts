@@ -10,8 +10,7 @@ import { Command } from 'commander';
 import { withCommandPrefix } from '../util/command-prefix.ts';
 import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { JSON_OPTION, withJson } from './common/arguments.ts';
-import type { Registrar } from './common/context.ts';
-import { tell } from './common/context.ts';
+import { type Registrar, tell } from './common/context.ts';
 import { groupCommands } from './help-groups.ts';
 
 /** Options whose value is a file that is read. */

@@ -8,8 +8,7 @@ import { AVERAGINGS } from '../outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
 import { STRATEGIES } from '../outer/strategies.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import type { AnalyticsJob } from '../protocol/run-file/job.ts';
-import { isQuestion } from '../protocol/run-file/job.ts';
+import { type AnalyticsJob, isQuestion } from '../protocol/run-file/job.ts';
 import type { Question } from '../protocol/run-file/question.ts';
 import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
@@ -88,11 +87,7 @@ interface Overrides {
   readonly expand?: (document: unknown) => unknown;
 }
 
-/**
- * Like {@link readRunFile}, for YAML text.
- * @param file the file name, for messages and as the default run name
- * @param folder base of relative paths
- */
+/** Like {@link readRunFile}, for YAML text. `file` is for messages and the default name; paths start at `folder`. */
 export function resolveRunFile(
   source: string,
   file: string,

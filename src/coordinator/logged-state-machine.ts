@@ -1,8 +1,7 @@
 import type { Effect, Event } from './core/events.ts';
 import { deadlineMs } from './core/merging.ts';
 import { timedOutPulls } from './core/pull.ts';
-import type { RunState } from './core/state.ts';
-import { isOver, trainedMsOf } from './core/state.ts';
+import { isOver, type RunState, trainedMsOf } from './core/state.ts';
 import type { ServerOptions } from './server/options.ts';
 import { transition } from './state-machine.ts';
 

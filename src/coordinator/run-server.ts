@@ -189,7 +189,6 @@ export class RunServer {
     return this.#features.energy.plan();
   }
 
-  /** The run's energy use and emissions so far. */
   get energy(): RunEnergy {
     return this.#features.energy.totals();
   }

@@ -10,8 +10,7 @@ import { advance, afterMerge, endRun, enterPhase, islandReady } from './core/pha
 import { extendPullTimeout } from './core/pull.ts';
 import { islandOf, mapIslands, trainingNames } from './core/roster.ts';
 import { nextDue } from './core/schedule.ts';
-import type { RunSettings, RunState } from './core/state.ts';
-import { isOver } from './core/state.ts';
+import { isOver, type RunSettings, type RunState } from './core/state.ts';
 import { validateBeforeStop, whyComplete } from './core/stop-rules.ts';
 import { type MergeHooks, NEVER_MS, Transition } from './core/transition.ts';
 import { handleRejectedUpdate, handleUpdate } from './core/updates.ts';

@@ -2,7 +2,6 @@ import { seededRandom } from '../util/random.ts';
 import { blockShuffle } from './permutation.ts';
 import { idOf, isMasked, type TokenStream } from './token-stream.ts';
 
-/** Inputs of one step, with targets and loss weights. */
 export interface Batch {
   /** Token ids [batch, context], or features [batch, …]. */
   readonly input: BigInt64Array | Float32Array;

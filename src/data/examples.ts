@@ -2,7 +2,6 @@ import { HelioError } from '../util/errors.ts';
 import { type Batch, type BatchList, type BatchSource, batchList, type ExampleReader } from './batches.ts';
 import { permutation } from './permutation.ts';
 
-/** Fixed-size examples, each with a class label or regression targets. */
 export interface ExampleSet {
   readonly count: number;
   /** Shape of one example: [features], or [channels, height, width]. */

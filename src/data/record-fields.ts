@@ -50,11 +50,7 @@ export class RecordFields {
     return names.some((name) => this.#byFolded.has(foldField(name)));
   }
 
-  /**
-   * The first of these fields that is not empty. The exact spelling wins over others.
-   *
-   * @throws HelioError HELIO-1003 if two other spellings both have a value
-   */
+  /** The first non-empty field; the exact spelling wins. Throws HELIO-1003 if two other spellings have values. */
   peek(names: readonly string[]): Field | undefined {
     for (const name of names) {
       const filled = this.#byFolded.get(foldField(name))?.filter(({ value }) => !isEmpty(value));

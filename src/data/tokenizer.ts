@@ -89,12 +89,7 @@ export interface TokenizerOptions {
   readonly endOfText?: string;
 }
 
-/**
- * Loads a Hugging Face `tokenizer.json`.
- *
- * @param source the file's name, for messages
- * @throws HelioError HELIO-1004 when it has an unsupported component, or no end-of-text token
- */
+/** Loads a Hugging Face `tokenizer.json`. Throws HELIO-1004 for an unsupported component or no end-of-text token. */
 export function loadTokenizer(json: string, source: string, options: TokenizerOptions = {}): Tokenizer {
   return explained(source, () => tokenizerOf(json, options));
 }

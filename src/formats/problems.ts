@@ -1,6 +1,5 @@
 import { type ErrorCode, HelioError } from '../util/errors.ts';
 
-/** The input that is being read, for error messages. */
 export interface Source {
   /** A path, or a phrase such as "The table people.csv". */
   readonly name: string;

@@ -155,7 +155,6 @@ export class RunHost implements Runs {
     return `${secure ? 'https' : 'http'}://${addresses[0]}${fingerprint === null ? '' : `/#fingerprint=${fingerprint}`}`;
   }
 
-  /** Creates a single-use sign-in link for the dashboard. */
   get dashboard(): string {
     const terms = { name: 'the start of a host', role: 'operator', run: null, island: null } as const;
     return `${this.#port.page}/#open=${this.#grants.make({ kind: 'link', ...terms, forS: LINK_LIFETIME_S }).secret}`;

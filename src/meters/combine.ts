@@ -3,8 +3,6 @@ import type { HelioError } from '../util/errors.ts';
 import type { Doubt } from './anomalies.ts';
 import { QUANTITY_UNITS, type Quantity, type Reading } from './core/reading.ts';
 
-/** Combines the values of several meters into one value per quantity. */
-
 export interface QuantityState {
   readonly meter: string;
   /** Position of the meter in the set: two meters may have the same name. */

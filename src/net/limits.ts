@@ -1,6 +1,5 @@
 import { readdirSync, readFileSync } from 'node:fs';
 
-/** A token bucket with a burst size and a refill rate per second. */
 export class TokenBucket {
   readonly #burst: number;
   readonly #perS: number;
@@ -40,7 +39,6 @@ export interface Rate {
 }
 
 const MAX_ADDRESSES = 100_000;
-/** How often full buckets are dropped. */
 const SWEEP_MS = 1_000;
 
 export class RateByAddress {

@@ -1,7 +1,6 @@
 import { HelioError } from '../util/errors.ts';
 import { squaresOf } from './codecs/index.ts';
 
-/** A registry of the implementations that a run-file key can name. */
 export interface Named<T> {
   /** Sorted alphabetically. */
   readonly names: readonly string[];

@@ -3,7 +3,6 @@ import type { Topology } from '../outer/settings.ts';
 import { MAX_CHUNKS, sumCodecOf } from '../protocol/butterfly.ts';
 import type { NumberCodecName } from '../protocol/codec-names.ts';
 
-/** The communication scheme between islands and coordinator. */
 export interface Exchange {
   /**
    * `alone`: one island, no communication. `rounds`: islands wait for each merge. `delayed`: the merge is applied one

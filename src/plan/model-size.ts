@@ -1,4 +1,3 @@
-/** The model properties that determine training time and memory. */
 export interface ModelSize {
   readonly parameters: number;
   /** Known if the model comes from a config.json. */

@@ -2,7 +2,6 @@ import { DEFAULT_DEADLINE_S, findPlan } from './choose.ts';
 import { obstaclesOf } from './obstacles.ts';
 import { devicesOf, type FoundPlan, islandsIn, type Question } from './plan.ts';
 
-/** Changes that would make an impractical plan work. */
 export interface Remedies {
   /** Required speedup factors of the links and the host; 1 if already fast enough. */
   readonly faster: { readonly links: number; readonly host: number; readonly plan: FoundPlan } | undefined;

@@ -37,7 +37,6 @@ interface FragmentingSocket {
   send(data: Uint8Array, options: { binary: true; fin: boolean }, sent?: () => void): void;
 }
 
-/** A bandwidth limiter that schedules when pieces are sent. */
 export interface SendScheduler {
   readonly pieceBytes: number;
   /** @param send called when the limit allows it, possibly synchronously */

@@ -373,11 +373,7 @@ export type CoordinatorMessage = z.output<typeof coordinatorMessageSchema>;
 /** Maximum size of a coordinator message. `welcome` lists every tensor of the model. */
 export const MAX_WELCOME_BYTES = 16 * 1024 * 1024;
 
-/**
- * Parses one control message; undefined if its kind is unknown.
- *
- * @throws HelioError HELIO-4004 if it is too large, is not JSON, or does not match the schema
- */
+/** Undefined for an unknown kind. Throws HELIO-4004 if the message is too large, not JSON, or against the schema. */
 export function parseMessage<S extends z.ZodType>(
   schema: S,
   data: string,

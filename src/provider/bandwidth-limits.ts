@@ -9,7 +9,6 @@ import { duration } from '../util/format.ts';
 
 /** Shorter exchanges are not worth a notice. */
 const NOTICED_S = 1;
-/** How often the owner's bandwidth schedule is polled. */
 const POLL_MS = 1_000;
 /** A longer exchange delays the other islands or is excluded from the merge. */
 const LONG_S = 3_600;

@@ -7,10 +7,7 @@ import { lockSite } from './site-lock.ts';
 
 export type OpenHome = OpenSite & { readonly place: IslandLocation | undefined };
 
-/**
- * Locks and opens the site described by a site file, for one island.
- * @throws HelioError HELIO-1011 if the file is invalid, HELIO-1005 if another island is using the site
- */
+/** Locks and opens a site. Throws HELIO-1011 for an invalid site file, HELIO-1005 if another island uses it. */
 export async function openHomeOf(
   siteFile: string,
   environment: NodeJS.ProcessEnv,

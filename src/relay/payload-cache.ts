@@ -1,5 +1,4 @@
-import type { Content, Packed } from '../protocol/frame.ts';
-import { shared } from '../protocol/frame.ts';
+import { type Content, type Packed, shared } from '../protocol/frame.ts';
 import type { Region } from './region.ts';
 
 /** Merged versions cached per fragment, for islands that download slowly. */

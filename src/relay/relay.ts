@@ -287,10 +287,7 @@ export class Relay {
   }
 }
 
-/**
- * Regional averaging changes an island's parameters in mid-round.
- * @throws HelioError HELIO-1006 if the run's settings depend on each island's own trajectory
- */
+/** @throws HelioError HELIO-1006 if the run depends on each island's own trajectory, which regional averaging alters */
 function requireRegional(merges: number, { strategy, ...outer }: Job['outer']): void {
   const keeps = (['carryOver', 'exactOverlap', 'oneStepDelay'] as const).find((name) => outer[name]);
   if (merges === 1 || (keeps === undefined && strategy !== 'scaffold')) return;

@@ -1,5 +1,3 @@
-/** Human-readable formatting of numbers, durations and lists. */
-
 export function bytes(count: number): string {
   const units = ['B', 'kB', 'MB', 'GB', 'TB', 'PB'];
   let value = count;

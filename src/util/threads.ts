@@ -1,7 +1,6 @@
 import { type MessagePort, parentPort, SHARE_ENV, Worker } from 'node:worker_threads';
 import { RemoteCalls, type Thread, type ThreadPort } from './remote-calls.ts';
 
-/** Starts a Node worker thread and calls its methods. */
 export class ThreadClient implements Thread {
   readonly #worker: Worker;
   readonly #calls: RemoteCalls;

@@ -12,7 +12,6 @@ export function registerCompletion({ command, finish, program }: Registrar): voi
   ).action((shell: string) => finish(completion(shell, program)));
 }
 
-/** Prints a shell completion script, generated from the registered commands and options. */
 export function completion(shell: string, program: Command): number {
   const commands = program.commands.map((c) => ({
     name: c.name(),

@@ -173,7 +173,6 @@ function showReport(summary: Summary, folder: string, context: CommandContext): 
   return 0;
 }
 
-/** Accepts or refuses an island's join request. */
 export async function admit(
   run: string,
   island: string,

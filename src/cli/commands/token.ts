@@ -1,7 +1,6 @@
 import { Option } from 'commander';
 import { type Grant, Grants, MAX_NAME_CHARS } from '../../host/auth/grants.ts';
-import type { Role } from '../../report/api/access.ts';
-import { ROLES } from '../../report/api/access.ts';
+import { ROLES, type Role } from '../../report/api/access.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { duration } from '../common/arguments.ts';
@@ -66,7 +65,6 @@ export function makeToken(options: TokenOptions, context: CommandContext): numbe
   return 0;
 }
 
-/** Lists API tokens, browser sessions and unused sign-in links. */
 export function listTokens(context: CommandContext): number {
   const grants = new Grants(context.runs).list();
   if (context.json) printJson(grants.map(shown));

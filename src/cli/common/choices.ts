@@ -1,5 +1,3 @@
-/** Option values that a command and its helper modules share. */
-
 export const EXPORT_FORMATS = ['transformers', 'onnx', 'gguf', 'peft'] as const;
 export const MARKET_PORT = 7_440;
 

@@ -3,7 +3,6 @@ import type { Command } from 'commander';
 import { withCommandPrefix } from '../../util/command-prefix.ts';
 import { coloured, json, plain } from '../../util/terminal-text.ts';
 
-/** The global options and the environment, passed to every command. */
 export interface CommandContext {
   readonly json: boolean;
   /** Absolute path of the folder that stores runs. */

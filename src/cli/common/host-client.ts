@@ -30,12 +30,7 @@ const WRITE_TIMEOUT_MS = 3_600_000;
 const withinMs = (method: Method): number | undefined => (method === 'GET' ? undefined : WRITE_TIMEOUT_MS);
 const TOKEN_LIFETIME_S = 3_600;
 
-/**
- * Sends a request to the coordinator of a local run, with the run's admin token.
- *
- * @throws HelioError HELIO-4002 if it does not respond, HELIO-1005 if the run was never served or the request is
- * refused
- */
+/** Calls a local run's coordinator as admin. Throws HELIO-4002 if unreachable, HELIO-1005 if unserved or refused. */
 export async function askCoordinator<T>(folder: string, method: Method, at: string, body?: unknown): Promise<T> {
   const served = readServed(folder);
   const token = tokenOf(folder);
@@ -105,10 +100,7 @@ export async function askOtherHost<T>(
   });
 }
 
-/**
- * Sends a request to the local market as its operator. @throws HelioError HELIO-4002 if it does not respond, or the
- * error with which it refuses
- */
+/** Calls the local market as its operator. Throws the market's refusal, or HELIO-4002 if it does not respond. */
 export async function askMarketHost<T>(
   { runs }: CommandContext,
   method: Method,

@@ -40,10 +40,7 @@ function requireWithinLimits(values: Readonly<Record<keyof typeof LIMITS, number
   }
 }
 
-/**
- * @param perHour the maximum hourly price, in ACT
- * @throws HelioError HELIO-1006 for a size or price that Akash would reject
- */
+/** `perHour` is the maximum hourly price in ACT. Throws HELIO-1006 for a size or price that Akash would reject. */
 export function akashSdl(island: DeployedIsland, image: string, perHour: number): string {
   const { name, gpus, cpus, memoryGiB = DEFAULT_MEMORY_GIB } = island;
   requireWithinLimits({ '--gpus': gpus, '--cpus': cpus, '--memory': memoryGiB, '--max-price': perHour });

@@ -1,8 +1,7 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import type { Site } from '../../energy/site/site-schema.ts';
-import { metersOf } from '../../energy/site/site-schema.ts';
+import { metersOf, type Site } from '../../energy/site/site-schema.ts';
 import { Evcc } from '../../energy/sources/evcc.ts';
 import { GridOperator } from '../../energy/sources/grid-operator.ts';
 import type { SourceDeps } from '../../energy/sources/index.ts';

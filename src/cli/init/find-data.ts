@@ -73,11 +73,7 @@ const PROJECT_FILE = /^(readme|licen[sc]e|copying|changelog|contributing|require
 /** A folder with one of these is a run, a model or a Python environment. */
 const FOLDER_MARKERS = ['run.id', 'run.sqlite', 'model.safetensors', 'pyvenv.cfg'];
 
-/**
- * @param place a folder or a single file
- * @param runs the folder of runs, which is not searched
- * @throws HelioError HELIO-1003 when the folder has too many files
- */
+/** Searches a folder, except for `runs`, or takes a single file. Throws HELIO-1003 if there are too many files. */
 export async function findData(place: string, runs: string): Promise<FoundData> {
   const skipped: SkippedFile[] = [];
   const names: string[] = [];

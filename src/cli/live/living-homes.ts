@@ -3,7 +3,6 @@ import { runInHomes } from '../../run/simulated/run-in-homes.ts';
 import { type CommandContext, colorful, tell } from '../common/context.ts';
 import { HomesView } from './homes-view.ts';
 
-/** Simulated homes for `train --homes`, with their part of the progress display. */
 export function livingHomes(options: Parameters<typeof runInHomes>[0], { environment }: CommandContext) {
   const homes = runInHomes(options);
   return {

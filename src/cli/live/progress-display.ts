@@ -61,7 +61,6 @@ export class ProgressDisplay {
     if (this.#live) this.#draw();
   }
 
-  /** Draws the table a last time and leaves it on the screen. */
   finish(): void {
     if (this.#live) this.#draw();
     this.#drawnLines = 0;

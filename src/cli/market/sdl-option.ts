@@ -9,11 +9,7 @@ import { tell } from '../common/context.ts';
 type Asked = Conditions & { readonly islands?: number };
 const MAX_SDL_BYTES = 262_144;
 
-/**
- * Adds the requirements of `--sdl` to the options. Explicit options take precedence.
- *
- * @throws HelioError HELIO-7001 with the line and key of an error in the file
- */
+/** Adds the requirements of `--sdl`; explicit options win. Throws HELIO-7001 with the line and key of an error. */
 export function withSdl<T extends Asked>(options: T): T & Asked {
   const { sdl: file, islands } = options;
   if (file === undefined) return options;

@@ -12,7 +12,6 @@ export interface MarketServeOptions extends Omit<ServeOptions, 'lan' | 'wait' | 
   readonly silence?: number;
 }
 
-/** Hosts a standalone market until the process is stopped. */
 export async function serveMarket(options: MarketServeOptions, context: CommandContext): Promise<number> {
   const controller = new AbortController();
   stopSignal().addEventListener('abort', () => controller.abort());
@@ -46,7 +45,6 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
   return 0;
 }
 
-/** Saves the market's address for local commands, and prints it. */
 export function announceMarket(host: RunHost, { runs }: CommandContext): void {
   writeHostAddress(marketFolder(runs), host.address);
   tell(`market address for providers and tenants: --market '${host.marketUrl}'`);

@@ -9,8 +9,6 @@ import { printMarketResult } from './ledger.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { folderOfRun } from './rent.ts';
 
-/** Commands for future capacity and for reselling leases. */
-
 export async function windows(options: MarketOptions, context: CommandContext): Promise<number> {
   const { hours, forSale } = await (await openMarket(options, context)).windows();
   if (context.json) printJson({ hours, forSale });

@@ -1,7 +1,6 @@
 /** Reads a home's meters during `provide`, while the owner is there to correct them. */
 
-import type { Site } from '../../energy/site/site-schema.ts';
-import { metersOf } from '../../energy/site/site-schema.ts';
+import { metersOf, type Site } from '../../energy/site/site-schema.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
 import {
   type Meter,
@@ -14,8 +13,7 @@ import {
   type Settings,
 } from '../../meters/index.ts';
 import { sanityFindings } from '../../meters/sanity.ts';
-import type { MeterEntry } from '../../meters/setting-files.ts';
-import { readSecretFile } from '../../meters/setting-files.ts';
+import { type MeterEntry, readSecretFile } from '../../meters/setting-files.ts';
 import { HomeAssistantClient, type HomeLocation } from '../../meters/transport/home-assistant-client.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';

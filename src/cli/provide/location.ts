@@ -15,10 +15,7 @@ const COORDINATES = new RegExp(String.raw`^${DEGREES}(?:\s*([NS]))?(?:[\s,;]+${D
 
 const signed = (degrees: number, hemisphere = ''): number => (/[SW]/i.test(hemisphere) ? -Math.abs(degrees) : degrees);
 
-/**
- * @param text `Berlin`, `Perth, GB`, `52.5, 13.4`, `40.7 N, 74 W` or `52.5`
- * @throws HelioError HELIO-1006
- */
+/** Parses `Berlin`, `Perth, GB`, `52.5, 13.4`, `40.7 N, 74 W` or `52.5`. Throws HELIO-1006 otherwise. */
 export function parsePlace(flag: string, text: string, preferredTimeZone: string): HomeLocationAnswer {
   const [, latitude, northSouth, longitude, eastWest] = COORDINATES.exec(text.trim().replaceAll('−', '-')) ?? [];
   if (latitude !== undefined)

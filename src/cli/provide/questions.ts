@@ -134,10 +134,7 @@ async function askLocation(
   };
 }
 
-/**
- * @param ask undefined without a terminal: an option that is not given then takes its default
- * @throws HelioError HELIO-1006 naming the option that is missing or invalid
- */
+/** Without a terminal (`ask`), omitted options take defaults. Throws HELIO-1006 naming a missing or invalid one. */
 export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metered = NOTHING): Promise<Answers> {
   const answer = answerWith(ask);
   const location = await askLocation(flags, answer, metered.place);

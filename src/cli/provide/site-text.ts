@@ -1,7 +1,6 @@
 import { stringify } from 'yaml';
 import { type Answers, DEFAULT_RESERVE_PERCENT } from './questions.ts';
 
-/** Renders the setup answers as a commented `site.yaml`. */
 export function siteText(
   {
     name,

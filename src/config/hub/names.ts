@@ -1,7 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** Parses the names and URLs of Hugging Face Hub models. */
-
 export const HUB = 'https://huggingface.co';
 const SCHEME = 'hf://';
 /** No segment starts with a dot, which rules out path traversal. */
@@ -27,11 +25,7 @@ export function hubNameOf(named: string): string | undefined {
   return name !== undefined && ANY_NAME.test(name) ? name : undefined;
 }
 
-/**
- * The `hf://` name of the Hub model that a name or a pasted URL may mean; undefined for anything else.
- *
- * @throws HelioError HELIO-1006 for a page of the Hub that is not a whole model
- */
+/** The `hf://` name that a name or pasted URL means, if any. Throws HELIO-1006 for a Hub page that is not a model. */
 export function hubModelOf(named: string): string | undefined {
   const page = PAGE.exec(named)?.[1];
   const name = page === undefined ? named : nameOfPage(named, page);

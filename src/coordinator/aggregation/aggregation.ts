@@ -42,7 +42,6 @@ interface GlobalState {
   readonly tail: Float32Array;
 }
 
-/** Stores encoded updates until their merge. */
 export interface PayloadBuffer {
   /** @returns a function that reads the payload back; valid until {@link clear} */
   put(payload: EncodedFragment['payload']): () => EncodedFragment['payload'];
@@ -207,11 +206,7 @@ export class Aggregation {
     return { length, kept: true };
   }
 
-  /**
-   * Averages the named islands' updates in the given order, takes the outer step, and drops the updates.
-   *
-   * @param later islands whose updates are kept for the next merge
-   */
+  /** Averages the named updates in order, takes the outer step, and drops all updates but those of `later`. */
   merge(
     fragment: number,
     weights: readonly { readonly island: string; readonly weight: number }[],
@@ -246,12 +241,7 @@ export class Aggregation {
       waiting.set(island, { ...one, payload: this.#buffers[fragment]!.put(payload) });
   }
 
-  /**
-   * Stores the sum of one chunk until the merge.
-   *
-   * @returns false if its norm exceeds the bound
-   * @throws HelioError HELIO-4004 if its size is wrong
-   */
+  /** Stores a chunk's sum until the merge; false if its norm exceeds the bound. A wrong size throws HELIO-4004. */
   takeChunk(fragment: number, { chunk, count, codec, payload, mostLength: maxNorm }: ChunkSum): boolean {
     const { elements } = this.fragments[fragment]!;
     const { begin, end } = chunkBounds(elements, count, chunk);

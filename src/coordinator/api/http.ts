@@ -11,8 +11,7 @@ import { isSameSecret } from '../../util/constant-time.ts';
 import { HelioError } from '../../util/errors.ts';
 import { allIslands } from '../core/roster.ts';
 import { siteQualitySchema } from '../core/site-quality.ts';
-import type { Island, RunSettings, RunState } from '../core/state.ts';
-import { isOver, runStepOf } from '../core/state.ts';
+import { type Island, isOver, type RunSettings, type RunState, runStepOf } from '../core/state.ts';
 import {
   type EnergyFactors,
   islandShare,

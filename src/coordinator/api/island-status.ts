@@ -3,8 +3,7 @@ import { stepText } from '../../protocol/run-file/endless.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import { entryOf } from '../core/persistent-map.ts';
 import { isPicked } from '../core/sampling.ts';
-import type { Island, RunSettings, RunState } from '../core/state.ts';
-import { isOver, nextMergeStepOf, runStepOf } from '../core/state.ts';
+import { type Island, isOver, nextMergeStepOf, type RunSettings, type RunState, runStepOf } from '../core/state.ts';
 import { hasUsualLink } from '../features/butterfly/merge.ts';
 import { CATCHING_UP } from '../features/slow-links/backpressure.ts';
 

@@ -2,8 +2,7 @@ import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom
 import type { Traffic } from '../../net/traffic-counter.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import { allIslands } from '../core/roster.ts';
-import type { Phase, RunState } from '../core/state.ts';
-import { runStepOf } from '../core/state.ts';
+import { type Phase, type RunState, runStepOf } from '../core/state.ts';
 import type { RunEnergy } from '../features/energy/run-energy.ts';
 
 export interface MetricSources {

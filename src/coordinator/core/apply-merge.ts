@@ -12,8 +12,6 @@ import { spentEpsilon } from './stop-rules.ts';
 import type { Transition } from './transition.ts';
 import { mergeInputs } from './weights.ts';
 
-/** Applies a decided merge (`merging.ts`) to the run's state. */
-
 const voteOf = (island: Island, index: number, length: number, steps: number): NormSample => ({
   island: island.name,
   length,

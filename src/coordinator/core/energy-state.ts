@@ -12,7 +12,6 @@ export interface EnergyAccount {
   readonly totals: EnergyTotals;
 }
 
-/** An island's report of its cumulative energy use for the run. */
 export interface EnergyClaim extends EnergyAccount {
   /** The island's platform. */
   readonly host: 'process' | 'tab' | 'cluster';

@@ -1,6 +1,5 @@
 import type { OuterSettings } from '../../outer/settings.ts';
-import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
-import { MAX_UPLOAD_MERGES } from '../../protocol/slow-link.ts';
+import { MAX_UPLOAD_MERGES, type SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { Event } from './events.ts';
 import {
   emptyMap,

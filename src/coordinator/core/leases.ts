@@ -62,7 +62,6 @@ export class Leases {
   }
 }
 
-/** The heartbeat timeout for an island's platform. */
 export const leaseOf = (host: 'process' | 'tab' | 'cluster', leaseMs: number): number =>
   host === 'tab' ? Math.max(leaseMs, TAB_LEASE_MS) : leaseMs;
 

@@ -5,7 +5,6 @@
  * The norms are part of the fragment's state, so snapshots and log replay restore them.
  */
 
-/** Statistics of an island's latest update to a fragment. */
 export interface NormSample {
   readonly island: string;
   /** The norm ‖Δₘ‖, as measured by the coordinator. */

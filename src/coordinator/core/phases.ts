@@ -10,8 +10,7 @@ import { pullFor } from './pull.ts';
 import { emptyRoster } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { countTraining, firstDue, trainingIslands } from './schedule.ts';
-import type { Phase, RunSettings, RunState } from './state.ts';
-import { isOver, runStepOf } from './state.ts';
+import { isOver, type Phase, type RunSettings, type RunState, runStepOf } from './state.ts';
 import {
   isMerging,
   isStopping,

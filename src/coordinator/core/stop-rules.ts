@@ -6,8 +6,6 @@ import { countTraining } from './schedule.ts';
 import type { PendingCheckpoint, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
 
-/** Decides when a run ends, and which model it ends with. */
-
 /** Why the run is complete, or null. Only merged work counts, so that no round is cut short. */
 export function whyComplete(tx: Transition): string | null {
   const { state, settings } = tx;

@@ -131,7 +131,6 @@ export class Handshake {
       .catch((error: unknown) => this.#context.failed(error));
   }
 
-  /** Cleans up after a closed connection. */
   forget(peer: Peer): void {
     this.#joinRequests.forget(peer);
     this.#clearResumeTimeout(peer);

@@ -5,7 +5,6 @@ import type { Hello, Peer } from './peer.ts';
 
 /** How long the host has to answer before a request to join expires. */
 export const JOIN_REQUEST_MS = 600_000;
-/** Maximum pending requests, in total and per address. */
 const MAX_JOIN_REQUESTS = 100;
 const MAX_PER_ADDRESS = 5;
 /** Minimum age before a request can be evicted, so that the host has time to see it. */
@@ -48,10 +47,7 @@ export class JoinRequests {
     }));
   }
 
-  /**
-   * @param expire called when the request times out or is evicted
-   * @throws HelioError HELIO-4003 if the key or address is blocked, or the list is full
-   */
+  /** `expire` is called on timeout or eviction. Throws HELIO-4003 for a blocked key or address, or a full list. */
   add(peer: Peer, hello: Hello, expire: (key: string) => void): JoinRequest {
     const { island, key } = hello;
     const address = rateLimitKey(peer.address);
@@ -73,12 +69,7 @@ export class JoinRequests {
     return { island, key, address: peer.address };
   }
 
-  /**
-   * Removes and returns a pending request.
-   *
-   * @param key a key prefix, needed if several requests have this name
-   * @throws HelioError HELIO-4003 if the name is ambiguous
-   */
+  /** Removes a request. `key` is a key prefix for requests of the same name. Throws HELIO-4003 if ambiguous. */
   take(island: string, key: string | undefined): PendingRequest | undefined {
     const named = [...this.#pending.values()].filter(
       ({ hello }) => hello.island === island && (key === undefined || hello.key.startsWith(key)),

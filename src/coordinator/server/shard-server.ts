@@ -9,8 +9,7 @@ import { DATA_PATH, type DataOffer, type WebFile } from '../../protocol/delivery
 import { HelioError } from '../../util/errors.ts';
 import { joinRejection } from '../core/membership.ts';
 import { islandOf } from '../core/roster.ts';
-import type { RunState } from '../core/state.ts';
-import { isOver, runStepOf } from '../core/state.ts';
+import { isOver, type RunState, runStepOf } from '../core/state.ts';
 import type { DataIndex, DataPart, DataSource } from './data-source.ts';
 
 export interface ShardServerOptions {

@@ -62,11 +62,7 @@ export class UpdateReceiver {
     return true;
   }
 
-  /**
-   * Handles a complete upload.
-   *
-   * @throws HelioError HELIO-4004 if it is malformed, HELIO-4008 if its signature is wrong or its values are not finite
-   */
+  /** @throws HelioError HELIO-4004 if the upload is malformed, HELIO-4008 if badly signed or not finite */
   async receive(peer: Peer, island: string, transfer: Transfer): Promise<void> {
     const { content, hash } = transfer;
     if (content.kind !== 'contribution') return this.#handlerOf(content).receive(peer, island, content, transfer);

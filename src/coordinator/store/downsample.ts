@@ -90,7 +90,6 @@ export class Downsampler {
     this.#add(island, level, bucketOf(atS, RUN_RESOLUTIONS[level]!.resolutionS), points);
   }
 
-  /** Closes the buckets whose time has passed. */
   tick(nowS: number): void {
     for (const [island, levels] of this.#open) {
       for (const [level, { resolutionS }] of RUN_RESOLUTIONS.entries()) {

@@ -53,12 +53,7 @@ export const SCHEMA_VERSION = STEPS.at(-1)!.version;
 /** Holds the schema version under the name `schema`. */
 export const META_TABLE = 'CREATE TABLE IF NOT EXISTS helio_meta (name TEXT PRIMARY KEY, value TEXT NOT NULL)';
 
-/**
- * Creates or migrates the tables. On an error, nothing is changed.
- *
- * @param place the store's location, for messages
- * @throws HelioError HELIO-3007 if the schema is newer, HELIO-3001 if it is too old
- */
+/** Creates or migrates the tables atomically. Throws HELIO-3007 for a newer schema, HELIO-3001 for too old a one. */
 export async function migrate(transaction: Transaction, place: string): Promise<void> {
   await transaction.query(META_TABLE);
   await transaction.query("INSERT INTO helio_meta (name, value) VALUES ('schema', '0') ON CONFLICT DO NOTHING");

@@ -22,10 +22,7 @@ export class PostgresSession {
     client.on('end', () => this.#lose(new Error('the connection was closed')));
   }
 
-  /**
-   * @param name the session's `application_name`, unique to this process
-   * @param onLost called once if the connection breaks
-   */
+  /** `name` is the `application_name`, unique to this process. `onLost` is called once if the connection breaks. */
   static async open(url: string, name: string, connectMs: number, onLost: () => void): Promise<PostgresSession> {
     const client = new pg.Client({ connectionString: url, keepAlive: true, keepAliveInitialDelayMillis: 10_000 });
     const session = new PostgresSession(client, onLost);

@@ -11,7 +11,6 @@ import { CONNECT_MS, openReplacingStale, type SessionPool } from './session-pool
 const OPEN_MS = 20_000;
 /** The session of a killed coordinator lingers for a moment. */
 const HELD_MS = 2_000;
-/** How often an idle owner renews its ownership. */
 const RENEW_MS = 10_000;
 const PING_MS = 4_000;
 

@@ -45,7 +45,6 @@ const STALE_CREDENTIALS = /<Code>(ExpiredToken|TokenRefreshRequired|InvalidToken
 /** Validates a region, which becomes part of a host name. */
 export const isRegion = (text: string): boolean => /^[a-z0-9][a-z0-9-]{0,39}$/.test(text);
 
-/** A client for one bucket of an S3-compatible store, with signing, timeouts and retries. */
 export class S3Client {
   readonly #options: S3Options;
   readonly #credentials: CredentialSource;

@@ -1,6 +1,5 @@
 import type { RunRecord } from '../core/events.ts';
-import type { Row, Transaction } from './database.ts';
-import { insertRows } from './database.ts';
+import { insertRows, type Row, type Transaction } from './database.ts';
 import {
   type Bucket,
   bucketOf,

@@ -1,8 +1,7 @@
 import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../core/events.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
-import type { Database, Row, Transaction } from './database.ts';
-import { insertRows } from './database.ts';
+import { type Database, insertRows, type Row, type Transaction } from './database.ts';
 import type { Bucket } from './downsample.ts';
 import { migrate } from './migrations.ts';
 import { insertReceipts, purgeReceipts, type SignedReceipt, selectReceipts, selectReceiptsAfter } from './receipts.ts';
@@ -52,10 +51,7 @@ export class SqlRunStore implements RunStore {
     this.#records = records;
   }
 
-  /**
-   * @param run the run's ID; a database may hold many runs
-   * @throws HelioError HELIO-3007 if the schema is newer, HELIO-3001 if it is too old
-   */
+  /** Opens one of a database's runs by ID. Throws HELIO-3007 for a newer schema, HELIO-3001 for too old a one. */
   static async open(database: Database, run: string): Promise<SqlRunStore> {
     const counted = await database.transact(async (transaction) => {
       await migrate(transaction, database.place);

@@ -4,7 +4,6 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import type { Database, Row, Transaction, Value } from './database.ts';
 import { claim, type RunOwnership, takeRun } from './fencing.ts';
 
-/** How long to wait for a reader to release the file. */
 const BUSY_TIMEOUT_MS = 1_000;
 
 /**

@@ -41,11 +41,7 @@ export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
   };
 }
 
-/**
- * The token ids of a chat prompt: one user message, followed by the template's generation prompt.
- *
- * @throws HelioError HELIO-1004 if the tokenizer has no template
- */
+/** The token ids of one user message and the generation prompt. Throws HELIO-1004 without a chat template. */
 export function questionOf(tokenizer: Tokenizer, content: string): readonly number[] {
   const template = chatTemplate(requireTemplate(tokenizer, CHAT_PROMPT), tokenizer.special);
   const messages = [{ role: 'user', content }];
@@ -61,11 +57,7 @@ export function questionOf(tokenizer: Tokenizer, content: string): readonly numb
   }
 }
 
-/**
- * The token that ends the assistant's turn. In a pretrained model it often differs from the end-of-text token.
- *
- * @returns undefined if the template ends a turn with ordinary text
- */
+/** The token that ends the assistant's turn, often not end-of-text. Undefined if a turn ends with ordinary text. */
 export function turnEndOf(tokenizer: Tokenizer): number | undefined {
   const messages = [
     { role: 'user', content: '?' },

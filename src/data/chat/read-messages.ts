@@ -59,10 +59,7 @@ interface Content {
   readonly results: Message[];
 }
 
-/**
- * @returns several messages if the content includes tool results
- * @throws HelioError HELIO-1003 for anything that training cannot honor
- */
+/** Returns several messages if the content has tool results. Throws HELIO-1003 for what training cannot honor. */
 export function readMessage(given: unknown, place: MessagePlace): readonly Message[] {
   const { source, report } = place;
   const fields = new RecordFields(isObject(given) ? given : {}, source);

@@ -20,10 +20,7 @@ export interface TableExamples {
   readonly readings?: readonly ColumnReading[];
 }
 
-/**
- * @param given the layout of a run that has begun; left out, it is inferred from the files
- * @throws HelioError HELIO-1003 with file, line and column
- */
+/** Uses the `given` layout of an existing run, or infers one. Throws HELIO-1003 with file, line and column. */
 export async function readTableExamples(
   files: readonly string[],
   request: TableRequest,

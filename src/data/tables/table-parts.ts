@@ -24,10 +24,7 @@ export interface TablePart
 
 const MAX_PARQUET_BYTES = 2 ** 34;
 
-/**
- * @param expected columns that the caller needs, which help to find the header
- * @throws HelioError HELIO-1003 if a file cannot be read, or no file has a row
- */
+/** `expected` column names help to find the header. Throws HELIO-1003 if a file is unreadable, or none has a row. */
 export async function openTable(files: readonly string[], expected: readonly string[]): Promise<readonly TablePart[]> {
   const parts: TablePart[] = [];
   let cells = 0;

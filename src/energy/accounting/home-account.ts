@@ -22,7 +22,6 @@ export const openAccount = (energyWh: number, average: AverageIntensity): HomeAc
   stored: storedAt(energyWh, average.gPerKWh),
 });
 
-/** Power flows of a home and its machine during one time step. */
 export interface MeteredStep {
   /** `computeW` is the machine's metered or modelled power. The per-source amounts add up to it. */
   readonly step: HomeStep;

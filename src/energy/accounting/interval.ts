@@ -112,12 +112,7 @@ export const intervalLine = (record: EnergyInterval): string => `${JSON.stringif
 
 const MAX_LINE_LENGTH = 10_000;
 
-/**
- * Parses one line of the energy log.
- *
- * @param where file and line number, for error messages
- * @throws HelioError HELIO-1012 if the line is malformed or its totals are inconsistent
- */
+/** `where` is the file and line, for errors. Throws HELIO-1012 for a malformed line or inconsistent totals. */
 export function readInterval(line: string, where: string): EnergyInterval {
   const refused = (why: string): HelioError =>
     new HelioError(

@@ -52,12 +52,7 @@ const MAX_ZONES = 1_000;
 
 const noSources = (): Record<keyof BySource, number> => ({ pv: 0, battery: 0, grid: 0, unallocated: 0 });
 
-/**
- * Aggregates records in one streaming pass.
- *
- * @throws HelioError HELIO-1012 if two records of one machine overlap, or the number of hours or zones exceeds the
- * limit
- */
+/** One streaming pass. Throws HELIO-1012 if a machine's records overlap, or there are too many hours or zones. */
 export function reportOf(records: Iterable<EnergyInterval>): EnergyReport {
   const computeWh = noSources();
   const attributionalG = noSources();

@@ -1,6 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
 
-/** Valid range of a value, with text for the error message. */
 export interface Bounds {
   readonly min: number;
   readonly max: number;

@@ -1,5 +1,4 @@
-import type { Hours, Weekday } from './policy-schema.ts';
-import { WEEKDAYS } from './policy-schema.ts';
+import { type Hours, WEEKDAYS, type Weekday } from './policy-schema.ts';
 
 /** A site's local time, including daylight saving time, as used for quiet hours. */
 

@@ -4,7 +4,6 @@ import { clockTime, endOf, isWithin, localTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 import type { Signal, SiteForecast, SiteNow } from './site-now.ts';
 
-/** A reason why the machine may not train. */
 export interface Stop {
   readonly reason: Reason;
   /** One sentence for the owner. */

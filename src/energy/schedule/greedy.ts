@@ -71,7 +71,6 @@ export function marginalPriceBracket(
   return { below, upTo };
 }
 
-/** Maximum number of iterations of the search for the token price λ. */
 const MAX_ITERATIONS = 60;
 /** The search stops once a selection exceeds the token target by at most this fraction. */
 const TOLERANCE = 1e-3;

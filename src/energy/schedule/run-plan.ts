@@ -3,7 +3,6 @@ import { HOUR_MS, seriesOf } from '../series.ts';
 import { planGreedy } from './greedy.ts';
 import type { Conflict, PlanIsland } from './types.ts';
 
-/** A run's remaining tokens, deadline and objective. */
 export interface RunGoal {
   readonly tokensLeft: number;
   readonly deadlineMs: number;

@@ -38,12 +38,7 @@ export const emptyFleetTotals = (): FleetTotals => ({
 export const initialStoredCarbon = ({ zone }: Pick<FleetHome, 'zone'>, energyWh: number): StoredCarbon =>
   storedAt(energyWh, zone.averageG[0]!);
 
-/**
- * Adds one hour of a home to the totals, by the rules of `accounting/`.
- *
- * @param i hour of the year
- * @returns the carbon stored in the battery afterwards
- */
+/** Adds hour `i` of the year to the totals, as `accounting/` does. Returns the battery's stored carbon afterwards. */
 export function addHomeHour(
   totals: FleetTotals,
   { home, zone }: Pick<FleetHome, 'home' | 'zone'>,

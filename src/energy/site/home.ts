@@ -1,11 +1,7 @@
 import { batteryOf, checkHome, type Home, NO_BATTERY, reserveWh } from '../home/index.ts';
 import type { Site } from './site-schema.ts';
 
-/**
- * The dispatch model's static parameters for a site: battery, reserve and grid limits.
- *
- * @throws HelioError HELIO-1010 for an invalid value; never for a site from `parseSite`
- */
+/** The dispatch model's battery, reserve and grid limits. Throws HELIO-1010, but never for a site from `parseSite`. */
 export function homeOf({ battery: has, household, solar, grid }: Site): Home {
   const battery =
     has === undefined ? NO_BATTERY : batteryOf(has.capacityWh, has.chargeW, has.dischargeW, has.roundTripEfficiency);

@@ -7,13 +7,7 @@ import { plantOf } from './solar.ts';
 /** Maximum length of a site file, in characters. */
 const MAX_SITE_LENGTH = 200_000;
 
-/**
- * Parses and validates a site file.
- *
- * @param source YAML text
- * @param file file name for error messages
- * @throws HelioError HELIO-1011 with the line and column of an invalid key, or naming two conflicting keys
- */
+/** Parses YAML. Throws HELIO-1011 with the file, line and column of an invalid key, or naming conflicting keys. */
 export function parseSite(source: string, file: string): Site {
   if (source.length > MAX_SITE_LENGTH)
     throw invalid(`${file} has ${source.length} characters; ${MAX_SITE_LENGTH} at most.`, 'Is it the right file?');

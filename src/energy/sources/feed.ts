@@ -13,7 +13,6 @@ export interface SourceDeps {
   /** Folder for cached responses. Without it, nothing is cached on disk. */
   readonly cacheFolder?: string;
   readonly env: Readonly<Record<string, string | undefined>>;
-  /** Logs a message for the site's operator. */
   readonly say: (sentence: string) => void;
   readonly timeoutMs?: number;
 }

@@ -1,6 +1,5 @@
 import type { Weather } from '../sun/index.ts';
 
-/** Weather in fixed time steps, from a service or a file. */
 export interface WeatherTable {
   readonly stepMs: number;
   /** Weather by step start, Unix ms. Steps with missing data are absent. */

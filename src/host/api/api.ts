@@ -28,7 +28,6 @@ const PUBLIC_ROUTES =
 const NOT_SIGNED_IN = 'You are not signed in.';
 const NOT_VALID = 'This token is not valid here: it has expired, was revoked, or belongs to another host.';
 
-/** Builds the host's HTTP API and serves the dashboard. */
 export function hostApi(options: ApiOptions): HostApi {
   const { runs, version, onFault, onKnown } = options;
   const app: Api = new OpenAPIHono<ApiEnvironment>({

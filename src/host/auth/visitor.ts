@@ -2,7 +2,6 @@ import type { Role } from '../../report/api/access.ts';
 import type { RunCommand } from '../../report/api/commands.ts';
 import type { Run } from '../../report/api/runs.ts';
 
-/** An authenticated API client and the scope of its access. */
 export interface Visitor {
   readonly role: Role;
   /** The only run that the visitor can access, or null for all runs. */

@@ -66,11 +66,7 @@ const RECONNECTED_MS = 6 * HOST_HEARTBEAT_MS;
 export class PartitionDetector {
   #sinceMs: number | undefined;
 
-  /**
-   * Records whether any peer can reach the database while this host cannot.
-   * @param nowMs time on a monotonic clock
-   * @returns whether this host is partitioned
-   */
+  /** Whether this host is partitioned, given whether a peer reaches the database. `nowMs` is monotonic. */
   look(peersReachDatabase: boolean, nowMs: number): boolean {
     this.#sinceMs = peersReachDatabase ? (this.#sinceMs ?? nowMs) : undefined;
     return this.#sinceMs !== undefined && nowMs - this.#sinceMs >= RECONNECTED_MS;

@@ -64,7 +64,6 @@ export interface CopyTarget {
   readonly write: (file: string, content: string) => Promise<boolean>;
 }
 
-/** Keeps the replica of a run folder up to date. */
 export class FolderCopy {
   readonly #target: CopyTarget;
   readonly #copied: Map<string, Copied>;

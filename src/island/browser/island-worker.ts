@@ -21,7 +21,6 @@ import { WorkerThread } from './worker-thread.ts';
 const page = globalThis as unknown as Worker;
 const post = (message: FromIsland): void => page.postMessage(message);
 const STATUS_INTERVAL_MS = 500;
-/** How long to keep reconnecting to an unreachable coordinator. */
 const RECONNECT_TIMEOUT_S = 3_600;
 
 let leave: (() => void) | undefined;

@@ -1,5 +1,4 @@
-import type { ByteSource, Safetensors } from '../../ml/tensor/safetensors.ts';
-import { damaged, openBytes } from '../../ml/tensor/safetensors.ts';
+import { type ByteSource, damaged, openBytes, type Safetensors } from '../../ml/tensor/safetensors.ts';
 import type { IslandCheckpointStore } from '../trainer/checkpoint.ts';
 
 /**

@@ -6,7 +6,6 @@ import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts'
 import type { OwnerRules } from '../core/platform.ts';
 import { Governor, type SiteView } from '../features/energy/governor.ts';
 
-/** The visitor's settings for when the page may train. */
 export interface VisitorSettings {
   readonly isPaused: boolean;
   /** Whether to train on battery power, and while the tab is hidden. */

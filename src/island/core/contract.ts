@@ -51,10 +51,7 @@ export async function requireApproved({ terms, approval }: Contract, key: string
   );
 }
 
-/**
- * Checks the offered run against the approved terms. Only the keys present in `offered` are compared.
- * @throws HelioError HELIO-4011 naming the first difference
- */
+/** @throws HelioError HELIO-4011 naming the first key of `offered` that differs from the approved terms */
 export function requireSameTerms(approved: Terms, offered: Partial<Terms>): void {
   for (const [key, value] of Object.entries(offered)) {
     const difference = differenceOf(approved[key as keyof Terms], plain(value), key);

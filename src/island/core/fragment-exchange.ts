@@ -136,11 +136,7 @@ export class FragmentExchange {
     this.#fragments[fragment] = { ...state, base: next.parameters, later };
   }
 
-  /**
-   * Decodes the next version of a merged fragment.
-   * @param round this island's latest round included in a merge
-   * @throws HelioError HELIO-4004 if it is malformed
-   */
+  /** Decodes the next version, which includes this island's rounds up to `round`. Throws HELIO-4004 if malformed. */
   receive(fragment: number, version: number, encoded: EncodedFragment, round: number): Float32Array {
     const state = this.#fragments[fragment]!;
     const codec = encoded.codec === state.codec.name ? state.codec : codecFor(encoded.codec, state.layout);

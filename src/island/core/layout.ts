@@ -149,10 +149,7 @@ export function trainingOf(job: Job, model: ModelConfig): Omit<TrainerOptions, '
 export const personalOf = (job: Pick<Job, 'model'>, model: ModelConfig): readonly ParameterSpec[] =>
   job.model.personal === undefined || isLanguage(model) ? [] : headOf(model);
 
-/**
- * Splits the model into fragments. The result depends only on the model and settings, so all peers agree.
- * @param personal parameters that stay on the island
- */
+/** Depends only on model and settings, so all peers agree. `personal` parameters stay on the island. */
 export function fragmentsOf(
   model: ModelConfig,
   { fragments, fragmentation }: Pick<OuterSettings, 'fragments' | 'fragmentation'>,

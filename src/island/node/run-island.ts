@@ -46,7 +46,6 @@ export interface NodeIslandOptions {
   readonly cacheBytes: number;
   /** Whether the island evaluates the model on held-out data. */
   readonly evaluates: boolean;
-  /** How long to keep reconnecting to an unreachable coordinator. */
   readonly patienceS: number;
   readonly log: (sentence: string) => void;
   readonly traceFile: string | undefined;

@@ -73,10 +73,7 @@ export interface OpenedCheckpoint extends IslandCheckpoint {
   close(): void;
 }
 
-/**
- * Opens the named checkpoint, or the latest if `name` is null. Returns undefined if there is none.
- * @throws HelioError HELIO-3001 if it is corrupt or belongs to another run
- */
+/** Opens the named checkpoint (null: the latest), if any. Throws HELIO-3001 if it is corrupt or another run's. */
 export async function openIslandCheckpoint(
   store: IslandCheckpointStore,
   run: string,

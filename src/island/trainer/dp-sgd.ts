@@ -83,11 +83,7 @@ export class PrivateExamples {
     return this.#plan?.epsilonAfter(this.#taken) ?? this.#epsilonBefore;
   }
 
-  /**
-   * Samples the examples for a step and charges it to the budget.
-   * @param step the step in the run
-   * @returns null if the step would exceed ε
-   */
+  /** Samples the examples for the run's `step` and charges the budget. Null if the step would exceed ε. */
   async draw(step: number): Promise<readonly Batch[] | null> {
     const { examples, random, say } = this.#options;
     if (this.#isSpent) return null;

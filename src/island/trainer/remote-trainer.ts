@@ -5,7 +5,6 @@ import type { FragmentClock } from '../core/fragment-clock.ts';
 import { buffersOf, type ExchangeState } from '../core/fragment-exchange.ts';
 import type { Assignment, IslandTrainer, KeptProgress } from '../core/trainer-interface.ts';
 
-/** How long to wait for the current step at shutdown. */
 const RELEASE_TIMEOUT_MS = 10_000;
 
 /** Runs a trainer in a separate thread, so that heartbeats and messages continue while the engine computes. */

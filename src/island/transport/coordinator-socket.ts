@@ -14,8 +14,7 @@ import { transferMetered } from '../../protocol/metered.ts';
 import { isFinalToIsland } from '../../protocol/refusal.ts';
 import { RELAY_IS_BACK } from '../../protocol/relay.ts';
 import type { Incoming } from '../core/platform.ts';
-import type { DirectExchange } from '../features/butterfly/direct-link.ts';
-import { DirectLink, LINK_OVER } from '../features/butterfly/direct-link.ts';
+import { type DirectExchange, DirectLink, LINK_OVER } from '../features/butterfly/direct-link.ts';
 import { maxDownloadBytes } from './download-limits.ts';
 import type { ConnectionEnd, Route, RouteError } from './route-search.ts';
 
@@ -23,7 +22,6 @@ import type { ConnectionEnd, Route, RouteError } from './route-search.ts';
 const POLL_MS = 1_000;
 /** Timeout from the challenge to admission. It is long because many islands may be queued. */
 const ADMISSION_TIMEOUT_MS = 30_000;
-/** Time allowed for the peer to complete the close handshake. */
 const CLOSE_TIMEOUT_MS = 1_000;
 const LEASE_MS = { least: 1_000, most: 3_600_000 };
 

@@ -22,7 +22,6 @@ export interface ReconnectingConnectionOptions {
   readonly openWire: OpenWire;
   /** Routes to the same coordinator, in order of preference, for failover. */
   readonly routes: readonly Route[];
-  /** How long to keep reconnecting to an unreachable coordinator. */
   readonly patienceS: number;
   readonly log: (sentence: string) => void;
   /** Where downloads are assembled. Defaults to memory. */

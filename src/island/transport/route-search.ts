@@ -14,7 +14,6 @@ export interface Route {
 export const describeRoute = ({ url, localAddress }: Route): string =>
   `${new URL(url).host}${localAddress === undefined ? '' : ` from ${localAddress}`}`;
 
-/** Why a route failed, and how to fix it if known. */
 export interface RouteError {
   readonly why: string;
   readonly remedy: string | undefined;

@@ -37,10 +37,7 @@ export class MarketClient {
     this.#address = address;
   }
 
-  /**
-   * @param url https://HOST:PORT#fingerprint=…
-   * @throws HelioError HELIO-1006, 4002 or 4003 if the URL is invalid or no market responds
-   */
+  /** `url` is https://HOST:PORT#fingerprint=… Throws HELIO-1006, 4002 or 4003 if it is invalid or unanswered. */
   static async open(url: string, identity: Identity): Promise<MarketClient> {
     const address = await addressOfUrl(url, '--market').catch(nameTheMarket);
     const about = await requestJson<MarketSummary>(address, { method: 'GET', at: '/v1/market', remedy: REMEDY }).catch(
@@ -80,11 +77,7 @@ export class MarketClient {
     }
   }
 
-  /**
-   * Fetches this participant's funds, orders, bids, leases and payments.
-   *
-   * @param after a known version: the request then long-polls until the state changes or it times out
-   */
+  /** Funds, orders, bids, leases and payments. With `after`, a known version, long-polls for a change. */
   mine(after?: string): Promise<ParticipantView> {
     return this.#read(`/v1/market/mine${after === undefined ? '' : `?after=${encodeURIComponent(after)}`}`, {
       withinMs: LONG_POLL_TIMEOUT_MS,

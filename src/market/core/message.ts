@@ -53,11 +53,7 @@ export interface VerifiedCommand {
   readonly command: Command;
 }
 
-/**
- * Verifies and parses a message.
- *
- * @throws HelioError HELIO-7005 if the signature, market or timestamp is wrong; HELIO-7001 if the command is invalid
- */
+/** @throws HelioError HELIO-7005 for a wrong signature, market or timestamp; HELIO-7001 for an invalid command */
 export async function readMessage(message: Message, market: string, nowS: number): Promise<VerifiedCommand> {
   const { key: by, signed, signature } = message;
   if (!(await isSignedBy(by, messageText(signed), signature)))

@@ -18,11 +18,7 @@ const SLOPE = 0.4;
 /** The reliability of a provider without history (`reputation.ts`). */
 export const NEWCOMER_RELIABILITY = 2 / 3;
 
-/**
- * The initial probability that an update is verified. An island's first update always is.
- *
- * @param reliability the provider's estimated probability of fulfilling a lease
- */
+/** An update's initial verification probability, given its provider's reliability. The first is always verified. */
 export const chanceOfCheck = (reliability: number): number =>
   Math.min(1, Math.max(MIN_CHANCE, SLOPE * (1 - reliability)));
 

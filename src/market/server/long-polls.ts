@@ -27,11 +27,7 @@ export class Watchers {
     return `${this.#epoch}.${this.#versions.get(key) ?? 0}`;
   }
 
-  /**
-   * Resolves when the participant's version differs from `known`, or after `forMs`.
-   *
-   * @throws HelioError HELIO-7005 if too many requests are waiting
-   */
+  /** Resolves when the version differs from `known`, or after `forMs`. Throws HELIO-7005 if too many wait. */
   async wait(key: string, known: string, address: string, forMs: number): Promise<void> {
     if (known !== this.versionOf(key)) return;
     const ofAddress = this.#ofAddress.get(address) ?? 0;

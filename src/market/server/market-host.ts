@@ -3,8 +3,7 @@ import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { openPostgres } from '../../coordinator/store/postgres.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { type Rate, RateByAddress } from '../../net/limits.ts';
-import type { Identity } from '../../protocol/identity.ts';
-import { isSignedBy } from '../../protocol/identity.ts';
+import { type Identity, isSignedBy } from '../../protocol/identity.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
@@ -14,8 +13,7 @@ import { imbalanceOf } from '../core/ledger/ledger.ts';
 import { type StatementLine, statementOf } from '../core/ledger/statement.ts';
 import { type CommandRequest, type CommandResult, executeCommand, tick } from '../core/market.ts';
 import { MESSAGE_LIFETIME_S, type Message, readMessage, type VerifiedCommand } from '../core/message.ts';
-import type { Command } from '../core/model/commands.ts';
-import { type CommandOf, islandText, OPERATOR_COMMANDS } from '../core/model/commands.ts';
+import { type Command, type CommandOf, islandText, OPERATOR_COMMANDS } from '../core/model/commands.ts';
 import type { GenuineReceipt } from '../core/model/state.ts';
 import { DEFAULT_MARKET_RULES, type Market, type MarketRules, newMarket, restore } from '../core/model/state.ts';
 import { Watchers } from './long-polls.ts';
@@ -95,12 +93,7 @@ export class MarketHost {
     return Math.floor(this.#nowS());
   }
 
-  /**
-   * Verifies and executes a participant's message.
-   *
-   * @returns the id of the created or changed object
-   * @throws HelioError if it is rejected; the market is then unchanged
-   */
+  /** Executes a signed message and returns the affected object's id. A rejection throws and changes nothing. */
   async take(message: Message, address: string): Promise<string> {
     const verified = await readMessage(message, this.key, this.nowS);
     const before = this.#responses.get(verified.id);

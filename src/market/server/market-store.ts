@@ -1,5 +1,4 @@
-import type { Database, Row, Transaction } from '../../coordinator/store/database.ts';
-import { insertRows } from '../../coordinator/store/database.ts';
+import { type Database, insertRows, type Row, type Transaction } from '../../coordinator/store/database.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import {
@@ -47,10 +46,7 @@ export class MarketStore {
     this.#market = market;
   }
 
-  /**
-   * @param market the market's name; a database may hold several
-   * @throws HelioError HELIO-3001 if a newer version wrote the store
-   */
+  /** Opens one of a database's markets by name. Throws HELIO-3001 if a newer version wrote the store. */
   static async open(database: Database, market: string): Promise<MarketStore> {
     await database.transact((transaction) => prepare(transaction, database.place));
     return new MarketStore(database, market);

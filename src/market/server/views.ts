@@ -30,8 +30,6 @@ import {
   type Windows,
 } from './schema.ts';
 
-/** Builds a participant's view from the market's rows. */
-
 export function participantViewOf(market: Market, key: string, nowS: number): Omit<ParticipantView, 'version'> {
   const funds = accountOf(market, fundsOf(key));
   const orders = market.orders.of(key);

@@ -29,7 +29,6 @@ export interface HomeAssistantTransport extends Transport<TermOf<'home-assistant
   follow(entities: readonly string[]): void;
 }
 
-/** Reads Home Assistant entities, converting each from the unit that it reports. */
 export function openHomeAssistant(template: Template): HomeAssistantTransport {
   const { name, url, token } = template;
   let entities: readonly string[] = [];

@@ -23,11 +23,7 @@ export interface SunSpecModelLocation {
 /** @throws HelioError */
 export type ReadHolding = (address: number, count: number) => Promise<readonly number[]>;
 
-/**
- * Walks the chain of models (id, length, points) up to the end marker.
- *
- * @throws HelioError HELIO-6102 if there is no SunSpec map or the chain does not end
- */
+/** Walks the chain of models (id, length, points). Throws HELIO-6102 without a SunSpec map or an end marker. */
 export async function findModels(device: string, read: ReadHolding): Promise<readonly SunSpecModelLocation[]> {
   const base = await findBase(device, read);
   const models: SunSpecModelLocation[] = [];

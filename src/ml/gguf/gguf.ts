@@ -174,7 +174,6 @@ function writeValue(w: ByteWriter, value: GgufValue): void {
   }
 }
 
-/** An append-only little-endian buffer. */
 class ByteWriter {
   readonly #chunks: Uint8Array[] = [];
   length = 0;

@@ -1,6 +1,5 @@
 import { seededRandom } from '../../util/random.ts';
 
-/** Describes a model parameter for initialization, optimization and transfer. */
 export interface ParameterSpec {
   /** The Hugging Face name. */
   readonly name: string;

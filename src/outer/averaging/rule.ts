@@ -1,5 +1,4 @@
-import type { Fragment } from '../fragments/fragments.ts';
-import { unpack } from '../fragments/fragments.ts';
+import { type Fragment, unpack } from '../fragments/fragments.ts';
 
 /** Input of an averaging rule: the islands' updates to one fragment, each as a flat array. */
 export interface HandedIn {

@@ -24,11 +24,7 @@ export interface Share {
   readonly bytes: Uint8Array;
 }
 
-/**
- * @param holders number of shares, for x = 1, 2, …
- * @param random returns uniformly random bytes
- * @returns the shares in holder order, each as long as the secret
- */
+/** One share per holder x = 1, 2, …, in order and as long as the secret. `random` returns uniform bytes. */
 export function split(
   secret: Uint8Array,
   threshold: number,

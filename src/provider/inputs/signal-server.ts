@@ -24,10 +24,7 @@ const limitSchema = z.strictObject({
 
 const MAX_BODY_BYTES = 4_096;
 
-/**
- * @param token if undefined, the server listens on loopback only, without authentication
- * @throws HelioError HELIO-4001 if the port is in use
- */
+/** Without a token, listens only on loopback and does not authenticate. Throws HELIO-4001 if the port is in use. */
 export async function openSignalServer(options: {
   readonly port: number;
   readonly token: string | undefined;

@@ -58,11 +58,7 @@ export interface Unpacked {
   readonly others: number;
 }
 
-/**
- * Unpacks an exported run into an empty folder.
- * @param withKeys whether to extract the host's keys
- * @throws HelioError HELIO-1005 if the file does not exist, HELIO-3001 if it is not a valid archive of a run
- */
+/** Unpacks into an empty folder. Throws HELIO-1005 if the file is missing, HELIO-3001 if it is not a run's archive. */
 export async function unpackRun(file: string, into: string, withKeys: boolean): Promise<Unpacked> {
   const size = sizeOf(file);
   const unpacking = new Unpacking(file, into, withKeys);

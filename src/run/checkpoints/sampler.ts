@@ -13,10 +13,7 @@ const PROCESS = [
   path.join(import.meta.dirname, 'sample-process.js'),
 ];
 
-/**
- * Generates a text sample in a low-priority child process, so that inference does not block heartbeats.
- * @returns undefined on timeout, failure or abort
- */
+/** Samples text in a low-priority process, so heartbeats are not blocked. Undefined on timeout, failure or abort. */
 export function sampleModel(folder: string, { sample, seed }: Job, signal: AbortSignal): Promise<string | undefined> {
   const { prompt = '', chat, tokens, temperature } = sample;
   const options = JSON.stringify({ prompt, chat, tokens: Math.min(tokens, MAX_TOKENS), temperature, seed });

@@ -17,7 +17,6 @@ import { scratchFolder } from '../../util/scratch-folder.ts';
 import { runLocally } from '../local/local-run.ts';
 import type { BuiltinRun } from '../prepare/prepare-run.ts';
 
-/** Resources that one island and its coordinator used in a trial run of a few steps. */
 export interface TrialMeasurements {
   readonly tokensPerS: number;
   readonly islandMemoryBytes: number;

@@ -13,11 +13,7 @@ function recordedPublicKey(folder: string): string | undefined {
   return existsSync(file) ? readFileSync(file, 'utf8').trim() : undefined;
 }
 
-/**
- * The key that signs a run's invitations and receipts. It is created on first use, and never silently replaced.
- *
- * @throws HelioError HELIO-3001 when it is missing or damaged
- */
+/** Signs invitations and receipts. Created on first use and never replaced: if lost or damaged, throws HELIO-3001. */
 export async function runKeyOf(folder: string): Promise<Identity> {
   const file = secretFile(folder, 'run.key');
   const recorded = recordedPublicKey(folder);

@@ -102,7 +102,6 @@ export async function loadRunState({
   }
 }
 
-/** Whether a run would finish immediately if it were resumed. */
 const isFinished = (settings: RunSettings, { state, trainedMs }: Recovery): boolean =>
   state.phase === 'finished' &&
   transition(settings, state, { kind: 'recovered', trainedMs }, 0).state.phase === 'finished';

@@ -329,7 +329,6 @@ class IslandSupervisor {
   }
 }
 
-/** Starts the Heliotrope CLI as a child process. */
 export const spawnSelf = (
   args: readonly string[],
   stderr: 'inherit' | 'pipe',

@@ -6,8 +6,6 @@ import { count } from '../../util/format.ts';
 import { findingsIn } from '../verification/findings-file.ts';
 import { whyUnverifiable } from '../verification/verifiable.ts';
 
-/** Reports the verification of rented islands' work to their tenant. */
-
 /** A notice if the work of the run in `folder` cannot be verified; otherwise undefined. */
 export function verificationNotice(folder: string, { flopPerToken }: OrderRequirements): string | undefined {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));

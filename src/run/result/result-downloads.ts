@@ -49,7 +49,6 @@ const STALLED_MS = 60_000;
 const MAX_OPEN_PER_SITE = 4;
 const POLL_MS = 20;
 
-/** Serves the results of ended runs to the sites that took part (`protocol/result.ts`). */
 export class ResultDownloads {
   readonly #options: ResultDownloadsOptions;
   /** Open transfers by public key. */
@@ -85,11 +84,7 @@ export class ResultDownloads {
     }
   }
 
-  /**
-   * Waits until each site has downloaded the result, or none of the rest has been downloading for `idleMs`.
-   *
-   * @returns the sites that have not
-   */
+  /** Waits until all sites have the result, or none has downloaded for `idleMs`. Returns those without it. */
   async waitFor<Site extends { readonly key: string }>(
     run: string,
     sites: readonly Site[],

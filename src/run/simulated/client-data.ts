@@ -1,8 +1,7 @@
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { BatchList } from '../../data/batches.ts';
-import type { ExampleSet } from '../../data/examples.ts';
-import { exampleEvaluationBatches, rowsOfSet, splitExamples } from '../../data/examples.ts';
+import { type ExampleSet, exampleEvaluationBatches, rowsOfSet, splitExamples } from '../../data/examples.ts';
 import { encodeTargets } from '../../data/tables/encode-rows.ts';
 import { labelKey, labelText } from '../../data/tables/labels.ts';
 import { listed, openTable, requireColumn } from '../../data/tables/table-parts.ts';

@@ -14,7 +14,6 @@ import { writeFileAtomic } from '../../util/files.ts';
 /** Real-time interval at which the home's simulation advances and its policy decides. */
 const TICK_MS = 100;
 
-/** The home's current state, as written to `home.json`. */
 export interface HomeNow {
   readonly atMs: number;
   readonly pvW: number;

@@ -9,7 +9,6 @@ import { type IslandsEnergy, islandsEnergy, type RunEnergy, withHost } from './r
 import { EnergyPlanner, type PlanView } from './server-planner.ts';
 
 export interface EnergyFeature extends ServerFeature {
-  /** The run's energy use and emissions so far. */
   totals(): RunEnergy;
   plan(): PlanView | undefined;
   /** After the run ends, waits briefly for the final reports of islands with an energy log. */

@@ -116,10 +116,7 @@ export class Relays {
     return link?.peer === peer ? link : undefined;
   }
 
-  /**
-   * @throws HelioError HELIO-4003 if the run cannot use relays, HELIO-4004 for a second greeting, HELIO-4006 without a
-   * common version
-   */
+  /** @throws HelioError HELIO-4003 if the run cannot use relays, 4004 for a second greeting, 4006 for version skew */
   greet(peer: Peer, greeting: Greeting): void {
     if (peer.stage !== 'stranger')
       throw new HelioError('HELIO-4004', 'A relay sent its greeting twice.', 'Open one connection per relay.');

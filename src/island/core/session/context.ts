@@ -15,7 +15,6 @@ export interface SessionResources {
   longTask<T>(task: Promise<T>): Promise<T>;
 }
 
-/** The state and services that the parts of a session and its features share. */
 export class SessionContext implements SessionResources {
   readonly platform: IslandPlatform;
   readonly connection: CoordinatorConnection;

@@ -3,7 +3,6 @@ import type { Unit } from '../../../protocol/run-file/job.ts';
 import type { IslandPlatform } from '../platform.ts';
 import type { IslandTrainer } from '../trainer-interface.ts';
 
-/** Minimum interval between periodic progress reports to the coordinator. */
 const REPORT_INTERVAL_MS = 400;
 const LOG_INTERVAL_MS = 60_000;
 

@@ -54,11 +54,7 @@ export interface DataRequest {
   readonly evaluates: boolean;
 }
 
-/**
- * Opens an island's training and validation data: the host's files, the owner's files, or delivered data.
- *
- * @throws HelioError HELIO-1007 if the run's data are private and this island has none
- */
+/** Opens the host's files, the owner's, or delivered data. Throws HELIO-1007 if private data are missing here. */
 export async function openIslandData(
   job: Job,
   preparation: Preparation,

@@ -84,11 +84,7 @@ export async function fetchWebFiles(files: readonly WebFile[], options: Download
   return places;
 }
 
-/**
- * Downloads one file and renames it into place once verified.
- * @param isRight verifies the downloaded content
- * @throws HelioError HELIO-4009
- */
+/** Downloads a file and renames it into place once `isRight` has verified it. Throws HELIO-4009 on failure. */
 export async function fetchFile(
   url: string,
   place: string,

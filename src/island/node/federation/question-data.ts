@@ -16,10 +16,7 @@ export interface OwnNumbers {
   readonly notes: readonly string[];
 }
 
-/**
- * Reads only the columns that the query names, and computes their statistics.
- * @throws HelioError HELIO-1003 if a table cannot be read or used, HELIO-4012 if a column is missing
- */
+/** Computes statistics of the query's columns. Throws HELIO-1003 for a bad table, HELIO-4012 for a missing column. */
 export async function ownNumbers(
   question: Question,
   files: readonly string[],

@@ -9,8 +9,7 @@ import { RECEIPTS_FILE } from '../../../report/receipts-file.ts';
 import { tryParseJson } from '../../../util/attempt.ts';
 import { islandText } from '../../core/model/commands.ts';
 import type { LeaseView } from '../../server/schema.ts';
-import type { MarketClient } from '../market-client.ts';
-import { MAX_RECEIPTS_PER_MESSAGE } from '../market-client.ts';
+import { MAX_RECEIPTS_PER_MESSAGE, type MarketClient } from '../market-client.ts';
 
 const lineSchema = receiptSchema.extend({ signature: z.string().regex(SIGNATURE_PATTERN) });
 const MAX_READ_BYTES = 4 * 2 ** 20;

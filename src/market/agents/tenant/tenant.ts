@@ -11,7 +11,6 @@ import { LeaseMonitor } from './lease-monitor.ts';
 import type { TenantOptions } from './options.ts';
 import { Settlement } from './settlement.ts';
 
-/** A summary of a run's leases and their cost. */
 export interface RentalSummary {
   readonly deployment: string;
   readonly leases: readonly Pick<
@@ -22,7 +21,6 @@ export interface RentalSummary {
   readonly billedMicro: number;
 }
 
-/** Length of the bidding period, for a new or reopened order. */
 const BIDDING_S = 120;
 const RETRY_DELAY_MS = 5_000;
 /** How long to wait for the last receipts after a run: since the latest, and in total. Later ones are still paid. */

@@ -4,7 +4,6 @@ import { type Entry, enter, type JournaledEntry } from '../ledger/ledger.ts';
 import type { Table } from '../ledger/table.ts';
 import type { Market } from '../model/state.ts';
 
-/** The state and outputs of one command while it executes. */
 export interface MarketContext {
   readonly market: Market;
   /** The command's id. Created objects are named after it, which makes commands idempotent. */

@@ -11,8 +11,6 @@ import {
 } from '../model/terms.ts';
 import { freeParts, type IslandBlock } from './capacity.ts';
 
-/** Automatic bidding from a provider's offer and rules. */
-
 export interface BiddingRules {
   /** The notice period that the provider gives before stopping. */
   readonly noticeS: number;

@@ -38,12 +38,7 @@ export function usualPriceMicro(
   return Math.round(MICRO * Math.max(floor, hour + wear + power));
 }
 
-/**
- * The hourly price for one order, raised for high demand and low trust.
- *
- * @param rented the fraction of the market's islands that is rented
- * @param trust the tenant's trust score, from 0 to 1
- */
+/** An order's hourly price, which rises with the market's `rented` share and falls with `trust` (both 0 to 1). */
 export const priceForMicro = (
   { busy, doubtful }: Pick<Prices, 'busy' | 'doubtful'>,
   usualMicro: number,

@@ -1,5 +1,4 @@
-import type { Offer } from '../model/state.ts';
-import { HALF_LIFE_S, type Market, type Reputation } from '../model/state.ts';
+import { HALF_LIFE_S, type Market, type Offer, type Reputation } from '../model/state.ts';
 
 const NO_HISTORY: Reputation = { kept: 0, broken: 0, tokens: 0, promisedTokens: 0, wronged: 0, atS: 0 };
 type Counts = Omit<Reputation, 'atS'>;

@@ -25,7 +25,6 @@ const Transpose: Operator = {
   },
 };
 
-/** Cuts `axis` into pieces of the given `sizes`. */
 const Split: Operator = {
   infer([x], { axis, sizes }) {
     const along = Number(axis);

@@ -5,6 +5,7 @@ import { type Outcome, QUANTITIES, QUANTITY_UNITS, type Quantity } from './core/
 import { bounded, type TemplateMeter } from './meter.ts';
 import type { Settings } from './template/settings.ts';
 
+/** A meter that a plug-in implements. */
 export interface CustomMeter {
   /** The quantities that `read` returns, such as `grid-power` or `battery-charge`. */
   readonly quantities: readonly Quantity[];
@@ -13,6 +14,7 @@ export interface CustomMeter {
    * unknown. A call that takes more than 10 seconds counts as failed.
    */
   read(): Partial<Record<Quantity, number>> | Promise<Partial<Record<Quantity, number>>>;
+  /** Releases the connection to the device. */
   close?(): void | Promise<void>;
 }
 

@@ -1,5 +1,6 @@
 /** Wire encodings of float32 values. `outer/codecs` implements them; docs/reference/protocol.md specifies them bit by bit. */
 export const NUMBER_CODECS = ['f32', 'f16', 'bf16', 'int8', 'int4', 'e3m0', 'int2', 'sign'] as const;
+/** A dense, element-wise codec. */
 export type NumberCodecName = (typeof NUMBER_CODECS)[number];
 
 /** A full codec name: dense (`int4`), top-k sparsified (`top-1/64+int4`), or low-rank (`low-rank-8+int4`). */

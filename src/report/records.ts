@@ -16,6 +16,7 @@ export type LiveRecord = RunRecord & {
 export type ServeLine =
   | {
       readonly kind: 'serving';
+      /** The invitation link for islands. */
       readonly invitation: string;
       /** The code for joining on the local network, or null if the run is not advertised there. */
       readonly code: string | null;
@@ -49,6 +50,7 @@ export type ServeLine =
   | { readonly kind: 'record'; readonly record: LiveRecord }
   /** An unknown island asks to join. */
   | { readonly kind: 'join-request'; readonly island: string; readonly key: string; readonly address: string }
+  /** A notice for the operator, for example that a store is unavailable. */
   | { readonly kind: 'notice'; readonly sentence: string }
   /** An unexpected error on one connection. This is a bug and should be reported. */
   | { readonly kind: 'fault'; readonly place: string; readonly what: string }

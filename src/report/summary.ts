@@ -75,6 +75,7 @@ export interface Summary {
   /** For a run in simulated homes, each home's energy by source and its cost. */
   readonly homes?: readonly HomeTotals[];
   readonly samples: { readonly before: string; readonly after: string } | null;
+  /** The answer of a federated query. */
   readonly answer?: Answer;
   readonly islandDetails: readonly IslandDetail[];
 }

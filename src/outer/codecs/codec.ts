@@ -7,6 +7,7 @@ import { HelioError } from '../../util/errors.ts';
  */
 export interface Codec {
   readonly name: CodecName;
+  /** Number of elements in the fragment. */
   readonly elements: number;
   /** Index from which a payload holds running statistics as values, not differences. Absent if there are none. */
   readonly statisticsOffset?: number;
@@ -15,7 +16,11 @@ export interface Codec {
   readonly mostBytes: number;
   /** Size of the codec state that a sender keeps between payloads, not counting the residual. */
   readonly memoryElements: number;
-  /** Encodes sign · (parameters − base) + residual. Throws HELIO-2002 if a value is not finite. */
+  /**
+   * Encodes sign · (parameters − base) + residual.
+   *
+   * @throws HelioError HELIO-2002 if a value is not finite
+   */
   send(update: Update): Sent;
   /**
    * Decodes a payload in order, one chunk at a time. A chunk is valid only until `visit` returns.
@@ -96,6 +101,7 @@ export function finishSend(
   return { payload, arrives, residual, memory };
 }
 
+/** Decodes a whole payload. */
 export function decodeAll(codec: Codec, payload: Uint8Array): Float32Array<ArrayBuffer> {
   const all = new Float32Array(codec.elements);
   codec.read(payload, (chunk, offset) => all.set(chunk, offset));

@@ -82,28 +82,37 @@ describe('heliotrope meters', () => {
       .filter((_, i) => i % 3 === 0);
     const check = (longitude: number): Promise<Outcome> =>
       meters('check', 'own.yaml', '--host', device.host, '--set', 'token=@token', `--at=0,${longitude}`);
-    expect(await check(midnight!)).toMatchObject({ status: 1, stdout: /wrong: pv-power is 4,200 W at night/ });
-    expect(await check(noon!)).toMatchObject({ status: 0, stdout: /doubtful: the sun is at/ });
+    expect(await check(midnight!)).toMatchObject({
+      status: 1,
+      stdout: expect.stringMatching(/wrong: pv-power is 4,200 W at night/),
+    });
+    expect(await check(noon!)).toMatchObject({ status: 0, stdout: expect.stringMatching(/doubtful: the sun is at/) });
   });
 
   it('uses the same exit codes as other commands', async () => {
     expect(await meters('check', 'own.yaml', '--host', device.host, '--set', 'token=wrong')).toMatchObject({
       status: 4,
-      stdout: /HELIO-6104 .*returned HTTP 403/,
+      stdout: expect.stringMatching(/HELIO-6104 .*returned HTTP 403/),
     });
     expect(await meters('check', 'opendtu', '--host', '127.0.0.1:9')).toMatchObject({
       status: 3,
-      stdout: /unknown +HELIO-6101/,
+      stdout: expect.stringMatching(/unknown +HELIO-6101/),
     });
-    expect(await meters('check', 'opendtu')).toMatchObject({ status: 2, stderr: /HELIO-6103 OpenDTU needs host/ });
+    expect(await meters('check', 'opendtu')).toMatchObject({
+      status: 2,
+      stderr: expect.stringMatching(/HELIO-6103 OpenDTU needs host/),
+    });
     expect(await meters('check', 'machine', '--port', '1')).toMatchObject({
       status: 2,
-      stderr: /HELIO-6103 .*no setting port/,
+      stderr: expect.stringMatching(/HELIO-6103 .*no setting port/),
     });
-    expect(await meters('check', 'own.yaml', '--set', 'nonsense')).toMatchObject({ status: 2, stderr: /HELIO-1006/ });
+    expect(await meters('check', 'own.yaml', '--set', 'nonsense')).toMatchObject({
+      status: 2,
+      stderr: expect.stringMatching(/HELIO-1006/),
+    });
     expect(await meters('check', 'own.yaml', '--at', '91,0')).toMatchObject({
       status: 2,
-      stderr: /latitude and longitude/,
+      stderr: expect.stringMatching(/latitude and longitude/),
     });
   });
 

@@ -43,7 +43,7 @@ export function startTask<Event, Result>(
     for (const wake of readers.splice(0)) wake();
   };
   let isSettled = false;
-  const result = runInChild(operation, input, options, (event) => {
+  const result = runInChild(operation, input, options ?? {}, (event) => {
     onEvent?.(event as Event);
     if (unread.push(event as Event) > MAX_UNREAD_EVENTS) unread.shift();
     wakeReaders();
@@ -73,7 +73,13 @@ async function runInChild(
   if (typeof cwd !== 'string' || !isFolder(cwd)) throw invalid('cwd', 'the path of an existing folder');
   if (!Array.isArray(plugins) || !plugins.every((file) => typeof file === 'string' || file?.protocol === 'file:'))
     throw invalid('plugins', 'an array of paths or file URLs');
-  const request = JSON.parse(JSON.stringify({ kind: 'start', operation, input, options }, requirePlainData));
+  if (env !== undefined && (typeof env !== 'object' || Array.isArray(env))) throw invalid('env', 'an object');
+  const request: TaskRequest = {
+    kind: 'start',
+    operation,
+    input: plainData(input, 'input'),
+    options: plainData(options, 'options'),
+  };
   const environment = { ...process.env, ...env };
   const folder = path.resolve(cwd);
   const pluginFiles = plugins.map((file) =>
@@ -128,15 +134,25 @@ const isFolder = (file: string): boolean => statSync(file, { throwIfNoEntry: fal
 const invalid = (option: string, expected: string): HelioError =>
   new HelioError('HELIO-1006', `The option ${option} is invalid.`, `It must be ${expected}.`);
 
-/** A replacer for `JSON.stringify`, which would drop these values silently or turn them into `{}`. */
-function requirePlainData(key: string, value: unknown): unknown {
-  if (['function', 'symbol', 'bigint'].includes(typeof value) || value instanceof Map || value instanceof Set)
-    throw new HelioError(
-      'HELIO-1006',
-      `The value of ${key} is not plain data.`,
+/** A copy that survives JSON, which would silently drop functions, and turn NaN into null and a promise into `{}`. */
+function plainData(value: unknown, name: string, parents: readonly unknown[] = []): unknown {
+  const refuse = (what: string, remedy: string): never => {
+    throw new HelioError('HELIO-1006', `The value of ${name} ${what}.`, remedy);
+  };
+  if (value instanceof URL) return value.protocol === 'file:' ? fileURLToPath(value) : value.href;
+  if (value instanceof Date) return value.toJSON();
+  if (value instanceof Promise) refuse('is a promise', 'Await it first.');
+  if (typeof value === 'number' && !Number.isFinite(value)) refuse(`is ${value}`, 'Use a finite number.');
+  if (value === null || ['undefined', 'string', 'number', 'boolean'].includes(typeof value)) return value;
+  if (parents.includes(value)) refuse('is a circular reference', 'Remove it.');
+  const copy = (key: string | number, each: unknown) => plainData(each, `${name}.${key}`, [...parents, value]);
+  if (Array.isArray(value)) return value.map((each, i) => copy(i, each));
+  if (typeof value !== 'object' || Object(value)[Symbol.iterator] !== undefined)
+    refuse(
+      'is not plain data',
       'Use strings, numbers, arrays and plain objects. Put code into a plug-in, and iterate over the task for events.',
     );
-  return value;
+  return Object.fromEntries(Object.entries(value as object).map(([key, each]) => [key, copy(key, each)]));
 }
 
 /** Returns the path of Node 24. If install scripts were disabled, the CLI's launcher downloads what is missing. */

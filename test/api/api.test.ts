@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { copyFileSync, existsSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { afterAll, describe, expect, it } from 'vitest';
 import { HelioError, join, loadRunFile, plan, type RunConfig, serve, simulate, train } from '../../src/index.ts';
 
@@ -23,10 +24,17 @@ const irises = {
 const ENDLESS = { steps: 1_000_000 };
 
 describe('invalid arguments', () => {
+  const circular = { islands: [] as unknown[] };
+  circular.islands.push(circular);
   it.each<[string, () => Promise<unknown>, string]>([
     ['options.islands', () => train('run.yaml', { islands: 0 }), 'HELIO-1006'],
     ['"prot"', () => serve('run.yaml', { prot: 1 } as never).ready, 'HELIO-1006'],
     ['averaging is not plain data', () => train({ ...irises, outer: { averaging: () => {} } } as never), 'HELIO-1006'],
+    ['input.seed is NaN', () => train({ ...irises, seed: Number.NaN }), 'HELIO-1006'],
+    ['input is a promise', () => train(Promise.resolve(irises) as never, null as never), 'HELIO-1006'],
+    ['input.islands.0 is a circular reference', () => simulate(circular as never), 'HELIO-1006'],
+    ['option env', () => train(irises, { env: 'HF_TOKEN=x' } as never), 'HELIO-1006'],
+    [`run file ${cwd}/a b.yaml`, () => loadRunFile(pathToFileURL(`${cwd}/a b.yaml`) as never), 'HELIO-1001'],
     ['option cwd', () => loadRunFile('run.yaml', { cwd: path.join(cwd, 'missing') }), 'HELIO-1006'],
     ['options.islands.0.count', () => plan('1B', { islands: [{ count: -1 }] }), 'HELIO-1006'],
     ['batch', () => train({ ...irises, batch: -1 }, here), 'HELIO-1001'],

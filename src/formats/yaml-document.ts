@@ -95,7 +95,7 @@ function parseExactly<S extends z.ZodType>(
   throw new HelioError(
     code,
     `${where(node?.offset ?? 0)}: ${describeFault(fault, node?.value)}.`,
-    remedy(fault, keysAt, published),
+    spellingRemedy(fault, node?.value) ?? remedy(fault, keysAt, published),
   );
 }
 
@@ -180,6 +180,21 @@ function locate(
     value = isScalar(node) ? node.value : undefined;
   }
   return offset === undefined ? undefined : { offset, value };
+}
+
+/** For a rejected `name`, suggests a valid spelling: `my-house` for "My House", `muller` for "Müller". */
+function spellingRemedy({ key, issue }: Fault, value: unknown): string | undefined {
+  if (key.at(-1) !== 'name' || issue.code !== 'invalid_format' || typeof value !== 'string') return undefined;
+  const unaccented = value
+    .toLowerCase()
+    .replaceAll('ß', 'ss')
+    .normalize('NFKD')
+    .replace(/[\p{M}'’]/gu, '');
+  const slug = unaccented.match(/[\p{L}\p{N}]+/gu)?.join('-') ?? '';
+  // zod gives the pattern as /source/flags.
+  const [, source, flags] = /^\/(.*)\/(\w*)$/.exec(issue.pattern ?? '') ?? [];
+  if (source === undefined) return undefined;
+  return new RegExp(source, flags).test(slug) ? `Write name: ${slug} instead.` : undefined;
 }
 
 type KeysAt = (path: readonly PropertyKey[]) => readonly string[];

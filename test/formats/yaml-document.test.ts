@@ -125,3 +125,13 @@ it('an error can be described without a source document', () => {
   const fault = firstFault(error!);
   expect([fault.key, describeFault(fault)]).toEqual([['from', 'path'], 'from.path: expected string, received number']);
 });
+
+it.each([
+  ['Müller', 'Write name: muller instead.'],
+  ["Ann's Tiny House", 'Write name: anns-tiny-house instead.'],
+  ['Große Straße 5', 'Write name: grosse-strasse-5 instead.'],
+  ['Дом 5', 'See "name" in a.schema.json.'],
+])('suggests a valid spelling of the name %s if there is one', (name, remedy) => {
+  const schema = z.strictObject({ name: z.string().regex(/^[a-z0-9-]+$/) });
+  expect(errorOf(schema, `name: ${name}`).remedy).toBe(remedy);
+});

@@ -1,4 +1,4 @@
-import { type Cell, foldName } from './cells.ts';
+import { type Cell, columnFinder, foldName } from './cells.ts';
 import { isDate } from './dates.ts';
 import { numberReadings } from './numbers.ts';
 import { counted, type Source, unreadable } from './problems.ts';
@@ -22,12 +22,14 @@ const isPrimitive = (value: unknown): boolean => typeof value !== 'object' || va
  * @returns a table whose `line`s count rows, not lines. Its preamble has the outer object's simple values.
  * @throws HelioError for invalid JSON, JSON past the limits, or JSON that holds no table
  */
-export function parseJsonTable(text: string, source: Source): RawTable {
+export function parseJsonTable(text: string, source: Source, expected: readonly string[] = []): RawTable {
   if (text.trim() === '') throw unreadable(source, 'it is empty', 'Export it again.');
   const standard = standardJson(text);
   checkDepth(standard, source);
   const root = parseJsonOrLines(standard, source);
-  const objects = objectsOf(root);
+  // JSON Lines with one row is a bare object. With `expected` columns, it cannot be mistaken for an API's error reply.
+  const isRow = isObject(root) && expected.length > 0 && hasColumns(root, expected);
+  const objects = objectsOf(root) ?? (isRow ? [root] : undefined);
   if (objects === undefined)
     throw unreadable(source, 'its JSON does not hold exactly one table', 'Give an array with one object for each row.');
   const flat = objects.map((object) => new Map(flatten(object, '')));
@@ -54,6 +56,11 @@ export function parseJsonTable(text: string, source: Source): RawTable {
     isJson: true,
     notices: [],
   };
+}
+
+function hasColumns(object: JsonObject, names: readonly string[]): boolean {
+  const find = columnFinder(flatten(object, '').map(([name]) => name));
+  return names.every((name) => find(name) !== -1);
 }
 
 function duplicates(names: readonly string[]): readonly string[] {

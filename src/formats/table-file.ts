@@ -50,7 +50,7 @@ export function parseTableBytes(bytes: Uint8Array, options: TableFileOptions): R
       'Export it as CSV or Parquet.',
     );
   const table = isJson
-    ? parseJsonTable(text, options.source)
+    ? parseJsonTable(text, options.source, options.expected)
     : parseDelimited(text, { memoryBytes: HEAP_SHARE * getHeapStatistics().heap_size_limit, ...options });
   if (encoding !== 'windows-1252') return table;
   return { ...table, notices: ['The file is not UTF-8; it is read as Windows-1252.', ...table.notices] };

@@ -233,3 +233,9 @@ it('refuses input past the limits within a heap of 200 MB', () => {
     'true',
   ]);
 });
+
+it('reads JSON Lines with a single row, if the row has the expected columns', () => {
+  const { header, rows } = read('{"Age": 61, "dose": 7.25}\n', ['age']);
+  expect([header, rows.map(({ cells }) => cells)]).toEqual([['Age', 'dose'], [[61, 7.25]]]);
+  expect(() => read('{"error": "not found"}', ['age'])).toThrow('does not hold exactly one table');
+});

@@ -54,8 +54,21 @@ export function parseJsonTable(text: string, source: Source, expected: readonly 
     blankRows: rows.filter(isBlankRecord).map(({ line }, i) => line - 1 - i),
     preamble: details.map(([key, value]) => ({ line: 0, cells: [key, String(value)] })),
     isJson: true,
-    notices: [],
+    notices: isReordered(standard, objects)
+      ? ['Rows are sorted by their index, which is not their order in the file.']
+      : [],
   };
+}
+
+/** `JSON.parse` sorts integer keys, such as the index of a shuffled pandas frame. Existing runs depend on that order. */
+function isReordered(text: string, objects: readonly JsonObject[]): boolean {
+  const positions = new Map(objects.map(({ index }, row) => [index, row]));
+  let row = 0;
+  for (const [, key] of text.matchAll(/"(\d+)"\s*:/g)) {
+    if (row === objects.length || !positions.has(key)) return false;
+    if (positions.get(key) !== row++) return true;
+  }
+  return false;
 }
 
 function hasColumns(object: JsonObject, names: readonly string[]): boolean {

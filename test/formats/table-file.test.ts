@@ -239,3 +239,12 @@ it('reads JSON Lines with a single row, if the row has the expected columns', ()
   expect([header, rows.map(({ cells }) => cells)]).toEqual([['Age', 'dose'], [[61, 7.25]]]);
   expect(() => read('{"error": "not found"}', ['age'])).toThrow('does not hold exactly one table');
 });
+
+it.each([
+  ['{"age": {"7": 61, "2": 34}, "dose": {"7": 1, "2": 3}}', 1],
+  ['{"7": {"age": 61}, "2": {"age": 34}}', 1],
+  ['{"age": {"2": 34, "7": 61}, "dose": {"2": 3, "7": 1}}', 0],
+  ['[{"7": 61, "2": 1}, {"7": 34, "2": 3}]', 0],
+])('reports whether the rows of %s are reordered', (text, count) => {
+  expect(read(text).notices).toEqual(Array(count).fill(expect.stringContaining('sorted by their index')));
+});

@@ -229,6 +229,15 @@ const withTarget = (name: string, cells: readonly string[]): string =>
   `${name},y|${rowsOf(cells.length, (i) => `${cells[i]},${'pq'[i % 2]}`)}`;
 const days = (...dates: string[]): number[] => dates.map((date) => Date.parse(date) / 86_400_000);
 
+it('reads milliseconds since 1970 only in a column that the run has as dates', async () => {
+  const { layout } = await read(withTarget('seen', ['2024-03-01', '2024-03-06']));
+  const json = (...times: number[]) => JSON.stringify(times.map((seen, i) => ({ seen, y: 'pq'[i] })));
+  const milliseconds = [1_709_251_200_000, 1_709_683_200_000];
+  expect((await read(json(...milliseconds), {}, layout)).features).toEqual(days('2024-03-01', '2024-03-06'));
+  expect((await read(json(...milliseconds))).features).toEqual(milliseconds);
+  await expect(read(json(1_709_251_200, 1_709_683_200), {}, layout)).rejects.toThrow('a date is needed');
+});
+
 describe('a column of', () => {
   it.each<[string, string, string[], number[]]>([
     ['compact dates', 'seen', ['20260304', '20251231', '20260101'], days('2026-03-04', '2025-12-31', '2026-01-01')],

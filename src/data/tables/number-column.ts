@@ -124,10 +124,15 @@ function symbolNotices(
   ];
 }
 
+/** Dates as pandas writes them in JSON, up to 2099. One must be after 1979, to rule out seconds and 202603041000. */
+const areEpochMilliseconds = (cells: readonly unknown[]): boolean =>
+  cells.every((cell) => Math.abs(Number(cell)) < 4.1e12 || isMissingNumber(cell)) &&
+  cells.some((cell) => Number(cell) > 3e11);
+
 /** @param sharedOrder the order of day and month that the other files of the table show */
 function readDates(
   part: TablePart,
-  { name, maxYear }: NumberColumn,
+  { name, maxYear, lenient }: NumberColumn,
   { dateOrder }: TableFormat,
   sharedOrder: DateOrder | undefined,
 ): ParsedColumn {
@@ -137,6 +142,12 @@ function readDates(
       isMissingNumber(cell) ? Number.NaN : Number(cell) - SPREADSHEET_DAYS,
     );
     const notice = `Column ${name}: numbers such as ${cells.find((cell) => !isMissingNumber(cell))} are read as the day numbers of a spreadsheet.`;
+    return { values, invalid: [], missing: values.filter(Number.isNaN).length, notices: [notice] };
+  }
+  // Existing runs count such cells as missing in a lenient column.
+  if (!lenient && areEpochMilliseconds(cells)) {
+    const values = Float64Array.from(cells, (cell) => (isMissingNumber(cell) ? Number.NaN : Number(cell) / DAY_MS));
+    const notice = `Column ${name}: numbers are read as milliseconds since 1970.`;
     return { values, invalid: [], missing: values.filter(Number.isNaN).length, notices: [notice] };
   }
   const table = { dateOrder: part.dateOrder ?? sharedOrder };

@@ -122,7 +122,7 @@ const withKnownRules = (): typeof runFileSchema =>
     ? runFileSchema
     : runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
 
-/** @param source YAML text; @param file its name, for messages */
+/** @param source YAML text; @param file the file name, for error messages */
 export function parseRunFile(
   source: string,
   file: string,

@@ -59,7 +59,7 @@ export interface Tokenizer {
   readonly vocabularySize: number;
   /** The token that separates documents. */
   readonly endOfTextId: number;
-  /** Its text. */
+  /** The end-of-text token as a string. */
   readonly endOfText: string;
   /** Tokens that end generation: end-of-text, and those in `generation_config.json`. */
   readonly stopIds: readonly number[];

@@ -20,6 +20,6 @@ export const workSchema = z.object({
 export type SignedWork = z.output<typeof workSchema>;
 export type Work = Omit<SignedWork, 'signature'>;
 
-/** The text to sign. `hash` is that of the update, whose own signature covers the run, version and steps. */
+/** The text to sign. `hash` identifies the update, whose own signature covers the run, version and steps. */
 export const workText = (hash: string, { place, moments, sketch }: Work): string =>
   `heliotrope work\n${JSON.stringify([hash, place, moments, sketch])}`;

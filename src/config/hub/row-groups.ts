@@ -16,7 +16,7 @@ export interface RemoteRowGroup {
   /** Within its file, from 0. */
   readonly index: number;
   readonly rows: number;
-  /** Its share of the file's size, estimated from the row counts. */
+  /** The row group's share of the file's size, estimated from the row counts. */
   readonly parquetBytes: number;
   readonly columns: readonly string[];
   /** Whether no row group follows. */

@@ -61,7 +61,7 @@ export interface KnownRelay {
   readonly key: string;
   /** ID of the invitation that it first joined with. */
   readonly invitation: string;
-  /** Its uplink bandwidth, if slow, and the codec of its sums, if not the run's own. */
+  /** The relay's uplink bandwidth, if slow, and the codec of its sums, if not the run's own. */
   readonly upBitsPerS?: number | undefined;
   readonly codec?: SlowLinkSettings['codec'];
 }
@@ -199,7 +199,7 @@ export interface Island {
   readonly joins: number;
   /** Unix time of its first join; absent if it joined under an earlier version. */
   readonly sinceS?: number;
-  /** Its reported energy use; absent without an energy log. */
+  /** The island's reported energy use; absent without an energy log. */
   readonly energy?: IslandEnergy;
   /** The merged model's quality on its private data, self-reported. */
   readonly measured?: SiteQuality;
@@ -211,9 +211,9 @@ export interface Island {
   readonly left?: Reason;
   /** With client sampling: the number of secure sums that it took part in. */
   readonly sums?: number;
-  /** Its public key for agreeing on masks in secure aggregation. */
+  /** The island's public key for agreeing on masks in secure aggregation. */
   readonly masking?: MaskingKey;
-  /** Its uplink bandwidth, if slow, and its upload plan, if not the default. */
+  /** The island's uplink bandwidth, if slow, and its upload plan, if not the default. */
   readonly upBitsPerS?: number | undefined;
   readonly thin?: SlowLinkSettings | undefined;
   /** For a butterfly island: its link first looked slow at the last merge, or it reported a bandwidth cap. */

@@ -45,7 +45,7 @@ export interface Peer {
   stage: Stage;
   /** Whether a payload that it requested by hash is being sent. */
   isFetching: boolean;
-  /** Its self-reported traffic with other islands. */
+  /** The island's self-reported traffic with other islands. */
   exchanged: Traffic;
   /** Partial downloads from earlier connections, to be resumed. */
   beginnings: Resume['beginnings'];
@@ -66,7 +66,7 @@ export interface Peer {
   taken: { readonly bytes: number; readonly atMs: number };
   /** Measures bandwidth and latency, from admission on. */
   link: BandwidthMeter | undefined;
-  /** Its owner's current upload cap, which may change by the hour. */
+  /** The upload cap currently set by the island's owner, which may change by the hour. */
   upBitsPerS: number | undefined;
   /** The relay that has opened this connection for its island. */
   relay: string | undefined;

@@ -128,7 +128,7 @@ async function ageMs(file: string): Promise<number> {
   try {
     return Date.now() - (await stat(file)).mtimeMs;
   } catch (error) {
-    // Its writer has renamed it meanwhile.
+    // The process writing the file has renamed it meanwhile.
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return 0;
     throw error;
   }

@@ -12,7 +12,7 @@ export interface ToolCall {
   readonly function: { readonly name: string; readonly arguments: unknown };
 }
 
-/** The keys are those of a record, so that a conversation can be written to JSON Lines and read again. */
+/** Uses the same keys as a data set record, so that a conversation round-trips through JSON Lines. */
 export interface Conversation {
   readonly messages: readonly Message[];
   readonly tools?: unknown;

@@ -116,7 +116,7 @@ const TEST = splitName('test|testing');
 const VALIDATION = splitName('val|valid|validation|dev|eval');
 const MAX_WRAPPERS = 8;
 
-/** Whether a folder's name is that of a split, such as train or val. */
+/** Whether a folder is named after a data split, such as train or val. */
 export const isSplitName = (name: string): boolean => [TRAIN, TEST, VALIDATION].some((split) => split.test(name));
 
 /**

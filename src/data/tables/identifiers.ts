@@ -57,7 +57,7 @@ const isPersonal = (words: string, distinct: number, count: number): boolean =>
 /** Whether a column's name says that its values are codes, such as store_id. */
 export const isNamedId = (name: string): boolean => ID_NAME.test(wordsOf(name));
 
-/** Whether a name is that of a date or an event, and not of a quantity such as "births" or "sales per day". */
+/** Whether a name denotes a date or an event, rather than a quantity such as "births" or "sales per day". */
 export const isNamedDay = (name: string): boolean =>
   /(?<!to)(?:^| )date$|^(?:date|fecha) |datum$|^(?:day|dob|born|birth(?:day|date)|visit|admitted|discharged|created|updated)(?: at| on)?$/.test(
     wordsOf(name),

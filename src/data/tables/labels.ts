@@ -21,10 +21,10 @@ export const isMissingLabel = (cell: unknown, exact: boolean): boolean =>
   exact ? labelText(cell) === '' : isMissing(cell);
 
 export interface Label {
-  /** Its most frequent spelling. */
+  /** The label's most frequent spelling. */
   readonly name: string;
   readonly count: number;
-  /** Its other spellings, and how many cells have one of them. */
+  /** The label's other spellings, and how many cells have one of them. */
   readonly variants: readonly string[];
   readonly variantCount: number;
 }

@@ -84,7 +84,7 @@ function loadLimitOf(type: string, value: unknown, units: string): LoadLimit | s
     case 'ALERT_FLEX_ALERT':
       return { kind: 'stop' };
     case 'DISPATCH_SETPOINT':
-    // Its name in OpenADR 2.0b, which some programs have kept.
+    // The name of DISPATCH_SETPOINT in OpenADR 2.0b, which some programs have kept.
     case 'LOAD_DISPATCH':
     case 'DISPATCH_SETPOINT_RELATIVE':
     case 'IMPORT_CAPACITY_LIMIT': {
@@ -264,7 +264,7 @@ export function durationMs(duration: string | null | undefined): number | null {
   return ms > 100 * PARTS_MS[0]! ? null : ms;
 }
 
-/** Years and months are those of the calendar. @returns Infinity for "P9999Y"; NaN for a malformed duration */
+/** Adds years and months by the calendar. @returns Infinity for "P9999Y"; NaN for a malformed duration */
 function addDuration(startMs: number, duration: string, unsupported: Report): number {
   const parts = DURATION.exec(duration);
   if (parts === null) {

@@ -186,7 +186,7 @@ export function machineMeter(system: System = thisSystem): Meter {
   };
 }
 
-/** Runs a command on every call once it has succeeded; until then, at most once per {@link RETRY_MS}. */
+/** Returns a function that runs a command, throttled to once per {@link RETRY_MS} until the first success. */
 function retriedRarely(system: System, command: string, args: readonly string[]): () => Promise<string | undefined> {
   let hasAnswered = false;
   let triedMs = Number.NEGATIVE_INFINITY;

@@ -112,7 +112,7 @@ function crossEntropy(g: Builder, logits: Value, targets: Value, weights: Value,
   return { sum, p, targets: column };
 }
 
-/** dLogits = w (softmax(z) − targets), without a one-hot matrix. `spread` is the value before subtracting targets. */
+/** dLogits = w (softmax(z) − targets), without a one-hot matrix; `spread` = w (softmax(z) − smoothing/classes). */
 function gradientOf(g: Builder, { p, targets }: CrossEntropy, weight: Value, smoothing: number) {
   const [rows, classes] = p.shape as readonly [number, number];
   const even = g.one('Mul', [p, weight]);

@@ -43,7 +43,7 @@ function sizeOf(bytes: number): string {
 const smallest = (limits: readonly MemoryLimit[]): MemoryLimit | undefined =>
   limits.toSorted((a, b) => a.bytes - b.bytes)[0];
 
-/** The formats are those of proc(5) and the kernel's cgroup documentation. */
+/** Computes the memory limits of this process. On Linux, parses /proc (see proc(5)) and the cgroup files. */
 export function memoryLimitsOf({ platform, totalBytes, read }: SystemFacts): MemoryLimits {
   const machine = `this machine has ${sizeOf(totalBytes)}`;
   if (platform !== 'linux')

@@ -39,7 +39,7 @@ export function configReader(json: string, file: string): ConfigReader {
   return objectReader(config, file);
 }
 
-/** @param file its name, for messages @throws HelioError HELIO-3001 */
+/** @param file the file name, for error messages @throws HelioError HELIO-3001 */
 export function objectReader(config: Readonly<Record<string, unknown>>, file: string): ConfigReader {
   if (typeof config !== 'object' || config === null || Array.isArray(config))
     throw unusableModel(file, 'it is not a JSON object');

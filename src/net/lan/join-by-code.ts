@@ -73,7 +73,7 @@ export function postJson(
 
 /** A host that was found on the network and not verified yet. */
 export interface Candidate {
-  /** Its name in messages. */
+  /** The host's name in messages. */
   readonly name: string;
   /** HOST:PORT, all of the same host. */
   readonly addresses: readonly string[];

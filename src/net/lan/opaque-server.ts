@@ -25,7 +25,7 @@ export interface OpaqueServerOptions {
 
 /** An exchange that takes longer counts as a wrong guess. */
 const ATTEMPT_MS = 30_000;
-/** A safety limit; the guess limiter allows fewer. */
+/** Maximum concurrent key exchanges. The rate limit on guesses normally keeps the number lower. */
 const MAX_ATTEMPTS = 256;
 /** Rejected attempts are logged at most this often. */
 const LOG_EVERY_MS = 60_000;

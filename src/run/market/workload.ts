@@ -87,7 +87,7 @@ const SMALL_PROBES = [
   { sizes: { vocabularySize: 300, contextLength: 32, width: 16, layers: 1 }, batchSize: 4 },
   { sizes: { vocabularySize: 512, contextLength: 64, width: 64, layers: 2 }, batchSize: 4 },
 ] as const;
-/** Their steps take milliseconds, so more are needed for a stable median. */
+/** Steps of these small models take milliseconds, so more are needed for a stable median. */
 const SMALL_PROBE_STEPS = 15;
 
 export interface MachineSpeeds {

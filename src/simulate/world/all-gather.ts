@@ -11,7 +11,7 @@ interface Gatherer {
   readonly connection: Connection;
   /** Whether the island has the piece that it forwards. */
   hasPiece: boolean;
-  /** Its outstanding pieces; undefined until it has requested them. */
+  /** The pieces that the island is waiting for; undefined until it has requested them. */
   awaited?: PendingPieces;
 }
 

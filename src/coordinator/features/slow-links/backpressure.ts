@@ -46,7 +46,7 @@ export function holdIfBehind(tx: Transition, { name, downlink }: Island): void {
   tx.send(name, { kind: 'standing', ...CATCHING_UP });
 }
 
-/** Handles an island that has finished downloading its backlog. @param island its state while it was downloading */
+/** Handles an island that has finished downloading its backlog. @param island the state during the download */
 export function handleDownloadFinished(tx: Transition, { name, sent, downlink, fellBehind = 0 }: Island): void {
   if (tx.state.fragments.every(({ version }, index) => version === sent[index])) {
     if (downlink!.holds === true) tx.send(name, { kind: 'start' });

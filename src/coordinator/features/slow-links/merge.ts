@@ -15,7 +15,7 @@ export const slowLinkHooks: MergeHooks = {
     if (tx.islandOf(island).earlyShare === undefined) return false;
     const { stage } = tx.state.fragments[index]!;
     if ('asked' in stage && has(stage.asked, island)) return false;
-    // Its upload starts now, so that it has arrived when the others are due.
+    // The island uploads now, so that its update has arrived when the other islands are due.
     requestLateUpdates(tx, index, [island]);
     return true;
   },

@@ -27,7 +27,7 @@ interface UpdateInfo {
   readonly round: number;
   readonly steps: number;
   readonly tokens: number;
-  /** Digest of the inputs that the island received from the coordinator. */
+  /** Digest of the run file, step, preprocessing and weights behind this update; see {@link maskContext}. */
   readonly model: string;
 }
 

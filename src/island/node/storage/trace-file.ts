@@ -22,7 +22,7 @@ export class TraceFile {
   #lines: string[];
   #spans = 0;
 
-  /** @param island its label in the timeline @throws HelioError if the file cannot be written */
+  /** @param island the island's label in the timeline @throws HelioError if the file cannot be written */
   constructor(file: string, island: string) {
     this.#file = file;
     this.#pid = pidOf(island);

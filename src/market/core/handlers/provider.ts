@@ -137,7 +137,7 @@ export function islands(context: MarketContext, { lease: id, islands: named }: C
         `The island ${key} is already registered for the lease ${other.lease}.`,
         'Use a separate island key for each lease.',
       );
-    // Its earlier work on this run was billed under another lease, or is too old.
+    // The island's earlier work on this run was billed under another lease, or is too old.
     const before = elsewhere.filter(({ run }) => run === lease.run.id).flatMap(({ fragments }) => fragments);
     const newest = [...Map.groupBy(before, ({ fragment }) => fragment)].map(([fragment, counted]) => ({
       fragment,

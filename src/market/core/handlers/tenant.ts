@@ -157,7 +157,7 @@ export function pauseGroup(context: MarketContext, { group: id }: CommandOf<'pau
 export function resumeGroup(context: MarketContext, { group: id }: CommandOf<'resume-group'>): string {
   const group = ownRow(context, context.market.groups, 'group', id, tenantOf);
   if (group.life.state === 'open') throw invalidState(`The group ${id} is open already.`, 'Nothing was changed.');
-  // Its order and leases still exist, and resume after a deposit.
+  // A group without credits keeps its order and leases, which resume after a deposit.
   if (group.life.state === 'insufficient-funds')
     throw invalidState(
       `The group ${id} is paused because it has no credits.`,

@@ -12,7 +12,7 @@ export interface Named<T> {
    * Calls an entry, which may be user code, and checks its output before that is logged or sent.
    *
    * @param written returns the arrays that the entry wrote
-   * @throws HelioError HELIO-2004 if the entry throws, is async, or writes a non-finite value
+   * @throws HelioError HELIO-2004 if the entry throws, is async, returns a new array, or writes a non-finite value
    */
   call(name: string, use: (found: T) => unknown, written: () => readonly Float32Array[]): void;
 }
@@ -48,6 +48,8 @@ export function named<T>(key: string, exported: Readonly<Record<string, T>>): Na
         result.catch(() => {});
         throw new HelioError('HELIO-2004', `${key} ${name} is async, but must be synchronous.`, FIX_HINT);
       }
+      if (isNumbers(result) && !written().some((output) => output.buffer === result.buffer))
+        throw new HelioError('HELIO-2004', `${key} ${name} returned an array, but must write in place.`, FIX_HINT);
       if (written().every(allFinite)) return;
       const remedy = `${FIX_HINT} If it is built in, the run has diverged: lower outer.rate.`;
       throw new HelioError('HELIO-2004', `${key} ${name} produced NaN or infinity.`, remedy);
@@ -56,6 +58,9 @@ export function named<T>(key: string, exported: Readonly<Record<string, T>>): Na
 }
 
 const FIX_HINT = 'If it is your own code, fix it and resume the run (docs/design/extending.md).';
+
+const isNumbers = (value: unknown): value is ArrayLike<number> & { readonly buffer?: unknown } =>
+  ArrayBuffer.isView(value) || (Array.isArray(value) && typeof value[0] === 'number');
 
 /** The sum of squares is a fast check, but can overflow even if every value is finite. */
 const allFinite = (numbers: Float32Array): boolean =>

@@ -134,7 +134,7 @@ function* routes(server: string, app: OpenApiApp): Iterable<Group> {
 }
 
 const metricNames = (root: string): readonly string[] =>
-  files(root, 'src/**/*metrics*.ts').flatMap((file) => captures(read(root, file), /'(heliotrope_[a-z_]+)'/g));
+  files(root, 'src/**/*.ts').flatMap((file) => captures(read(root, file), /'(heliotrope_[a-z_]+)'/g));
 
 function modules(root: string): readonly Group[] {
   return files(root, 'src/**/*.{ts,json,jsonl}').map((file) => [

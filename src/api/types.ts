@@ -38,7 +38,7 @@ export interface ServeTask extends Task<ServeEvent, RunResult> {
 
 /** Options of every function. */
 export interface TaskOptions {
-  /** Stops the task. If the task has no result yet, it rejects with the signal's `reason`. */
+  /** Stops the task. A started run resolves as `interrupted`; before that, the task rejects with the `reason`. */
   readonly signal?: AbortSignal | undefined;
   /** Folder at which relative paths start. Default: the current working directory. */
   readonly cwd?: string | undefined;

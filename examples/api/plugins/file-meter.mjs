@@ -1,7 +1,7 @@
 // A meter that reads the solar power in watts from a text file, which another program keeps up to date.
 //
 //   echo 1500 > solar.txt
-//   HELIOTROPE_PLUGINS=plugins/file-meter.mjs npx heliotrope meters check file-meter --set file=solar.txt
+//   HELIOTROPE_PLUGINS=plugins/file-meter.mjs heliotrope meters check file-meter --set file=solar.txt
 //
 // In a site file: meters: [{ template: file-meter, file: /run/solar.txt }]
 import { readFile } from 'node:fs/promises';

@@ -98,7 +98,7 @@ export function requireColumn(part: TablePart, name: string): readonly unknown[]
   throw new HelioError(
     'HELIO-1003',
     `The table ${part.file} has no column ${name}, which the run reads; it has ${listed(part.header, 20)}.`,
-    'Add or rename the column, or ask the host for a run without it.',
+    'Add the column to the file, or rename the column that holds these values.',
   );
 }
 

@@ -235,7 +235,7 @@ export class SecureSums {
       throw new HelioError(
         'HELIO-4008',
         "A participant's signature does not match the list of contributors.",
-        'Sign the list that was sent.',
+        'The island must sign the contributor list exactly as the coordinator sent it.',
       );
     witnesses.set(site, { site, signature });
     if (witnesses.size >= context.witnesses && !asked.isCommitteeAsked) await this.#askCommittee(asked);

@@ -125,7 +125,7 @@ export class LoggedStateMachine {
     if (waitMs < TICK_MS) this.#deadline = setTimeout(() => setImmediate(() => this.#tick()), Math.max(1, waitMs));
   }
 
-  /** Logs an event. One that decided nothing waits until its island joins, leaves or saves, or the next merge. */
+  /** Logs an event. Reports that decided nothing are deferred until a merge, or their island joins, leaves or saves. */
   #log(now: number, event: Event, decided: boolean): number {
     if (event.kind === 'progress' || event.kind === 'energy' || (event.kind === 'standing' && !decided)) {
       this.#latest.set(event.island, { ...this.#latest.get(event.island), [event.kind]: event });

@@ -22,7 +22,7 @@ export interface Recovery {
   readonly settledAfter: readonly number[];
   /** History records of these merges, which a crash may have kept from being written, and a note if replay diverged. */
   readonly records: readonly RunRecord[];
-  /** The last valid event. Later events led to nothing that was committed. */
+  /** Sequence number of the last valid event in the log. Later events led to nothing that was committed. */
   readonly seq: number;
   /** A checkpoint that completed but may not be marked as complete in the store. */
   readonly complete: string | null;

@@ -21,7 +21,7 @@ export function createServerFeatures(context: FeatureContext): ServerFeatures {
   const all = [
     secaggFeature(context),
     butterflyFeature(context),
-    // Before slow links, which reads the link reports that this feature stores.
+    // The relay feature must precede `slowLinksFeature`, which reads the link reports that the relay feature stores.
     relay,
     slowLinksFeature(context),
     verificationFeature(context),

@@ -140,7 +140,7 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
  */
 function restart(tx: Transition, trainedMs: number): void {
   const { settings, state } = tx;
-  // A run that was still gathering, or was stopped cleanly, waits for all expected islands.
+  // After a crash, the run waits for the islands that were training; otherwise, for all expected islands.
   const killed = state.phase === 'training' || state.phase === 'paused' || state.phase === 'concluding';
   tx.update({
     phase: 'gathering',

@@ -25,7 +25,7 @@ export class BandwidthLimiter implements SendScheduler {
   take(bytes: number, send: () => void): void {
     const waitMs = this.spend(bytes);
     if (waitMs < 1) send();
-    // The caller's connection keeps the process alive.
+    // The timer need not keep the process alive: the caller's open connection does.
     else setTimeout(send, waitMs).unref();
   }
 

@@ -43,7 +43,7 @@ export class BandwidthMeter {
     return this.#roundTripsMs.length === 0 ? null : Math.min(...this.#roundTripsMs);
   }
 
-  /** The duration of the peer's current download; 0 if it has received everything. */
+  /** How long the peer's current download has been running; 0 if the peer has received everything. */
   get receivingMs(): number {
     const beganMs = this.#asked?.transfer?.beginsMs ?? this.#transfer?.beginsMs ?? this.#asked?.atMs;
     return beganMs === undefined ? 0 : this.#nowMs() - beganMs;

@@ -51,7 +51,7 @@ export class Bundling {
     this.#silent.set(whole, request);
     whole.once('close', () => this.#silent.delete(whole));
     this.#http.emit('connection', whole);
-    // The HTTP parser's size limits do not count blank lines before a request.
+    // Limits the bundle's bytes, because the HTTP parser's size limits do not count blank lines before a request.
     this.#guard.watch(whole as Duplex as Socket);
     return true;
   }

@@ -51,7 +51,7 @@ export class ConnectionGuard {
   /** Addresses from which a client has authenticated, most recent last. */
   readonly #members = new Set<string>();
   readonly #spare: TokenBucket;
-  /** Identifies low-rate addresses. After a restart, islands that have not authenticated yet are among them. */
+  /** Identifies addresses that connect rarely, such as islands that have yet to authenticate after a restart. */
   readonly #quiet: RateByAddress;
   readonly #quietInAll: TokenBucket;
   #hosts: ReadonlySet<string> = new Set();
@@ -101,7 +101,7 @@ export class ConnectionGuard {
     // A connection reset must not crash the process.
     socket.on('error', () => socket.destroy());
     const { remoteAddress } = socket;
-    // It was reset before it was accepted: it has no remote address.
+    // A connection that was reset before being accepted has no remote address.
     if (remoteAddress === undefined) return this.#close(socket, 'gone');
     const address = rateLimitKey(remoteAddress);
     // Authenticated connections are never evicted for a new one.
@@ -122,7 +122,7 @@ export class ConnectionGuard {
     });
   }
 
-  /** Exempts the cluster's hosts, which proxy many clients. Each is limited by its address ({@link cameFrom}). */
+  /** Exempts the cluster's hosts, which proxy many clients. Each client is limited instead ({@link cameFrom}). */
   trust(addresses: readonly string[]): void {
     this.#hosts = new Set(addresses.map(rateLimitKey));
   }
@@ -224,7 +224,7 @@ export class ConnectionGuard {
     this.#closeOldest(this.#busiest());
   }
 
-  /** The bucket is shared across addresses, since one attacker may have many. */
+  /** The token bucket for new addresses under overload. It is shared, since one attacker may have many addresses. */
   #spareFor(isQuiet: boolean): TokenBucket {
     return isQuiet ? this.#quietInAll : this.#spare;
   }

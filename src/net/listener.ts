@@ -135,7 +135,7 @@ export class Listener {
     this.#sockets.on('wsClientError', (_, socket) => this.#turnAway(socket, '400 Bad Request', 'malformed'));
     http.on('drop', () => this.#count('full'));
     http.on('dropRequest', (_, socket) => {
-      // One packet may hold a thousand pipelined requests; the rest are not read.
+      // One packet may hold a thousand pipelined requests, so the socket is closed without reading the rest.
       if (!socket.destroyed) this.#count('rate');
       socket.destroy();
     });

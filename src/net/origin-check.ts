@@ -9,7 +9,7 @@ import { isIP } from 'node:net';
 export interface KnownNames {
   /** This host's names, besides IP addresses and localhost. */
   readonly hosts: readonly string[];
-  /** Allowed origins, besides its own. */
+  /** Allowed origins, besides this host's own. */
   readonly origins: readonly string[];
 }
 

@@ -22,7 +22,7 @@ export class StreamBundle extends Duplex {
     super();
     this.streams = streams;
     for (const stream of streams) {
-      // One may end while the last blocks are still on the others.
+      // One TCP connection may end while the last blocks are still in flight on the others.
       stream.allowHalfOpen = true;
       stream.setNoDelay().setTimeout(0);
       stream.on('readable', () => this.#take()).on('end', () => this.#take());

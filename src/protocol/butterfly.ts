@@ -12,7 +12,7 @@ import { fromBase64, KEY_PATTERN, SIGNATURE_PATTERN } from './identity.ts';
 /** Maximum islands in one all-reduce. Each reduces one chunk of the fragment. */
 export const MAX_CHUNKS = 256;
 
-/** Exceeds the sum of squares of 10^12 maximal float32 values. */
+/** Upper bound on a chunk's sum of squares; exceeds that of 10^12 maximal float32 values. */
 const MAX_SQUARES = 1e90;
 
 const counter = z.int().min(0);

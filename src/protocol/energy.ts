@@ -19,7 +19,7 @@ export const energyTotalsSchema = z.object({
   computeWh: z.object({ pv: amount, battery: amount, grid: amount, unallocated: amount }),
   /** The same energy by data quality. Each interval counts with the quality of its worst input. */
   qualityWh: z.object({ measured: amount, modelled: amount, assumed: amount }),
-  /** Location-based, with average intensity. */
+  /** Location-based emissions, using the grid's average carbon intensity. */
   attributionalG: amount,
   /** Differences from the same home without training. The first five add up to the machine's consumption. */
   counterfactual: z.object({
@@ -28,7 +28,7 @@ export const energyTotalsSchema = z.object({
     usedSpillWh: change,
     fromBatteryWh: change,
     fromHouseholdWh: change,
-    /** Extra import × average intensity. */
+    /** Extra grid import × the grid's average carbon intensity. */
     averageG: change,
     /** Current battery charge deficit caused by training; not cumulative. */
     storedDebtWh: change,

@@ -33,7 +33,7 @@ export const islandForecastSchema = z
     /** Grid carbon intensity and price; null if unknown. Prices may be negative. */
     intensityGPerKWh: perHour(z.number().min(0).max(5_000).nullable()),
     pricePerKWh: perHour(z.number().min(-MAX_BASIC_PRICE).max(MAX_BASIC_PRICE).nullable()),
-    /** Replaces `pricePerKWh` when that had to be clamped. */
+    /** The actual prices. Present only if `pricePerKWh` was clamped to the range that older coordinators accept. */
     unclampedPricePerKWh: perHour(pricePerKWhSchema.nullable()).exactOptional(),
     mostW: watts,
     /** Measured training efficiency; null until measured. */

@@ -333,7 +333,7 @@ export class FrameAssembler {
     if (totalBytes > maxBytes) throw corruptFrame(`it declares ${totalBytes} bytes, and the limit is ${maxBytes}`);
     const before = this.#beginnings.find((beginning) => beginning.hash === hash);
     if (keeps?.(content) === false) {
-      // Keep the partial transfer in case the payload is needed later.
+      // This transfer is discarded, but any earlier partial copy is kept in case the payload is needed later.
       const resumes = before?.payload.length === totalBytes && before.received === offset;
       return { content, hash, payload: discardingSink(totalBytes), received: resumes ? offset : 0, hasher: undefined };
     }

@@ -5,7 +5,7 @@ import { PIECE_BYTES } from './hash.ts';
 export const ON_WIRE = 1_514 / 1_448;
 /** Maximum send time of one piece at the capped rate: short enough not to disturb other traffic on the link. */
 const PIECE_S = 0.1;
-/** How much timer lateness, as during training, may be made up. A longer gap is idle time and earns no credit. */
+/** Maximum lost send time that is made up after a late timer, e.g. during training. A longer gap counts as idle. */
 const CREDIT_US = 250_000n;
 
 /**

@@ -170,7 +170,7 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     commitments: bytesSchema(SEED_BYTES * MAX_SEEDS),
     sealed: z.array(sealed).max(MAX_COMPLETE_SITES),
   }),
-  /** Consistency check: the island has seen no other contributor list or sum for this work (`witnessText`). */
+  /** Secure aggregation: the island confirms it saw no other contributor list or sum for its update (`witnessText`). */
   z.object({
     kind: z.literal('witnessed'),
     fragment,
@@ -288,7 +288,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     kind: z.literal('place'),
     fragment,
     version: counter,
-    /** Inner steps from receiving it until the island reports the fragment due. */
+    /** Inner steps that the island trains after receiving this version, before it reports being ready to merge. */
     stepsUntilDue: counter,
     /** The island's newest round on this fragment that the coordinator has merged or holds for the next merge. */
     round: counter,

@@ -32,7 +32,7 @@ const savedTensorSchema = z.object({
   view: z.object({ offset: size, strides: shape }).optional(),
   /** Other names under which `model.weights` may store this tensor. */
   aliases: z.array(name).max(8).optional(),
-  /** Tied tensors share this value. The result saves those of their names that `model.weights` has. */
+  /** Tied tensors have the same `tied` value. The final model is saved under those names that `model.weights` has. */
   tied: name.optional(),
   /** The value may differ between islands, like a batch counter. */
   local: z.literal(true).optional(),

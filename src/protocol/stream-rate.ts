@@ -5,7 +5,7 @@ const MIN_CHUNK_BYTES = 1_024;
 export const MIN_SAMPLE_BYTES = 64 * 1024;
 export const MIN_SAMPLE_MS = 50;
 const MAX_SAMPLES = 5;
-/** A burst this large within the minimum sample time exceeds a capped link's pieces, so bounds bandwidth from below. */
+/** A burst this large within `MIN_SAMPLE_MS` cannot be one piece from a capped link, so gives a minimum bandwidth. */
 const BURST_BYTES = 32 * 1024;
 
 const NEWEST_WEIGHT = 0.3;
@@ -15,7 +15,7 @@ export const smoothedRate = (before: number | null, bitsPerS: number): number =>
   (1 - NEWEST_WEIGHT) * (before ?? bitsPerS) + NEWEST_WEIGHT * bitsPerS;
 
 interface Sample {
-  /** Shifted forward by the idle time between transfers. */
+  /** The sample's start time, shifted forward to exclude the idle time between transfers. */
   beginsMs: number;
   endsMs: number;
   /** Excludes the first chunk, whose send time is unknown. */

@@ -2,7 +2,7 @@
 
 /** The name of the HTTP upgrade, and of the header that identifies a stream. */
 export const STREAMS = 'heliotrope-streams';
-/** Equal to the number of unauthenticated connections that one address may always have open. */
+/** Maximum TCP connections per WebSocket: the number of unauthenticated connections always allowed per address. */
 export const MAX_STREAMS = 8;
 
 export interface StreamHeader {

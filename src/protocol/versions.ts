@@ -43,7 +43,7 @@ export interface Versions {
   readonly oldest: number;
 }
 
-/** @throws HelioError HELIO-4006 if the version ranges do not overlap; this never counts as the peer's violation */
+/** @throws HelioError HELIO-4006 if the version ranges do not overlap; this never counts toward banning the peer */
 export function agreedVersion(own: Versions, other: Versions, who: string): number {
   const newest = Math.min(own.protocol, other.protocol);
   if (newest >= Math.max(own.oldest, other.oldest)) return newest;

@@ -99,7 +99,7 @@ export class IslandPipe implements RegionMember {
     (send) => send(),
     (error) => this.close(1011, String(error)),
   );
-  /** Fragments with an outstanding pull. */
+  /** Fragments for which the coordinator has requested an update that the island has not uploaded yet. */
   readonly #pulled = new Set<number>();
   readonly #reports: LinkReports;
   readonly #meter: BandwidthMeter;

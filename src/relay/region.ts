@@ -150,7 +150,7 @@ export class Region {
       // Yield, so that heartbeats continue.
       await nextTurn();
     }
-    // Statistics are sent as values, not deltas. The codec reads them from `parameters`, which is zero elsewhere.
+    // Running statistics are sent as values, not deltas. The codec reads them from `parameters`, otherwise all zero.
     const values = new Float32Array(layout.elements);
     values.set(mergedStatistics(layout, parameters, mean), statisticsOffset(layout));
     const update = { parameters: values, base: mean, sign: -1, ...settled } as const;

@@ -16,7 +16,7 @@ export interface RegionMember {
 /** Straggler timeout for the first average. Later averages wait half the interval between the last two. */
 const FIRST_WAIT_MS = 10_000;
 
-/** Decoding a delta needs no base. */
+/** Placeholder for the base parameters, which are not needed to decode a delta. */
 const EMPTY = new Float32Array(0);
 
 interface AveragingStep {

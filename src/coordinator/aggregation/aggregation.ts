@@ -38,7 +38,7 @@ interface GlobalState {
   readonly global: GlobalFragment;
   readonly residual: Float32Array;
   readonly memory: Float32Array;
-  /** Offset from θ to the running average of all merged models (`outer.tailAverage`); empty if disabled. */
+  /** The running average of all merged models minus the parameters θ (`outer.tailAverage`); empty if disabled. */
   readonly tail: Float32Array;
 }
 
@@ -59,7 +59,7 @@ export interface UnmaskedSum {
   readonly masks: readonly Mask[];
   /** Number of participants for which the fixed-point encoding leaves headroom. */
   readonly sites: number;
-  /** With adaptive clipping: the scale factor of the encoded values. */
+  /** With adaptive clipping: the current clipping norm relative to the initial one. It scales the encoded values. */
   readonly clipScale?: number | undefined;
 }
 

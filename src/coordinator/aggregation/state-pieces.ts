@@ -1,7 +1,7 @@
 import { type Fragment, shapeOf } from '../../outer/fragments/fragments.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/** Streams a run's tensors in pieces. At several times the model's size, only the aggregation holds them all. */
+/** Streams a run's tensors in pieces: they total several times the model's size, so only `Aggregation` holds all. */
 
 /** All tensors in a checkpoint, by tensor name. */
 export interface AggregationState {
@@ -100,7 +100,7 @@ export class StateLoader {
   /** @throws HelioError HELIO-3001 if the piece does not fit */
   put({ part, fragment, offset, data }: StatePiece): void {
     const array = this.#array(part, fragment);
-    // The settings have changed since: this part is no longer kept.
+    // The run's settings have changed since this state was saved, and no longer use this part.
     if (array.length === 0) return;
     if (offset + data.length > array.length)
       throw tensorSizeMismatch(`${part} ${fragment}`, offset + data.length, array.length);

@@ -71,7 +71,7 @@ export class WorkerAggregation {
     return aggregation;
   }
 
-  /** @throws HelioError HELIO-4004 if it cannot be decoded. @see Aggregation.contribute */
+  /** @throws HelioError HELIO-4004 if the update cannot be decoded. @see Aggregation.contribute */
   contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Promise<UpdateNorm> {
     return this.#thread.call('contribute', [fragment, island, encoded, maxNorm], [encoded.payload.buffer]);
   }
@@ -84,7 +84,7 @@ export class WorkerAggregation {
     return this.#thread.call('merge', [fragment, weights, later]);
   }
 
-  /** @throws HelioError HELIO-4004 if its size does not match the fragment */
+  /** @throws HelioError HELIO-4004 if the payload's size does not match the fragment */
   contributeMasked(fragment: number, session: string, island: string, payload: Uint8Array<ArrayBuffer>): Promise<void> {
     return this.#thread.call('contributeMasked', [fragment, session, island, payload], [payload.buffer]);
   }
@@ -100,7 +100,7 @@ export class WorkerAggregation {
       : merge(sum.masks);
   }
 
-  /** @throws HelioError HELIO-4004 when its size is wrong. @see Aggregation.takeChunk */
+  /** @throws HelioError HELIO-4004 if the chunk sum has the wrong size. @see Aggregation.takeChunk */
   takeChunk(fragment: number, sum: ChunkSum): Promise<boolean> {
     return this.#thread.call('takeChunk', [fragment, sum], [sum.payload.buffer]);
   }

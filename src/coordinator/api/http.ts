@@ -79,21 +79,21 @@ const statusSchema = z
       z.object({
         island: z.string(),
         key: z.string(),
-        /** ID of the invitation that it joined with; null if the host admitted it. */
+        /** ID of the invitation that the island joined with; null if the host admitted the island. */
         invitation: z.string().nullable(),
         status: z.enum(['joining', 'training', 'away', 'gone']),
         step: z.int().nullable(),
         tokens: z.int(),
         offences: z.int(),
         standing: explainedStatusSchema,
-        /** The relay that it connects through. */
+        /** The relay that the island connects through. */
         relay: z.string().optional(),
         /** For a disconnected away island: Unix time of its last status report, which may be outdated. */
         asleepSinceS: z.number().nullable(),
         energy: islandShareSchema,
-        /** Measured bandwidth and latency, while it is connected. */
+        /** Measured bandwidth and latency, while the island is connected. */
         link: linkQualitySchema.optional(),
-        /** The model's quality on its private data. */
+        /** The merged model's validation results on the island's private data. */
         measured: siteQualitySchema.optional(),
       }),
     ),
@@ -214,7 +214,7 @@ export function coordinatorApi(options: HttpOptions): OpenAPIHono {
   addHostRoutes(app, options.host);
   addPlanRoute(app, options.plan);
   if (options.codes !== undefined) codeRoutes(app, options.codes);
-  // Cached: generating it costs as much as a hundred requests, and the route needs no token.
+  // The OpenAPI document is cached: generating it costs as much as a hundred requests, and the route needs no token.
   let description: string | undefined;
   app.get('/v1/openapi.json', (c) => {
     const about = { openapi: '3.1.0', info: { title: 'Heliotrope coordinator', version } };

@@ -21,7 +21,7 @@ export function islandStatusOf(
 ): ExplainedStatus {
   const { status, told, key } = island;
   const banned = key === '' ? undefined : entryOf(state.banned, key);
-  // A run that was moved without keys records the ban only under the island's name.
+  // A run moved to another host without the islands' keys records a ban only under the island's name.
   if (banned !== undefined || island.left === 'offences')
     return explainedStatus('banned', 'offences', banned ?? 'repeated protocol violations');
   // Once the run is over, every participant counts as finished, even if it left earlier.
@@ -38,7 +38,7 @@ export function islandStatusOf(
     case 'training':
       return trainingStatus(settings, state, island);
     case 'away':
-      // An island must not suggest commands to the host.
+      // `fix` is a command shown to the host, so one that an island supplied is dropped.
       return told === undefined ? explainedStatus('away', 'policy', null) : { ...told, fix: null };
     case 'gone':
       return goneStatus(island, host);

@@ -66,5 +66,5 @@ export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals
   return points;
 }
 
-/** The number of real merges, excluding the final tail averaging. */
+/** The number of merges of island updates, excluding the extra merges that apply the final weight averaging. */
 export const workMergesOf = ({ merges, means = 0 }: RunState): number => merges - means;

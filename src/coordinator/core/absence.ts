@@ -47,7 +47,7 @@ function goAway(tx: Transition, name: string, event: Event & { readonly kind: 's
   tx.record({ kind: 'island', island: name, status: 'away', reason: describeAbsence(event.standing) });
 }
 
-/** Resumes an island that stayed connected and has all merges. Like a new one, it is awaited after its next merge. */
+/** Resumes an away island that stayed connected, and so has all merges. Merges wait for it again after the next one. */
 function comeBack(tx: Transition, { name, paces, rest: _, ...island }: Island): void {
   tx.put({
     ...island,
@@ -66,7 +66,7 @@ function comeBack(tx: Transition, { name, paces, rest: _, ...island }: Island): 
   joinOpenPulls(tx, name);
 }
 
-/** Adds a returning island to the pulls in progress; otherwise those merges would overwrite its new work. */
+/** Adds a returning island to the open requests for updates (pulls), or those merges would overwrite its new work. */
 function joinOpenPulls(tx: Transition, name: string): void {
   if (tx.settings.outer.pull === 'due') return;
   for (const [fragment, { stage, late }] of tx.state.fragments.entries()) {

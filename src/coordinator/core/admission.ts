@@ -20,7 +20,7 @@ export interface AdmissionContext {
 }
 
 export type Admission =
-  /** `invitation` is null for a known island; otherwise its use has yet to be counted. */
+  /** `invitation` is null for a known island; otherwise this join must still be counted against its allowed uses. */
   | { readonly kind: 'admitted'; readonly invitation: JoinCandidate['invitation'] }
   /** The island is unknown and has no invitation, so the host must approve it. */
   | { readonly kind: 'ask-host' };

@@ -65,7 +65,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
     const island = tx.islandOf(name);
     const versions = { sent: island.sent.with(index, version), shown: island.shown.with(index, version) };
     if (island.status !== 'training') {
-      // An away island has either uploaded or missed this merge.
+      // An away island has uploaded its update or missed this merge, so its ready-to-upload mark (`due`) is cleared.
       tx.island(name, { ...versions, due: island.due.with(index, null) });
       continue;
     }
@@ -76,7 +76,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
       paces: island.paces.with(index, { ...island.paces[index]!, receivedMs: tx.nowMs }),
     });
   }
-  // Includes disconnected islands, so that a round they bring back is not merged twice.
+  // Records each island's merged round, even if it is disconnected, so that the round is not merged again on rejoin.
   for (const { island, round, steps } of contributions) {
     const { merged, fellBehind } = tx.islandOf(island);
     tx.island(island, { merged: merged.with(index, round), ...(fellBehind && steps > 0 ? { fellBehind: 0 } : {}) });

@@ -22,9 +22,9 @@ export const startingAt = ({ stepsPerMs }: Pace, nowMs: number): Pace => ({
 
 /** Maximum speed relative to the median, e.g. a GPU among small CPUs. */
 const MAX_SPEEDUP = 64;
-/** With `stepsBySpeed`: the cap on claimed speed relative to the median, and so on how far others' steps shrink. */
+/** With `stepsBySpeed`: maximum claimed speed relative to the median. Limits how far others' step counts shrink. */
 const MAX_CLAIMED_SPEEDUP = 8;
-/** Synchronous merges: an island is due at most this many times sooner than the median, as it shortens all rounds. */
+/** Synchronous merges: maximum speed relative to the median, as an island that finishes early shortens all rounds. */
 const MAX_SYNC_SPEEDUP = 4;
 /** Maximum rounds of work in one update while no median speed is known. */
 const MAX_UNTIMED_ROUNDS = 4;
@@ -95,7 +95,7 @@ export const isConsistent = (
   { claimedSteps, claimedTokens }: Claim,
 ): boolean => tokensPerStep === undefined || claimedTokens <= claimedSteps * tokensPerStep;
 
-/** The earliest time, from now on, at which an island with `planned` steps can plausibly be due. */
+/** The earliest time, from now on, at which an island can plausibly have finished `planned` inner steps. */
 export function dueFromMs(
   { outer }: Pick<RunSettings, 'outer'>,
   { pace: usual }: Pick<FragmentState, 'pace'>,

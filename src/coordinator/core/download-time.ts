@@ -4,7 +4,7 @@ import { mergedCodec, type OuterSettings } from '../../outer/settings.ts';
 
 export interface Delivery {
   readonly island: string;
-  /** The duration of its current download; 0 if it has received everything. */
+  /** How long the island's current download has been running; 0 if the island has received everything. */
   readonly receivingMs: number;
   /** Estimated download time of one merge; 0 while the bandwidth is unknown. */
   readonly mergeMs: number;

@@ -17,7 +17,7 @@ export function islandDue(
   const { paces, due, status, sent } = tx.islandOf(island);
   if (has(lateOf(known), island)) return;
   if (status === 'away') return partlyDue(tx, island, fragment);
-  // The report crossed a broadcast in flight. Counting it would pull a round that has only just begun.
+  // The island sent this before it received the latest merge. Counting it would end a round that has just begun.
   if (version < sent[fragment]! && allowsLateUpdates(settings.outer)) return;
   const key = `${island} ${fragment}`;
   // Ignores duplicates, which would fill the event log.
@@ -40,7 +40,7 @@ function recordPace(tx: Transition, island: string, fragment: number): void {
   tx.island(island, { paces: paces.with(fragment, pace) });
 }
 
-/** Marks an away island as due if it had time for a step. Having stopped, it does not shorten the grace window. */
+/** Marks an away island as ready to upload (due) if it had time for a step. The merge's grace window is unchanged. */
 function partlyDue(tx: Transition, island: string, index: number): void {
   const { paces, due } = tx.islandOf(island);
   if (due[index] !== null || dueFromMs(tx.settings, tx.state.fragments[index]!, paces[index]!, 1, tx.nowMs) > tx.nowMs)
@@ -55,7 +55,7 @@ function plannedOf({ settings, state }: Transition, island: string, fragment: nu
   return exactOverlap && state.fragments[fragment]!.version > 0 ? Math.max(1, steps - overlapSteps) : steps;
 }
 
-/** Rounds a time up, so that the many early reports are re-examined in batches. */
+/** Rounds a time up, so that implausibly early "inner steps finished" messages are re-examined in batches. */
 const nextCheckMs = (fromMs: number): number => Math.min(NEVER_MS, Math.ceil(fromMs / EARLY_CHECK_MS) * EARLY_CHECK_MS);
 const EARLY_CHECK_MS = 250;
 
@@ -66,7 +66,7 @@ function countDue(tx: Transition, island: string, fragment: number, holdsMs: num
   if (stage.kind === 'grace') tx.fragment(fragment, { stage: { ...stage, holdsMs: Math.min(stage.holdsMs, holdsMs) } });
 }
 
-/** Counts the early reports whose time has come. Drops those that precede a merge, or whose island has left. */
+/** Applies deferred "inner steps finished" messages that are now plausible, unless outdated or the island has left. */
 export function countEarly(tx: Transition): void {
   const { early, earlyFromMs, fragments } = tx.state;
   if (early.size === 0 || tx.nowMs < earlyFromMs) return;
@@ -81,7 +81,7 @@ export function countEarly(tx: Transition): void {
   });
   for (const { island, fragment, fromMs, holdsMs } of current) {
     if (fromMs > tx.nowMs) continue;
-    // If all islands have become faster, the median speed catches up a little each round.
+    // Records the higher speed, so that the median catches up a little each round if all islands have become faster.
     recordPace(tx, island, fragment);
     countDue(tx, island, fragment, holdsMs);
   }

@@ -13,7 +13,7 @@ import type { EvaluationPart, LimitedLoss, PartAnswer } from './evaluation-state
 const MAX_LOSS = 1_000;
 /** Relative tolerance between two evaluations of one part, for different hardware and precision. */
 const TOLERANCE = 0.02;
-/** Factors from the median: beyond the first a part is evaluated again, and at the second it is clamped. */
+/** A part's loss is evaluated again if it is 1.25 times above or below the median, and clamped at a factor of 2. */
 const RECHECK_FACTOR = 1.25;
 const CLAMP_FACTOR = 2;
 /** Minimum number of islands for cross-checking. */

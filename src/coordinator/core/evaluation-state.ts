@@ -27,7 +27,7 @@ export interface EvaluationRequest {
   readonly island: string;
   readonly sinceMs: number;
   readonly untilMs: number;
-  /** Position in the island's batch of parts, which scales the timeout. */
+  /** This request's position among the parts assigned to the island. A later position gets a longer timeout. */
   readonly nth: number;
 }
 

@@ -161,7 +161,7 @@ function recordLapse(tx: Transition, island: string, reason: string): void {
   tx.record({ kind: 'doubted', island, reason });
 }
 
-/** Assigns open parts to the islands with the fewest failures, then fewest parts. Without an island, they stay open. */
+/** Assigns open parts to the islands with the fewest failures, then the fewest parts. Leftover parts stay open. */
 function ask(tx: Transition, able: readonly Island[]): void {
   const evaluation = tx.state.evaluation!;
   if (!evaluation.parts.some(isLacking)) return;
@@ -288,7 +288,7 @@ const tokensKnown = ({ state, settings }: Transition): readonly number[] =>
 
 function conclude(tx: Transition): void {
   const { parts: all, label, runStep, merges } = tx.state.evaluation!;
-  // A private part has no result if its island has left.
+  // With private data, a part has no result if the island that holds the data has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
   const result = combineParts(parts, tx.settings.evaluation.own);
   if (result === undefined) return giveUp(tx, tx.state.evaluation!, NO_SCORED_TOKENS);

@@ -18,7 +18,7 @@ import type { Island, KnownRelay, LocalFragmentState, MergedUpdate, Phase, RunSt
 export type Downlink = 'receiving' | 'slow' | 'usual';
 
 export type Event =
-  /** `holds` is empty if the island has no state from this run. */
+  /** `holds` lists the island's local version of each fragment; empty if the island has no state from this run. */
   | {
       readonly kind: 'joined';
       readonly island: string;
@@ -32,7 +32,7 @@ export type Event =
       readonly atS?: number;
       readonly masking?: MaskingKey | undefined;
     }
-  /** A protocol violation, such as a malformed frame, a wrong signature or non-finite values. */
+  /** The island broke the protocol, e.g. with a malformed frame, a wrong signature or non-finite values. */
   | {
       readonly kind: 'offended';
       readonly island: string;
@@ -80,13 +80,13 @@ export type Event =
   | { readonly kind: 'reachable'; readonly island: string; readonly reach: NonNullable<Island['reach']> | null }
   /** The relays' partial sums have arrived, without the updates of the `lost` islands. */
   | { readonly kind: 'summed'; readonly fragment: number; readonly session: string; readonly lost: readonly string[] }
-  /** Sent when a pull times out: the progress, from 0 to 1, of the uploads in flight. */
+  /** Sent when the wait for updates times out: the progress, from 0 to 1, of each upload in flight. */
   | {
       readonly kind: 'arriving';
       readonly fragment: number;
       readonly shares: readonly { readonly island: string; readonly share: number }[];
     }
-  /** An update is rejected without penalty. `length` is set if its norm was the reason. */
+  /** An update is rejected without penalty to its island. `length` is the update's norm, if that was the reason. */
   | {
       readonly kind: 'left-out';
       readonly island: string;
@@ -157,7 +157,7 @@ export type Effect =
       readonly island: string;
       readonly fresh: boolean;
       readonly fragments: readonly number[];
-      /** The state at this point, before any merge that the same event decides. */
+      /** The run's state when this effect was emitted, before any merge that the same event triggers. */
       readonly state: RunState;
     }
   /** Merges the updates with these weights, in this order, and broadcasts the result to `receivers`. */
@@ -251,7 +251,7 @@ export type RunRecord =
       readonly runStep: number;
       readonly reason: string;
     }
-  /** From this merge on, replay found committed merges that this version would decide differently. They are kept. */
+  /** On log replay, this software version would decide this and later merges differently. The stored ones are kept. */
   | { readonly kind: 'took-records'; readonly merges: number; readonly fragment: number; readonly version: number }
   /** An island's cumulative energy use: self-reported, and checked for plausibility. */
   | { readonly kind: 'energy'; readonly island: string; readonly totals: EnergyTotals }

@@ -98,7 +98,7 @@ export function settleLate(tx: Transition, index: number, merged: ReadonlySet<st
   if (before.length > 0) tx.fragment(index, { late: mapFrom(before.filter(([name, one]) => !isOver(name, one))) });
 }
 
-/** Drops failed late updates and marks their islands as due, as an island reports that once, perhaps while late. */
+/** Drops failed late updates and marks their islands as ready to upload (due), which an island reports only once. */
 export function reopenLate(tx: Transition, index: number, names: readonly string[]): void {
   for (const name of names) {
     const late = lateOf(tx.state.fragments[index]!);

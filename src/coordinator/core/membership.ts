@@ -22,7 +22,7 @@ export const isConnected = ({ status, rest }: Island): boolean =>
 /** All connected islands, including those still joining. */
 export const connectedIslands = (state: RunState): readonly Island[] => allIslands(state.islands).filter(isConnected);
 
-/** Protocol violations after which a key is banned. */
+/** An island's key is banned after this many protocol errors, such as malformed frames or wrong signatures. */
 const MAX_OFFENCES = 3;
 
 /** An island that asks to join. `invitation` is null if the island may be known, or the host approved it. */
@@ -38,7 +38,7 @@ export interface JoinRejection {
   readonly remedy: string;
 }
 
-/** Whether the run has a key for this name. After a move without keys, any admitted island can claim the name. */
+/** Whether the run has a public key for this island name. A run moved to another host may have dropped its keys. */
 export const isKnown = ({ islands }: Pick<RunState, 'islands'>, name: string): boolean =>
   (islandOf(islands, name)?.key ?? '') !== '';
 
@@ -166,7 +166,7 @@ function canResume(
   return held.newest === fragment.version || (sendsWhole(settings.outer) && held.newest <= fragment.version);
 }
 
-/** Counts a protocol violation. The third bans the island's key; with `bans`, the first does. */
+/** Counts a protocol error by an island. The third bans the island's key; with `bans`, the first does. */
 export function recordViolation(tx: Transition, name: string, reason: string, bans = false): void {
   const { key, offences: before } = tx.islandOf(name);
   const offences = before + 1;

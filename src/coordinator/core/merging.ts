@@ -156,7 +156,7 @@ function waitForBudget(tx: Transition, index: number, stage: Open): void {
   else if (stage.untilMs === undefined) tx.fragment(index, { stage: { kind: 'open', untilMs } });
 }
 
-/** The effective quorum: overdue islands lower it, so that they do not block the others. */
+/** The effective quorum. Islands that did not finish their steps in time lower it, so they do not block the others. */
 function quorumNow({ islands }: RunState, quorum: number): number {
   const connected = islands.training.size;
   return connected < quorum ? quorum : Math.max(1, Math.min(quorum, connected - islands.overdue));
@@ -190,7 +190,7 @@ function waitForOthers(tx: Transition, index: number, stage: Open): void {
   advanceFragment(tx, index);
 }
 
-/** How many times as long as the first due island the others may take. */
+/** The other islands may take this many times as long as the first island that finished its inner steps. */
 const STRAGGLER_FACTOR = 8;
 
 /**
@@ -225,11 +225,11 @@ const islandsWithWork = (tx: Transition, index: number): readonly Island[] => [
   ...dueFor(tx, index).filter(({ status }) => status === 'away'),
 ];
 
-/** The islands that are due. O(due islands): call it once per merge. */
+/** The islands that have finished their inner steps for a fragment. Linear in their number: call it once per merge. */
 const dueFor = (tx: Transition, index: number): readonly Island[] =>
   keysOf(tx.state.islands.tallies[index]!.due).map((name) => tx.islandOf(name));
 
-/** Pulled islands that could have answered but have not. */
+/** Islands that were asked for an update and can upload, but have not. */
 const unanswered = (tx: Transition, { asked, arrived, open }: Pulling): readonly string[] =>
   open === 0 ? [] : keysOf(asked).filter((name) => !has(arrived, name) && canUpload(tx.islandOf(name)));
 

@@ -78,12 +78,12 @@ export function islandReady(tx: Transition, name: string, claimed: string | null
   // A repeated `ready` would reset the timing that bounds the island's claims.
   if (status !== 'joining') return;
   const midway = tx.state.phase === 'training' || tx.state.phase === 'paused' || tx.state.phase === 'concluding';
-  // Restored work counts only when the whole run resumes from that checkpoint.
+  // An island's restored checkpoint counts only when the whole run resumes from that checkpoint.
   const restored = claimed === tx.state.restore && !midway ? claimed : null;
   tx.island(name, {
     status: 'training',
     paces: paces.map((pace, index) => {
-      // Restored work predates this process, so elapsed time cannot bound it.
+      // Restored steps were trained before this process started, so elapsed time cannot bound their count.
       if (restored !== null) return { ...UNKNOWN_PACE, stepsPerMs: pace.stepsPerMs };
       return midway && !expected[index] ? startingAt(pace, tx.nowMs) : pace;
     }),

@@ -87,7 +87,7 @@ const lowerMedian = (values: readonly number[]): number =>
 
 const MAX_DOUBLINGS = 6;
 
-/** Whether to wait for an island at this version, with exponential backoff after each missed pull. */
+/** Whether the merge at this version waits for the island. Backs off exponentially with each upload that it missed. */
 export const isRetryDue = ({ missed }: Island, version: number): boolean =>
   version % 2 ** Math.min(missed, MAX_DOUBLINGS) === 0;
 

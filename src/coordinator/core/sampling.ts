@@ -17,7 +17,7 @@ import { NEVER_MS, type Transition } from './transition.ts';
 export function pickRound(tx: Transition, index: number): readonly string[] {
   const { sampling } = tx.settings.outer;
   const eligible = trainingIslands(tx.state).filter((island) => hasBudget(tx, island));
-  // Too few islands have privacy budget left for another sum, so the run ends.
+  // Too few islands have privacy budget left for another round of secure aggregation, so the run ends.
   if (isAllSpent(tx)) tx.update({ isSpent: true });
   const names = pick(tx, index, sampling!, eligible);
   const untilMs = sampling!.deadlineS === undefined ? NEVER_MS : tx.nowMs + 1000 * sampling!.deadlineS;
@@ -135,7 +135,7 @@ function ranked(islands: readonly Island[], rank: (name: string) => number): rea
   return places.toSorted((a, b) => a.at - b.at || (a.island.name < b.island.name ? -1 : 1)).map(({ island }) => island);
 }
 
-/** Whether one more sum keeps an island within the run's ε. */
+/** Whether an island stays within the run's privacy budget ε after one more round of secure aggregation. */
 function hasBudget({ settings }: Transition, { sums = 0 }: Island): boolean {
   const { differentialPrivacy } = settings.outer;
   return differentialPrivacy === undefined || epsilonOf(differentialPrivacy, sums + 1) <= differentialPrivacy.epsilon;

@@ -64,7 +64,7 @@ export function isAwaited(settings: RunSettings, state: RunState, claim: Claim):
   // One update per pull: a duplicate would only fill the buffer.
   if (has(known.stage.arrived, island)) return false;
   const from = islandOf(state.islands, island)!;
-  // An update that missed a merge which the island has since received is part of the island's next round.
+  // The island has since received a merge that lacks this update, and carries that work over into its next round.
   const { carryOver, exactOverlap } = settings.outer;
   if ((carryOver || exactOverlap) && version < from.sent[fragment]!) return false;
   return isNext(settings, known, from, claim);

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Evaluation } from './evaluation-state.ts';
 
-/** Model quality on each federation site's own data, as a mean would hide poor sites. Self-reported and unverified. */
+/** Model quality on each federation site's own data, since a mean would hide poor sites. Self-reported, unverified. */
 
 export const siteResultSchema = z.object({
   /** Nats per example; for regression, the mean squared error divided by the target's variance. */

@@ -59,7 +59,7 @@ export type Phase =
 export interface KnownRelay {
   readonly name: string;
   readonly key: string;
-  /** ID of the invitation that it first joined with. */
+  /** ID of the invitation that the relay first joined with. */
   readonly invitation: string;
   /** The relay's uplink bandwidth, if slow, and the codec of its sums, if not the run's own. */
   readonly upBitsPerS?: number | undefined;
@@ -76,10 +76,10 @@ export interface RunState {
   readonly fragments: readonly FragmentState[];
   /** `due` messages (inner steps finished) that came implausibly early; each takes effect at its `fromMs`. */
   readonly early: PersistentMap<EarlyDue>;
-  /** The next time at which `early` is examined. */
+  /** The next time at which the deferred messages in `early` are checked. */
   readonly earlyFromMs: number;
   readonly merges: number;
-  /** The value of `merges` after the last tail averaging. */
+  /** The value of `merges` after the model was last replaced by the running average of all merges (tail averaging). */
   readonly settled?: number;
   /** How many of `merges` were tail averaging, without updates from islands. */
   readonly means?: number;
@@ -88,7 +88,7 @@ export interface RunState {
   readonly sums?: number;
   /** The adaptive clipping norm, relative to its initial value. */
   readonly clipScale?: number;
-  /** Too few islands have privacy budget left for another sum. */
+  /** Too few islands have privacy budget left for another round of secure aggregation. */
   readonly isSpent?: true;
   /** Training time of earlier sessions of a resumed run. */
   readonly trainedMs: number;
@@ -163,64 +163,64 @@ export interface Tally {
 export interface Island {
   readonly name: string;
   readonly status: 'joining' | 'training' | 'away' | 'gone';
-  /** Set while it is away. */
+  /** Set while the island is away. */
   readonly rest?: Absence;
   readonly shard: number;
-  /** The public key that owns the name. Empty after a move without keys, until an admitted island claims it. */
+  /** The public key that owns the name. Empty if the run moved hosts without keys, until an island claims the name. */
   readonly key: string;
   readonly invitation: string | null;
-  /** The number of its protocol violations. */
+  /** The number of protocol errors by this island, such as malformed frames or wrong signatures. */
   readonly offences: number;
   readonly evaluates: boolean;
-  /** Evaluation parts that it missed or got wrong. Islands with fewer are asked first. */
+  /** Evaluation parts that the island missed or got wrong. Islands with fewer are asked first. */
   readonly lapses: number;
-  /** By fragment: its latest merged round, initially 0. Prevents merging a round twice. */
+  /** By fragment: the island's latest merged round, initially 0. Prevents merging a round twice. */
   readonly merged: readonly number[];
-  /** Smoothed time from a pull to its update; null before the first. */
+  /** Smoothed time from requesting the island's update to receiving it; null before the first. */
   readonly answerMs: number | null;
-  /** Consecutive pulls that it missed. While positive, it does not lengthen the pull timeout. */
+  /** Consecutive update requests that the island missed. While positive, the upload timeout ignores this island. */
   readonly missed: number;
-  /** The host revoked its invitation and removed it; it cannot rejoin. */
+  /** The host revoked the island's invitation and removed the island, which cannot rejoin. */
   readonly sentAway?: boolean;
-  /** It did not become due in time. Merges do not wait for it until it is due again. */
+  /** The island did not finish its inner steps in time. Merges do not wait for it until it reports them finished. */
   readonly overdue?: boolean;
-  /** By fragment: whether it was training at the last merge. Only then does the next merge wait for it. */
+  /** By fragment: whether the island was training at the last merge. Only then does the next merge wait for it. */
   readonly expected: readonly boolean[];
-  /** By fragment: the latest version sent to it for training, and the latest sent for any purpose. */
+  /** By fragment: the latest version sent to the island for training (`sent`), and for any purpose (`shown`). */
   readonly sent: readonly number[];
   readonly shown: readonly number[];
-  /** By fragment: its timing and training speed. */
+  /** By fragment: the island's timing and training speed. */
   readonly paces: readonly Pace[];
-  /** By fragment: the time at which it will block on the merge; null if it is not due. */
+  /** By fragment: when the island will block waiting for the merge; null until it has finished its inner steps. */
   readonly due: readonly (number | null)[];
   readonly progress: Progress | null;
-  /** Counters summed over its earlier connections. */
+  /** Progress counters summed over the island's earlier connections. */
   readonly past: Progress | null;
   readonly joins: number;
-  /** Unix time of its first join; absent if it joined under an earlier version. */
+  /** Unix time of the island's first join; absent if it joined under an earlier software version. */
   readonly sinceS?: number;
   /** The island's reported energy use; absent without an energy log. */
   readonly energy?: IslandEnergy;
-  /** The merged model's quality on its private data, self-reported. */
+  /** The merged model's validation results on the island's private data, self-reported. */
   readonly measured?: SiteQuality;
-  /** The status that it last reported. */
+  /** The status that the island last reported. */
   readonly told?: ExplainedStatus;
-  /** Unix time of that report. */
+  /** Unix time at which the island reported `told`. */
   readonly toldS?: number;
-  /** Why it is gone. */
+  /** Why the island left the run. */
   readonly left?: Reason;
-  /** With client sampling: the number of secure sums that it took part in. */
+  /** With client sampling: the number of secure aggregation rounds that the island took part in. */
   readonly sums?: number;
   /** The island's public key for agreeing on masks in secure aggregation. */
   readonly masking?: MaskingKey;
   /** The island's uplink bandwidth, if slow, and its upload plan, if not the default. */
   readonly upBitsPerS?: number | undefined;
   readonly thin?: SlowLinkSettings | undefined;
-  /** For a butterfly island: its link first looked slow at the last merge, or it reported a bandwidth cap. */
+  /** Butterfly: the island's link first looked slow at the last merge, or the island reported a bandwidth cap. */
   readonly seemsThin?: boolean;
-  /** For a very slow uplink: the share of a round's steps after which it uploads, so as to arrive in time. */
+  /** For a very slow uplink: the share of a round's steps after which the island uploads, so its update is in time. */
   readonly earlyShare?: number | undefined;
-  /** Set while its downlink is much slower than the others'. `holds`: it was told to stop training. */
+  /** Set while the island's downlink is much slower than the others'. `holds`: it was told to stop training. */
   readonly downlink?:
     | {
         readonly is: 'receiving' | 'slow';
@@ -229,11 +229,11 @@ export interface Island {
         readonly holds?: true;
       }
     | undefined;
-  /** Consecutive merges to which it contributed no steps. */
+  /** Consecutive merges to which the island contributed no steps. */
   readonly empty?: number;
-  /** How often a slow download made it miss merges since its work was last merged. */
+  /** How often a slow download made the island miss merges since its work was last merged. */
   readonly fellBehind?: number;
-  /** Butterfly: whether peers reach it from the coordinator's local network only (`near`) or from anywhere (`open`). */
+  /** Butterfly: peers reach the island from the coordinator's local network only (`near`) or from anywhere (`open`). */
   readonly reach?: 'near' | 'open';
 }
 
@@ -271,14 +271,14 @@ export interface FragmentState {
   readonly stage:
     | {
         readonly kind: 'open';
-        /** Set while some islands are due but no quorum: the deadline for the others. */
+        /** Set while fewer islands than the quorum have finished their inner steps: the deadline for the others. */
         readonly untilMs?: number;
       }
     | {
         readonly kind: 'grace';
         readonly sinceMs: number;
         readonly untilMs: number;
-        /** When the first due island would block. */
+        /** The earliest time at which an island that has finished its inner steps would block waiting for the merge. */
         readonly holdsMs: number;
       }
     | {
@@ -287,9 +287,9 @@ export interface FragmentState {
         readonly untilMs: number;
         readonly asked: PersistentMap<true>;
         readonly arrived: PersistentMap<ArrivedUpdate>;
-        /** The number of pulled islands that can still answer and have not. */
+        /** The number of islands that were asked for an update and can still upload it, but have not. */
         readonly open: number;
-        /** Total upload progress when the timeout was last extended. */
+        /** Total upload progress, in whole updates, when the timeout was last extended. */
         readonly cameShares?: number;
         /** Set for a secure sum. */
         readonly sum?: Sum;
@@ -337,10 +337,10 @@ export interface ArrivedUpdate {
 
 /** An update that takes longer than a merge waits (`late-updates.ts`). */
 export interface LateUpdate {
-  /** The time and fragment version at which it was requested. */
+  /** The time and fragment version at which the update was requested. */
   readonly sinceMs: number;
   readonly version: number;
-  /** It holds full parameters, which would undo later merges, so it is discarded on arrival. */
+  /** The update holds full parameters, which would undo later merges, so it is discarded on arrival. */
   readonly isWhole?: boolean;
   readonly arrived?: ArrivedUpdate & { readonly base: number };
 }
@@ -353,11 +353,11 @@ export interface MergedUpdate extends Omit<ArrivedUpdate, 'behind' | 'isOffered'
 
 /** An island's timing for one fragment. Fields are null if unknown, e.g. after a restart. */
 export interface Pace {
-  /** The earliest time at which the work in its next update can have started. */
+  /** The earliest time at which the work in the island's next update can have started. */
   readonly workSinceMs: number | null;
-  /** When it was last sent the fragment. */
+  /** When the fragment was last sent to the island. */
   readonly receivedMs: number | null;
-  /** Steps per millisecond, from `receivedMs` until it was due or uploaded. */
+  /** Steps per millisecond, from `receivedMs` until the island finished its inner steps or uploaded. */
   readonly stepsPerMs: number | null;
 }
 
@@ -366,13 +366,13 @@ export interface EarlyDue {
   readonly fragment: number;
   readonly version: number;
   readonly fromMs: number;
-  /** When the island says it will block. */
+  /** When the island says it will block waiting for the merge. */
   readonly holdsMs: number;
 }
 
 /** A reconnecting island's local position in one fragment. */
 export interface LocalFragmentState {
-  /** The version that it trains from, and the latest version that it has. */
+  /** The fragment version that the island trains from, and the latest version that the island has. */
   readonly version: number;
   readonly newest: number;
   readonly round: number;
@@ -385,7 +385,7 @@ export interface PendingCheckpoint {
   /** The number of `waiting` islands that can still answer. */
   readonly open: number;
   readonly asked: number;
-  /** How long the first half took to save; null until then. */
+  /** How long the first half of the islands took to save their state; null until they have. */
   readonly halfMs: number | null;
   readonly thenStop: boolean;
   readonly sinceMs: number;

@@ -30,7 +30,7 @@ export function whyComplete(tx: Transition): string | null {
 const isBudgetSpent = ({ state, settings }: Transition): boolean =>
   state.fragments.every(({ stage }) => stage.kind !== 'unmasking') && isEpsilonSpent(settings.outer, state);
 
-/** Whether an open-ended run was asked to stop. An available island validates it before the final checkpoint. */
+/** Whether a run without a step limit was asked to stop. An island validates the model before the final checkpoint. */
 export const isStopping = ({ state, settings }: Transition): boolean =>
   state.stopRequested &&
   isEndless(settings.steps) &&
@@ -45,7 +45,7 @@ export function validateBeforeStop(tx: Transition): void {
   if (!isCovered && countTraining(tx.state) > 0) beginEvaluation(tx, 'during');
 }
 
-/** A stop waits for that validation for one heartbeat timeout at most, and only while an island can answer. */
+/** A stop waits for the final validation for one heartbeat timeout at most, and only while an island can answer. */
 export const waitsForValidation = ({ state, settings, nowMs }: Transition, checkpoint: PendingCheckpoint): boolean =>
   checkpoint.thenStop &&
   state.evaluation !== null &&
@@ -77,7 +77,7 @@ export function settle(tx: Transition): void {
 export const spentEpsilon = (outer: OuterSettings, { sums = 0 }: Pick<RunState, 'sums'>): number | undefined =>
   outer.differentialPrivacy === undefined ? undefined : epsilonOf(outer.differentialPrivacy, sums);
 
-/** Whether one more sum would exceed the run's ε. */
+/** Whether one more round of secure aggregation would exceed the run's privacy budget ε. */
 export const isEpsilonSpent = (
   { differentialPrivacy, sampling }: OuterSettings,
   { sums = 0, isSpent }: Pick<RunState, 'sums' | 'isSpent'>,

@@ -19,7 +19,7 @@ export type Collecting = Extract<FragmentState['stage'], { readonly arrived: unk
  * the fragment. `state-machine.ts` lists the features; `core/` imports none of them.
  */
 export interface MergeHooks {
-  /** An island is due. @returns true if the feature requests its update itself, so that it does not count as due */
+  /** An island has finished its inner steps. @returns true if the feature requests the island's update itself */
   takeDue?(tx: Transition, index: number, island: string): boolean;
   /** Adjusts a pull before it is sent. @returns undefined to postpone the pull */
   planPull?(tx: Transition, index: number, plan: PullPlan): PullPlan | undefined;
@@ -81,7 +81,7 @@ export class Transition {
     if (could !== canUpload(island)) this.#answersExpected(name, could ? -1 : 1);
   }
 
-  /** Keeps the counts of outstanding answers right when an island becomes able or unable to answer. */
+  /** Adjusts the counts of outstanding replies when an island becomes able or unable to answer. */
   #answersExpected(name: string, by: 1 | -1): void {
     for (const [index, { stage }] of this.state.fragments.entries())
       if (stage.kind === 'pulling' && has(stage.asked, name) && !has(stage.arrived, name))

@@ -15,7 +15,7 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
   const fragment = tx.state.fragments[event.fragment];
   if (fragment === undefined || !isAwaited(tx.settings, tx.state, event)) return;
   const late = entryOf(lateOf(fragment), event.island);
-  // This offer answers an earlier pull; the update itself will follow.
+  // A butterfly offer only announces an update. This one answers an earlier request; the upload will follow.
   if (late !== undefined && event.isOffered) return;
   const { sinceMs } = late ?? (fragment.stage as Pulling);
   const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay } = event;
@@ -24,7 +24,7 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
   const claim = { claimedSteps, claimedTokens };
   const { steps, tokens } = boundedClaim(tx.settings, fragment, pace, claim, tx.nowMs);
   const behind = fragment.version - event.version;
-  // An island that was pulled before it was due is timed by the steps in its update.
+  // An island asked to upload before it finished its inner steps is timed by the step count in its update.
   const { stepsPerMs } =
     tx.islandOf(island).due[event.fragment] === null ? withMeasuredSpeed(pace, steps, sinceMs) : pace;
   const arrived = {

@@ -188,7 +188,7 @@ export class RunConnections {
     transfer?.then((whole) => updates.receive(peer, name, whole)).catch((error) => this.refuse(peer, error));
   }
 
-  /** Sends a peer the error, and closes its connection. A protocol violation counts toward a ban (`fault.ts`). */
+  /** Sends a peer the error, and closes its connection. Malformed or forged input counts toward a ban (`fault.ts`). */
   refuse(peer: Peer, cause: unknown): void {
     if (peer.stage === 'refused') return;
     const context = this.#context;

@@ -20,6 +20,6 @@ export interface FeatureContext {
   readonly peer: (island: string) => Peer | undefined;
   readonly record: (record: RunRecord) => void;
   readonly refuse: (peer: Peer, error: unknown) => void;
-  /** Lifts the limits on unauthenticated connections from a peer. */
+  /** Marks a peer as authenticated, which lifts the limits that apply to unauthenticated connections. */
   readonly letIn: (peer: Peer) => void;
 }

@@ -319,7 +319,7 @@ export class EffectExecutor {
     return whole;
   }
 
-  /** Sends a payload requested by hash, one at a time per peer. It may be missing, if a merge has replaced it. */
+  /** Sends a payload requested by hash, one at a time per peer. A later merge may have discarded the payload. */
   async fetch(peer: Peer, hash: string): Promise<void> {
     if (peer.isFetching) return;
     peer.isFetching = true;

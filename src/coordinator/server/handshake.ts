@@ -26,7 +26,7 @@ export interface HandshakeContext {
   state(): RunState;
   /** Registers an admitted island, replacing any connection under the same name. */
   arrives(peer: Peer, leaseMs: number): void;
-  /** Whether this is still its island's current connection. */
+  /** Whether `peer` is still its island's current connection, and has not been replaced by a newer one. */
   isThere(peer: Peer): boolean;
   take(event: Event): void;
   /** False if the peer's address has been refused too often. */
@@ -172,7 +172,7 @@ export class Handshake {
     if (invitation === null) return;
     const { id, uses } = invitation;
     let taken = countOf(this.#context.state().islands.byInvitation, id);
-    // The island's own earlier connection does not count; the same key under another name does.
+    // The island's own earlier connection does not count as a use of the invitation; its key under another name does.
     const isOwn = (other: Peer): boolean => other.name === island && other.key === key;
     for (const other of this.#resuming.keys()) if (other.invitation?.id === id && !isOwn(other)) taken++;
     if (taken < uses) return;

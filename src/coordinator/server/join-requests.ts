@@ -23,7 +23,7 @@ interface PendingRequest {
   readonly address: string;
   readonly networks: readonly string[];
   readonly sinceMs: number;
-  /** Cleared with the request, so that it holds no memory. */
+  /** The expiry timer. Cleared when the request is removed, so that the timer does not keep it in memory. */
   readonly timer: NodeJS.Timeout;
 }
 

@@ -34,7 +34,7 @@ export interface Peer {
   /** `wire.bytesRead` at the last heartbeat check. */
   heardBytes: number;
   readonly address: string;
-  /** The challenge that it must sign. */
+  /** The random challenge that the peer must sign to authenticate. */
   readonly nonce: string;
   limit: TokenBucket;
   readonly channel: Channel<typeof islandMessageSchema, CoordinatorMessage>;
@@ -43,7 +43,7 @@ export interface Peer {
   /** Fragments for which an update is being processed. */
   readonly taking: Set<number>;
   stage: Stage;
-  /** Whether a payload that it requested by hash is being sent. */
+  /** Whether a payload that the peer requested by hash is being sent. */
   isFetching: boolean;
   /** The island's self-reported traffic with other islands. */
   exchanged: Traffic;
@@ -53,16 +53,16 @@ export interface Peer {
   capabilities: readonly string[];
   /** Set on admission. */
   name: string | undefined;
-  /** Whether it runs another version of Heliotrope, in which case malformed messages do not count toward a ban. */
+  /** Whether the peer runs another version of Heliotrope. If so, its malformed messages do not count toward a ban. */
   isOtherVersion: boolean;
   key: string;
   evaluates: boolean;
   /** Set under secure aggregation. */
   masking: Hello['masking'];
   machine: Machine | undefined;
-  /** The invitation whose use is counted when it joins. */
+  /** The invitation that the island presented. One use is counted when the island joins. */
   invitation: { readonly id: string; readonly uses: number } | null;
-  /** Bytes flushed to it, and when that count last grew. */
+  /** Bytes flushed to the peer's socket, and when that count last grew. */
   taken: { readonly bytes: number; readonly atMs: number };
   /** Measures bandwidth and latency, from admission on. */
   link: BandwidthMeter | undefined;

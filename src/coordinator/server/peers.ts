@@ -85,7 +85,7 @@ export class Peers {
     return this.#peers.get(island);
   }
 
-  /** Whether this is still its island's current connection. */
+  /** Whether `peer` is still its island's current connection, and has not been replaced by a newer one. */
   isThere(peer: Peer): boolean {
     return peer.name !== undefined && this.#peers.get(peer.name) === peer;
   }

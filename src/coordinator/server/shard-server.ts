@@ -31,7 +31,7 @@ export interface ShardServerOptions {
 
 /** Maximum concurrent responses, per island and in total. Further requests get HTTP 429. */
 const MAX_OPEN = { island: 16, all: 256 };
-/** Maximum time that a piece yields to tensors: an island without data cannot train. */
+/** Maximum time that a data download waits for model traffic, since an island without data cannot train. */
 const YIELD_MS = 1_000;
 const POLL_MS = 20;
 /** Rate limit: a burst of this many times the island's shard, for example after a lost disk, then `PIECES_PER_S`. */

@@ -2,7 +2,7 @@ import type { DataOffer } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
-/** Keeps islands without the capability `tables` from reading a table differently than the host does. */
+/** Keeps older islands, which lack the `tables` capability, from parsing tabular data differently than the host. */
 
 /** The parts of a table's layout (docs/reference/protocol-extensions.md) that islands of the first release do not know. */
 interface Layout {
@@ -43,7 +43,7 @@ export function requireTableReader(
   const layout = currentLayout(run);
   if (layout === undefined) return;
   const columns = [...layout.features, ...layout.targets];
-  // With a file of its own, an older island would misread these without an error. It refuses the others by itself.
+  // An older island reading its own file would silently misparse these formats. It rejects the other new ones itself.
   const isMisread =
     (layout.format?.decimal ?? layout.format?.dateOrder) !== undefined || columns.some(({ date }) => date);
   const isRefused = columns.some(({ unit, indicates }) => unit !== undefined || indicates !== undefined);

@@ -137,7 +137,7 @@ export class UpdateReceiver {
   async #normLimit(peer: Peer, island: string, update: Claimed): Promise<number | undefined> {
     const { settings, nowMs } = this.#options;
     if (!this.#isAwaited(island, update)) return undefined;
-    // A late update may belong to the next merge, so it must not enter the one that is being computed.
+    // Waits for any running merge, because a late update may belong to the next merge and must not enter this one.
     while (this.#effects.busy) await this.#effects.settled();
     if (!this.#isAwaited(island, update)) return undefined;
     const { fragment, round, steps, tokens } = update;

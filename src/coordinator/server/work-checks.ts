@@ -5,7 +5,7 @@ import type { SignedWork } from '../../protocol/work.ts';
 export interface WorkChecks {
   /** Whether islands with this invitation are verified, and so must commit to each round's starting state. */
   isChecked(invitation: string | null): invitation is string;
-  /** Whether to recompute this update. The island is never told of a check that it passed. */
+  /** Whether to recompute this update. An island is not told when its update was checked and passed. */
   picks(work: WorkCandidate, invitation: string): boolean;
   check(work: SubmittedWork): void;
 }

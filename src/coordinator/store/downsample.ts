@@ -31,7 +31,7 @@ export const RUN_RESOLUTIONS: readonly Resolution[] = [
   { resolutionS: 60, keptS: 7 * 86_400 },
   { resolutionS: 600, keptS: Number.POSITIVE_INFINITY },
 ];
-/** Index of the finest level of {@link RUN_RESOLUTIONS} that is collected. */
+/** Index of the finest level of {@link RUN_RESOLUTIONS} collected: 1 s for the whole run (''), 10 s for an island. */
 const finestOf = (island: string): number => (island === '' ? 0 : 1);
 
 /** Maximum buckets waiting to be stored. Beyond it, the oldest are dropped and counted. */
@@ -142,7 +142,7 @@ export class Downsampler {
     levels[level] = undefined;
     this.#closed.push({ island, resolutionS: RUN_RESOLUTIONS[level]!.resolutionS, bucketS, points });
     if (this.#closed.length > MAX_CLOSED) {
-      // Drops a batch, because each splice copies the rest.
+      // Drops the oldest tenth at once, because each `splice` copies the rest of the array.
       this.#lost += this.#closed.splice(0, MAX_CLOSED / 10).length;
     }
     const coarser = RUN_RESOLUTIONS[level + 1];

@@ -13,10 +13,10 @@ const TABLE = `CREATE TABLE IF NOT EXISTS helio_holders (run TEXT PRIMARY KEY, e
 /** `released` is 0 if owned with a session lock, 1 if released, 2 if owned over pooled connections (no lock). */
 const [BY_SESSION, RELEASED, BY_HOST] = [0, 1, 2];
 
-/** Ownership expires after this long without a renewal, whatever the state of the session. */
+/** Ownership of a run expires after this long without a renewal, even if the owner's database session is still open. */
 const STALE_S = 45;
 
-/** A run that was never taken has epoch 0. Version 0.1 hosts runs without taking them, holding only a session lock. */
+/** SQL condition: the run can be taken. Epoch 0 is excluded, as version 0.1 hosts a run with only a session lock. */
 const isFree = (nowS: string): string => `epoch > 0 AND (released = ${RELEASED} OR renewed_s < ${nowS} - ${STALE_S})`;
 
 /** A run's assignment to a host, from `helio_runs` in the same database. Only the current assignee can take it. */

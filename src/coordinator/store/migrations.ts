@@ -2,7 +2,7 @@ import { HelioError } from '../../util/errors.ts';
 import type { Transaction } from './database.ts';
 import { RECEIPTS_TABLE } from './receipts.ts';
 
-/** The run's history: one row per merge, evaluation, phase change, protocol violation and so on. */
+/** The run's history: one row per merge, evaluation, phase change, protocol error by an island, and so on. */
 export const RECORDS_TABLE = `CREATE TABLE IF NOT EXISTS helio_records (run TEXT NOT NULL, number BIGINT NOT NULL, kind TEXT NOT NULL,
   at_s DOUBLE PRECISION NOT NULL, record TEXT NOT NULL, PRIMARY KEY (run, kind, number))`;
 

@@ -9,7 +9,7 @@ import { CONNECT_MS, openReplacingStale, type SessionPool } from './session-pool
 
 /** The retry limit for the first connection is short, since the address may be wrong. */
 const OPEN_MS = 20_000;
-/** The session of a killed coordinator lingers for a moment. */
+/** How long to retry if another process owns the run: a killed coordinator's database session lingers for a moment. */
 const HELD_MS = 2_000;
 const RENEW_MS = 10_000;
 const PING_MS = 4_000;
@@ -48,7 +48,7 @@ class PostgresDatabase implements Database {
   #epoch = 0;
   /** The number of the last transaction that is known to be committed. */
   #committed = 0;
-  /** The error that ended this database for good. */
+  /** The fatal error after which this object accepts no more transactions. */
   #ended: HelioError | undefined;
   /** The tail of the queue; operations run one at a time. */
   #last: Promise<unknown> = Promise.resolve();
@@ -214,7 +214,7 @@ class PostgresDatabase implements Database {
     if (this.#ended !== undefined || this.#epoch === 0) return;
     this.#renewal = setTimeout(() => {
       this.#renewLater(RENEW_MS);
-      // Every transaction renews ownership, and must not be delayed.
+      // Skips the renewal if transactions are queued: each renews ownership itself, and must not be delayed.
       if (this.#waiting > 0) return;
       this.#queued(async () => {
         await this.#using(CONNECT_MS, (session) =>

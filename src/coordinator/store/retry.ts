@@ -93,7 +93,7 @@ export class ResponseTimeoutError extends Error {
   }
 }
 
-/** Awaits a promise with a timeout; a later result is ignored. @throws SilenceError */
+/** Awaits a promise with a timeout; a later result is ignored. @throws ResponseTimeoutError */
 export async function within<T>(promise: Promise<T>, ms: number): Promise<T> {
   const late = Promise.withResolvers<never>();
   const timer = setTimeout(() => late.reject(new ResponseTimeoutError(ms)), ms);

@@ -58,11 +58,11 @@ export interface TelemetryBatch {
   readonly pruneAtS?: number;
 }
 
-/** @property seq number of the last event before it; 0 before the first */
+/** @property seq sequence number of the last event before the snapshot; 0 if there is none */
 export interface Snapshot {
   readonly seq: number;
   readonly state: RunState;
-  /** Hashes of its tensors' files, by part. */
+  /** Blob hashes of the snapshot's tensor files, by part (parameters, optimizer state, …). */
   readonly blobs: Readonly<Record<string, string>>;
 }
 
@@ -77,7 +77,7 @@ export interface Checkpoint extends Snapshot {
 
 /** A committed merge. It is authoritative, even if a later version of Heliotrope would decide differently. */
 export interface CommittedMerge {
-  /** The event that decided it. */
+  /** Sequence number of the event that triggered the merge. */
   readonly seq: number;
   readonly fragment: number;
   readonly version: number;
@@ -89,7 +89,7 @@ export interface CommittedMerge {
 
 export interface MergeRecord {
   readonly contributions: readonly RecordedContribution[];
-  /** The fragment's step after the merge, the same with its fraction, and the step of its next merge. */
+  /** The fragment's step after the merge (`progress` is the unrounded value), and the step of its next merge. */
   readonly runStep: number;
   readonly progress: number;
   readonly nextStep: number;
@@ -98,7 +98,7 @@ export interface MergeRecord {
 export interface RecordedContribution extends MergedUpdate {
   /** The island's public key. */
   readonly key: string;
-  /** The content hash of its update; empty if unknown. */
+  /** The content hash of the island's update; empty if unknown. */
   readonly sha256: string;
 }
 

@@ -13,14 +13,14 @@ const WHOLE_BYTES = 4 * PIECE_BYTES;
 const MAX_PARTS = 10_000;
 /** Maximum pages of a listing, with 1,000 keys each. */
 const MAX_PAGES = 10_000;
-/** An older multipart upload belongs to a killed process. */
+/** An unfinished multipart upload older than this was left by a killed process. */
 const ABANDONED_MS = 86_400_000;
 const COMPLETE_TRIES = 5;
 const PING_MS = 4_000;
 /** The retry limit at startup is short, since the address may be wrong. */
 const OPEN_MS = 20_000;
 
-/** One for each environment, so that all runs of a process share one set of temporary credentials. */
+/** One credential chain per environment, so that all runs of a process share one set of temporary credentials. */
 const chains = new WeakMap<NodeJS.ProcessEnv, AwsCredentialChain>();
 
 /**
@@ -120,7 +120,7 @@ export class S3Blobs implements BlobStore {
   /** Aborts abandoned multipart uploads, which are invisible but billed. */
   async tidy(): Promise<void> {
     const query = new URLSearchParams({ uploads: '', prefix: this.#prefix });
-    // Some stores cannot list uploads, and some credentials may not.
+    // Some stores cannot list multipart uploads, and some credentials lack the permission.
     const given = { method: 'GET', at: `?${query}`, accepts: [400, 403, 404, 405, 501] } as const;
     const text = textOf(await this.#client.request(given, { forMs: OPEN_MS }));
     for (const [, upload = ''] of text.matchAll(/<Upload>(.*?)<\/Upload>/gs)) {

@@ -199,7 +199,7 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
 
 class RefusedError extends Error {
   readonly passes: boolean;
-  /** The bucket's region, where the request was refused for naming another. */
+  /** The bucket's actual region, if the request was refused because it was signed for another region. */
   readonly otherRegion: string | undefined;
   /** Whether new credentials might be accepted. */
   readonly mayBeStale: boolean;

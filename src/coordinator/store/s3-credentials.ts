@@ -9,14 +9,14 @@ export interface S3Credentials {
 
 /** Credentials that may change while a run lasts. */
 export interface CredentialSource {
-  /** @throws HelioError HELIO-1006 when there have never been any; another Error when a refresh failed */
+  /** @throws HelioError HELIO-1006 if no credentials were ever found; a plain Error if a refresh failed */
   get(): Promise<S3Credentials>;
-  /** The store has rejected these: the next `get` loads them anew. */
+  /** Reports that the store rejected these credentials, so that the next `get` reloads them. */
   invalidate(rejected: S3Credentials): void;
 }
 
 const LOAD_TIMEOUT_MS = 30_000;
-/** The library would write to the console, between lines of JSON. Failures that matter are thrown. */
+/** Silences the AWS SDK, whose console output would mix with our JSON output. Failures that matter are thrown. */
 const SILENT = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} };
 
 /**

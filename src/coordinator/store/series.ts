@@ -266,7 +266,7 @@ function textOf(record: RunRecord): string {
   return JSON.stringify({ ...record, shortened: true }, shorten);
 }
 
-/** These gauges store all five numbers of a point. For cumulative metrics, the first and last value are enough. */
+/** Metrics that store count, min, max, sum and last per bucket. Cumulative ones need only the first and last value. */
 const VARYING: ReadonlySet<string> = new Set([
   'loss',
   'gradNorm',

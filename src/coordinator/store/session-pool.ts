@@ -2,7 +2,7 @@ import { PostgresSession } from './postgres-session.ts';
 
 /** The connection timeout, including session setup. */
 export const CONNECT_MS = 10_000;
-/** Commits take milliseconds, so this serves thousands of runs. PostgreSQL allows 100 connections by default. */
+/** Connections per pool. Commits take milliseconds, so 8 serve thousands of runs; PostgreSQL allows 100 by default. */
 const MAX_SESSIONS = 8;
 
 interface Slot {

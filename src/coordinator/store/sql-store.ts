@@ -279,7 +279,7 @@ export class SqlRunStore implements RunStore {
       });
     });
     this.#last = mine;
-    // A failure reaches this caller and all later ones; it is not an unhandled rejection.
+    // A failure reaches this caller and all later ones, so it must not also be reported as an unhandled rejection.
     mine.catch(() => {});
     return mine;
   }

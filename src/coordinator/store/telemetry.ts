@@ -111,7 +111,7 @@ export class Telemetry {
     });
   }
 
-  /** @returns whether the write succeeded. The error itself reaches the store's next writer. */
+  /** @returns whether the write succeeded. The store throws the error itself on its next write. */
   async #write(): Promise<boolean> {
     const nowS = this.#nowS();
     this.#downsampler.tick(nowS);

@@ -24,7 +24,7 @@ const KNOWN: Rate = { burst: 20, everyMs: 60_000 };
 const KNOWN_AFTER = 3;
 const REMEMBER_MS = 86_400_000;
 
-/** The sustained maximum over all addresses. */
+/** The most join code guesses per day that the rate limits allow, over all addresses. */
 export const GUESSES_PER_DAY = 86_400_000 / FRESH.everyMs + 86_400_000 / KNOWN.everyMs;
 
 export interface Guess {
@@ -33,7 +33,7 @@ export interface Guess {
 }
 
 interface Guesser {
-  /** When its bucket is full again, as in the generic cell rate algorithm (ITU-T I.371). */
+  /** When this address's token bucket is full again, as in the generic cell rate algorithm (ITU-T I.371). */
   fullMs: number;
   wrong: number;
   lastMs: number;

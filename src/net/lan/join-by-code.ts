@@ -77,14 +77,14 @@ export interface Candidate {
   readonly name: string;
   /** HOST:PORT, all of the same host. */
   readonly addresses: readonly string[];
-  /** Undefined where it is not known: both are tried. */
+  /** Whether the host uses TLS. If undefined, both HTTPS and HTTP are tried. */
   readonly secure: boolean | undefined;
 }
 
 type Outcome =
   | { readonly kind: 'link'; readonly link: InvitationLink }
   | { readonly kind: 'passed over'; readonly why: string }
-  /** It did not answer. */
+  /** The host did not answer. */
   | { readonly kind: 'silent'; readonly why: string }
   | { readonly kind: 'later'; readonly afterS: number };
 
@@ -160,7 +160,7 @@ async function tryCandidate({ addresses, secure }: Candidate, code: string, sign
     for (const encrypted of secure === undefined ? [true, false] : [secure]) {
       try {
         outcome = await exchange(address, encrypted, code, signal);
-        // Another of its addresses may have a separate rate limit.
+        // Only a rate-limited attempt moves on: another address of the same host may have a separate limit.
         if (outcome.kind !== 'later') return outcome;
         break;
       } catch (error) {

@@ -10,7 +10,7 @@ import { orUndefined } from '../../util/attempt.ts';
 
 const USER = 'code';
 const IDENTIFIERS = { client: 'heliotrope joiner', server: 'heliotrope host' };
-/** Key stretching only protects stored records, and there are none, so this is the minimum: 64 MiB, about 0.2 s. */
+/** The cheapest key stretching (64 MiB, about 0.2 s): it only protects stored password records, and none are stored. */
 const STRETCHING = 'memory-constrained';
 
 export interface HostSecrets {

@@ -19,7 +19,7 @@ export const heldOutShare = ({ data }: Pick<Job, 'data'>): number => ('heldOut' 
 export const holdsOutOwn = ({ data }: Pick<Job, 'data'>): boolean =>
   data.private && ('table' in data || 'images' in data);
 
-/** One attempt per nesting level at which a newer run file may have unknown keys. */
+/** Maximum parse attempts. Each drops the unknown keys at one nesting level of a newer version's run file. */
 const MAX_TRIES = 8;
 
 /**

@@ -32,7 +32,7 @@ const MAX_TRIES = 3;
 /** A task is late after this multiple of the median duration. */
 const STRAGGLER_FACTOR = 4;
 const MIN_TIMEOUT_MS = 3_000;
-/** With at most a quarter of the chunks open, a task gets a backup after this multiple of the slowest finished one. */
+/** Once at most 1/4 of the chunks are open, a task gets a backup after this multiple of the longest finished task. */
 const BACKUP_FACTOR = 1.5;
 const MIN_BACKUP_MS = 1_000;
 /** The hard timeout: a fixed time, plus the transfer time at a minimum bandwidth. */
@@ -108,7 +108,7 @@ export class Reduction {
     return passedMs > HARD_TIMEOUT_MS + (1000 * bytes) / MIN_BYTES_PER_S;
   }
 
-  /** Whether a task is among the last, and slower than all finished ones. */
+  /** Whether a task needs a backup: few chunks are still open, and it has run longer than every finished task. */
   #needsBackup({ sinceMs }: Task, nowMs: number): boolean {
     if (this.#tookMs.length === 0 || this.#open.size > Math.ceil(this.#count / 4)) return false;
     return nowMs - sinceMs > Math.max(MIN_BACKUP_MS, BACKUP_FACTOR * Math.max(...this.#tookMs));
@@ -188,7 +188,7 @@ export class Reduction {
     return [...this.#missing].flatMap(([island, chunks]) => (2 * chunks > this.#count ? [island] : []));
   }
 
-  /** Islands to exclude so the rest can reach each other: late ones, then greedily those in most failed pairs. */
+  /** Islands to exclude so the rest can connect: those that timed out, then greedily those in most failed fetches. */
   get unreachable(): readonly string[] {
     const out = new Set(this.#late);
     for (;;) {

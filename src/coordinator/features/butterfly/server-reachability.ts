@@ -9,7 +9,7 @@ import {
 } from '../../../protocol/butterfly.ts';
 import type { Island } from '../../core/state.ts';
 
-/** Peers reach an island only at the address of its coordinator connection, so it cannot aim them at a third party. */
+/** Peers dial only the IP address of an island's coordinator connection, so it cannot direct them at a third party. */
 
 export interface Reachability {
   readonly holder: PeerAddress;

@@ -16,7 +16,7 @@ interface Check {
   readonly asked: string;
   /** Islands that can still be asked. */
   readonly others: readonly string[];
-  /** The number of equal sums that decides. */
+  /** The number of identical sums needed to settle a dispute. */
   readonly needed: number;
 }
 
@@ -30,7 +30,7 @@ const MIN_ISLANDS = 3;
 /** Three equal sums (a majority in a small run) settle a dispute, so two colluders cannot frame an honest island. */
 const MAX_NEEDED = 3;
 
-/** At least one in this many chunks is checked. With fewer chunks, only some merges are. */
+/** At least one in this many chunk sums is recomputed. If a merge has fewer chunks, only some merges are checked. */
 export const CHECK_ONE_IN = 16;
 
 /**

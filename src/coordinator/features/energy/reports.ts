@@ -35,7 +35,7 @@ interface PreviousReports {
   readonly sinceS: number | undefined;
 }
 
-/** Applies the rules in order. @returns the first violation, or null */
+/** Checks an energy report against the plausibility rules, in order. @returns the first failed rule, or null */
 export function checkEnergyReport(
   { before = NO_TOTALS, accounts, sinceS }: PreviousReports,
   claim: EnergyClaim,

@@ -48,7 +48,7 @@ export const islandShareSchema = z.object({
   ...shareFields,
   /** The time covered by the island's energy log; 0 without one. */
   coveredS: amount,
-  /** Why its latest report was rejected. */
+  /** Why the island's latest energy report was rejected. */
   refused: z.string().nullable(),
 });
 export type IslandShare = z.output<typeof islandShareSchema>;

@@ -40,7 +40,7 @@ export interface PlanView extends RunPlan {
 interface IslandRecord {
   forecast: IslandForecast;
   heardMs: number;
-  /** Tokens that the plans so far expected from it. */
+  /** Tokens that the energy plans so far expected this island to train on. */
   expectedTokens: number;
   mergedTokens: number;
   /** Time spent in the `training` status. */
@@ -54,16 +54,16 @@ const REPLAN_MS = 10_000;
 const STALE_MS = 6 * 3_600_000;
 /** Maximum offset between a forecast's start and the coordinator's clock. */
 const SKEW_S = 2 * 3_600;
-/** After this much training, measured efficiency replaces the reported one, which is capped relative to the median. */
+/** After this training time, measured tokens per Wh replace the reported value, which is capped by the factor below. */
 const MEASURED_MS = 10 * 60_000;
 const MAX_CLAIM_FACTOR = 4;
 /** An island with a lower power limit cannot train. */
 const MIN_W = 1;
 /** The plausible range of tokens per Wh. */
 const SPEEDS = [1e-6, 1e12] as const;
-/** Hours of planned work that an island is credited with before its reliability is measured. */
+/** Hours of planned work that count as delivered from the start, as a prior for an island's reliability. */
 const TRUSTED_HOURS = 2;
-/** Lower bound on reliability, so that an island can recover from an outage. */
+/** Lower bound on reliability (delivered / planned tokens), so that an island can recover from an outage. */
 const MIN_SHARE = 0.01;
 
 /**
@@ -78,7 +78,7 @@ export class EnergyPlanner {
   readonly #refused = new Set<string>();
   #plan: RunPlan | undefined;
   #plannedMs = Number.NEGATIVE_INFINITY;
-  /** In hours since the plan's start. */
+  /** The time of the last planning, in hours since the plan's start. */
   #plannedAt = 0;
   #hasNewForecast = false;
   #recorded = '';

@@ -59,7 +59,7 @@ export class EnergyTotalsCache {
 const FINAL_REPORT_TIMEOUT_MS = 5_000;
 const POLL_MS = 20;
 
-/** Resolves when no island with a final report is connected any more, or after a few seconds. */
+/** Resolves when no connected island still owes its final energy report, or after a few seconds. */
 export async function awaitFinalReports(isAnyPending: () => boolean): Promise<void> {
   const untilMs = performance.now() + FINAL_REPORT_TIMEOUT_MS;
   while (isAnyPending() && performance.now() < untilMs) await sleep(POLL_MS);

@@ -41,7 +41,7 @@ export interface RelaysContext {
 }
 
 const MAX_RELAYS = 1_000;
-/** How often an island that bypassed its relay in an outage is sent back, with backoff: it may no longer reach it. */
+/** Maximum attempts, with backoff, to send an island back to its relay after an outage, as it may be unreachable. */
 const MAX_REDIRECTS = 3;
 const REDIRECT_BACKOFF_MS = 30_000;
 const FULL_S = 600;
@@ -55,9 +55,9 @@ interface Link {
   readonly invitation: string;
   heardMs: number;
   heardBytes: number;
-  /** Whether it was sent the model, and so gets every later merge. */
+  /** Whether the relay was sent the model, and so gets every later merge. */
   hasModel: boolean;
-  /** Whether it has confirmed receiving the model. Until then it rejects islands. */
+  /** Whether the relay has confirmed receiving the model. Until then it rejects islands. */
   isReady: boolean;
 }
 
@@ -75,7 +75,7 @@ export class Relays {
   readonly #context: RelaysContext;
   readonly #links = new Map<string, Link>();
   readonly sums: RelaySums;
-  /** By island, including islands from earlier processes. */
+  /** Each island's last relay, including those recorded by earlier coordinator processes. */
   readonly #lastRelays = new Map<string, LastRelay>();
 
   constructor(options: ServerOptions, effects: Effects, receipts: Receipts, context: RelaysContext) {
@@ -98,7 +98,7 @@ export class Relays {
       if (relay !== undefined) this.#lastRelays.set(island, { relay, calls: 0, againMs: 0 });
   }
 
-  /** Relay connections, keyed by the names of their sums. */
+  /** Relay connections, keyed by `relay:NAME`. */
   get connections(): ReadonlyMap<string, Peer> {
     return new Map([...this.#links.values()].map(({ name, peer }) => [relaySumName(name), peer]));
   }
@@ -237,7 +237,7 @@ export class Relays {
   /** Sends islands back to their recovered relay, since each direct connection loads the site's slow link. */
   #redirectIslands(): void {
     const nowMs = this.#options.nowMs();
-    // A silent relay is probably why they connected directly, so they are not sent back to it.
+    // Islands are not sent back to a silent relay, which is probably why they connected directly.
     const silentMs = nowMs - this.#options.settings.leaseMs / 2;
     for (const [island, before] of this.#lastRelays) {
       const { relay, calls, againMs } = before;
@@ -306,7 +306,7 @@ export class Relays {
     transferMetered(peer.channel, peer.link, packed).catch((error: unknown) => this.#context.refuse(peer, error));
   }
 
-  /** Drops a relay that can never catch up. It learns why on reconnecting, as a message would wait in its backlog. */
+  /** Drops a relay that can never catch up. It is told why on reconnecting: a message now would wait in its backlog. */
   #overrun(peer: Peer): void {
     const name = peer.name!;
     this.sums.rest(name, `Merges arrive faster than the relay ${name} can download them.`);

@@ -30,7 +30,7 @@ export interface RelaySumsContext {
 
 interface Asked {
   readonly members: Region['members'];
-  /** The norm bound of the average: the largest member's norm, with a margin for the codec. */
+  /** Norm bound for the relay's average: the largest norm among its islands' updates, plus a margin for the codec. */
   readonly mostLength: number;
   readonly came: { share: number; atMs: number };
 }

@@ -17,7 +17,7 @@ export const secaggHooks: MergeHooks = {
   planPull(tx, index, plan) {
     const sum = planSecureSum(tx, index, plan.islands);
     if (sum === undefined) return plan;
-    // Islands refuse a sum with too few participants. This happens if one disconnects after the first is due.
+    // Islands refuse a secure sum with too few participants, as happens when one disconnects just before the merge.
     if (sum.sites.length < tx.settings.outer.secureAggregation!.minSites) return undefined;
     return { ...plan, sum, islands: sum.sites.map(({ island }) => tx.islandOf(island)) };
   },
@@ -66,7 +66,7 @@ export function requestUnmasking(tx: Transition, index: number, sum: Sum, { aske
   tx.effect({ kind: 'unmask', fragment: index, version, sum, contributors: contributorsOf(sum, arrived) });
 }
 
-/** Charges a sum to the privacy budget. With client sampling, the most frequent participant sets the count. */
+/** Charges a secure sum to the privacy budget. With client sampling, the island that took part most often counts. */
 function countSum(tx: Transition, sites: readonly string[]): void {
   const { sums = 0 } = tx.state;
   if (tx.settings.outer.sampling === undefined) return tx.update({ sums: sums + 1 });
@@ -80,7 +80,7 @@ const contributorsOf = ({ sites }: Sum, arrived: Pulling['arrived']) =>
     return contribution === undefined ? [] : [{ site, round: contribution.round }];
   });
 
-/** Marks an interrupted unmasking's rounds as merged: the sum may be revealed, and no round may be in two sums. */
+/** After a restart, marks the rounds being unmasked as merged: their sum may be known, so none may enter another. */
 export function withInterruptedSums(state: RunState, name: string, merged: readonly number[]): readonly number[] {
   return merged.map((round, index) => {
     const { stage } = state.fragments[index]!;

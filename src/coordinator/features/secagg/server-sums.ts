@@ -29,14 +29,14 @@ interface Announced {
   /** The hash of the update that the shares belong to. */
   readonly hash: string;
   readonly commitments: Uint8Array;
-  /** By committee position; kept in base64url, as they are forwarded unchanged. */
+  /** Encrypted secret shares, one per committee member; kept in base64url, as they are forwarded unchanged. */
   readonly sealed: readonly (() => Uint8Array)[];
 }
 
 /** Shares beyond this size spill to a file. A sum of 1,000 participants has about 200 MB. */
 const IN_MEMORY_BYTES = 64 * 1024 * 1024;
 
-/** A participant whose connection breaks may have to mask its update again. */
+/** Maximum times an island may send shares for one sum. It may have to mask its update again after reconnecting. */
 const MAX_TIMES = 8;
 
 /** The encrypted secret shares that the participants of one secure sum send with their masked updates. */
@@ -303,7 +303,7 @@ export class SecureSums {
       shares.clear();
       this.#context.take({ kind: 'unmasked', fragment, session, masks: true });
     } else if (result.kind === 'unfit' && answers.size === context.committee.length) {
-      // With all answers in, enough are honest, so the contributor's own seed or commitment must be wrong.
+      // All committee members have answered and enough are honest, so the contributor's seed or commitment is wrong.
       const culprit = islandOf(contributors[result.contributor]!);
       this.#context.take({ kind: 'offended', island: culprit, reason: 'its mask shares are inconsistent' });
       this.#context.take({ kind: 'unmasked', fragment, session, masks: false });

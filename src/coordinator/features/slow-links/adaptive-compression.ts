@@ -14,13 +14,13 @@ import type { Transition } from '../../core/transition.ts';
  * the run's own codec is used (see `heliotrope plan`).
  */
 
-/** Tolerated extra upload time: a second or a fifth of a round. Less with many fragments, as each can delay others. */
+/** Tolerated extra upload time: a second or a fifth of a round; less with many fragments, which share the link. */
 const MIN_TOLERANCE_MS = 1_000;
 const ROUND_SHARE = 0.2;
 const FRAGMENT_SHARE = 0.25;
 /** Extra tolerance for the run's own codec, relative to the median upload time: a saturated link is shared unevenly. */
 const MEDIAN_SHARE = 0.5;
-/** Hysteresis: a better codec must fit within this share of the tolerance. */
+/** Hysteresis: to return to a higher-precision codec, its upload must fit within this share of the time tolerance. */
 const UPGRADE_MARGIN = 0.7;
 /** Relative change in bandwidth that is worth an event. */
 const MIN_CHANGE = 0.1;

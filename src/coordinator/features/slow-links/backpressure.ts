@@ -33,7 +33,7 @@ export const keepsUp = ({ settings, state }: Transition, { downlink }: Island): 
   downlink?.is !== 'receiving' || state.merges - downlink.sinceMerges < maxMerges(settings.outer);
 
 const mergesUntilHold = ({ fragments }: OuterSettings): number => Math.min(MAX_MERGES, ROUNDS_BEHIND * fragments);
-/** If each broadcast holds the full parameters, a longer queue does not help an island that has stopped training. */
+/** Maximum merges queued per island. With full-parameter broadcasts, queuing more after it stops training is futile. */
 const maxMerges = (outer: OuterSettings): number => (sendsWhole(outer) ? mergesUntilHold(outer) : MAX_MERGES);
 
 /** Stops an island that is too far behind. Called before the broadcast, so the message does not queue behind it. */
@@ -62,7 +62,7 @@ export function handleDownloadFinished(tx: Transition, { name, sent, downlink, f
   const what = `${WHY}. It pauses for ${Math.round(pauseMs / 60_000)} min and then retries. ${HELP}`;
   const told = explainedStatus('away', 'thin-downlink', what);
   const rest = { sinceMs: nowMs, untilMs: nowMs + pauseMs, connected: true, isOrdered: true } as const;
-  // Keeping `downlink` excludes the island from broadcasts and pulls.
+  // Keeping `downlink` set excludes the island from broadcasts and from requests for updates.
   tx.island(name, { status: 'away', told, rest, downlink });
   releaseEvaluation(tx, name);
   tx.send(name, { kind: 'wait' });

@@ -15,7 +15,7 @@ export const slowLinkHooks: MergeHooks = {
     if (tx.islandOf(island).earlyShare === undefined) return false;
     const { stage } = tx.state.fragments[index]!;
     if ('asked' in stage && has(stage.asked, island)) return false;
-    // The island uploads now, so that its update has arrived when the other islands are due.
+    // The island uploads now, so that its update has arrived when the other islands finish their inner steps.
     requestLateUpdates(tx, index, [island]);
     return true;
   },
@@ -23,9 +23,9 @@ export const slowLinkHooks: MergeHooks = {
   planPull: (tx, index, plan) =>
     plan.sum === undefined ? { ...plan, islands: islandsToAwait(tx, index, plan.islands) } : plan,
   pullTimedOut(tx, index, { sum, direct, arrived, sinceMs }, missing) {
-    // If nothing is merged, all islands are pulled again.
+    // If no update can be merged, all islands are asked again, so none is marked as late.
     if (sum !== undefined || !withMergeWeights(tx, arrived).some(({ weight }) => weight > 0)) return;
-    // A butterfly offer is valid for this merge only, so only uploads can be late.
+    // An update held for the peer-to-peer (butterfly) exchange is valid for this merge only; only uploads can be late.
     const uploading = missing.filter((name) => direct?.includes(name) !== true);
     markLate(tx, index, uploading, sinceMs);
   },
@@ -68,7 +68,7 @@ function lateOnSlowLinks(
   );
 }
 
-/** A new island may have no steps in its first rounds. */
+/** Consecutive rounds without training steps that are tolerated, as a new island may have none at first. */
 const MAX_EMPTY = 2;
 
 /**

@@ -16,7 +16,7 @@ export function slowLinksFeature({ options, peers, state, take }: FeatureContext
     // An older relay reports no link, and supports only the run's own codec.
     if (island === undefined || (relay !== undefined && relayed === undefined) || !capabilities.includes('thin-link'))
       return;
-    // Verified work must use the run's own codec.
+    // An island whose work is verified by recomputation must keep the run's own codec, so its link is not reported.
     if (checks?.isChecked(island.invitation) !== true && bandwidthChanged(settings, island, upBitsPerS))
       take({ kind: 'link', island: name, upBitsPerS, isCap: upBitsPerS === cap });
   }

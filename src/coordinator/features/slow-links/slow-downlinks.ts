@@ -22,10 +22,10 @@ import { handleDownloadFinished, holdIfBehind } from './backpressure.ts';
 const SLOW_FACTOR = 10;
 const SLOW_FACTOR_WHEN_DUE = 3;
 const MARGIN_MS = 10_000;
-/** Hysteresis: an island stays slow until below this share of the threshold, as sending less makes it look faster. */
+/** Hysteresis: an island counts as slow until its download time falls below this share of the threshold. */
 const RECOVERY_SHARE = 0.5;
 
-/** Off for asynchronous and sampled merges, which never wait for downlinks, and secure sums, which need everyone. */
+/** Off for asynchronous and sampled merges, which never wait for downloads, and secure sums, which need all islands. */
 export const detectsSlowDownlinks = ({ pull, sampling, secureAggregation }: OuterSettings): boolean =>
   pull === 'present' && sampling === undefined && secureAggregation === undefined;
 

@@ -23,7 +23,7 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
     },
     welcome: (message, _, { invitation }) => (checks?.isChecked(invitation) ? { ...message, checked: true } : message),
     inspectUpdate(peer, island, { fragment, version, round, steps, tokens, form, codec, work }, { payload, hash }) {
-      // A newly joined island is pulled with the others, but has no steps to verify.
+      // A newly joined island is asked for an update with the others, but has no steps to verify.
       if (checks === undefined || steps === 0) return undefined;
       const { invitation, shard } = islandOf(state().islands, island)!;
       if (!checks.isChecked(invitation)) return undefined;

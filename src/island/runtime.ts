@@ -135,7 +135,7 @@ export class IslandSession {
     }
   }
 
-  /** How long to wait for the next message; 0 if a step is due. */
+  /** How long to wait for the next message; 0 if the next training step can start now. */
   #waitMs(delayMs: number): number {
     const nowMs = this.#context.platform.nowMs();
     const next = activity(this.#context.state, nowMs);

@@ -7,10 +7,10 @@ import { ON_WIRE } from '../protocol/link-share.ts';
 import { describeLinkQuality } from '../report/link-text.ts';
 import { duration } from '../util/format.ts';
 
-/** Shorter exchanges are not worth a notice. */
+/** The owner is told how long a round's transfers take only if they take at least this long. */
 const NOTICED_S = 1;
 const POLL_MS = 1_000;
-/** A longer exchange delays the other islands or is excluded from the merge. */
+/** If a round's transfers take longer than this, the island delays the others or misses the merge. */
 const LONG_S = 3_600;
 
 export interface LinkOptions {

@@ -76,7 +76,7 @@ export async function trainWorld(
 
 const STALLED_MS = 30 * 24 * 3_600_000;
 
-/** The tick is as in a real run. Progress reports are rarer, because only the speed is read from them. */
+/** The coordinator ticks as often as in a real run. Islands report progress less often: only their speed is used. */
 const INTERVALS = { tickMs: 250, reportMs: 10_000 };
 /** Intervals for hourly simulations, which can span a year. */
 const HOURLY_INTERVALS = { tickMs: 60_000, reportMs: 24 * 3_600_000 };

@@ -314,7 +314,7 @@ function downloadHours(parameters: number, group: WorldGroup, host: Described['h
 
 const MAX_INDIVIDUAL_ISLANDS = 10_000;
 
-/** Large groups need `skies`, which in turn needs homes and sampling. */
+/** Checks that large groups set `skies` (shared weather patterns), which requires homes and client sampling. */
 function checkCrowd(groups: readonly WorldGroup[], { sampling }: WorldFile['run']['outer'], refuse: Refuse): void {
   for (const { name, count, skies, home, failsEveryH } of groups) {
     if (skies === undefined) {

@@ -8,7 +8,7 @@ const MAX_BUFFERED_CHARS = 8 * 2 ** 20;
 const BATCH_MS = 100;
 const WARN_EVERY_MS = 60_000;
 
-/** The paths of a rotated log, oldest first. The first file is kept permanently, followed by the newest two. */
+/** The paths of a rotated log, oldest first: the log's beginning, which is never deleted, and the two newest files. */
 export function logParts(folder: string, name: string): readonly string[] {
   const { name: stem, ext } = path.parse(name);
   return [`${stem}.1${ext}`, `${stem}.2${ext}`, name].map((part) => path.join(folder, part));

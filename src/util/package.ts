@@ -14,5 +14,5 @@ export function shellWord(word: string): string {
   return process.platform === 'win32' ? `"${word}"` : `'${word.replaceAll("'", "'\\''")}'`;
 }
 
-/** Installs the Python package from this copy. It is not on PyPI, where its name may be another project's. */
+/** The command that installs the bundled Python package. It is not on PyPI, where another project may own the name. */
 export const PIP_INSTALL = `pip install ${shellWord(`${path.join(PACKAGE_FOLDER, 'python')}[torch]`)}`;

@@ -55,7 +55,7 @@ const withBrowserLock = <T>(work: () => Promise<T>): Promise<T> =>
 
 async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession['run']>>> {
   const { url, name, device, threads } = start;
-  // Create the key first, so that there is nothing to clean up if the browser cannot.
+  // Load the signing key before starting workers, so that a failure leaves nothing to clean up.
   const identity = await loadBrowserIdentity();
   const say = (sentence: string): void => post({ kind: 'said', sentence });
   const engine = new WorkerThread(

@@ -7,12 +7,12 @@ export interface FragmentClock {
   readonly round: number;
   readonly steps: number;
   readonly tokens: number;
-  /** Steps after receipt at which the fragment is reported due; 0 once the run needs no more updates of it. */
+  /** Local steps after which the fragment is ready to merge (due); 0 once the run needs no more updates of it. */
   readonly stepsUntilDue: number;
   readonly reported: boolean;
-  /** The counters at the last upload; null before the first, and after a restart, which loses the snapshot. */
+  /** Steps and tokens at the last upload; null before the first upload and after a restart. */
   readonly handedIn: RoundWork | null;
-  /** When the island started waiting for this fragment. It waits once per version, for at most the grace period. */
+  /** When the island began waiting for this fragment's merge. It waits once per version, up to the grace period. */
   readonly heldSinceMs: number | null;
 }
 
@@ -24,11 +24,11 @@ export interface RoundWork {
 /** Local work that an arriving merge does not include. */
 export interface UnmergedWork extends RoundWork {
   readonly since: 'receipt' | 'handing-in';
-  /** Steps that already made a merge due. They do not count toward the next one. */
+  /** Steps that already counted toward the previous round's inner steps, and so do not count toward the next. */
   readonly dueBefore: number;
 }
 
-/** A fresh clock for a newly received fragment. @param carried local work kept on top of it */
+/** New step counters for a fragment just received. @param carried unmerged local work that stays in the counters */
 export function received(
   version: number,
   round: number,
@@ -60,8 +60,8 @@ export const markUploaded = (clock: FragmentClock): FragmentClock => ({
 });
 
 /**
- * The work missing from a merge that includes this island's rounds up to `merged`: the steps since the upload, or since
- * receipt if the upload was too late. Null if unknown.
+ * The local work that a merge lacks, given that it includes this island's rounds up to `merged`: the steps since the
+ * upload or, if the upload missed the merge, since the fragment was received. Null if unknown.
  */
 export function unmerged(clock: FragmentClock, merged: number): UnmergedWork | null {
   const { steps, tokens, handedIn: before } = clock;
@@ -70,7 +70,7 @@ export function unmerged(clock: FragmentClock, merged: number): UnmergedWork | n
   return { since: 'handing-in', steps: steps - before.steps, tokens: tokens - before.tokens, dueBefore: 0 };
 }
 
-/** Whether to apply a merged fragment now: `overlapSteps` after the snapshot, or when the next snapshot is due. */
+/** Whether to apply a merged fragment now: `overlapSteps` steps after the update's snapshot, or one round at most. */
 export const isWritten = (
   { steps, handedIn: read }: FragmentClock,
   { overlapSteps }: Pick<OuterSettings, 'overlapSteps'>,
@@ -114,7 +114,7 @@ export function holdsUntilMs(
   return untilMs > nowMs ? untilMs : null;
 }
 
-/** Records when the island started waiting for each fragment that it is ahead of. */
+/** Records when the island began waiting for each fragment whose inner steps and overlap steps are used up. */
 export const holding = (clocks: readonly FragmentClock[], outer: WaitSettings, nowMs: number): FragmentClock[] =>
   clocks.map((clock) =>
     isAhead(clock, outer) && clock.heldSinceMs === null ? { ...clock, heldSinceMs: nowMs } : clock,
@@ -127,8 +127,8 @@ const isAhead = (clock: FragmentClock, outer: WaitSettings): boolean =>
   clock.stepsUntilDue > 0 && clock.steps >= endOfRound(clock, outer) + outer.overlapSteps;
 
 /**
- * The step at which work for a merge ends: the due step, or an earlier upload by a paused or slow island. The merge
- * overwrites later steps, unless the run carries them over.
+ * The last local step that a merge includes: the end of the round, or the step at which a paused or slow island
+ * uploaded early. The merge overwrites later steps, unless the run carries them over.
  */
 function endOfRound({ stepsUntilDue, handedIn: before }: FragmentClock, outer: WaitSettings): number {
   return keepsWork(outer) || before === null || before.steps === 0

@@ -127,7 +127,7 @@ export class FragmentExchange {
     );
   }
 
-  /** Makes `version` the base of the next update. The base is unchanged if that version is not among the later ones. */
+  /** Makes `version` the reference for the next update's delta. No-op unless it is a stored, newer version. */
   rebase(fragment: number, version: number): void {
     const state = this.#fragments[fragment]!;
     const next = state.later.find((each) => each.version === version);
@@ -146,14 +146,14 @@ export class FragmentExchange {
     return parameters;
   }
 
-  /** Replaces all versions after the base with a fragment received in full. The base is unchanged. */
+  /** Stores a fully downloaded fragment as the only version newer than the base that deltas are computed from. */
   show(fragment: number, version: number, parameters: Float32Array, round: number): void {
     const state = this.#fragments[fragment]!;
     requireSize(state, parameters);
     this.#fragments[fragment] = { ...state, later: [{ version, parameters }], ...settle(state, round) };
   }
 
-  /** Replaces the base with a fragment received in full after a reconnection. */
+  /** After a reconnection, makes a fully downloaded fragment the base that deltas are computed from. */
   reset(fragment: number, parameters: Float32Array, round: number): void {
     const state = this.#fragments[fragment]!;
     requireSize(state, parameters);

@@ -12,7 +12,7 @@ import { type IslandTransition, malformedMessage } from './transition.ts';
 
 const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
-/** An island signs only for the run that it joined. */
+/** Refuses to sign a reconnection challenge for any run other than the one that the island joined. */
 function requireSameRun({ work }: IslandState, run: string): void {
   if (work === null || work.run === run) return;
   throw new HelioError(
@@ -57,7 +57,7 @@ export function onWelcome(turn: IslandTransition, welcome: Welcome): void {
   finishJoining(turn);
 }
 
-/** Accepts a full fragment while joining. Before preparation it is only recorded, and loaded later with the others. */
+/** Records a fragment downloaded while joining. If the trainer is not set up yet, all fragments are loaded later. */
 export function takeFull(turn: IslandTransition, content: Global): void {
   const { fragment, version, round, stepsUntilDue, runStep } = content;
   const clocks = [...turn.state.clocks];
@@ -91,7 +91,7 @@ export function prepared(
   turn.update({
     prepared: true,
     place,
-    // Restore the round's counters, but keep the due step that the coordinator set.
+    // Restore step and token counts from the checkpoint, but keep the round length that the coordinator set.
     clocks: clocks === null ? before : clocks.map((c, i) => ({ ...before[i]!, steps: c.steps, tokens: c.tokens })),
   });
   const { awaited } = turn.state;

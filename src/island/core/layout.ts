@@ -149,7 +149,7 @@ export function trainingOf(job: Job, model: ModelConfig): Omit<TrainerOptions, '
 export const personalOf = (job: Pick<Job, 'model'>, model: ModelConfig): readonly ParameterSpec[] =>
   job.model.personal === undefined || isLanguage(model) ? [] : headOf(model);
 
-/** Depends only on model and settings, so all peers agree. `personal` parameters stay on the island. */
+/** Splits the model into fragments deterministically, so all peers agree. `personal` parameters are left out. */
 export function fragmentsOf(
   model: ModelConfig,
   { fragments, fragmentation }: Pick<OuterSettings, 'fragments' | 'fragmentation'>,

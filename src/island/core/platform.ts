@@ -44,7 +44,7 @@ export interface IslandPlatform {
   welcomed?(bytes: ExchangeBytes): void;
   /** Absent if memory limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
   requireMemory?(need: MemoryNeed): void;
-  /** The coordinator allows a browser tab a longer silence than a process. */
+  /** The island's type. The coordinator gives a browser tab a longer heartbeat timeout than a process. */
   readonly kind: 'process' | 'tab' | 'cluster';
   keepReceipt(receipt: Receipt, signature: string, hostKey: string): void;
   nowMs(): number;
@@ -74,7 +74,7 @@ export interface RunEnergyLog {
   /** Attributes the machine's energy use to this run from now on. */
   begin(run: string, island: string): void;
   trained(tokens: number): void;
-  /** The report for the host; undefined before the run begins. `totals` is a new object whenever it changes. */
+  /** The energy report for the host; undefined before the run begins. `totals` is a new object after each change. */
   readonly handIn: EnergyReportMessage | undefined;
   /** Logs the energy used so far. @param rest the pause that starts now, or null when the island leaves the run */
   settle(rest: ExplainedStatus | null): void;
@@ -82,7 +82,7 @@ export interface RunEnergyLog {
   end(): void;
 }
 
-/** Reconnects when broken. Messages sent in between are lost, and the coordinator requests them again. */
+/** A connection that reconnects itself. Messages sent while it is down are lost; the coordinator asks again. */
 export interface CoordinatorConnection {
   send(message: IslandMessage): void;
   /** Sends the bytes from offset `from`. Resolves once they have left this process or the connection is lost. */

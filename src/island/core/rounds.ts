@@ -4,8 +4,8 @@ import type { IslandState, Keep, Merged } from './state.ts';
 import { type IslandTransition, noSuchFragment, type Pull } from './transition.ts';
 
 /**
- * The round of a fragment: it becomes due (`reportDue`), the coordinator pulls the update (`contribute`), and the
- * merged fragment arrives (`opened`) and is applied (`write`).
+ * One round of a fragment: its inner steps finish (`reportDue`), the coordinator requests the update (`contribute`),
+ * and the merged fragment is decoded (`opened`) and applied (`write`).
  */
 
 export const KEEP_NONE: Keep = { kind: 'share', share: 0 };
@@ -70,17 +70,17 @@ export function opened(turn: IslandTransition, content: Merged): void {
     turn.update({ place: Math.max(turn.state.place, runStep) });
     turn.effect({ kind: 'take', fragment, keep: KEEP_ALL, place: turn.state.place });
     const clock = turn.state.clocks[fragment]!;
-    // If an exchange outlasts a round, the base may be too stale to merge. Restart, or the island is never pulled
-    // again.
+    // If a merge outlasts a round, this round's starting weights may exceed the staleness limit. Start a new round, or
+    // the coordinator would never request this island's update again.
     if (content.version - clock.version > outer.maxStaleness) nextRound(turn, fragment);
-    // This merge consumed the last `due` message (inner steps finished), so send another.
+    // The merge cleared this island's "inner steps finished" (`due`) message at the coordinator, so resend it.
     else turn.clock(fragment, { ...clock, reported: false });
   } else if (outer.exactOverlap) {
     // Load the merged parameters for evaluation only. Training continues from the local parameters for now.
     turn.effect({ kind: 'take', fragment, keep: KEEP_ALL, place: turn.state.place });
     writeAll(turn);
   } else write(turn, fragment);
-  // The fragment may already be due again.
+  // The next round's inner steps may already be complete; if so, tell the coordinator.
   reportDue(turn);
 }
 
@@ -117,7 +117,7 @@ export const isNewerVersion = (
   { fragment, version }: Pick<Merged, 'fragment' | 'version'>,
 ): boolean => version > newest[fragment]!.version;
 
-/** The step to continue from. With asynchronous merges the run's step is a mean, so an island keeps a higher one. */
+/** The schedule step to resume at. With asynchronous merges, `runStep` is a mean, so a faster island keeps its own. */
 function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number): number {
   if (work!.outer.pull === 'due') return Math.max(place, runStep);
   const places = clocks.map(({ version, steps }, fragment) => {
@@ -132,7 +132,7 @@ function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number
 export function reportDue(turn: IslandTransition): void {
   const { link, work, clocks, stepMs, rest } = turn.state;
   if (rest !== null) return;
-  // Take the snapshot at the due step, even while disconnected.
+  // Snapshot each fragment as soon as its inner steps are complete, even while disconnected.
   if (work?.outer.exactOverlap === true)
     for (const [fragment, clock] of clocks.entries()) if (isDue(clock)) read(turn, fragment);
   if (link !== 'joined') return;

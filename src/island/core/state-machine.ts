@@ -172,7 +172,7 @@ function onTransfer(turn: IslandTransition, content: Content): void {
   }
 }
 
-/** A `place` message precedes its fragment. This many are buffered per fragment. */
+/** Maximum buffered `place` messages per fragment. Each announces the round and length for an upcoming version. */
 const MAX_PLACES = 3;
 
 function withPlace(places: IslandState['places'], place: FragmentCursor): IslandState['places'] {
@@ -182,7 +182,7 @@ function withPlace(places: IslandState['places'], place: FragmentCursor): Island
   return changed;
 }
 
-/** A delta applies only to the immediately preceding version. */
+/** Throws if a merged fragment arrives as a delta, but the island lacks the immediately preceding version. */
 function requireBase(
   { state }: IslandTransition,
   { fragment, version, form }: Content & { readonly kind: 'merged' },
@@ -211,7 +211,7 @@ export const isWanted = (
   { fragment, version }: Pick<Global, 'fragment' | 'version'>,
 ): boolean => awaited?.fragments.includes(fragment) === true || version > (came[fragment] ?? Number.POSITIVE_INFINITY);
 
-/** Looks up the `place` message that announced a version. */
+/** Finds the `place` message, which gives this island's round number and round length for a fragment version. */
 function placeFor(turn: IslandTransition, { fragment, version }: Pick<FragmentCursor, 'fragment' | 'version'>) {
   const place = turn.state.places[fragment]?.find((each) => each.version === version);
   if (place === undefined)

@@ -8,7 +8,7 @@ import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 
-/** The island-specific round number and due step for a fragment version, sent before the fragment itself. */
+/** This island's round number and round length in steps for a fragment version, sent before the fragment itself. */
 export type FragmentCursor = CoordinatorMessage & { readonly kind: 'place' };
 export type Merged = Content & { readonly kind: 'merged' } & Pick<FragmentCursor, 'stepsUntilDue' | 'round'>;
 export type Global = Content & { readonly kind: 'global' } & Pick<FragmentCursor, 'stepsUntilDue' | 'round'>;
@@ -38,11 +38,11 @@ export interface IslandState {
   /** Why the owner's rules have paused training; null if they have not. */
   readonly rest: ExplainedStatus | null;
   readonly clocks: readonly FragmentClock[];
-  /** The latest decoded version of each fragment. With one-step delay, its clock may be one version behind. */
+  /** The latest decoded version of each fragment. With one-step delay, training may still use the previous one. */
   readonly newest: readonly (Merged | Global)[];
   /** The latest received version of each fragment, including one still being decoded. */
   readonly came: readonly number[];
-  /** Per fragment, the `place` messages for upcoming versions, newest first. */
+  /** Per fragment, the messages that announce the round number and length of upcoming versions, newest first. */
   readonly places: readonly (readonly FragmentCursor[] | undefined)[];
   /** Numbers of merged fragments received and decoded. */
   readonly arrived: number;
@@ -53,7 +53,7 @@ export interface IslandState {
   readonly place: number;
   /** Regional merges per round; 1 without regional averaging. */
   readonly regionMerges: number;
-  /** Slow-link settings from the last pull. */
+  /** Compression settings for a slow link, from the coordinator's last request for an update. */
   readonly thin?: SlowLinkSettings | undefined;
   /** Smoothed duration of an inner step. */
   readonly stepMs: number;
@@ -74,7 +74,7 @@ export type IslandEvent =
   | { readonly kind: 'received'; readonly content: Content }
   | {
       readonly kind: 'prepared';
-      /** The local checkpoint that was restored. `clocks` is null if only the optimizer state was. */
+      /** The restored local checkpoint. `clocks` (step counters) is null if only optimizer state was restored. */
       readonly restored: string | null;
       readonly clocks: readonly FragmentClock[] | null;
       readonly place: number;
@@ -109,7 +109,7 @@ export type IslandEffect =
   | { readonly kind: 'show'; readonly content: Global }
   /** Gives the codec a full fragment as its new base. */
   | { readonly kind: 'reset'; readonly content: Global }
-  /** Makes that version the base of the next update. */
+  /** Makes `version` the global parameters that the next update's delta is computed from. */
   | { readonly kind: 'rebase'; readonly fragment: number; readonly version: number }
   /** Snapshots a fragment for a later upload. */
   | { readonly kind: 'read'; readonly fragment: number }

@@ -30,7 +30,7 @@ export interface IslandTrainer {
   take(fragment: number, parameters: Float32Array, kept: KeptProgress, place: number): Promise<void>;
   /** Evaluates the global parameters on part `part` of `of` of the held-out data: summed loss in nats, and tokens. */
   evaluate(part: number, of: number): Promise<Evaluation>;
-  /** @param exchange ownership is transferred */
+  /** Saves a local checkpoint. The buffers of `exchange` are transferred, so the caller must not reuse them. */
   save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void>;
   /**
    * Restores the named or latest local checkpoint: fully if the global fragments are unchanged, otherwise only its
@@ -85,9 +85,9 @@ export interface IslandExchange {
   show(fragment: number, version: number, parameters: Float32Array, round: number): Promise<void>;
   reset(fragment: number, parameters: Float32Array, round: number): Promise<void>;
   rebase(fragment: number, version: number): Promise<void>;
-  /** Returns a copy. */
+  /** Returns a copy of the codec state, for a checkpoint. */
   save(): Promise<ExchangeState>;
-  /** @param state ownership is transferred */
+  /** Restores the codec state. The buffers of `state` are transferred, so the caller must not reuse them. */
   load(state: ExchangeState): Promise<void>;
   release(): Promise<void>;
 }

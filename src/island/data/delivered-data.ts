@@ -59,7 +59,7 @@ export function streamedBatches(
   async function download(block: number): Promise<Uint32Array> {
     for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
       const gzipped = await port.ask(`blocks/${block}`, 2 * bytes + 1024);
-      // gzip checks its CRC-32.
+      // No separate hash check is needed: decompression verifies gzip's CRC-32.
       const content = await gunzipExactly(gzipped, bytes).catch(() => undefined);
       if (content !== undefined) return decodeTokens(new (type === 'u16' ? Uint16Array : Uint32Array)(content.buffer));
     }
@@ -105,7 +105,7 @@ export interface LoadedExamples extends Pick<ExampleReader, 'count'> {
   read(...wanted: Parameters<ExampleReader['read']>): Batch | Promise<Batch>;
 }
 
-/** Cache of decompressed pieces: fits one shuffle chapter (`data/permutation.ts`) and the prefetched pieces. */
+/** Cache size: fits the range of data that is shuffled together (`data/permutation.ts`) plus prefetched pieces. */
 const MEMORY_BYTES = 80 * 2 ** 20;
 const STEPS_AHEAD = 32;
 

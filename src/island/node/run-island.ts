@@ -145,7 +145,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
         log: options.log,
         onBytes: (bytes) => options.onBytes?.(bytes),
         link,
-        // Not called before the session exists.
+        // `session` is declared below; this callback runs only after it has been created.
         globalOf: (fragment, version) => session.globalOf(fragment, version),
       });
   const openWire: OpenWire = (route, handlers) => openWebSocket(route, handlers, link?.down);

@@ -5,8 +5,8 @@ export interface Variates {
 }
 
 /**
- * Fraction of the correction that stays in the update when clients are sampled. At 1 (the paper's rule), sampling noise
- * stays out of the model, but the gradient of a departed site stays in it forever. At 0, neither holds.
+ * Fraction of the SCAFFOLD correction left in the update when clients are sampled. 1 (the paper's rule) cancels
+ * sampling noise, but keeps a departed site's gradient in the model forever. 0 forgets that site, but keeps the noise.
  */
 const RETAINED_CORRECTION = 0.9;
 

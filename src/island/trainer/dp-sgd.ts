@@ -13,7 +13,7 @@ import type { IslandCheckpointStore } from './checkpoint.ts';
 
 /** Records the privacy budget spent in this run, across restarts. */
 const FILE = 'example-privacy.safetensors';
-/** Fraction of the run's steps recorded in advance. After a crash, the recorded spending is too high, never too low. */
+/** Fraction of the run's steps charged to the privacy budget on disk in advance, so a crash never undercounts ε. */
 const WRITTEN_AHEAD = 0.02;
 
 export interface PrivateExamplesOptions {
@@ -71,7 +71,7 @@ export class PrivateExamples {
     };
   }
 
-  /** Rows per batch, enough for 98 % of the samples. Larger samples are split into two batches. */
+  /** Fixed rows per batch, enough for 98 % of the randomly sized DP-SGD samples. Larger ones take two batches. */
   get #rows(): number {
     const { job, examples } = this.#options;
     const expected = job.batch / job.inner.microBatches;

@@ -69,7 +69,7 @@ export interface ConnectionOptions {
   readonly up?: SendScheduler | undefined;
   /** Timeout for the coordinator's first message. */
   readonly connectMs: number;
-  /** Fraction of the lease after which a silent coordinator is considered lost. */
+  /** Fraction of the heartbeat timeout (lease) after which a silent coordinator is considered lost. */
   readonly ofLease: number;
   /** Decides which refusals are not retried. Defaults to the rule for islands. */
   readonly isFinal?: typeof isFinalToIsland | undefined;
@@ -82,7 +82,7 @@ export interface ConnectionHandlers {
   opened(): void;
   /** Receives incoming items in order. If the connection was opened, the last item is `lost`. */
   put(item: Incoming): void;
-  /** Called once, last. @param fault the protocol violation or local error that ended the connection, if any */
+  /** Called once, last. @param fault the protocol error or local error that ended the connection, if any */
   ended(ended: ConnectionEnd, fault: unknown): void;
 }
 

@@ -11,7 +11,7 @@ import { type ConnectionEnd, describeRoute, type Route, RouteSearch } from './ro
 
 /** Number of unread items at which the island stops reading from the socket. */
 const MAX_INBOX = 256;
-/** Share of the lease after which a silent route is abandoned. With several routes, this leaves time for failover. */
+/** Fraction of the heartbeat timeout after which a silent route is dropped. Less than 1 leaves time for failover. */
 const OF_LEASE = { alone: 1, ofSeveral: 2 / 3 };
 /** Consecutive protocol errors per route after which the peer is assumed to be another program or version. */
 const MAX_FAULTS = 5;

@@ -32,7 +32,7 @@ export interface ConnectionEnd {
   readonly toFirst?: boolean;
   /** The retry delay in a temporary refusal by the coordinator. */
   readonly retryAfterS: number | null;
-  /** A Retry-After delay. It may be a proxy's while the coordinator is down, so the timeout keeps running. */
+  /** An HTTP Retry-After delay. It may come from a proxy, so it does not reset the overall reconnect timeout. */
   readonly routeAfterS?: number | null;
 }
 

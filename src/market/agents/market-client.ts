@@ -146,7 +146,7 @@ export class MarketClient {
   }
 }
 
-/** The shared HTTP client calls every server a coordinator. */
+/** Rewords "No coordinator" errors to "No market", because the shared HTTP client assumes a coordinator. */
 function nameTheMarket(error: unknown): never {
   if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
   throw new HelioError(error.code, error.what.replace('No coordinator', 'No market'), REMEDY, { cause: error });

@@ -12,7 +12,7 @@
 export const PAYMENT_HOLD = { rounds: 120, seconds: 600 } as const;
 
 const MIN_CHANCE = 0.02;
-/** Gives 0.13 for a new provider, and 0.03 after ten fulfilled leases. */
+/** Verification probability per unit of (1 − reliability): 0.13 for a new provider, 0.03 after ten fulfilled leases. */
 const SLOPE = 0.4;
 
 /** The reliability of a provider without history (`reputation.ts`). */

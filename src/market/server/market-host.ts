@@ -38,7 +38,7 @@ const TICK_MS = 1_000;
 const PRUNE_INTERVAL_TICKS = 600;
 /** Rate limit per participant. */
 const COMMANDS: Rate = { burst: 300, perS: 20 };
-/** Rate limit on new participants per IP address, since keys are free. */
+/** Rate limit on new participants per IP address, since anyone can generate any number of identities. */
 const NEWCOMERS: Rate = { burst: 50, perS: 0.05 };
 /** Long-poll timeout. Unauthenticated connections are closed soon after it. */
 const LONG_POLL_MS = 8_000;

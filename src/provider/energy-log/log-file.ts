@@ -144,7 +144,7 @@ export class EnergyLogFile {
     }
   }
 
-  /** An unreadable account restarts under a new id, so that the host retains the totals of the old one. */
+  /** Reads a run's energy totals. If unreadable, they restart under a new id, so the host keeps the old totals. */
   #read(name: string): RunAccount | undefined {
     try {
       return accountSchema.parse(JSON.parse(readFileSync(this.#accountFile(name), 'utf8')));

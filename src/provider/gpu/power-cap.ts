@@ -55,7 +55,7 @@ export function drawnWith(gpus: readonly GpuRange[], machineW: number, limitsW: 
 const BINS = 20;
 /** Minimum measurement time for a reliable throughput. */
 const MIN_MEASURED_MS = 60_000;
-/** Minimum efficiency gain for moving the floor. */
+/** The lowest power limit used changes only if the new one gives this many times more tokens per Wh. */
 const MIN_GAIN = 1.03;
 
 /** Measured training throughput as a function of the power limit. */

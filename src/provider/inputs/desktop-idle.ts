@@ -104,7 +104,7 @@ function hintedIdleMs({ Type, IdleHint, IdleSinceHint, LockedHint }: Session, no
   const changedMs = (wholeNumber(IdleSinceHint) ?? 0) / 1_000;
   if (IdleHint === 'yes') return Math.max(0, nowMs - changedMs);
   if (LockedHint === 'yes') return Number.POSITIVE_INFINITY;
-  // A desktop that never sets the hint, such as KDE Plasma, leaves it at "no" without a time.
+  // A desktop that never sets logind's IdleHint, such as KDE Plasma, reports "no" with a zero timestamp.
   if (changedMs === 0) throw new Error(Type === 'wayland' ? WAYLAND_PROBLEM : X11_PROBLEM);
   return 0;
 }

@@ -46,7 +46,7 @@ function known(series: Series | undefined, atMs: number): number | undefined {
   return Number.isNaN(value) ? undefined : value;
 }
 
-/** Undefined in a gap, even when later hours are known. */
+/** The source of a series' value for the current time; undefined if it has none, even if later hours are known. */
 const originNow = (series: Series | undefined): Origin | undefined =>
   known(series, Date.now()) === undefined ? undefined : series?.origin;
 

@@ -133,7 +133,7 @@ function lastAccessMs(folders: readonly string[]): number | undefined {
 /** Clock ticks per second in /proc (USER_HZ), which is 100 on Linux. */
 const TICKS_PER_S = 100;
 
-/** CPU seconds of all processes except this one and its exited children. Running children inherit its niceness. */
+/** CPU seconds used by other programs. This process's running children inherit its niceness and so are left out. */
 function othersCpuS(proc: string, ownPid: number): number | undefined {
   try {
     const [, user, , system] = /^cpu\s+(\d+)\s+(\d+)\s+(\d+)/.exec(readFileSync(path.join(proc, 'stat'), 'utf8')) ?? [];

@@ -70,7 +70,7 @@ export class MeasuredSite implements SiteView {
     const batteryPercent = measured('battery-charge');
     const pvW = measured('pv-power') ?? (has('pv-power') ? undefined : this.#inputs.pvW(nowMs));
     const gridW = measured('grid-power');
-    // A battery whose power is not reported hides its discharge from the grid meter, so the balance estimates it.
+    // If the battery's power is not reported, estimate its discharge as load minus solar output minus grid import.
     const isOverlooked = this.#site.battery !== undefined && held.some(({ quantity }) => quantity === 'battery-power');
     const isUnmetered = (batteryPercent !== undefined || isOverlooked) && !has('battery-power');
     const batteryW =
@@ -151,7 +151,7 @@ export class MeasuredSite implements SiteView {
       if (quantity !== 'pv-power' || state === 'absent') return false;
       // Some inverters keep reporting 0 W while only their grid meter sleeps.
       if (state === 'fresh') return reading!.value === 0 && !hasBattery;
-      // A device that rejects the password is awake.
+      // An authentication error (HELIO-6104) shows that the inverter is responding, and so is not asleep.
       return problem?.code !== 'HELIO-6104';
     });
     if (asleep.length === 0 || 90 - sunPosition(this.#site.location, nowMs).apparentZenithDeg >= SUN_DOWN_DEG)

@@ -2,7 +2,7 @@ import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 
 export interface Remaining {
-  /** The number of their run folders. */
+  /** The number of run folders that remain because they belong to other islands on this machine. */
   readonly folders: number;
   readonly isKeyKept: boolean;
 }

@@ -16,7 +16,7 @@ const COUNTRY_ALIASES: Readonly<Record<string, readonly string[]>> = {
   GB: ['uk', 'england', 'scotland', 'wales', 'northern ireland'],
   US: ['usa'],
 };
-/** By postal code, which is what the file holds. */
+/** US state names by two-letter abbreviation, which is the form that the towns file uses. */
 const US_STATES: ReadonlyMap<string, string> = new Map(
   `AL Alabama, AK Alaska, AZ Arizona, AR Arkansas, CA California, CO Colorado, CT Connecticut, DE Delaware, FL Florida,
   GA Georgia, HI Hawaii, ID Idaho, IL Illinois, IN Indiana, IA Iowa, KS Kansas, KY Kentucky, LA Louisiana, ME Maine,

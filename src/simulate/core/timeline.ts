@@ -108,7 +108,7 @@ export function computed<T>(promise: Promise<T>): { readonly ready: Promise<void
   const ready = promise.then((result) => {
     box.result = result;
   });
-  // A run that has ended never awaits it.
+  // Avoid an unhandled rejection: if the simulation ends first, nothing awaits `ready`.
   ready.catch(() => {});
   return {
     ready,

@@ -53,7 +53,7 @@ export class CrowdHome implements IslandHome {
     return this.#year.allowedAt(hour, this.#flows!.energyWh, this.#allowedW > 0);
   }
 
-  /** Spreads compute time evenly over the hours since the last update, at the power allowed then. */
+  /** Simulates the hours since the last update, dividing `busyMs` of training evenly among them. */
   #train(untilHour: number, busyMs: number): void {
     const hours = Math.max(1, untilHour - this.#hour);
     const computeW = (this.#allowedW * busyMs) / (hours * HOUR_MS);

@@ -11,7 +11,7 @@ import { HomeYear } from './home-year.ts';
 
 /** Random stream that selects the next home. */
 const SELECTION_STREAM = 23;
-/** Limit on draws per needed home: at night, none may be able to train. */
+/** Limit on random picks per home needed for a round, because at night no home may be able to train. */
 const MAX_TRIES = 200;
 
 export type HomeIsland = SimulatedIsland & { readonly home: SimulatedSite };

@@ -26,7 +26,7 @@ export type HomeRecord = z.output<typeof homeRecordSchema>;
 
 const QUARTER_MS = 15 * 60_000;
 
-/** Aggregates a home's spans into 15-minute records. */
+/** Aggregates a home's simulation steps into 15-minute records. */
 export class HomeRecorder {
   readonly #emit: (record: HomeRecord) => void;
   #open: { record: HomeRecord; ms: number; reasons: Map<string, number> } | undefined;

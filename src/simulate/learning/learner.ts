@@ -149,9 +149,9 @@ export class Learner {
     const parameters = this.newest[fragment]!;
     const trainsOn = isEvaluationOnly(keep);
     const last = this.#pending.at(-1);
-    // This overwrites all local state, so earlier operations can be dropped.
+    // Loading global parameters overwrites all local state here, so earlier queued operations can be dropped.
     if (this.#isStateless && !trainsOn) this.#pending = [];
-    // Otherwise an island that only evaluates would retain every version.
+    // Replace the previous evaluation-only load, or an island that only evaluates would retain every version.
     else if (trainsOn && last?.kind === 'take' && last.fragment === fragment && isEvaluationOnly(last.kept))
       this.#pending.pop();
     this.#pending.push({ kind: 'take', fragment, parameters, kept: this.#kept(fragment, keep), place });

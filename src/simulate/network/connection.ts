@@ -77,7 +77,7 @@ export class Connection {
 
   /**
    * Sends to another island. World files have no peer latencies, so the path via the coordinator is assumed.
-   * @param asked whether the request has already arrived, or adds a one-way delay
+   * @param asked 'asked' if the receiver's request has already arrived; otherwise its one-way delay is added
    * @returns a function that cancels the transfer
    */
   sendTo(other: Connection, bytes: number, arrive: () => void, asked: 'asked' | 'with question' = 'asked'): () => void {

@@ -9,7 +9,7 @@ const PIECE_NAME_BYTES = 172;
 
 interface Gatherer {
   readonly connection: Connection;
-  /** Whether the island has the piece that it forwards. */
+  /** Whether the island has received its own piece from the coordinator, which it forwards to its peers. */
   hasPiece: boolean;
   /** The pieces that the island is waiting for; undefined until it has requested them. */
   awaited?: PendingPieces;

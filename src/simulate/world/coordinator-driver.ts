@@ -62,7 +62,7 @@ export class CoordinatorDriver implements Upstream {
   readonly #relays = new Map<string, RelayDriver>();
   readonly #butterfly: ButterflyDriver | undefined;
   readonly #mergeBytes: number;
-  /** By member; a fragment counts for its share of the model. */
+  /** Merged tokens by island. A fragment's merge adds its tokens divided by the number of fragments. */
   readonly #mergedTokens = new Map<string, number>();
   #state: RunState;
   #isTicking = false;

@@ -23,7 +23,7 @@ export interface WorldDescription {
   readonly seed?: number;
   /** Start time in Unix milliseconds, which determines the position of the sun. */
   readonly startMs?: number;
-  /** Simulates homes as a crowd: in hourly steps, and individually only while selected. */
+  /** Simulates a large population of homes in hourly steps, and a single home only while it is selected to train. */
   readonly byTheHour?: boolean;
 }
 
@@ -97,7 +97,7 @@ export interface WorldOutcome {
   /** Number of simulated events: steps, messages and ticks. */
   readonly events: number;
   readonly merges: number;
-  /** A fragment counts for its share of the model. */
+  /** Tokens in merged updates. A fragment's merge adds its tokens divided by the number of fragments. */
   readonly mergedTokens: number;
   /** Equivalent tokens of synchronous training, if `plan/` has measurements for these settings. */
   readonly effectiveTokens?: {
@@ -117,7 +117,7 @@ export interface WorldOutcome {
   }[];
   /** Validation curve; only if a model is trained. */
   readonly curve?: readonly CurvePoint[];
-  /** What the token counts count. */
+  /** Whether the token counts in this result are text tokens or examples. */
   readonly unit?: 'tokens' | 'examples';
   readonly islands: readonly {
     readonly name: string;
@@ -135,7 +135,7 @@ export interface WorldOutcome {
     readonly idle?: IdleTime | undefined;
     readonly upBytes: number;
     readonly downBytes: number;
-    /** A fragment counts for its share of the model. */
+    /** This island's tokens in merged updates, averaged over the model's fragments. */
     readonly mergedTokens: number;
     /** Training energy; null for islands without a home. */
     readonly energy: EnergyTotals | null;

@@ -57,7 +57,7 @@ export interface IslandParts {
   readonly reportMs: number;
   /** Called when an upload starts. */
   readonly handsIn?: () => void;
-  /** The timeline rank of its steps. */
+  /** Orders this island's steps among simultaneous simulation events; the lowest runs first. */
   readonly rank?: number;
 }
 

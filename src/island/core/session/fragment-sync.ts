@@ -50,7 +50,7 @@ export class FragmentSync {
     const { fragment, round } = content;
     const { run, outer } = context.state.work!;
     const id: UpdateId = { fragment, round, session: effect.masked?.sum.session };
-    // With carry-over, a repeated pull needs a new snapshot, because the carried steps are counted from it.
+    // Skip an update already in flight, except with carry-over, which counts carried steps from a new snapshot.
     if (!outer.carryOver && this.#outbox.isLeaving(id)) return;
     const partial = this.#outbox.underWay(content, id.session);
     if (partial !== undefined) return this.#enqueue(id, () => this.#upload(partial.outgoing, partial.from));

@@ -72,7 +72,7 @@ export class Outbox {
     return { outgoing, from: there.bytes };
   }
 
-  /** Signs for this run only. `work` is the round's commitment, if the run verifies work. */
+  /** Signs an update, binding it to this run. `work` is the round's commitment, if the run verifies work. */
   sign(
     run: string,
     content: Omit<Contribution, 'form' | 'codec' | 'signature' | 'work'>,

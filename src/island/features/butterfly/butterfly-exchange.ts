@@ -104,7 +104,7 @@ export class ButterflyExchange implements DirectExchange {
     const missing: number[] = [];
     for (const [i, { squares, scale }] of parts.entries()) {
       const payload = payloads[i];
-      // The norm bound was applied to the norm that the island declared, so reject chunks that exceed it.
+      // Norm clipping relied on the norm that the sender declared, so reject a chunk whose real norm is larger.
       if (payload === undefined || !(squaresIn(codec, elements, payload) <= ROUNDING * squares)) missing.push(i);
       else addPayload(sum, codec, payload, scale);
     }

@@ -46,7 +46,7 @@ export class DirectLink {
     this.#closed.promise.catch(() => {});
   }
 
-  /** Returns a transfer that replaces the message for the session, undefined to pass it on, or null to drop it. */
+  /** Handles a message. Returns a download to deliver in its place, undefined to pass it on, or null to drop it. */
   told(message: CoordinatorMessage): Promise<Transfer> | null | undefined {
     switch (message.kind) {
       case 'welcome': {

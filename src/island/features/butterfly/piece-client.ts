@@ -19,7 +19,7 @@ export interface PieceRequest {
   readonly mayBeLate?: (() => boolean) | undefined;
 }
 
-/** A peer's status while it is still waiting for the piece itself. */
+/** The HTTP status that a peer returns while it has not yet received the requested piece. */
 const NOT_YET = 503;
 
 /**

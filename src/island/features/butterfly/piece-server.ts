@@ -11,12 +11,12 @@ import {
   readPiecePath,
 } from '../../../protocol/butterfly.ts';
 
-/** Encryption window. It limits memory when many peers download a large piece. */
+/** Bytes encrypted at a time. This limits memory when many peers download a large piece. */
 const WINDOW_BYTES = 1024 * 1024;
 /** A peer may request a piece before it has arrived. These limit the wait and the number of waiting requests. */
 const WAIT_MS = 20_000;
 const MAX_WAITING = 1_024;
-/** Two groups for each of about a thousand fragments. */
+/** Limit on stored groups of pieces: an update and a merge result for each of about a thousand fragments. */
 const MAX_GROUPS = 2_048;
 /** Enough for all islands of a merge, including retries. */
 const MAX_CONNECTIONS = 1_024;

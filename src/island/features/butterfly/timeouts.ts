@@ -8,7 +8,7 @@ const MIN_BYTES_PER_S = 16 * 1024;
 /** Timeout for one piece. `atOnce` is the size of all concurrent requests; the peer uploads about as much to others. */
 export const pieceTimeoutMs = (atOnce: number): number => PEER_STALL_MS + Math.ceil((1000 * atOnce) / MIN_BYTES_PER_S);
 
-/** Stragglers may take this multiple of the time that the first half took. */
+/** Timeout for the slower half of the pieces, as a multiple of the time that the faster half took to arrive. */
 const STRAGGLER_FACTOR = 4;
 const MIN_STRAGGLER_MS = 2_000;
 

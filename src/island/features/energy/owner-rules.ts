@@ -63,7 +63,7 @@ export class OwnerRulesEnforcer {
   /** Schedules the next step according to the duty cycle. */
   stepped(tokens: number, computeMs: number): void {
     this.#rules.stepped?.(tokens, computeMs);
-    // If a pause began during this step, the duty cycle is the paused one and must not delay the next step.
+    // If training was paused during this step, skip the duty-cycle delay, which would postpone resuming.
     if (this.#rules.rest !== null) return;
     this.#nextStepMs = this.#nowMs() + computeMs * (1 / Math.min(1, Math.max(0.01, this.#rules.dutyShare)) - 1);
   }

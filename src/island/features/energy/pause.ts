@@ -17,7 +17,7 @@ export function applyPause(turn: IslandTransition, rest: ExplainedStatus | null)
   if (rest !== null) return reportPause(turn, rest);
   if (before === null) return;
   turn.effect({ kind: 'send', message: { kind: 'standing', ...RESUMED } });
-  // The pause cancelled earlier `due` messages (inner steps finished), so send them again.
+  // The pause made the coordinator forget which fragments had finished their inner steps, so report them again.
   turn.update({ clocks: turn.state.clocks.map((clock) => ({ ...clock, reported: false })) });
   reportDue(turn);
 }

@@ -25,7 +25,7 @@ export const relayFeature: IslandFeature = {
           const own = await context.snapshot(content.fragment);
           context.inBackground(async () => {
             const packed = await averages.pack(content, own);
-            // Only relays accept this upload. After a failover, the coordinator would treat it as a protocol violation.
+            // Only relays accept this upload. After a failover to the coordinator, it would be a protocol error.
             if (context.state.regionMerges > 1) await connection.transfer(packed, 0);
           });
         },

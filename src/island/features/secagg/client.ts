@@ -120,7 +120,7 @@ export class SecAggClient {
     if (round <= this.#lastUnmasked(fragment, this.#identity.publicKey))
       throw untrusted('requested an update that it has already aggregated');
     const weight = weightInMerge(outer, { island: this.#name, tokens, steps });
-    // A smaller weight would round to zero and expose the sites with larger weights.
+    // Refuse a weight so small that this update would round to zero: the sum would then expose the other sites.
     if (weight > 0 && (weight / steps) * outer.innerSteps < MIN_WEIGHT * sum.wholeWeight)
       throw untrusted(
         `set the weight of a full round to ${sum.wholeWeight}, which makes this island's weight negligible`,
@@ -261,7 +261,7 @@ export class SecAggClient {
       );
     if (!isRingConnected(contributors, ring)) throw untrusted("excluded most of one site's neighbors from a sum");
     const keyOf = ({ site }: Contributor): string => sites[site]!.key;
-    // A coordinator that crashed may ask this innocently. It gets no response and restarts the round.
+    // Do not unmask a round twice. A restarted coordinator may ask in good faith, so ignore it; it redoes the round.
     if (contributors.some((who) => who.round <= this.#lastUnmasked(fragment, keyOf(who)))) return undefined;
     // Analytics values do not change between sums, so two sums that differ in one site would reveal its values.
     if (this.#answering !== undefined && this.#answering !== sitesIn(contributors.map(keyOf)))
@@ -288,7 +288,7 @@ async function requireWitnesses(
     throw untrusted(`requested unmasking with ${count} witness signatures, but ${needed} are required`);
 }
 
-/** Whether enough sites did substantial work. A coordinator could otherwise let all but one train almost nothing. */
+/** Whether at least `minSites` sites trained enough steps. If only one did, the sum would reveal its update. */
 async function hideOneAnother(
   { run, outer }: SecureRun,
   { sites }: SumContext,

@@ -26,7 +26,7 @@ export const secaggFeature: IslandFeature = {
 function secaggSession(context: SessionContext): SessionHooks {
   const { platform, exchange } = context;
   const client = new SecAggClient(platform.name, platform.identity);
-  /** The run's settings with the current round length, which determines whose work is enough to hide another's. */
+  /** The run's settings with the current inner steps per round, to check that enough sites trained substantially. */
   const runAt = (fragment: number) => {
     const { work, newest } = context.state;
     const innerSteps = innerStepsAt(work!.outer, newest[fragment]?.runStep ?? 0);

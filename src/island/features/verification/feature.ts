@@ -15,7 +15,7 @@ export const verificationFeature: IslandFeature = {
     receipt: (turn, message) => turn.effect({ kind: 'receipt', message }),
   },
   session: (context) => ({
-    // A commitment includes a sketch of the update, so it must never accompany a masked one.
+    // The verification commitment includes a sketch of the update, which would leak a masked update, so omit it.
     planUpload: async ({ masked }) =>
       masked === undefined ? { work: (await context.trainer.account?.()) ?? null } : undefined,
     effects: {

@@ -54,7 +54,7 @@ export function unpackOptimizerState(bytes: Uint8Array, like: ParameterArrays, i
   return { step: step!, age: age!, lossScale: lossScale!, goodSteps: goodSteps!, moments };
 }
 
-/** Moments sum clipped gradients, so their norm is bounded. Larger ones would let an island steer its update. */
+/** Rejects optimizer moments too large to come from clipped gradients. Forged ones could steer an island's update. */
 function requirePlausible(moments: ParameterArrays, { clipNorm, muonMomentum, sgdMomentum }: Job['inner']): void {
   const squaredNorms = new Map<string, number>();
   for (const [name, data] of moments) {

@@ -26,7 +26,7 @@ import { trustedFiles } from './data-files.ts';
 import { readImages } from './image-data.ts';
 import type { Preparation } from './preparation.ts';
 
-/** What the reader dropped, converted or guessed in these files. */
+/** Warnings about content that the text reader dropped, converted or had to guess in these files. */
 export const textNotices = (
   { data }: Job,
   { files }: Pick<Passages, 'files'>,

@@ -103,7 +103,7 @@ function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer
 export interface ExampleSubset {
   readonly set: ExampleSet;
   readonly rows: Uint32Array;
-  /** What was skipped, imputed or guessed in an owner's files. */
+  /** Warnings about data that was skipped, imputed or guessed while reading the island owner's files. */
   readonly notices?: readonly string[];
 }
 
@@ -111,7 +111,7 @@ export interface RunExamples {
   /** Falls back to all training rows if the shard is empty. */
   training(shard: Shard): ExampleSubset;
   heldOut(): ExampleSubset;
-  /** What was skipped, imputed or guessed. */
+  /** Warnings about data that was skipped, imputed or guessed while reading the files. */
   readonly notices?: readonly string[];
 }
 

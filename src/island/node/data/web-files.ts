@@ -188,7 +188,7 @@ const isDisk = (error: unknown): boolean =>
 async function receive(url: string, part: string, options: Options): Promise<void> {
   const have = bytesOf(part);
   const response = await get(new URL(url), have, options, 0);
-  // Nothing follows the partial file: it is complete or from another version, which the hash will show.
+  // The server has no further bytes: the local file is complete or of another version. The hash check decides.
   if (response === undefined) return;
   const isResumed =
     response.statusCode === 206 && response.headers['content-range']?.startsWith(`bytes ${have}-`) === true;

@@ -59,7 +59,7 @@ export async function readModel(
 ): Promise<RunOfferWithModel | undefined> {
   const offer = await read(host, options, signal, ({ welcome, preparation, base, parameters }) => {
     const { fragments, job, manifest } = welcome!;
-    // First called when the preparation has arrived, which is before the weights.
+    // Check memory early: this first runs once the preprocessing has arrived, before the weights download.
     const need = islandMemoryNeed(job, fragmentsIn(manifest));
     if (need !== undefined) requireMemory(need);
     const hasBase = job.model.lora === undefined || base !== null;

@@ -38,7 +38,7 @@ export class BaseFile implements Sink {
     return bytes;
   }
 
-  /** A closed file descriptor may have been reused for another file. */
+  /** Throws once the file is closed, because its descriptor may have been reused for another file. */
   #requireOpen(): void {
     if (!this.#isOpen) throw explainSystemError(new Error('a newer download has replaced it'), `use ${this.file}`);
   }

@@ -90,7 +90,7 @@ export class LeasedIsland {
   #starts = 0;
   #paidMs = Number.NEGATIVE_INFINITY;
   #isRegistered = false;
-  /** True while it resubmits receipts from before a restart, most of which the market already has. */
+  /** True while receipts from before a provider restart are resubmitted. The market already has most of them. */
   #isBehind = false;
   /** The island has exited successfully. */
   #isDone = false;
@@ -132,7 +132,7 @@ export class LeasedIsland {
     });
   }
 
-  /** Attributes the time since the last call to the island's present state. */
+  /** Adds the time since the last call to the idle time, if the island is not training or is paused. */
   #countIdle(): void {
     const nowMs = performance.now();
     if (this.#working === undefined || this.#working.isPaused?.()) this.#idleMs += nowMs - this.#countedMs;
@@ -165,7 +165,7 @@ export class LeasedIsland {
     const idleMs = this.#idleMs;
     await this.#client.send({ kind: 'work', lease, receipts: [...this.#unsent], idleS: Math.round(idleMs) / 1000 });
     this.#idleMs -= idleMs;
-    // Skip the interval after a full batch, and for the first new work after a restart.
+    // Start the wait until the next submission, unless the batch was full or was a resubmission after a restart.
     if (this.#unsent.length < MAX_RECEIPTS_PER_MESSAGE) {
       if (!this.#isBehind) this.#paidMs = performance.now();
       this.#isBehind = false;

@@ -9,7 +9,7 @@ import { type Prices, priceForMicro, pricesSchema } from '../../core/matching/pr
 import type { MarketClient } from '../market-client.ts';
 import type { ProviderOptions } from './provider.ts';
 
-/** Kept short, because other providers are bidding meanwhile. */
+/** Timeout for the price script. It is short, because other providers are bidding meanwhile. */
 const TIMEOUT_MS = 2_000;
 const MAX_OUTPUT_BYTES = 1_024;
 

@@ -212,7 +212,7 @@ export class Provider {
 
   async #bid({ asked, bids, key }: ParticipantView, leases: readonly LeaseView[]): Promise<void> {
     const { client, offer, say } = this.#options;
-    // An older market would drop the cap, and bill the tenant for the headroom.
+    // Add a price margin only if the market supports hourly caps; an older one would bill the margin in full.
     const headroom = client.about.features?.includes('hourly-cap') ? HEADROOMS[0] : undefined;
     const rules = { ...this.#options.rules, headroom };
     const nowS = Math.floor(Date.now() / 1000);
@@ -240,7 +240,7 @@ export class Provider {
     for (const id of this.#bids.keys()) if (!asked.some((order) => callOf(order) === id)) this.#bids.delete(id);
   }
 
-  /** Lowers the headroom until the bid is within the order's secret price limit. Returns the accepted bid, if any. */
+  /** Retries with smaller price margins until the bid meets the order's hidden price limit. Returns it if placed. */
   async #submit(bid: BidTerms): Promise<BidTerms | undefined> {
     const cap = bid.price.maxPerHourMicro;
     const prices = cap === undefined ? [bid.price] : HEADROOMS.map((each) => priceOfWork(cap, bid.tokensPerS, each));

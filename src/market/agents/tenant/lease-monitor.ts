@@ -16,14 +16,14 @@ export interface SeenIsland {
   readonly tokens: number;
 }
 
-/** Leaves 15 s for new bids, so that a lease is replaced within a minute. */
+/** Time for a rented island to connect. With 15 s for new bids, a lease is replaced within a minute. */
 const CONNECT_TIMEOUT_S = 40;
-/** Covers a restart or a reconnect. */
+/** How long an island may be paused or disconnected before it counts as stalled; enough to restart or reconnect. */
 const PAUSE_TIMEOUT_S = 15;
 /** The default `policy.startDelayS`: every solar home waits this long before its first step, so a replacement would be no faster. */
 const START_DELAY_S = 60;
 const MAX_TIMEOUT_S = 900;
-/** Covers loading the data and the first step. The model's download time is added. */
+/** Time allowed for loading the data and taking the first step. The model's download time is added. */
 const START_TIMEOUT_S = 900;
 const MIN_DOWNLINK_BITS_PER_S = 1e6;
 /** After this many consecutive replacements without a started island, all timeouts back off. */
@@ -62,10 +62,10 @@ const startsSoon = ({ standing: { reason, next } }: SeenIsland, unixS: number): 
 type Monitored = Pick<LeaseView, 'id' | 'provider'>;
 
 interface Track {
-  /** When it was last seen ready, and last seen ready or loading. */
+  /** When the lease last had a ready island (`readyS`), and a ready or loading one (`connectedS`). */
   readyS: number;
   connectedS: number;
-  /** When it was last seen in a phase other than ready. */
+  /** When the lease was last seen without a ready island. */
   troubledS: number;
   hasTrained: boolean;
 }
@@ -74,7 +74,7 @@ export class LeaseMonitor {
   readonly #startTimeoutS: number;
   readonly #tracks = new Map<string, Track>();
   readonly #replacedLeases = new Set<string>();
-  /** By provider. */
+  /** Number of replaced leases and time of the last replacement, by provider. */
   readonly #replacements = new Map<string, { readonly count: number; readonly atS: number }>();
   #replacedInARow = 0;
 

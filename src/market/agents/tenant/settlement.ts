@@ -33,7 +33,7 @@ export class MergedTokens {
   }
 }
 
-/** The newest receipts covering `tokens` per fragment, oldest first, as the market ignores out-of-order receipts. */
+/** The latest receipts that add up to `tokens` per fragment, sorted oldest first, as the market requires. */
 export function newestReceipts(
   all: readonly SignedReceipt[],
   keys: readonly string[],

@@ -33,10 +33,10 @@ const REPLACED: ReadonlySet<LeaseEnd> = new Set([...BROKEN, 'reclaimed']);
 /** Reclaiming with less notice than this counts as a broken lease, whatever the bid said. */
 const MIN_NOTICE_S = 60;
 
-/** A provider's agent polls at least every 8 s. */
+/** A provider silent for this long has missed two heartbeats: its agent polls at least every 8 s. */
 const MISSED_HEARTBEATS_S = 18;
 
-/** A replacement rests on the tenant's report. It counts against the provider only if the market also lost contact. */
+/** Whether the market also lost contact with a replaced provider. A tenant's report alone does not harm reputation. */
 const hasVanished = ({ heardS, nowS }: MarketContext, provider: string, end: LeaseEnd): boolean =>
   end === 'replaced' && heardS(provider) < nowS - MISSED_HEARTBEATS_S;
 

@@ -1,4 +1,4 @@
-/** Escrow, debts and fees. The `what` texts are hashed into the journal. */
+/** Escrow, debts and fees. Transfer descriptions (`what`) are part of the journal's hash chain. */
 
 import { claimOf, debtOf, escrowOf, FEES, fundsOf } from '../ledger/accounts.ts';
 import { accountOf, availableMicro } from '../ledger/ledger.ts';

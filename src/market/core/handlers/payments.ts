@@ -145,7 +145,7 @@ export function decide(context: MarketContext, { payment: id, paid }: CommandOf<
   if (payment?.life.state !== 'disputed' && payment?.life.state !== 'objected')
     throw invalidState(`There is no dispute about a payment ${id}.`, 'See `heliotrope ledger disputes`.');
   end(context, payment, paid ? 'paid' : 'decided-against');
-  // The rejection counted as one broken lease, however many payments it had. Undo that once.
+  // Rejected work cost the provider's reputation one broken lease, not one per payment, so restore it only once.
   const lease = context.market.leases.get(payment.lease);
   if (paid && lease?.rejected !== undefined) {
     context.market.leases.set(lease.id, { ...lease, rejected: undefined });

@@ -84,7 +84,7 @@ function requireFit(context: MarketContext, { id, wants }: Order, terms: Command
   const made = context.market.offers.get(context.by!);
   if (made === undefined)
     throw invalidState('You have no offer on this market.', 'Make one: `heliotrope provide --market URL`.');
-  // Price, carbon and hours are checked against the bid instead.
+  // Check the offer against the order, except for price, carbon and hours, which are checked on the bid.
   const fails = screen(context.market, made, wants, context.nowS).fails.filter(
     (each) => !['price', 'carbon', 'hours'].includes(each),
   );

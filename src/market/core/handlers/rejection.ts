@@ -33,7 +33,7 @@ function rejectWork(context: MarketContext, id: string, objection: Objection): v
     if (payment.life.state === 'pending') objectTo(context, payment, objection);
   if (lease === undefined || lease.rejected !== undefined) return;
   if (lease.life.state !== 'closed') closeLease(context, market.leases.get(id)!, 'false-work');
-  // The lease had counted as fulfilled: it closed normally, or the provider won an earlier dispute.
+  // Recount a fulfilled lease as broken. It had closed normally, or the provider had won an earlier dispute.
   else if (!BROKEN.has(lease.life.end) || lease.life.end === 'false-work')
     updateReputation(context, lease.provider, { broken: 1, kept: lease.tokens > 0 ? -1 : 0 });
 }

@@ -260,7 +260,7 @@ export function takeOver(
       `The premium of ${formatCredits(premiumMicro)} credits leaves nothing to pay for the lease's work.`,
       `Add credits: \`heliotrope ledger deposit ${group.deployment} CREDITS\`.`,
     );
-  // The seller's order does not look for a replacement.
+  // End bidding on the seller's order, so that it does not rent a replacement for the lease it sold.
   const sold = market.orders.get(lease.order)!;
   if (sold.life.state === 'open') settleOrder(context, sold);
   // The seller keeps the hours before the sold range.

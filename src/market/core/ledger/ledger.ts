@@ -168,7 +168,7 @@ export function pruneTransfers({ transfers }: Ledger, nowS: number): void {
   for (const { asked, atS } of transfers.of('ended')) if (atS < nowS - TRANSFER_RETENTION_S) transfers.delete(asked.id);
 }
 
-/** Checks the ledger's invariants. Returns the first violation, or undefined. */
+/** Checks the ledger's invariants. Returns a description of the first that fails, or undefined. */
 export function imbalanceOf(ledger: Ledger): string | undefined {
   let sum = 0n;
   const held = new Map<string, number>();

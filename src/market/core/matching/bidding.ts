@@ -67,7 +67,7 @@ export function bidsOn(
 /**
  * Converts an hourly price to a token price.
  *
- * @param headroom the hourly price is earned at the throughput divided by this; an hourly cap then limits the cost
+ * @param headroom multiplies the token price, in case training is slower than estimated; cost per hour stays capped
  */
 export const priceOfWork = (perHourMicro: number, tokensPerS: number, headroom?: number): Price => ({
   perMTokensMicro: Math.ceil(

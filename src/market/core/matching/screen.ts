@@ -174,8 +174,8 @@ export function screenAll(
 const MAX_INVITED = 200;
 
 /**
- * Shortlists providers from a list sorted by price: half by price and half by reliability. Keys are free, so a flood of
- * cheap fake offers must not displace established providers.
+ * Shortlists providers from a list sorted by price: half by price and half by reliability. New identities cost nothing,
+ * so a flood of cheap fake offers must not displace established providers.
  */
 export function shortlistProviders<Fit>(
   market: TrackRecords,
@@ -229,7 +229,7 @@ const DESCRIPTIONS: Readonly<Record<Condition, (wants: OrderRequirements) => str
   hours: () => 'availability in the requested hours',
 };
 
-/** An offer exceeds an upper limit, and lacks anything else. */
+/** The verb for a failed requirement in messages: offers "exceed" price and carbon limits, and "lack" the rest. */
 function verbOf(condition: Condition, offers: number): string {
   const s = offers === 1 ? 's' : '';
   return condition === 'price' || condition === 'carbon' ? `exceed${s} the limit of` : `lack${s}`;

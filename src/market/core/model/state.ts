@@ -160,7 +160,7 @@ export const HALF_LIFE_S = 30 * 86_400;
 export interface Audit {
   readonly provider: string;
   readonly auditor: string;
-  /** Per island. */
+  /** The audited training throughput of one island. */
   readonly flopPerS: number;
   readonly atS: number;
 }

@@ -1,4 +1,4 @@
-/** The surroundings of an operation. The CLI and the public API each provide their own. */
+/** What an operation needs from its caller: the runs folder, the environment and a message callback. */
 export interface OperationContext {
   /** Absolute path of the folder that stores runs. */
   readonly runs: string;

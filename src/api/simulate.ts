@@ -62,7 +62,7 @@ export async function simulateSource(source: string, file: string, options: Simu
   const startedMs = performance.now();
   const elapsedS = (): number => (performance.now() - startedMs) / 1_000;
   if ('train' in world) {
-    // Loads the engine.
+    // Imported lazily, because this module loads the training engine.
     const { trainInWorld } = await import('../run/simulated/train-in-world.ts');
     const outcome = await trainInWorld(world, file, out, hooks);
     return { world, outcome, seconds: elapsedS(), report: undefined };

@@ -52,7 +52,7 @@ export function startTask<Event, Result>(
     wakeReaders();
   }) as Promise<Result>;
   async function* events(): AsyncGenerator<Event> {
-    // The loop reports the error, so it is not an unhandled rejection.
+    // The caller's `for await` loop receives the error below, so it must not count as an unhandled rejection.
     result.catch(() => {});
     while (unread.length > 0 || !isSettled) {
       if (unread.length > 0) yield unread.shift()!;

@@ -41,7 +41,7 @@ export function permittedFiles(
   return named.map((asked) => permitted(asked, folders, expands));
 }
 
-/** Uses the first folder with a match. */
+/** Resolves one path or glob in the first allowed folder in which it matches a file. */
 function permitted(named: string, folders: readonly string[], expands: boolean): Permitted {
   const isGlob = expands && GLOB.test(named);
   if (named.length > MAX_PATTERN_CHARS || named.includes('\0') || (isGlob && !isBounded(named)))

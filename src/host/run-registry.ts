@@ -237,7 +237,7 @@ export class RunRegistry implements Runs {
     return hosted;
   }
 
-  /** Persists a stage change for the next process. A full disk loses only this record. */
+  /** Saves a run's new stage for the next host process. If the disk is full, the run continues without saving it. */
   #persistStage(hosted: RunSupervisor): void {
     const { run, stage } = hosted;
     const { isLasting, runs, emit, cluster } = this.#options;
@@ -341,7 +341,7 @@ export class RunRegistry implements Runs {
     return this.#runs.get(run)?.stage.kind === 'live';
   }
 
-  /** In a cluster, a local folder may belong to a run that another host now owns. */
+  /** Whether this host owns the run. In a cluster, a local folder may belong to a run that another host now owns. */
   #isOwn(run: string): boolean {
     const { cluster, runs } = this.#options;
     if (cluster === undefined || cluster.held.has(run)) return true;

@@ -133,7 +133,7 @@ export class RunSupervisor {
       (prepared) => {
         if (prepared !== undefined) {
           this.#enter({ kind: 'preparing' });
-          // A failure shows in the stage.
+          // The rejection can be ignored: `#begin` has already put the run into the `failed` stage.
           return this.#begin(async () => ({ folder, keptAs, unlock, prepared, isResumed: false })).catch(() => {});
         }
         unlock();
@@ -296,7 +296,7 @@ export class RunSupervisor {
       if (restart === undefined) opened.unlock();
       this.#options.cpu.end();
     }
-    // A failure shows in the stage.
+    // The rejection can be ignored: `#begin` has already put the run into the `failed` stage.
     if (restart !== undefined) await this.#begin(async () => restart).catch(() => {});
   }
 

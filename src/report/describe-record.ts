@@ -7,7 +7,7 @@ import { sanitized } from '../util/terminal-text.ts';
 import { describeLimitedLoss } from './model-quality.ts';
 import type { LiveRecord } from './records.ts';
 
-/** One sanitized sentence for the run's log, or undefined for chart-only records. Parts come from islands. */
+/** One log sentence for a record; undefined if only charts use it. Sanitized, as it quotes untrusted island text. */
 export function describeRecord(record: LiveRecord): string | undefined {
   const sentence = sentenceOf(record);
   return sentence === undefined ? undefined : sanitized(sentence);

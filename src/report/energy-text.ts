@@ -38,7 +38,7 @@ const estimatedText = ({ estimatedWh, parts }: RunEnergy, { wattsPerCore }: Ener
 const networkText = (wh: number): string =>
   `the network ${watthours(wh)} (assumed: ${SUSTAINABLE_WEB_DESIGN.whPerGB} Wh/GB, ${SUSTAINABLE_WEB_DESIGN.source})`;
 
-/** measured 80 %, modelled 5 %, assumed 15 % */
+/** Formats the energy shares by data quality, as in "measured 80 %, modelled 5 %, assumed 15 %". */
 export const qualityShares = ({ qualityWh, totalWh }: Pick<RunEnergy, 'qualityWh' | 'totalWh'>): string =>
   QUALITIES.filter((quality) => qualityWh[quality] > 0)
     .map((quality) => `${quality} ${percent(qualityWh[quality] / totalWh)}`)
@@ -51,7 +51,7 @@ const SOURCES = [
   ['unallocated', 'unallocated'],
 ] as const;
 
-/** sun 60 %, battery 10 %, grid 25 %, unallocated 5 % */
+/** Formats the energy shares by source, as in "sun 60 %, battery 10 %, grid 25 %, unallocated 5 %". */
 export const sourceShares = ({ computeWh, totalWh }: Pick<RunEnergy, 'computeWh' | 'totalWh'>): string =>
   SOURCES.filter(([, source]) => computeWh[source] > 0)
     .map(([name, source]) => `${name} ${percent(computeWh[source] / totalWh)}`)

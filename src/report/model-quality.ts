@@ -73,7 +73,7 @@ export function headlineOf(
   };
 }
 
-/** A ratio above the usual noise between two validations. */
+/** A validation loss above this multiple of its minimum counts as overfitting rather than noise. */
 const OVERFIT_RATIO = 1.01;
 
 /** A warning if the validation loss has risen from its minimum, which suggests overfitting. Otherwise null. */

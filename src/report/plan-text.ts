@@ -200,7 +200,7 @@ function reasons(question: Question, plan: FoundPlan, verdict: Verdict): readonl
   ];
 }
 
-/** What a faster coordinator gains: time, or only a lower loss if another plan is as fast without it. */
+/** Describes the gain from a faster coordinator: less time, or a lower loss if another plan is already as fast. */
 function hostReason({ times, plan }: NonNullable<Verdict['fasterHost']>, sooner: FoundPlan | undefined): string {
   const inPlaceOf =
     sooner === undefined || plan.calendarS < 0.9 * sooner.calendarS

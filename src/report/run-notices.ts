@@ -10,7 +10,7 @@ import { ON_WIRE } from '../protocol/link-share.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { count, duration } from '../util/format.ts';
 
-/** Largest useful error in the estimated share of unclipped updates. */
+/** Adaptive clipping estimates the share of unclipped updates. With a larger error, that estimate is useless. */
 const MAX_QUANTILE_ERROR = 0.2;
 
 /** Startup notices on the guarantee and cost of differential privacy. @param trained trained parameter count */

@@ -23,7 +23,7 @@ export interface DeployOptions {
   readonly image?: string;
   readonly namespace?: string;
   readonly claim?: string;
-  /** ACT per hour. */
+  /** Maximum price per hour in ACT, the Akash marketplace's currency. */
   readonly maxPrice?: number;
   readonly out?: string;
 }

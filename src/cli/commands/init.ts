@@ -87,7 +87,7 @@ function chooseSet(found: FoundData, place: string, { kind, target }: InitOption
   );
 }
 
-/** The draft, after the checks that `train` makes before it starts. */
+/** Drafts the run file, and validates it with the checks that `train` makes before it starts. */
 async function checkedDraft(set: DataSet, others: readonly DataSet[], file: string, name: string, target?: string) {
   try {
     const draft = await draftRunFile(set, file, name, target);

@@ -173,7 +173,7 @@ function* chunks(lines: Iterable<string>): Generator<Buffer> {
   yield Buffer.from(chunk);
 }
 
-/** A pipe gets the cells as they are, and a terminal gets no control characters. */
+/** Prints to stdout. Control characters are removed for a terminal, and kept for a pipe. */
 async function printLines(lines: Iterable<string>): Promise<void> {
   const { stdout } = process;
   for (const chunk of chunks(lines)) {

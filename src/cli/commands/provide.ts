@@ -172,7 +172,7 @@ async function setUp(file: string, options: ProvideOptions, { json }: CommandCon
   parseSite(text, file);
   makeFolder(path.dirname(file));
   if (existsSync(file)) copyFileSync(file, `${file}.1`);
-  // It holds the home's location, and may hold a meter's password.
+  // Only the owner may read the site file: it holds the home's location, and may hold a meter's password.
   writeFileAtomic(file, text, 0o600);
   const { placeLabel, latitudeDeg, longitudeDeg, timeZone, mode } = answers;
   tell(

@@ -85,7 +85,7 @@ export function paced(speed: number, next: SimulationObserver | undefined): Simu
   };
 }
 
-/** No model is trained, so losses are omitted. */
+/** Describes a simulation event in one line. Losses are omitted, because no model is trained. */
 function describeEvent(record: LiveRecord): string | undefined {
   switch (record.kind) {
     case 'merge':

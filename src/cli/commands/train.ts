@@ -23,7 +23,7 @@ import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts
 import { withStages } from '../live/stages.ts';
 import type { OnMarket } from '../market/train.ts';
 
-// Most runs need none of these.
+// These modules are loaded lazily, because most runs need none of them.
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
 const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
 const { planLines, planRun } = lazyModule(() => import('../../run/estimate/dry-run.ts'));

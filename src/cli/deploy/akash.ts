@@ -7,7 +7,7 @@ import { forKubelet } from './kubernetes.ts';
 
 /** Generates an island's deployment for Akash, a container marketplace, in its Stack Definition Language 2.0. */
 
-/** For PyTorch with CUDA, the model and its checkpoints. */
+/** Disk size, enough for PyTorch with CUDA, the model and its checkpoints. */
 const DISK = '40Gi';
 const DEFAULT_MEMORY_GIB = 16;
 
@@ -44,7 +44,7 @@ function requireWithinLimits(values: Readonly<Record<keyof typeof LIMITS, number
 export function akashSdl(island: DeployedIsland, image: string, perHour: number): string {
   const { name, gpus, cpus, memoryGiB = DEFAULT_MEMORY_GIB } = island;
   requireWithinLimits({ '--gpus': gpus, '--cpus': cpus, '--memory': memoryGiB, '--max-price': perHour });
-  // Request it only for several GPUs, since fewer providers offer RAM volumes.
+  // Request a shared-memory volume only for several GPUs, since fewer providers offer RAM volumes.
   const sharedMiB = Math.min(gpus * SHARED_MEMORY_MIB_PER_GPU, (1_024 * memoryGiB) / 2);
   const shared =
     gpus > 1 ? [{ name: 'shm', size: `${sharedMiB}Mi`, attributes: { class: 'ram', persistent: false } }] : [];
@@ -54,7 +54,7 @@ export function akashSdl(island: DeployedIsland, image: string, perHour: number)
       [name]: {
         image,
         command: ['sh', '-euc'],
-        // Akash providers run Kubernetes.
+        // Akash providers run Kubernetes, so `$` in the command must be escaped for the kubelet.
         args: [forKubelet(`${identity(name)}\nexec ${torchrun(island, [])}\n`)],
         env: ['HELIOTROPE_INVITATION=', `HELIOTROPE_STATE=/var/lib/heliotrope/${name}`],
         expose: [{ port: UNUSED_PORT, to: [{ global: true }] }],

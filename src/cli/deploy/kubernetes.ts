@@ -24,7 +24,7 @@ const GRACE_PERIOD_S = 60;
 const MAX_RESTARTS = 20;
 /** Restarts of a whole JobSet, each of whose jobs retries six times. */
 const MAX_JOBSET_RESTARTS = 3;
-/** The user of deploy/Dockerfile.torch. */
+/** Group ID of the user that the image in deploy/Dockerfile.torch runs as. */
 const GROUP = 10_001;
 
 export type Manifest = Readonly<Record<string, unknown>>;
@@ -123,7 +123,7 @@ function containerOf(island: DeployedIsland, { image }: ClusterTarget, first: st
   const memory = memoryGiB === undefined ? {} : { memory: `${memoryGiB}Gi` };
   const endpoint = [
     `--rdzv-endpoint=${first}.${name}:${PORT}`,
-    // The first pod's DNS name may not resolve yet when torchrun checks whether it is the host.
+    // Set `is_host` explicitly: the first pod's DNS name may not resolve yet when torchrun tries to detect it.
     '--rdzv-conf=is_host=$((JOB_COMPLETION_INDEX == 0))',
   ];
   const script = `${identity(name)}\nexec ${torchrun(island, endpoint)}\n`;

@@ -160,7 +160,7 @@ function groupFiles(files: readonly DataFile[]): readonly DataSet[] {
   });
 }
 
-/** Each file of images gets the labels of the same count whose path is most similar. */
+/** Pairs each IDX image file with the label file that has the same example count and the most similar path. */
 function pairImages(files: readonly DataFile[], skipped: SkippedFile[]): readonly DataSet[] {
   return files.flatMap((images) => {
     if (images.content.kind !== 'images') return [];

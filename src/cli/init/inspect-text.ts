@@ -16,7 +16,7 @@ export type TextContent =
 
 /** A shorter string in a record is more likely a name or an identifier than the text. */
 const MIN_TEXT_LENGTH = 40;
-/** The messages of the readers begin with a name, which `init` replaces with the file's. */
+/** Placeholder file name. Reader errors begin with it, and `init` shows the real file name instead. */
 const SOURCE = { name: 'it', code: 'HELIO-1003' } as const;
 
 const unusable = (reason: string): TextContent => ({ kind: 'unusable', reason });
@@ -37,7 +37,7 @@ const decoded = (head: Uint8Array, isCut: boolean): string =>
 export const inspectText = (head: Uint8Array, isCut: boolean): TextContent =>
   explained(() => (decoded(head, isCut).trim() === '' && !isCut ? unusable('is empty') : { kind: 'text' }));
 
-/** The first record that has something to learn decides. @param isCut whether the file goes on after `head` */
+/** Classifies a JSON file by its first record with training text. @param isCut whether the file goes on after `head` */
 export const inspectRecords = (head: Uint8Array, isCut: boolean): TextContent =>
   explained(() => {
     const text = decoded(head, isCut);
@@ -62,7 +62,7 @@ export const inspectRecords = (head: Uint8Array, isCut: boolean): TextContent =>
 
 const NO_TEXT = unusable('has no field with text or messages');
 
-/** @returns undefined where the reader knows the layout or refuses it by name; null where nothing looks like text */
+/** Guesses the text field. Undefined if the reader decides by itself; null if no field looks like text. */
 function guessField(record: JsonObject): string | null | undefined {
   const fields = Object.entries(record);
   const isString = (name: string): boolean => typeof record[name] === 'string';

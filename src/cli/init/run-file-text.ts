@@ -23,7 +23,7 @@ interface Section {
 }
 
 const CHAT_MODEL = 'HuggingFaceTB/SmolLM2-135M-Instruct';
-/** More text files than this are named by patterns where that is exact. */
+/** With more text files than this, the run file lists globs instead, provided that they match no other file. */
 const MAX_LISTED_FILES = 12;
 /** The limit of `data.paths` and `data.table`. */
 const MAX_PATHS = 10_000;

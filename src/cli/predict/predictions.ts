@@ -23,7 +23,7 @@ export interface Predictions {
   readonly notices: readonly string[];
 }
 
-/** The digits that a float32 holds. */
+/** Rounds to 7 significant digits, the precision of a float32. */
 const rounded = (value: number): number => Number(value.toPrecision(7));
 const MS_PER_DAY = 86_400_000;
 
@@ -42,7 +42,7 @@ function interpret(task: Task, outputs: Float32Array) {
   return { values: [task.classes[best]!], probabilities: softmax(outputs).map(rounded) };
 }
 
-/** A name that `taken` does not have yet, which is added to it. */
+/** Makes `name` unique with a numeric suffix if `taken` already has it, and adds the result to `taken`. */
 export function distinctName(name: string, taken: Set<string>): string {
   let distinct = name;
   for (let n = 2; taken.has(distinct); n++) distinct = `${name}_${n}`;
@@ -69,7 +69,7 @@ export function* csvLines({ task, columns, rows }: Predictions, separator = ',')
 
 /** What makes a spreadsheet evaluate a cell, with the full-width forms (OWASP, "CSV Injection"). */
 const FORMULA = /^\s*[=+\-@＝＋－＠]|^[\t\r]/;
-/** A signed number in any notation, or a dash for a missing value. Neither can call anything. */
+/** A signed number in any notation, or a dash for a missing value. Both are harmless and need no escaping. */
 const SIGNED_NUMBER = /^(?:-+|[+-]\p{Sc}?[\p{Zs}.,]?\d[\d.,'’\p{Zs}]*(?:[eE][+-]?\d+)?[%\p{Sc}]?)$/u;
 
 /** Text that a spreadsheet would run as a formula gets a leading apostrophe. */
@@ -98,7 +98,7 @@ export function* jsonRows({ task, columns, rows }: Predictions): Generator<objec
   }
 }
 
-/** What the JSON output says beside its rows. */
+/** The top-level fields of the JSON output, other than the predictions. */
 export const jsonSummary = ({ task, rows, notices }: Predictions): object => ({
   task: task.kind,
   targets: predictedNames(task),

@@ -15,7 +15,7 @@ import type { Predictor } from '../../ml/inference/predictor.ts';
 import { HelioError } from '../../util/errors.ts';
 import { distinctName, type InputCell, type PredictedRow, type Predictions, type Task } from './predictions.ts';
 
-/** Not hidden files, nor the lock files of Excel. */
+/** Matches table file names, except hidden files and Excel's lock files (`~$…`). */
 const TABLE_FILE = /^(?!\.|~\$).*\.(?:[ct]sv(?:\.gz|\.zst)?|xlsx|parquet)$/is;
 
 /** The named files, and the tables directly in the named folders. @throws HelioError HELIO-1003 for an image, or a folder without any */
@@ -71,7 +71,7 @@ export async function predictRows(
   };
 }
 
-/** The columns of all files, and each file's own name for them. `Age` joins `age`, unless a file has both. */
+/** Merges the files' headers, and maps each file's spellings to them. `Age` matches `age`, unless one file has both. */
 function joinHeaders(headers: readonly (readonly string[])[]) {
   const names = new Set<string>();
   const spellings = headers.map((header) => {

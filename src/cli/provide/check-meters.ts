@@ -66,7 +66,7 @@ export async function probeMeters(meters: readonly MeterEntry[], canEstimate: bo
   const power = measures('grid-power') || measures('pv-power');
   const fatal = problems.find(({ code }) => code === 'HELIO-6104') ?? (power || canEstimate ? undefined : problems[0]);
   if (fatal !== undefined) throw fatal;
-  // The owner is about to be asked for the panels, and should know why.
+  // Show the failed readings, so that the owner knows why the next questions ask about the solar panels.
   if (!power) for (const [i, report] of reports.entries()) tellReport(meters[i]!.template, report);
   const isPowerMeterSilent = failures.some(({ quantity }) => quantity === 'grid-power' || quantity === 'pv-power');
   return { power, battery: measures('battery-charge'), isPowerMeterSilent };

@@ -43,7 +43,7 @@ export function longitudeWarning(longitudeDeg: number, timeZone: string): string
   const offset = new Intl.DateTimeFormat('en', { timeZone, timeZoneName: 'longOffset' }).format(Date.UTC(2025, 0));
   const [, hours = '0'] = /GMT([-+]\d\d)/.exec(offset) ?? [];
   const apartH = Math.abs(longitudeDeg / 15 - Number(hours)) % 24;
-  // Servers use UTC wherever they are.
+  // UTC is exempt from the check, because servers use it wherever they are.
   if (/UTC$/.test(timeZone) || Math.min(apartH, 24 - apartH) <= MAX_SOLAR_OFFSET_H) return undefined;
   return `Check this: longitude ${longitudeDeg} is far from the time zone ${timeZone}. West is negative. Correct either one in site.yaml.`;
 }

@@ -71,7 +71,7 @@ function parseMeter(text: string): MeterEntry {
   const [template = '', ...pairs] = text.split(',');
   const settings = pairs.map((pair) => {
     const at = pair.indexOf('=');
-    // The text is not repeated: it may hold a password.
+    // The error does not quote the setting, because it may hold a password.
     if (at < 1)
       throw new HelioError(
         'HELIO-1006',

@@ -64,7 +64,7 @@ export function siteText(
     const stop = Math.min(90, Math.max(30, reservePercent + 10));
     lines.push(`  batteryStartPercent: ${Math.max(60, Math.min(95, stop + 20))}`, `  batteryStopPercent: ${stop}`);
   } else if (reservePercent !== DEFAULT_RESERVE_PERCENT) {
-    // A battery that is known only from a meter has no `battery` section for its reserve.
+    // A battery known only from a meter has no `battery` section, so the stop threshold enforces the owner's reserve.
     const stop = Math.min(99, Math.max(30, reservePercent));
     lines.push(`  batteryStartPercent: ${Math.max(60, Math.min(100, stop + 20))}`, `  batteryStopPercent: ${stop}`);
   }

@@ -22,7 +22,7 @@ function countsOf(job: Job, folder: string): ParameterCounts | undefined {
   try {
     read = JSON.parse(readFileSync(path.join(placeOfModel(base, folder), 'config.json'), 'utf8'));
   } catch {
-    // Opening the base reports this.
+    // An unreadable config.json is reported later, when the base model is loaded.
     return undefined;
   }
   return minParameterCounts({ ...job, model: { ...job.model, config: read ?? undefined } });

@@ -170,7 +170,7 @@ export function checkOuter(job: Job): void {
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
 }
 
-/** Maximum ratio of island weights under secure aggregation. Light updates would not hide a much heavier one. */
+/** Maximum ratio of island weights under secure aggregation. A far heavier update would show through the sum. */
 const MAX_WEIGHT_RATIO = 8;
 
 const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => {
@@ -257,7 +257,7 @@ function privacyRules({ outer }: Job): readonly Rule[] {
  * @throws HelioError HELIO-1001
  */
 export function checkResumedSettings(before: Partial<OuterSettings>, now: OuterSettings): void {
-  // An optimizer that is no longer registered may have kept a second buffer.
+  // An outer optimizer that is no longer registered may have stored a second state buffer, like Adam's second moment.
   const mayKeep = (name: string): boolean => !OUTER_OPTIMIZERS.names.includes(name) || keepsSecond(name);
   const second = (name: string): string | false => mayKeep(name) && name.replace(/^yogi$/, 'adam');
   const changed = (['fragments', 'fragmentation', 'optimizer', 'shareMomentumEvery'] as const).find((key) => {

@@ -56,20 +56,20 @@ function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: numb
     adamRate: Number(Math.max(ADAM_SHARE * rate, byWidth).toPrecision(3)),
     // Momentum carried beyond one round is mostly the island's own noise.
     muonMomentum: innerSteps < 10 ? 0.7 : 0.8,
-    // Outer momentum amplifies weight decay, like everything that islands agree on.
+    // Outer momentum amplifies weight decay, as it does any change that all islands' updates have in common.
     weightDecay: { matrix: 0.05, embedding: 0 },
     // Outer momentum takes several rounds to build up, which already acts as a warm-up.
     warmUpSteps: Math.min(WARM_UP_STEPS / 2, Math.floor(stop.steps / 2)),
     ...(isEndless(stop.steps) ? ENDLESS_INNER : {}),
   };
 }
-/** With earlier decay, the learning rate is too low after a few thousand steps (docs/design/decisions.md). */
+/** For endless runs. Earlier decay leaves too low a rate after a few thousand steps (docs/design/decisions.md). */
 const ENDLESS_INNER = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
 const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
 const MAX_ADAM_RATE = 0.05;
 const ADAM_TIMES_WIDTH = 3.2;
 
-/** Control variates need plain gradients. Clipping is loose: an island's gradient can be large at a zero mean. */
+/** SCAFFOLD needs SGD without momentum. Clipping is loose: local gradients can be large even if their mean is zero. */
 const SCAFFOLD_INNER = { sgdMomentum: 0, clipNorm: 10 } as const;
 
 /**
@@ -84,7 +84,7 @@ function defaultRate(optimizer: Job['inner']['optimizer'], { model, stop, outer 
   if (optimizer === 'muon' && isEndless(steps)) return MAX_MUON_RATE;
   if (optimizer === 'muon') {
     const rate = Math.min(MAX_MUON_RATE, Math.max(0.004, twoDigits(0.6 / Math.sqrt(steps))));
-    // The mean of single steps has a smaller norm than each step, and islands have not drifted apart.
+    // Data-parallel tolerates twice the rate: averaging every step shrinks the update, and islands never drift apart.
     return outer.strategy === 'data-parallel' ? 2 * rate : rate;
   }
   return optimizer === 'adamw' ? 0.004 : 0.05;

@@ -28,7 +28,7 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
   };
 }
 
-/** γ of the weight average that a run ends with (docs/design/decisions.md). */
+/** Parameter γ of the running weight average that becomes the final model; 0 disables it (docs/design/decisions.md). */
 function tailAverageOf(steps: number, rounds: number, twoBits: boolean): number {
   // With 2-bit updates the learning rate stays high for longer, so there is more noise to average out.
   if (isEndless(steps)) return twoBits ? 10 : 16;
@@ -59,8 +59,8 @@ export function suitsTwoBits(file: RunFile): boolean {
   // int2 cannot encode zero, so unused rows of an untied embedding would drift.
   const isTied = model.tied !== false;
   const ruled: Readonly<Record<string, unknown>> = { ...chooseSettings({ ...shape, twoBits: true }) };
-  // Spelling out a default changes nothing, except for codecs and averaging rules: users set those to compare them, so
-  // all use 4 bits.
+  // A key set to its default keeps 2-bit updates. An explicit codec or averaging rule never does: users set those to
+  // compare them, so every choice gets the same 4-bit defaults.
   const isPlain = Object.entries(given).every(
     ([key, value]) => TWO_BIT_COMPATIBLE_KEYS.has(key) || (value === ruled[key] && !/Codec$|^averaging$/.test(key)),
   );
@@ -92,7 +92,7 @@ export function shortRoundIntervals(file: RunFile, innerSteps: number) {
   };
 }
 
-/** The maximum number of sums that one island contributes to. */
+/** The maximum number of rounds (secure sums) that one island contributes to, for privacy accounting. */
 const sumsPerIsland = ({ outer: { sampling }, islands }: RunFile, rounds: number): number =>
   sampling === undefined ? rounds : maxRoundsPerIsland(sampling, islands, rounds);
 

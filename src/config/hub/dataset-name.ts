@@ -15,9 +15,9 @@ export interface DatasetName {
   readonly maxGB?: number | undefined;
   /** How many row groups are read, in the order of `sampleRowGroups`. A run stores it when it begins. */
   readonly rowGroups?: number | undefined;
-  /** Disk space that streaming may use, in units of 10^9 bytes. It does not affect the order of a pinned name. */
+  /** Disk space that streaming may use, in units of 10^9 bytes. Changing it does not reorder a started run's data. */
   readonly cacheGB?: number | undefined;
-  /** Size of the shuffle buffer. A pinned name is streamed if it has this; `rowGroups` is then its initial sample. */
+  /** Shuffle buffer size. If a run's stored name has it, the run streams, and `rowGroups` is the initial sample. */
   readonly shuffleTokens?: number | undefined;
 }
 

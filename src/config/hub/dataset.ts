@@ -102,7 +102,7 @@ function whyNotStreamed(job: Job): string | undefined {
   return job.market === undefined ? undefined : 'verifying the work of rented islands needs the text on disk';
 }
 
-/** The amount of text with which a run repeats none. Without packing, each sequence takes one row. */
+/** How much text a run needs to avoid repeating any. Without packing, each training sequence takes one row. */
 interface Need {
   readonly bytes: number;
   readonly rows: number;
@@ -124,7 +124,7 @@ async function fetchDataset(
   const isSized = (name.maxGB ?? name.rowGroups) !== undefined;
   const mayStream = hasStreamOption || (!isSized && cannotStream === undefined);
   const cacheBytes = 1e9 * (name.cacheGB ?? DEFAULT_CACHE_GB);
-  // The sample must have enough rows to hold out a whole one.
+  // The initial sample needs enough rows that the held-out fraction comes to at least one row.
   const sample = { bytes: Math.min(MIN_BYTES, SAMPLE_SHARE.target * cacheBytes), rows: 1 / heldOut + 1 };
   const need = mayStream ? sample : wholeRun;
   const cached = cachedDatasetFiles(named, field);
@@ -154,7 +154,7 @@ async function fetchDataset(
   const fitting = Math.max(MIN_SHUFFLE_TOKENS, Math.min(DEFAULT_SHUFFLE_TOKENS, Math.floor(cacheBytes / 32)));
   const stream = isStreamed ? { cacheGB: name.cacheGB, shuffleTokens: name.shuffleTokens ?? fitting } : {};
   const pinned = formatDatasetName({ repo, revision: commit, glob, config, split, rowGroups: taken.length, ...stream });
-  // In the data set's own order, a split that is read whole trains exactly as its downloaded files do.
+  // Restore the data set's own order, so that a fully read split trains exactly as a local copy of its files would.
   const places = new Map(files.map((file, place) => [file, place]));
   if (!isStreamed) taken.sort((a, b) => places.get(a.file)! - places.get(b.file)! || a.index - b.index);
   const splitBytes = files.reduce((sum, { size }) => sum + size, 0);
@@ -207,7 +207,7 @@ export async function findParquet(name: DatasetName, connect: (revision: string)
   return { ...converted, isConverted: true };
 }
 
-/** A pinned commit does not name its branch, so the conversion is recognized by its files: numbered Parquet, no card. */
+/** Detects the Hub's Parquet conversion by its files (numbered, no card), since a commit hash names no branch. */
 function isConversionLayout(paths: readonly string[]): boolean {
   const parquet = paths.filter(isParquet);
   const isNumbered = parquet.every((file) => /^[^/]+\/[^/]+\/\d{4,}\.parquet$/.test(file));

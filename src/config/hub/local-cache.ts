@@ -30,7 +30,7 @@ export const isOffline = (environment: NodeJS.ProcessEnv): boolean =>
 
 export interface HubToken {
   readonly value: string;
-  /** Whether `hf auth login` stored it; otherwise it is from the environment. */
+  /** Whether `hf auth login` stored the token; otherwise it comes from an environment variable. */
   readonly isStored: boolean;
 }
 

@@ -54,7 +54,7 @@ export async function* sampleRowGroups(
     const before = open.length;
     if (isRoom) await openNext();
     if (isRoom && open.length === before) continue;
-    // A footer is fetched only when its file's first row group is due.
+    // Files are opened lazily: a Parquet footer is fetched only when that file's first row group is needed.
     const groups = isRoom ? open.pop()! : open.shift()!;
     const group = groups.shift()!;
     if (groups.length > 0) open.push(groups);

@@ -40,7 +40,7 @@ export const incomingOf = (c: Context): IncomingMessage | undefined =>
 
 export const socketOf = (c: Context): IncomingMessage['socket'] | undefined => incomingOf(c)?.socket;
 
-/** Requests without a connection count as one address. */
+/** The client address used for rate limits. Requests without a socket, as in tests, count as 127.0.0.1. */
 export function addressOf(c: Context): string {
   const incoming = incomingOf(c);
   return rateLimitKey((incoming && addressOfRequest(incoming)) || '127.0.0.1');

@@ -192,7 +192,7 @@ export class Cluster {
     return held && { ...held.given, sessions: this.#sessions };
   }
 
-  /** The peer that owns a run (by name, or its identity in data requests); undefined if local, unowned or unknown. */
+  /** The peer that owns a run, given its name or its identity (name plus suffix). Undefined if no peer owns it. */
   async whoHas(called: string): Promise<Peer | undefined> {
     for (const name of new Set([called, nameIn(called)])) {
       if (this.held.has(name)) return undefined;
@@ -213,7 +213,7 @@ export class Cluster {
     return host;
   }
 
-  /** Whether an unfinished run is in failover, without a host. @param called as for {@link whoHas} */
+  /** Whether a run is unfinished and not owned here, as during a failover. @param called its name or identity */
   isMoving(called: string): boolean {
     const names = [called, nameIn(called)];
     return this.#snapshot.runs.some(({ name }) => names.includes(name) && !this.held.has(name));

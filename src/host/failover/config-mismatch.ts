@@ -1,7 +1,7 @@
 import { HOST_TIMEOUT_MS } from './failure-detector.ts';
 import type { HostInfo, Peer } from './tables.ts';
 
-/** After this delay, a killed host that had the same address has been detected as down. */
+/** Delay before comparing configurations, so that a killed host with this address is no longer listed as a peer. */
 const SETTLED_MS = HOST_TIMEOUT_MS + 3_000;
 
 /** Warns once if this host's configuration conflicts with a peer's. Hosts that join later run the same check. */

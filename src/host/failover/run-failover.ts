@@ -15,7 +15,7 @@ const SYNC_MS = 2_000;
 const LINE_MS = 5_000;
 /** A run that this host failed to resume is left to other hosts for this long. */
 const AVOID_MS = 60_000;
-/** The same for a run of a newer version, which this host cannot resume until it is updated. */
+/** A run started by a newer version is left to other hosts for this long: this host needs an update to resume it. */
 const AVOID_NEWER_MS = 3_600_000;
 const SHUTDOWN_GRACE_MS = 10_000;
 /** Errors caused by the host rather than the run, such as missing data or a full disk. Another host may succeed. */
@@ -34,7 +34,7 @@ export interface FailoverCallbacks {
   readonly begin: (held: OwnedRun) => Promise<boolean>;
   /** Abandons a run that another host now owns. */
   readonly lose: (name: string, why: HelioError) => void;
-  /** Fails a run that this host cannot continue. This leads to a call of `failed`. */
+  /** Marks a run as failed because this host cannot continue it. The host then calls `RunFailover.failed`. */
   readonly fail: (name: string, why: HelioError) => void;
   /** The run's list entry as JSON. Rejects if it cannot be read right now. */
   readonly line: (name: string) => Promise<string | undefined>;

@@ -123,7 +123,7 @@ export async function removeRun(ask: SqlQuery, { copy, host, term }: Pick<Shared
   );
 }
 
-/** Those of `copies` that have a tombstone. */
+/** The run IDs in `copies` that have a tombstone, which means that the run was removed. */
 export const removedOf = async (ask: SqlQuery, copies: readonly string[]): Promise<ReadonlySet<string>> =>
   new Set(
     (

@@ -72,7 +72,7 @@ export const runSchema = runLineSchema.extend({
     dataParallelPerIsland: amount,
   }),
   energy: runEnergySchema.nullable(),
-  /** Emissions of the same energy bought entirely from the grid (not of the same homes always on); null without energy logs. */
+  /** Emissions if the run's actual energy use had all come from the grid. Null without energy logs. */
   alwaysOnG: known,
   joinRequests: z.array(z.object({ island: z.string(), key: z.string(), address: z.string() })),
   /** The invitation link. Null if the visitor may not invite or the run has ended. */

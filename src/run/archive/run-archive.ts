@@ -224,12 +224,12 @@ async function copyKeys(folder: string, into: string): Promise<void> {
 export interface ImportedRun {
   readonly run: string;
   readonly folder: string;
-  /** Where an earlier run of the same name was moved. */
+  /** New path of an earlier run with the same name, which was renamed to make room. */
   readonly keptAs: string | undefined;
   /** Whether the archive has the host's keys, imported or not. */
   readonly hasKeys: boolean;
   readonly skippedFiles: number;
-  /** The local paths that its run file names. */
+  /** Local data and model paths that the imported run would read on this machine. */
   readonly reads: readonly string[];
 }
 

@@ -30,7 +30,7 @@ const WAIT_MS = 5_000;
 const MAX_QUEUED_WINDOWS = 64;
 /** How far an island may read ahead of the run. Without a limit, one request could download the whole data set. */
 const MAX_AHEAD = { rounds: 64, steps: 1_000, blocks: 64 };
-/** Cursors are kept for the latest windows, and ever more sparsely for older ones: 32 more as the run doubles. */
+/** Window start positions are kept for this many latest windows. Older ones thin out: 32 per doubling of age. */
 const DENSE_CURSORS = 64;
 
 export class DatasetStream implements BlockSource {
@@ -38,7 +38,7 @@ export class DatasetStream implements BlockSource {
   readonly #options: ThreadOptions;
   readonly #say: (sentence: string) => void;
   readonly #shape: ReturnType<typeof windowShapeOf>;
-  /** Changes with everything that decides where windows start. */
+  /** Cache key. It changes with every setting that affects where windows start. */
   readonly #key: string;
   readonly #blocks: PieceFiles;
   readonly #cursorFile: string;
@@ -117,7 +117,7 @@ export class DatasetStream implements BlockSource {
     }
   }
 
-  /** @returns undefined when the queue is full */
+  /** Queues a window of blocks to be prepared. @returns undefined when the queue is full */
   #make(window: number): Promise<void> | undefined {
     if (!this.#queued.has(window) && this.#queued.size < MAX_QUEUED_WINDOWS)
       this.#queued.set(window, Promise.withResolvers());

@@ -70,7 +70,7 @@ function disclosureNotices(layout: TableLayout | undefined, rows: number): reado
   ];
 }
 
-/** A numeric column with more distinct values than the ten digits is rarely meant as classes. */
+/** Warn if a numeric target is read as more classes than this (the ten digits): regression was probably meant. */
 const FEW_CLASSES = 10;
 
 function numbersAsClasses(layout: TableLayout | undefined): readonly string[] {

@@ -131,7 +131,7 @@ const OPENING_WORDS = 4;
 const OPENING_CHARACTERS = 60;
 const QUESTION_CHARACTERS = 1_000;
 
-/** Exact for a short text. For a long one, extrapolates from its beginning. */
+/** Counts tokens: exactly for a short text, and by extrapolating from the beginning for a long one. */
 function estimateTokens(
   tokenizer: Tokenizer,
   passages: Passages,

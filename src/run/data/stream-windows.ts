@@ -28,7 +28,7 @@ export interface Window {
   /** Gzipped. */
   readonly blocks: readonly Uint8Array[];
   readonly next: Cursor;
-  /** What was dropped or guessed, unless an earlier window has reported the same. */
+  /** Warnings about input that was dropped or guessed. Those already reported by an earlier window are omitted. */
   readonly notices: readonly string[];
 }
 
@@ -107,7 +107,7 @@ export class WindowReader {
     return { slice, next: end < lines.length ? [ordinal, end, 0] : [ordinal + 1, 0, 0] };
   }
 
-  /** Leaves `#group` undefined past the end of the epoch. Row groups before `ordinal` cost only their footers. */
+  /** Loads row group `ordinal`; `#group` is undefined past the epoch's end. Skipped groups cost only footer reads. */
   async #load(ordinal: number): Promise<void> {
     const epoch =
       this.#epoch !== undefined && this.#epoch.taken <= ordinal

@@ -17,7 +17,7 @@ export const hostingSchema = z.discriminatedUnion('stage', [
 ]);
 export type Hosting = z.output<typeof hostingSchema>;
 
-/** In a cluster, `copy` is the run's ID in the (authoritative) database, and `host` is its last owner here. */
+/** In a cluster, `copy` is the run's ID in the shared database, and `host` the host that last ran it from here. */
 const fileSchema = hostingSchema.and(z.object({ copy: z.string().optional(), host: z.string().optional() }));
 type HostingFile = z.output<typeof fileSchema>;
 

@@ -8,7 +8,7 @@ import { secretFile } from './run-secrets.ts';
 const fileIn = (folder: string): string => secretFile(folder, 'members.json');
 const schema = z.array(z.string().max(64)).max(20_000);
 
-/** A missing or damaged file counts as empty, because it only affects connection priority. */
+/** Reads the saved island addresses. A missing or damaged file counts as empty: only connection priority suffers. */
 export function readMembers(folder: string): readonly string[] {
   try {
     return schema.parse(JSON.parse(readFileSync(fileIn(folder), 'utf8')));

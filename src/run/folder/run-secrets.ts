@@ -167,7 +167,7 @@ function createSecrets(folder: string, copyOf: string | undefined): string {
   return id;
 }
 
-/** Both files exist if an older version hosted the run and created new keys. The old keys are then backed up. */
+/** Moves a secret file. If `to` exists (an older version created new keys at `from`), it is backed up first. */
 function moveSecret(from: string, to: string): void {
   makeFolder(path.dirname(to));
   if (existsSync(to)) renameSync(to, `${to}.replaced-${randomBytes(4).toString('hex')}`);

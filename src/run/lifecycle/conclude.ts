@@ -39,7 +39,7 @@ export async function conclude(
     return answered;
   }
   saveTrained(folder, prepared, parameters);
-  // The model is saved. From here on only summary.json, which marks the run as ended, may fail it.
+  // The model is saved. Later outputs are optional: only a failure to write summary.json still fails the run.
   const samples =
     ending.status === 'finished'
       ? await tryOptionalOutput('the text samples', say, () => sampleBoth(prepared, parameters))
@@ -58,7 +58,7 @@ export async function conclude(
   return summary;
 }
 
-/** Writes the answer to the run's folder as JSON, CSV and HTML. @returns undefined if no secure sum was completed */
+/** Writes a federated analytics result as JSON, CSV and HTML. @returns undefined if no secure sum completed */
 export function concludeQuestion(
   folder: string,
   { name, question }: AnalyticsJob,

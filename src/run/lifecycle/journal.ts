@@ -113,7 +113,7 @@ export class Journal {
 const keyOf = ({ fragment, version }: { readonly fragment: number; readonly version: number }): string =>
   `${fragment}:${version}`;
 
-/** Which of these merges are in metrics.jsonl. */
+/** The keys of the merges in `records` that are already logged in metrics.jsonl. */
 async function writtenMerges(folder: string, records: readonly RunRecord[]): Promise<ReadonlySet<string>> {
   const wanted = new Set(records.flatMap((record) => (record.kind === 'merge' ? [keyOf(record)] : [])));
   const found = new Set<string>();

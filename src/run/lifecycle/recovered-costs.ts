@@ -3,7 +3,7 @@ import { streamMetrics } from '../folder/metrics-file.ts';
 import { readSummary } from '../folder/summary-file.ts';
 import type { Costs } from './costs.ts';
 
-/** Records are nearly in order. A larger step back in time means that a new process started. */
+/** Log timestamps may be out of order by this much. A larger step back means that a new process started. */
 const MAX_DISORDER_S = 5;
 const ENDED = ['finished', 'interrupted', 'failed'];
 const NO_TRAFFIC: Traffic = { sentBytes: 0, receivedBytes: 0 };
@@ -67,7 +67,7 @@ export async function recoverCosts(folder: string): Promise<Costs | undefined> {
     startedAt: new Date(summary?.startedAt ?? Date.now() - 1000 * wall.total).toISOString(),
     wallS: wall.total,
     cpuS: 0,
-    // The files count from the island's side, and costs from the coordinator's.
+    // The logs count bytes from the island's side and `Costs` from the coordinator's, so sent and received swap.
     traffic: new Map(
       [...islands].map(([name, { sent, received }]) => [
         name,

@@ -52,7 +52,7 @@ export interface StartRunOptions {
   readonly leaseS: number;
   /** How long to retry an unavailable database or blob store. */
   readonly storePatienceS: number;
-  /** Whether another host has capacity. If so, an unavailable store is retried for less time. */
+  /** Whether another host could take over the run. If so, an unavailable store is retried for less time. */
   readonly isRoomElsewhere?: (() => boolean) | undefined;
   /** Upload bandwidth limiter shared by all of the host's runs. */
   readonly up?: BandwidthLimiter | undefined;
@@ -60,7 +60,7 @@ export interface StartRunOptions {
   readonly store: string | undefined;
   /** Blob store URL (s3://BUCKET/PREFIX). Defaults to files in the run's folder. */
   readonly blobs: string | undefined;
-  /** In a cluster, this host's ownership term for the run. */
+  /** In a cluster, the term (fencing token) under which this host owns the run. */
   readonly given?: (() => AssignedRun | undefined) | undefined;
   /** Called before each checkpoint, once all earlier merges are in the run's log files. */
   readonly onWritten?: (() => Promise<void>) | undefined;

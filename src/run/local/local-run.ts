@@ -175,7 +175,7 @@ class CoordinatorSupervisor {
   }
 }
 
-/** A killed coordinator may leave a partial line. */
+/** Parses a line of the coordinator's output. Undefined for a partial line, which a killed process may leave. */
 function parseLine(text: string): ServeLine | undefined {
   return tryParseJson(text) as ServeLine | undefined;
 }

@@ -9,7 +9,7 @@ import { inviteTo, newInvitationId, readServed } from '../network/addresses.ts';
 /** Validity of a lease's invitation for the first join. Reconnects need no invitation. */
 const INVITATION_VALID_S = 30 * 86_400;
 
-/** A bid that was accepted through the API may have any text as its invitation. */
+/** The invitation ID in a link, or undefined if the link is malformed: the API accepts any text as a lease's link. */
 function invitationIdOf(link: string): string | undefined {
   try {
     return claimedInvitation(readLink(link).invitation ?? '')?.id;

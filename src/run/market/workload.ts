@@ -14,7 +14,7 @@ import { readJson } from '../../util/files.ts';
 import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../estimate/benchmark.ts';
 import { type BuiltinRun, folderPreparation, prepareRun } from '../prepare/prepare-run.ts';
 
-/** One FLOP count for both sides of a bid: for describing tenants' runs, and for measuring providers' machines. */
+/** The inputs of the FLOP count, which both sizes tenants' runs and measures the speed of providers' machines. */
 
 type Training = Pick<TrainerOptions, 'model' | 'optimizer' | 'batchSize' | 'microBatches' | 'recompute'>;
 

@@ -91,7 +91,7 @@ export class AwaitedModel {
         this.#port.listener.expectBody(request.socket);
         await receiveModel(request, announced, part);
         const prepared = prepareUploaded(awaits, folder, part);
-        // Left by a host that was killed before it had accepted a description.
+        // Delete any stale model description, left by a host that was killed before it had accepted the upload.
         rmSync(matchedModelIn(folder), { force: true });
         renameSync(part, uploadedModelIn(folder));
         this.#begin(prepared);

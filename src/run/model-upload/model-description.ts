@@ -71,7 +71,7 @@ export async function takeDescription(request: IncomingMessage, run: Describable
     const model = await matchWeights(descriptionIn(uploaded), weights);
     const missing = model.saved.filter(({ name, source }) => source === undefined && !uploaded.tensors.has(name));
     if (missing.length > 0) return { state: 'incomplete', missing: missing.map(({ name }) => name) };
-    // An island of an earlier version may have joined meanwhile.
+    // An island of an earlier version may have joined during the upload, after which the model cannot change.
     if (!run.isOpen()) return { state: 'settled' };
     const prepared = prepareDescribed(job, dataFolder, model, uploaded, weights);
     // The rename commits both files.

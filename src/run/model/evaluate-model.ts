@@ -121,7 +121,7 @@ export async function evaluateModel(
   };
 }
 
-/** A shared model has no data paths; the data stay with the host. */
+/** Throws if the model was shared without its data paths, because the data exist only on the original host. */
 function requireDataHere(job: Job, run: string): void {
   if (!namedData(job).includes(WITHHELD)) return;
   throw new HelioError(
@@ -131,7 +131,7 @@ function requireDataHere(job: Job, run: string): void {
   );
 }
 
-/** With fewer held-out examples than this, a federation host's file only describes the columns. */
+/** With fewer held-out examples, a federation host's data file is taken to be only a sample of the columns. */
 const MIN_HOST_EXAMPLES = 10;
 
 /** In a federation the held-out data are at the sites, and the host's own file may be synthetic. */

@@ -61,7 +61,7 @@ export function openSimulatedHome(
   });
   /** Tokens trained since the last recorded interval. */
   let tokens = 0;
-  /** The machine draws no power before its first step, because downloading the model takes hours of simulated time. */
+  /** Power draw counts only from the first step: the model download would last hours on the simulated clock. */
   let hasTrained = false;
   let drawsW = 0;
   const tick = (): void => {

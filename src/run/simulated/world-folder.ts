@@ -19,7 +19,7 @@ import { writeStoredHomes } from '../folder/stored-homes.ts';
 import { energyOf } from '../views/with-homes.ts';
 
 const MAX_BUFFERED_CHARACTERS = 2 ** 22;
-/** Approximate progress records per island. Few islands get more, as the dashboard shows gaps as waiting. */
+/** Approximate progress records kept per island. Small runs keep more: the dashboard draws gaps as waiting time. */
 const progressRecordsPerIsland = (islands: number): number => Math.max(200, 20_000 / islands);
 
 interface WorldInfo {

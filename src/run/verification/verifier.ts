@@ -41,7 +41,7 @@ export class RunChecks implements WorkChecks {
   readonly #options: RunChecksOptions;
   readonly #unrevealed = new Map<string, number>();
   readonly #inconclusive = new Map<string, { readonly island: string; readonly times: number }>();
-  /** Islands with a check in progress that has not produced a first verdict. */
+  /** Public keys of islands with a check in progress, so that a new island's mandatory first check runs only once. */
   readonly #first = new Set<string>();
   #findings: Findings;
   readonly #waiting = new Set<Promise<void>>();
@@ -108,7 +108,7 @@ export class RunChecks implements WorkChecks {
     if (Object.keys(this.#findings.islands).length > 0) this.#options.keep(this.#findings);
   }
 
-  /** Rejects islands whose checks were all inconclusive, or dodging checks in a short run would earn payment. */
+  /** Rejects islands whose checks were all inconclusive. Otherwise, evading checks in a short run would be paid. */
   #refuteNeverVerified(): void {
     for (const [key, { island, times }] of this.#inconclusive) {
       const known = this.#findings.islands[key];
@@ -163,7 +163,7 @@ export class RunChecks implements WorkChecks {
     this.#options.say(`${island} did not reveal the optimizer state of a round, so its next round will be verified`);
   }
 
-  /** An honest island has an inconclusive round occasionally. An island that provokes them has them every time. */
+  /** Counts an inconclusive check. Honest islands have a few, so only a long streak gets the work rejected. */
   #onInconclusive(work: SubmittedWork, why: string): void {
     const { island, key } = work;
     const times = (this.#inconclusive.get(key)?.times ?? 0) + 1;

@@ -61,7 +61,7 @@ export async function eventsOf(
   return { fromS: untilS, toS, events };
 }
 
-/** The newest records before `toS`, oldest first. Drops a partly read oldest timestamp, unless it is the only one. */
+/** The newest records before `toS`, oldest first. If the limit splits one timestamp's records, those are dropped. */
 async function readBefore(
   { history }: RunSource,
   kinds: readonly RecordKind[],

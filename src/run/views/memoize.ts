@@ -44,6 +44,6 @@ export async function lastKnown<T>(
     entries.set(key, answer);
     return answer;
   });
-  // Store errors are reported by the store's other users.
+  // The error is not logged here, because other code that uses the store reports its failures.
   return within(pending, TIMEOUT_MS).catch(() => (entries.has(key) ? (entries.get(key) as T) : fallback));
 }

@@ -7,7 +7,7 @@ import type { Checkpoint } from '../../report/api/history.ts';
 import type { IslandDetail, IslandView, Site } from '../../report/api/islands.ts';
 import type { Run, RunLine } from '../../report/api/runs.ts';
 
-/** The API's view of a live or ended run: its current state, and its history from the store. The API authorizes. */
+/** The API's view of a live or ended run: its current state and stored history. The caller checks permissions. */
 export interface RunSource {
   /** The name of the run's folder, used in URL paths. */
   readonly run: string;
@@ -41,7 +41,7 @@ export interface RunSource {
   readonly metrics?: Registry;
 }
 
-/** The current state, which is in neither the run file nor the store. */
+/** The fields of a run's overview that describe its current state, and are in neither the run file nor the store. */
 export type RunNow = Pick<
   Run,
   | 'state'

@@ -87,7 +87,7 @@ export function openDescribed(
   };
 }
 
-/** The saved tensors that are exchanged tensors or views of them. */
+/** The tensors of the saved model that come from training: those that islands exchange, or views of them. */
 export function savedFrom(
   { saved }: MatchedModel,
   exchanged: ReadonlyMap<string, TensorSource>,

@@ -31,7 +31,7 @@ const HEAD = /(^|\.)((lm_)?head|embed_out|decoder|output)\.weight$/;
 const BUFFER = /(^|\.)(running_mean|running_var|num_batches_tracked|inv_freq|masked_bias)$/;
 const isMask = (name: string, { shape }: TensorSource): boolean => shape.length === 4 && /(^|\.)attn\.bias$/.test(name);
 
-/** Limits of a manifest. */
+/** Limits on the manifest, which is the list of tensor names and shapes that is sent to islands. */
 const LIMITS = { tensors: 100_000, nameCharacters: 512, dimensions: 8 };
 
 /** @throws HelioError HELIO-3001, naming `place`, if no tensor is trainable or a weight is quantized */

@@ -97,7 +97,7 @@ async function findSources(
 
 const SAME_FILES = 'Load the model from the same files as the host, or remove model.weights from the run file.';
 
-/** Allows a new head or an adapter. Rejects a different width or depth, which would silently discard the weights. */
+/** Checks the model against the weights: a new head or adapter is allowed, a different width or depth is not. */
 function requireSameModel(
   matched: readonly MatchedTensor[],
   weights: Weights['tensors'],
@@ -137,7 +137,7 @@ function requireSameAdapter({ files }: ModelDescription, { beside }: Weights): v
   }
 }
 
-/** Empty for anything but a JSON object. */
+/** Parses `text` as a JSON object. Invalid JSON gives an empty object. */
 export function jsonObjectOf(text: string): Readonly<Record<string, unknown>> {
   return Object(tryParseJson(text)) as Readonly<Record<string, unknown>>;
 }

@@ -107,7 +107,7 @@ export const documentsByNumber = (stream: TokenStream, documents: Float64Array, 
   },
 });
 
-/** Tokens per contiguous segment of the block shuffle. A block spans 16 delivered pieces, or 32 with 4-byte tokens. */
+/** Tokens per shuffle segment. A block of segments spans 16 of the pieces sent to islands (32 with 4-byte tokens). */
 const SEGMENT_TOKENS = 2 ** 20;
 
 /** The offset and shuffle order of an epoch; the latest is cached. @param tokens per item */

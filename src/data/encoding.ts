@@ -25,7 +25,7 @@ export function encodingOf(bytes: Uint8Array, isCut: boolean): string | undefine
   }
 }
 
-/** The bytes alone do not show which of these it is. */
+/** Error-message wording for a non-Latin legacy encoding, which cannot be identified from the bytes alone. */
 export const OTHER_ALPHABET = 'an encoding of another alphabet, such as Windows-1251, Shift_JIS or GB18030';
 
 const isLetter = (byte: number): boolean => (byte | 0x20) >= 0x61 && (byte | 0x20) <= 0x7a;

@@ -16,15 +16,15 @@ export function foldField(name: string): string {
   return folded;
 }
 
-/** Cached because every record is queried for the same few dozen names. */
+/** Cache of normalized field names, because every record is queried for the same few dozen names. */
 const FOLDED = new Map<string, string>();
 
-/** Merged data sets fill the fields of the other layouts with null, "" or []. */
+/** Whether a field has no value. Data sets that mix record layouts fill unused fields with null, "" or []. */
 export const isEmpty = (value: unknown): boolean =>
   value === undefined || value === null || value === '' || (Array.isArray(value) && value.length === 0);
 
 export interface Field {
-  /** As the record spells it. */
+  /** The field's name as spelled in the record. */
   readonly name: string;
   readonly value: unknown;
 }

@@ -52,7 +52,7 @@ export function columnFinder(header: readonly string[]): (name: string) => numbe
 /** What R, pandas, SQL dumps, spreadsheets and the UCI repository write for "no value". */
 const MISSING =
   /^(?:|\?+|na|n\/a|n\.a\.?|<na>|-?nan|nat|null|\(null\)|\\n|#n\/a|#nv|#(?:div\/0|value|ref|num|null)!|#name\?|#(?:wert|bezug|zahl|valeur|nombre|valore|waarde|¡valor|¡ref|¡div\/0)!|#n\/[bd])$/;
-/** Among numbers or dates these mean "no value" too, but among labels they can be labels. */
+/** Extra missing-value markers for numeric and date columns. In a categorical column they may be real labels. */
 const MISSING_NUMBER =
   /^(?:[-–—.*]+|#{3,}|0000-00-00(?: 00:00:00)?|n\/e|n\.?d\.?|n\/d|k\.a\.|none|nil|missing|unknown|undefined|unavailable|not available|no data|[+-]?inf(?:inity)?|[+-]?∞)$/;
 

@@ -15,7 +15,7 @@ export interface DateTime {
 }
 
 const MONTHS = 'january february march april may june july august september october november december'.split(' ');
-/** German, French, Spanish, Italian, Portuguese and Dutch. */
+/** Month names in German, French, Spanish, Italian, Portuguese and Dutch. */
 const OTHER_MONTHS = [
   'januar jänner janvier enero gennaio janeiro januari',
   'februar février febrero febbraio fevereiro februari',
@@ -45,7 +45,7 @@ const MONTH_NAME_DAY = /^([a-z]{3,9})\.?[ -](\d\d?)(?:st|nd|rd|th)?,?[ -](\d{4})
 const SHORT_YEAR = /^\d\d?[-/. ]{1,2}[\p{L}\d]+[-/. ]{1,2}\d\d(?![\d:])/u;
 const COMPACT = /^((?:19|20)\d\d)(\d\d)(\d\d)(?:[T_ ]?(\d\d)(\d\d)(\d\d)?)?$/;
 const MONTH_YEAR = /^(?:(\p{L}{3,10})\.?[ -](\d{4}|\d\d)|(\d\d?)\/((?:19|20)\d\d))$/u;
-/** As in POSIX strptime. */
+/** The latest year that a two-digit year can mean by default, as in POSIX strptime. */
 const MAX_SHORT_YEAR = 2068;
 const TIME =
   /^(?:t|,? )(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?: ?([ap])\.?m\.?)? ?(?:\(?([a-z]{1,4})\)?)? ?(?:([+-])(\d\d?)(?::?(\d\d))?)?$/;
@@ -153,12 +153,12 @@ export const isDate = (cell: unknown): boolean =>
 export interface DateOptions {
   readonly source: Source;
   readonly column: string;
-  /** The user's choice. */
+  /** The day/month order that the user configured, if any. */
   readonly order?: DateOrder | undefined;
   readonly maxYear?: number | undefined;
   /** The order that other columns of the file show. */
   readonly table?: { readonly dateOrder?: DateOrder | undefined } | undefined;
-  /** How the user chooses, for the error message: "data.dates". */
+  /** Name of the setting that selects the order, such as "data.dates", for the error message. */
   readonly setting: string;
 }
 

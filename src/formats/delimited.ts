@@ -17,13 +17,13 @@ import {
 
 /** CSV (RFC 4180) and its relatives with semicolons, tabs, bars or runs of spaces. */
 
-/** On a tie the earlier wins: commas and spaces are common inside the cells of the other dialects. */
+/** Candidate separators. Ties go to the earlier one, because commas and spaces often occur inside cells. */
 const SEPARATORS = ['\t', ';', '|', ','] as const;
 const SAMPLE_CHARACTERS = 2 ** 16;
 
 /** @throws HelioError for a line past the limits, an unclosed quote, or what {@link toRawTable} refuses */
 export function parseDelimited(input: string, options: TableOptions): RawTable {
-  // Markers become empty lines, so that line numbers stay right. DOS programs end a file with Ctrl-Z.
+  // Blank out marker lines such as code fences, which keeps line numbers right. Also drop a DOS Ctrl-Z at the end.
   let text = (input.endsWith('\x1a') ? input.slice(0, -1) : input).replace(/\r\n?/g, '\n');
   if (/^\s*```/.test(text)) text = text.replace(/^```.*$/gm, '');
   // The borders that the MySQL and SQLite shells draw.

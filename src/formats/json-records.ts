@@ -123,7 +123,7 @@ export function* splitJsonRecords(
       }
       if (firstLine === 0) {
         if (i < skipped || inComment || code <= SPACE || code === COMMA || code === 0xfeff) continue;
-        // One character decides, as a chunk may end after it. `/*` would hide records on later lines.
+        // Detect a comment by its first character, as the chunk may end there. `/*` is not accepted: it can span lines.
         inComment = '#/`'.includes(chunk[i]!) && chunk[i + 1] !== '*';
         if (inComment) {
           onComment();

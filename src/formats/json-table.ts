@@ -60,7 +60,7 @@ export function parseJsonTable(text: string, source: Source, expected: readonly 
   };
 }
 
-/** `JSON.parse` sorts integer keys, such as the index of a shuffled pandas frame. Existing runs depend on that order. */
+/** Whether `JSON.parse` reordered rows by sorting integer keys (a shuffled pandas index). Old runs rely on that. */
 function isReordered(text: string, objects: readonly JsonObject[]): boolean {
   const positions = new Map(objects.map(({ index }, row) => [index, row]));
   let row = 0;

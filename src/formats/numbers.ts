@@ -85,9 +85,9 @@ export interface NumberOptions {
   readonly source: Source;
   readonly column: string;
   readonly table?: NumberContext | undefined;
-  /** The user's choice. */
+  /** The decimal mark that the user configured, if any. */
   readonly decimalMark?: DecimalMark | undefined;
-  /** How the user chooses, for messages: "data.decimal". Left out where there is no setting. */
+  /** Name of the setting for the decimal mark, such as "data.decimal", for messages. Absent if there is none. */
   readonly setting?: string;
 }
 
@@ -148,7 +148,7 @@ function inferMark(
   const all = cells.map(digitsOf);
   const isMixed =
     ambiguous.some((i) => all[i]!.includes(other)) || all.some((d) => /^\d*[.,](?:\d\d?|\d{4,})$/.test(d));
-  // A program that prints three decimals writes 940.000, and one that drops zeros writes 52.5, never 52.500.
+  // Values such as 52.500 beside a plain 940 suggest thousands separators: fixed decimals would give 940.000.
   const looksGrouped =
     ambiguous.some((i) => all[i]!.endsWith('0')) &&
     all.some((digits) => /^[1-9]\d{0,2}$/.test(digits)) &&

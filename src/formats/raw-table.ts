@@ -94,7 +94,7 @@ function findStart(sample: readonly TableRecord[], body: Body, expected: readonl
   const top = sample.slice(0, MAX_PREAMBLE_RECORDS);
   const isWide = (record: TableRecord): boolean =>
     filledCount(record) > body.used.length / 2 ||
-    // The header of a row index and one column.
+    // Also accept a header whose first cell is blank because the first column is a row index.
     (record.cells[0] === '' && filledCount(record) === body.used.length - 1 && filledCount(record) > 0);
   const named = top.findIndex((record) => isWide(record) && hasNames(record, expected));
   if (named !== -1) return named;
@@ -103,7 +103,7 @@ function findStart(sample: readonly TableRecord[], body: Body, expected: readonl
     const [current, record] = [top[start]!, top[i]!];
     if (!isWide(record) || !isHeading(record, body) || filledCount(record) < body.used.length - 1) continue;
     const isAfterGap = record.line > top[i - 1]!.line + 1 && filledCount(record) >= filledCount(current);
-    // Export details end with an empty line. Group names and comments stand directly above fuller column names.
+    // Prefer a later row as header if it follows a blank line (after metadata), a comment or a row of group names.
     const distinct = ({ cells }: TableRecord): number => new Set(cells.filter((cell) => cell !== '')).size;
     const isFuller = i === start + 1 && (distinct(record) > distinct(current) || /^#./.test(String(current.cells[0])));
     const isBelowDetails = top.slice(start, i).every(({ cells }) => String(cells[0]).endsWith(':'));
@@ -145,7 +145,7 @@ function dropFooter(rows: TableRecord[], width: number, body: Body, notices: str
     const label = last.cells[at]!;
     const word = foldName(String(label));
     const isTotal =
-      // Among a few rows, "average" is more likely a category.
+      // In a short table, a last row labeled "average" is more likely a category than a summary row.
       (TOTAL.test(word) || (rows.length > 20 && /^(?:average|mean|mittelwert|durchschnitt|moyenne):?$/.test(word))) &&
       last.cells.every((cell, i) => i === at || !isWord(cell)) &&
       !rows.some((row) => row !== last && row.cells[at] === label);
@@ -278,7 +278,7 @@ function withOmittedCells(
   if (short.length < 2) return rows;
   const length = short.reduce((min, { cells }) => Math.min(min, cells.length), width);
   const isRegular = short.length >= rows.length / 2 && short.every(({ cells }) => cells.length === length);
-  // Such an export never ends a row with an empty cell. A word among numbers shows a cell lost in the middle.
+  // An export that trims trailing empty cells has no row ending in one, and no word shifted into a numeric column.
   const isTrimmed =
     short.length >= rows.length / 10 &&
     rows.every(({ cells }) => cells.at(-1) !== '') &&
@@ -293,7 +293,7 @@ function withOmittedCells(
   );
 }
 
-/** R's write.table gives every row a distinct name, and the header no cell for it. A subset keeps its row numbers. */
+/** Whether rows begin with R row names: write.table gives each row a distinct name, and the header no cell for it. */
 const hasRowNames = (rows: readonly TableRecord[], width: number, separator: string | undefined): boolean =>
   rows.length > 1 &&
   rows.every(({ cells }) => cells.length === width + 1) &&

@@ -9,7 +9,7 @@ import { binaryFormatOf, decodeText } from './text-encoding.ts';
 
 /** Opens a table. Its content decides the format, whatever the file's name ends with. */
 
-/** The rest of the heap holds the text, and the columns that are being converted. */
+/** Fraction of the heap that cells may use. The rest holds the file's text and the columns being converted. */
 const HEAP_SHARE = 0.6;
 /** Parsed JSON takes many times the memory of its text. */
 const MAX_JSON_BYTES = 2 ** 25;

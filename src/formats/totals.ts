@@ -78,6 +78,6 @@ export function totalRows<T extends Row>(rows: readonly T[]): readonly T[] {
     else if (!repeats(rows[at]!, groups[0]!)) categories.add(keyOf(at));
   }
   const totals = labeled.filter((at) => !categories.has(keyOf(at)));
-  // Among many comments that contain "total", a few add up by chance.
+  // Require most labeled rows to be true sums: among many rows containing "total", a few add up by chance.
   return isProven && totals.length > labeled.length / 2 ? totals.map((at) => rows[at]!) : [];
 }

@@ -17,7 +17,7 @@ export interface YamlKind<S extends z.ZodType> {
   readonly withDefaults?: (value: unknown) => unknown;
 }
 
-/** Parsing and validation recurse once for each level. */
+/** Maximum nesting depth, because parsing and validation recurse once per level. */
 const MAX_DEPTH = 100;
 
 /**
@@ -30,7 +30,7 @@ export function parseYaml<S extends z.ZodType>(source: string, kind: YamlKind<S>
   try {
     return parseExactly(source, kind);
   } catch (error) {
-    // Only after a failure: in a valid file, such characters are inside a text value.
+    // Retry without pasted code fences and no-break spaces. A valid file is never tidied: there they are content.
     const tidy = tidyYaml(source);
     if (tidy === source) throw error;
     return parseExactly(tidy, kind);

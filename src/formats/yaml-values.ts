@@ -28,7 +28,7 @@ export const withTypedValues = (schema: SchemaPart, value: unknown, node: unknow
   convert([schema], value, node, { ...document, path: [], isJson: /^\s*\{\s*"/.test(document.text) });
 
 function convert(schemas: readonly SchemaPart[], value: unknown, node: unknown, place: Place): unknown {
-  // Also where the schema allows any key, as in a meter's settings.
+  // Check for commas inside numbers even if the schema allows any key, as in a meter's settings.
   if (isMap(node) && node.flow) checkFlowMap(node, place);
   const parts = schemas.flatMap((schema) => alternativesOf(schema, value));
   if (parts.length === 0 || value === null) return value;
@@ -82,11 +82,11 @@ const SMALL_UNIT = /(?:[a-z]W|[a-z]Wh|[a-z]M|Kg|GB|Ms|[gG](?:CO2e)?PerKWh|[mM]in
 const isCount = (parts: readonly SchemaPart[], place: Place): boolean =>
   parts.some((part) => part.isInt === true) || SMALL_UNIT.test(String(place.path.at(-1)));
 
-/** YAML reads 2.000 as 2. */
+/** Rejects a count written as 2.000, which YAML reads as 2 although the user probably meant 2000. */
 function checkThousandsPoint(parts: readonly SchemaPart[], written: string, node: Scalar, place: Place): void {
   if (!/^[1-9]\d{0,2}\.\d{3}$/.test(written) || !isCount(parts, place)) return;
   const [small, large] = [Number(written), Number(written.replace('.', ''))];
-  // Programs write 12.345, but not 12.340.
+  // A trailing zero suggests a thousands separator: a program would write the decimal 12.340 as 12.34.
   if (!accepts(parts, large) || (!written.endsWith('0') && accepts(parts, small))) return;
   place.refuse(
     offsetOf(node),
@@ -145,7 +145,7 @@ function withoutComma(written: string, isValid: (value: number) => boolean = Num
   return valid.length === 0 ? 'it with a decimal point and no comma' : valid.join(' or ');
 }
 
-/** YAML reads { latitudeDeg: 48,5 } as latitudeDeg 48 and a key 5. */
+/** Rejects a decimal comma in a flow map: YAML reads { latitudeDeg: 48,5 } as latitudeDeg 48 and a key 5. */
 function checkFlowMap({ items }: YAMLMap, place: Place): void {
   for (const [i, { key, value }] of items.entries()) {
     const next = items[i + 1];
@@ -159,7 +159,7 @@ function checkFlowMap({ items }: YAMLMap, place: Place): void {
   }
 }
 
-/** YAML reads [1,024] as 1 and 24, and [0,9, 0,95] as four numbers. [64,128] is a list of two. */
+/** Rejects commas inside list numbers: YAML reads [1,024] as 1 and 24, and [0,9, 0,95] as four. [64,128] is fine. */
 function checkFlowList(node: YAMLSeq, parts: readonly SchemaPart[], values: readonly unknown[], place: Place): void {
   const pairs = node.items.slice(1).map((right, i) => joined(node.items[i], right, place));
   const isSpacedElsewhere = pairs.includes(undefined);

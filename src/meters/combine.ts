@@ -25,10 +25,10 @@ export interface QuantityState {
   readonly doubt?: Doubt;
 }
 
-/** The solar modes stop while one of these has a meter and no value. */
+/** Solar-only training modes pause while any of these quantities has a meter but no current value. */
 export const NEEDED_QUANTITIES: readonly Quantity[] = ['grid-power', 'pv-power', 'battery-power', 'battery-charge'];
 
-/** Each inverter or battery contributes a part of these. */
+/** Quantities that are summed across meters, because each inverter or battery reports only its own part. */
 const ADDED: ReadonlySet<Quantity> = new Set<Quantity>(['pv-power', 'battery-power', 'pv-energy']);
 
 /**

@@ -42,7 +42,7 @@ export function sanityFindings(input: SanityInput): readonly Finding[] {
   return units.length > 0 ? units : [...plantFindings(input), ...batteryFindings(input), ...balanceFindings(input)];
 }
 
-/** Whether the household's own measurement confirms the other powers. */
+/** Whether the measured household load matches PV + grid + battery power, which confirms those readings. */
 function isBalanced(readings: SanityInput['readings']): boolean {
   const { 'pv-power': pv, 'grid-power': grid, 'battery-power': battery = 0, 'load-power': load } = readings;
   if (pv === undefined || grid === undefined || load === undefined) return false;
@@ -96,7 +96,7 @@ function unitFindings({ readings, sunElevationDeg, peakW, batteryW }: SanityInpu
       const others = Object.entries(readings).some(
         ([other, w]) => other !== quantity && other.endsWith('-power') && Math.abs(w) > 1_000,
       );
-      // A battery regulates the grid power to a few watts.
+      // A tiny grid power is plausible here: a home battery regulates it to within a few watts of zero.
       if (quantity === 'grid-power' && (Math.abs(battery ?? 0) > SLACK_W || isBalanced(readings))) continue;
       if (others || (quantity === 'load-power' && Math.abs(value) < 10))
         findings.push(kilowatts(quantity, value, others ? ', while others are above 1,000 W' : ' for a whole home'));

@@ -40,7 +40,7 @@ export function cosineOf(one: Sample, other: Sample): number | null {
 }
 
 export interface Agreement {
-  /** ‖Δ‖ of the average. `islands` has each update's norm and cosine with it; empty under secure aggregation. */
+  /** Norm of the average update. `islands`: each update's norm and cosine with it; empty under secure aggregation. */
   readonly length: number;
   readonly islands: readonly { readonly island: string; readonly length: number; readonly cosine: number | null }[];
   /** ρ: cosine between this merge's average update and the previous one's. */

@@ -31,7 +31,7 @@ export const bytesPerRound = (
     0,
   );
 
-/** The momentum fragment is only averaged (η 1, μ 0). Robust rules apply; those that use outer momentum see zeros. */
+/** The momentum fragment is only averaged (η 1, μ 0), by the run's rule, which is given a zero outer momentum. */
 export function mergeRuleOf(outer: MergeRule & Partial<Sharing>, fragment: number): MergeRule {
   if (!isMomentum(outer, fragment)) return outer;
   return { ...outer, optimizer: 'nesterov', rate: 1, momentum: 0, hidesMomentum: true };

@@ -9,7 +9,7 @@ export interface UpCodec {
   readonly bytes: readonly number[];
 }
 
-/** For slow links, most precise first. Sparse codecs would delay too much of an update (docs/design/decisions.md). */
+/** Fallbacks for slow links, most precise first. Sparse codecs would hold back too much (docs/design/decisions.md). */
 const FALLBACK_CODECS: readonly NumberCodecName[] = ['int8', 'int4', 'int2', 'sign'];
 
 export type Exchanging = Pick<OuterSettings, 'upCodec' | 'secureAggregation' | 'sampling' | 'averaging'>;

@@ -3,10 +3,10 @@ import { chooseSettings } from '../outer/strategies.ts';
 import { clusterLoss, gapOf, isKnownCodec, tokensFor } from './loss.ts';
 import type { ModelSize } from './model-size.ts';
 
-/** The training runs that the law was fitted to (Hoffmann et al., arXiv 2203.15556, abstract). */
+/** Range of model sizes and token counts that the Chinchilla scaling law was fitted to (arXiv 2203.15556, abstract). */
 export const FITTED = { parameters: [70e6, 16e9], tokens: [5e9, 500e9] } as const;
 
-/** The law's power terms grow without bound towards small sizes, so it is not used more than this factor below its range. */
+/** The scaling law diverges at small sizes, so it is not used more than this factor below its fitted range. */
 const MAX_FACTOR_BELOW = 10;
 
 /** `extrapolated`: a loss may be shown, with a warning. `unusable`: no loss may be shown. */

@@ -12,7 +12,7 @@ export const flopPerToken = ({ parameters, attention }: ModelSize): number =>
 
 /** Bytes per parameter: bf16 weights and gradients, float32 master weights and Adam state (arXiv 1910.02054, §3.1). */
 const STATE_BYTES = 16;
-/** Share of GPU memory for that state. The rest is for activations, with activation checkpointing. */
+/** Share of GPU memory for weights, gradients and optimizer state. The rest holds checkpointed activations. */
 const STATE_MEMORY_SHARE = 0.8;
 
 /** Training state per GPU when sharded across an island's GPUs (FSDP2), bytes. */

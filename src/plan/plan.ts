@@ -49,7 +49,7 @@ export interface FoundPlan {
   readonly islands: readonly IslandPlan[];
   readonly innerSteps: number;
   readonly exchange: Exchange;
-  /** τ for the group with the slowest link. */
+  /** Inner steps (τ) that overlap one fragment's exchange, for the island group with the slowest link. */
   readonly overlapSteps: number;
   readonly steps: number;
   /** Batch size per island, tokens. */

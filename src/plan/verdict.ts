@@ -81,7 +81,7 @@ function allIslands(question: Question, plan: FoundPlan): Verdict['allIslands'] 
   return all && { plan: all, obstacles: obstaclesOf(question, all) };
 }
 
-/** More islands raise the final loss, so the rest may not pay off if a few do most of the work. */
+/** Looks for a plan with at most half the islands: each extra island raises the final loss and may add little speed. */
 function fewerIslands(question: Question, plan: FoundPlan): FoundPlan | undefined {
   const maxIslands = islandsIn(plan.islands) / 2;
   const parts = islandSubsets({ ...question, goal: 'time' }).filter((groups) => islandsIn(groups) <= maxIslands);

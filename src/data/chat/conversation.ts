@@ -39,7 +39,7 @@ export function conversationOf(messages: readonly unknown[], tools: unknown, sou
   messages.forEach((message, i) => {
     const { role, content } = (message ?? {}) as { readonly role?: unknown; readonly content?: unknown };
     if (typeof role !== 'string') throw refused(`message ${i + 1} has no "role"`);
-    // Jinja would print a number without complaint.
+    // Reject other content types here, because the Jinja template would silently render a number as text.
     if (content !== null && content !== undefined && typeof content !== 'string' && !Array.isArray(content))
       throw refused(`message ${i + 1} has a "content" that is not text`);
   });

@@ -42,7 +42,7 @@ export function templateFitter(template: ChatTemplate): (conversation: Conversat
 
 const callsOf = ({ tool_calls: calls }: Message): readonly ToolCall[] => (Array.isArray(calls) ? calls : []);
 
-/** DeepSeek-R1's template cuts such reasoning out of every answer, even the last. */
+/** Whether an answer has an inline `<think>` block. DeepSeek-R1's template strips these, even from the last answer. */
 const hasInlineReasoning = (message: Message): boolean =>
   isTrained(message) && typeof message.content === 'string' && message.content.includes('</think>');
 

@@ -70,7 +70,7 @@ function addSystemPrompt(messages: Message[], fields: RecordFields, source: stri
     );
 }
 
-/** Reasoning beside the messages belongs to the last answer, unless the answer already has it. */
+/** Attaches a record's top-level reasoning field to the last assistant message, unless that already contains it. */
 function addReasoning(messages: Message[], fields: RecordFields, source: string): void {
   const last = messages.findLastIndex(({ role }) => role === ASSISTANT);
   const field = fields.peek(REASONING_FIELDS);
@@ -113,7 +113,7 @@ function withoutNulls(value: unknown): unknown {
   return Object.fromEntries(kept.map(([key, each]) => [key, withoutNulls(each)]));
 }
 
-/** Arrow also gives every call the arguments of all tools, as nulls. The tool's schema says which are its own. */
+/** Drops the null arguments that Arrow adds to a tool call from other tools, using the called tool's schema. */
 function withoutForeignArguments(
   message: Message,
   tools: readonly unknown[],

@@ -51,7 +51,7 @@ export function asList(value: unknown, source: string): readonly unknown[] | und
   return Array.isArray(list) ? list : undefined;
 }
 
-/** What the parts of one message hold. */
+/** The text, reasoning, tool calls and tool results collected from the content parts of one message. */
 interface Content {
   text: string;
   reasoning: string;

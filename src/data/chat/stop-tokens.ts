@@ -9,7 +9,7 @@ export function chatStopIds(tokenizer: Tokenizer): readonly number[] {
   return [...new Set([tokenizer.endOfTextId, ...(turnEnd === undefined ? [] : [turnEnd]), ...tokenizer.stopIds])];
 }
 
-/** A model whose template is missing or unusable still trains and exports as a plain language model. */
+/** The end-of-turn token; undefined if the chat template is missing or unusable, so the model can still be exported. */
 function usableTurnEnd(tokenizer: Tokenizer): number | undefined {
   if (tokenizer.chatTemplate === undefined) return undefined;
   try {

@@ -32,7 +32,7 @@ const RENDER_TIMEOUT_MS = 20_000;
 /** Unicode noncharacters, which do not occur in text. */
 const [BEGIN, END] = ['\ufdd0', '\ufdd1'] as const;
 const MARKS = new RegExp(`[${BEGIN}${END}]`, 'g');
-/** Each tag is replaced by exactly one tag, so that whitespace control is unchanged. */
+/** Matches `{% generation %}` tags. Each is replaced by exactly one tag, so Jinja's whitespace control is unchanged. */
 const GENERATION = /\{%(-?\+?)\s*(end)?generation\s*(-?\+?)%\}/g;
 const RESERVED = ['messages', 'tools', 'add_generation_prompt'];
 /** The library's `strftime_now` can be overridden only from inside the template. */

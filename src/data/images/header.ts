@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib';
 
 export interface ImageHeader {
   readonly type: 'png' | 'jpeg';
-  /** As stored, before the orientation is applied. */
+  /** Size in pixels as stored, before the Exif orientation is applied. */
   readonly width: number;
   readonly height: number;
   /** The Exif orientation, 1 to 8; 1 is upright. */
@@ -39,7 +39,7 @@ export function readHeader(bytes: Buffer): ImageHeader {
 interface Chunk {
   readonly type: string;
   readonly data: Buffer;
-  /** With length, type and checksum. */
+  /** The chunk's bytes, including its length, type and checksum fields. */
   readonly whole: Buffer;
 }
 
@@ -114,7 +114,7 @@ function jpegHeader(bytes: Buffer): ImageHeader | undefined {
 
 const ORIENTATION_TAG = 0x0112;
 
-/** Damaged metadata count as upright, as in image viewers. */
+/** Reads the Exif orientation. Damaged metadata gives 1 (upright), as in image viewers. */
 function orientationOf(tiff: Buffer): number {
   if (tiff.length < 8) return 1;
   const view = new DataView(tiff.buffer, tiff.byteOffset, tiff.length);

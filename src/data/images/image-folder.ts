@@ -21,7 +21,7 @@ export interface ImageFormat extends ImageSize {
 export interface ImageFolderOptions {
   /** The format of an existing run. If omitted, it is inferred from the images. */
   readonly format?: ImageFormat | undefined;
-  /** The files that an existing run began with. Only for the run's own folders. */
+  /** Fingerprint of the files that an existing run began with. Pass it only when reading that run's own folders. */
   readonly listing?: ImageListing | undefined;
   readonly size?: ImageSize | undefined;
   /** An inferred height and width are multiples of this. */
@@ -136,7 +136,7 @@ export function isClassOf(classes: readonly string[]): (name: string) => boolean
 /** The largest label of an IDX file. */
 const MAX_NUMBERED_CLASS = 255;
 
-/** Folders that are all named by small numbers have these as labels, as in an IDX file. Other names are sorted. */
+/** Orders the classes. If all folder names are small integers, those are the labels; otherwise the names are sorted. */
 function chooseClasses(source: string, folders: readonly string[]): readonly string[] {
   const byKey = Map.groupBy(folders, classKey);
   if (byKey.size < 2)
@@ -183,7 +183,7 @@ function chooseSize(images: readonly ClassImage[], multiple: number): ImageSize 
   return { height: rounded(height), width: rounded(width) };
 }
 
-/** A byte while decoding, and a float32 afterwards. */
+/** Memory per pixel and channel: one byte while decoding, plus four for the float32 result. */
 const BYTES_PER_VALUE = 5;
 
 function checkMemory(source: string, count: number, { height, width }: ImageSize, channels: number): void {

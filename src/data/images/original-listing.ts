@@ -22,7 +22,7 @@ export function listingOf(images: readonly Listed[]): ImageListing {
   return { count: images.length, sha256: hash.digest('hex') };
 }
 
-/** The images without those that were added later. If the originals cannot be identified, all images and a warning. */
+/** Drops images added since the run began. If the originals cannot be identified, returns all images and a warning. */
 export function originalImages<T extends Listed>(
   images: readonly T[],
   listing: ImageListing | undefined,

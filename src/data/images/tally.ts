@@ -7,7 +7,7 @@ const MAX_NAMED = 3;
 export class Tally {
   readonly #groups = new Map<string, { count: number; names: string[] }>();
 
-  /** @param sentence with `{file}` or `{image}` where the count belongs */
+  /** Counts one file. @param sentence the notice, in which `{file}` or `{image}` is replaced by the count and noun */
   add(sentence: string, file?: string): void {
     const group = this.#groups.get(sentence) ?? { count: 0, names: [] };
     this.#groups.set(sentence, group);

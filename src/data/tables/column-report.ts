@@ -117,7 +117,7 @@ function spreadOf(
   const [usual, deviation] = input === undefined ? [] : [scaling.mean[input], scaling.deviation[input]];
   if (usual === undefined || deviation === undefined || !(deviation > 0)) return { range, mean };
   const own = Math.sqrt(numbers.reduce((sum, value) => sum + (value - mean) ** 2, 0) / numbers.length);
-  // A column in a larger unit has smaller numbers, and so a smaller deviation of its own.
+  // Use the smaller standard deviation: a column in a larger unit (kg for g) has a much smaller one than the run.
   const spread = numbers.length < MIN_ROWS || own === 0 ? deviation : Math.min(deviation, own);
   return { range, mean, apart: Math.abs(mean - usual) / spread };
 }

@@ -11,7 +11,7 @@ import { type TablePart, unusable } from './table-parts.ts';
 
 /** Decides from its cells whether a column holds numbers, dates or text. */
 
-/** A value of `data.columns` in a run file. `exact` is a category whose spellings all differ. */
+/** A value of `data.columns` in a run file. `exact` is a category column whose spelling variants are not merged. */
 export type ColumnType = 'number' | 'date' | 'category' | 'exact' | 'ignore';
 
 export type TypedColumn =
@@ -19,10 +19,10 @@ export type TypedColumn =
   | { readonly kind: 'text' | 'empty' };
 
 const SAMPLE_CELLS = 500;
-/** Up to this many different words, or this share of the cells, are mistakes in a column of numbers. More make it text. */
+/** A numeric column is read as text if non-numbers exceed both this many distinct words and this share of cells. */
 const MAX_STRAY_WORDS = 10;
 const MAX_STRAY_SHARE = 0.05;
-/** Levels such as 1, 2, 3 and "4+" are categories. */
+/** Numbers mixed with words, such as 1, 2, 3 and "4+", can be categories if there are at most this many values. */
 const MAX_LEVELS = 12;
 
 /** @throws HelioError HELIO-1003 if the column holds lists or records, or its numbers or dates are ambiguous */
@@ -92,7 +92,7 @@ function hasShortDates(name: string, cells: readonly unknown[], sample: readonly
   return dates.length === sample.length && new Set(dates).size > 2;
 }
 
-/** Cells with a value, evenly spread. */
+/** An evenly spaced sample of the cells that are not missing. */
 function sampleOf(cells: readonly unknown[]): readonly unknown[] {
   const step = Math.ceil(cells.length / SAMPLE_CELLS);
   const sample = cells.filter((cell, i) => i % step === 0 && !isMissingNumber(cell));

@@ -11,7 +11,7 @@ import { listed, requireColumn, type TablePart, unusable } from './table-parts.t
 
 type CategoryColumn = Column & { readonly kind: 'category' };
 
-/** Rows times inputs: 2 GiB of 64-bit numbers. */
+/** Limit on rows × model inputs, which is 2 GiB as float64. */
 export const MAX_INPUT_VALUES = 2 ** 28;
 /** More unknown categories than this share of a column mean that it is coded differently, such as m for male. */
 const MAX_UNKNOWN_SHARE = 0.1;
@@ -57,7 +57,7 @@ export function encodeFeatures(
     const offset = at;
     at += inputCount(column);
     if (column.kind === 'number' && column.indicates !== undefined) continue;
-    // An indicator directly follows its column.
+    // A column's missing-value indicator, if it has one, is the next feature.
     const next = layout.features[place + 1];
     const hasIndicator = next?.kind === 'number' && next.indicates === column.name;
     let gaps = 0;

@@ -9,7 +9,7 @@ import type { Label } from './labels.ts';
 /** What pandas, R and Spark call the index that they write. */
 const INDEX_NAME = /^(?:unnamed: \d+(?:\.\d+)?|__index_level_\d+__|\.\.\.1|row\.?names|_c0)$/;
 const ROW_NAME = /^(?:index|idx|row|row (?:number|no|num)|no|nr|#|s no|sl no|serial(?: no| number)?)$/;
-/** These can also name measurements: nitric oxide, or a price index. */
+/** Column names that may mean a row number or a measurement: NO (nitric oxide), or a price index. */
 const ROW_OR_VALUE_NAME = /^(?:no|index)$/;
 /** These names indicate IDs only if all values differ. */
 const KEY_NAME =
@@ -50,7 +50,7 @@ export interface ColumnPlace {
 const isIndex = ({ name, isFirst, isUnnamed }: ColumnPlace): boolean =>
   (isFirst && isUnnamed) || INDEX_NAME.test(foldName(name));
 
-/** A column "phone" or "email" with two values in many rows says whether a person has one. */
+/** Whether a column holds personal data. A two-valued "phone" or "email" column is only a yes/no flag. */
 const isPersonal = (words: string, distinct: number, count: number): boolean =>
   PERSONAL_NAME.test(words) && !(distinct === 2 && count > 4 && /^(?:e ?mail|(?:tele)?phone)$/.test(words));
 
@@ -96,7 +96,7 @@ export function mayBeIdentifier(name: string, values: Float64Array): boolean {
 export const isPostalCode = (name: string): boolean =>
   /(?:^| )(?:zip|(?:zip|post|postal) ?code|plz|postleitzahl)$/.test(wordsOf(name));
 
-/** @returns what a column of numbers holds, if it is not a feature */
+/** @returns why a numeric column is an identifier, such as "row numbers"; undefined if it is a usable feature */
 export function numericIdentifier(place: ColumnPlace, values: Float64Array): string | undefined {
   const given = values.filter((value) => !Number.isNaN(value));
   if (!given.every(Number.isInteger)) return undefined;
@@ -127,17 +127,17 @@ export function numericIdentifier(place: ColumnPlace, values: Float64Array): str
     : undefined;
 }
 
-/** @returns what a column of text holds, if it is not a feature */
+/** @returns why a text column is an identifier, such as "IDs"; undefined if it is a usable feature */
 export function textIdentifier(place: ColumnPlace, labels: readonly Label[]): string | undefined {
   const words = wordsOf(place.name);
   const count = labels.reduce((sum, label) => sum + label.count, 0);
   if (isPersonal(words, labels.length, count)) return 'personal details';
   const mostly = (pattern: RegExp): boolean =>
     labels.length > 2 && labels.filter(({ name }) => pattern.test(name)).length > 0.8 * labels.length;
-  // People with several rows each, such as visits or orders.
+  // Names or email addresses that repeat because each person has several rows, such as visits or orders.
   if (labels.length <= count / 2 && (mostly(EMAIL_ADDRESS) || (PERSON_NAME.test(words) && mostly(FULL_NAME))))
     return 'personal details';
-  // Most values of such a column occur once or twice.
+  // A column whose values repeat often is a category: in an identifier column most occur only once or twice.
   if (labels.length <= count / (labels.length > MANY_LABELS ? 4 : 2) || labels.length < 3) return undefined;
   if (isIndex(place)) return 'row names';
   if (ID_NAME.test(words)) return 'IDs';

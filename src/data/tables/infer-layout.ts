@@ -14,13 +14,13 @@ import { listed, requireColumn, type TablePart, unusable } from './table-parts.t
 /** What a run file says about its table. */
 export interface TableRequest extends Pick<TableFormat, 'decimal' | 'dateOrder'> {
   readonly target: readonly string[];
-  /** Left out, integers are classes. With `auto`, more than ten different ones are a quantity. */
+  /** If omitted, an integer target is a class. With `auto`, more than ten distinct integers mean regression. */
   readonly task?: 'classification' | 'regression' | 'auto' | undefined;
-  /** The only features; or types by name, where `*` stands for all other columns. */
+  /** A list of the feature columns, or a map from column name to type in which `*` stands for all other columns. */
   readonly columns?: readonly string[] | Readonly<Record<string, ColumnType>> | undefined;
-  /** Share of the rows that is held out, and so has no part in the values that fill gaps. */
+  /** Fraction of rows held out for validation. They are excluded from the means that impute missing values. */
   readonly heldOut: number;
-  /** Whether the table only describes the columns of the sites' tables, in which a constant column may vary. */
+  /** Whether the host's table is only a schema example for private site data. Constant columns are then kept. */
   readonly private?: boolean | undefined;
 }
 
@@ -104,10 +104,10 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
       'Add columns to learn from, or name them in data.columns.',
     );
   const idLike = decisions.flatMap(({ reading, isIdLike }) => (isIdLike ? [reading.name] : []));
-  // New rows are often too few to show the order of day and month.
+  // Store the day/month order, because later prediction inputs often have too few rows to infer it.
   const order =
     dateOrder ?? (features.some((column) => column.kind === 'number' && column.date) ? evidentOrder : undefined);
-  // Nor do they show the decimal mark, which is in doubt among semicolons or where the host has commas.
+  // Likewise store the decimal mark where it is ambiguous: with a semicolon separator or with decimal commas.
   const isInDoubt = decimal === undefined && decimalMark !== undefined && (decimalMark === ',' || separator === ';');
   const stored = {
     ...format,
@@ -144,7 +144,7 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
   };
 }
 
-/** A column of a list is in `types` without a type. */
+/** Normalizes `data.columns` to a map. If it is a list of names, each name maps to an undefined type. */
 function declaredTypes(columns: TableRequest['columns'] = {}, resolve: (name: string) => string) {
   const entries: readonly (readonly [string, ColumnType | undefined])[] = Array.isArray(columns)
     ? [...columns.map((name) => [name, undefined] as const), ['*', 'ignore'] as const]

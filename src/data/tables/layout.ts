@@ -28,9 +28,9 @@ export type Column =
       readonly values: readonly string[];
       /** Spellings are not merged, and only an empty cell is missing. */
       readonly exact?: true;
-      /** `values` are only the most frequent ones. */
+      /** The column has more categories than `values`, which lists only the most frequent ones. */
       readonly open?: true;
-      /** Classes that are numbers, among which a dash is a missing value. */
+      /** The class labels are numbers, so a cell such as "-" counts as missing rather than as a class. */
       readonly numbered?: true;
     };
 
@@ -46,7 +46,7 @@ export interface TableFormat {
 
 /** How a table is encoded. It is fixed when a run starts, so that all islands produce the same features. */
 export interface TableLayout {
-  /** Left out by the first release. */
+  /** Layout version. Absent in layouts written by the first release. */
   readonly version?: 2;
   readonly format?: TableFormat;
   readonly features: readonly Column[];

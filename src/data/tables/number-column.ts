@@ -65,7 +65,7 @@ function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat)
   const { name, unit } = column;
   const written = requireColumn(part, name);
   const cells = written.map((cell) => {
-    // A workbook stores 12% as 0.12, which is the value for a run whose table has no percent signs.
+    // Excel stores 12% as 0.12. Read it as 12 only if the run's original column had percent signs.
     if (part.isWorkbook && typeof cell === 'string' && /^-?[\d.]+%$/.test(cell))
       return Number(`${cell.slice(0, -1)}e${column.symbol === '%' ? 0 : -2}`);
     // Runs of the first release read Parquet timestamps as milliseconds.
@@ -75,7 +75,7 @@ function readNumbers(part: TablePart, column: NumberColumn, format: TableFormat)
     const match = unit !== undefined && typeof cell === 'string' ? WITH_UNIT.exec(cell) : null;
     return match !== null && match[2] === unit ? match[1] : cell;
   });
-  // The run file describes the host's table. A file with another separator comes from another program.
+  // The run file's decimal mark applies only to files with the host table's separator; others have another origin.
   const applies =
     format.decimal !== undefined && format.separator === part.separator && decimalMarkOf(cells) === undefined;
   // A file of one column has no separator to compare.
@@ -117,7 +117,7 @@ function symbolNotices(
     if (own === undefined || own === symbol || parsed.values[i] === 0) return false;
     return own === '%' || symbol === '%' || (own !== '' && symbol !== '');
   });
-  // parseNumbers reports a file that has two signs itself.
+  // Skip a file that mixes currency or percent signs: parseNumbers already reports that.
   if (row === -1 || new Set(cells.map(symbolOf).filter(Boolean)).size > 1) return [];
   return [
     `Column ${name}: ${quoted(cells[row])} is read as ${parsed.values[row]}, but the run's table has numbers ${symbol === '' ? 'without %' : `in ${symbol}`}. Nothing is converted; check the unit.`,
@@ -144,7 +144,7 @@ function readDates(
     const notice = `Column ${name}: numbers such as ${cells.find((cell) => !isMissingNumber(cell))} are read as the day numbers of a spreadsheet.`;
     return { values, invalid: [], missing: values.filter(Number.isNaN).length, notices: [notice] };
   }
-  // Existing runs count such cells as missing in a lenient column.
+  // Skip lenient columns: existing runs read epoch milliseconds there as missing, and must keep doing so.
   if (!lenient && areEpochMilliseconds(cells)) {
     const values = Float64Array.from(cells, (cell) => (isMissingNumber(cell) ? Number.NaN : Number(cell) / DAY_MS));
     const notice = `Column ${name}: numbers are read as milliseconds since 1970.`;

@@ -280,7 +280,7 @@ function* readLines(
     if (lines.at(-1) === '') lines.pop();
     for (const line of lines) {
       number++;
-      // The same rule as in `countLines`.
+      // Skip blank lines by the same rule as `countLines`, so that document indexes match its counts.
       if (!FILLED.test(line)) continue;
       const isWhole = heldOut.kind !== 'lines' || heldOut.whole;
       const place = index++;

@@ -56,7 +56,7 @@ interface Conversion extends Omit<NormalizedFile, keyof TextFile> {
 }
 
 const CHUNK_BYTES = ENCODING_SAMPLE_BYTES;
-/** For larger files, the finding that no copy is needed is cached too. */
+/** Files up to this size are rescanned each time. For larger ones, the result "needs no conversion" is cached. */
 const RESCANNED_BYTES = 2 ** 26;
 
 /**
@@ -78,7 +78,7 @@ export function normalizeFile(
 
   const source: Source = { name: text.name, code: 'HELIO-1003' };
   const head = readBytes(text, 0, Math.min(size, CHUNK_BYTES));
-  // `sizeOf` refuses these, with advice for each format.
+  // Leave empty and binary files unconverted: `sizeOf` rejects them later with advice for each format.
   if (size === 0 || binaryFormatOf(head) !== undefined) return text;
   const { encoding, hasCarriageReturns, hasBareReturns } = scan(text, size, head, source);
   const start = chunkDecoder(encoding, source)(head);
@@ -165,7 +165,7 @@ function isOnePerLine(start: string): boolean {
   try {
     return [...splitJsonRecords([line], { name: '', code: 'HELIO-1003' }, false)].length === 1;
   } catch {
-    // A line that is longer than the sample is cut off here, which says nothing about the file.
+    // If the first line is longer than the sample, a parse failure proves nothing, so assume one record per line.
     return end === -1;
   }
 }

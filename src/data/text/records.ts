@@ -68,7 +68,7 @@ export function columnsToRead(columns: readonly string[], field: string | undefi
   };
   const main = field === undefined ? [...TEXT, ...MESSAGES, ...COMPLETIONS, ...PREFERENCES] : [field];
   if (among(main).length === 0) return [];
-  // Plain text does not depend on a picture beside it, and such a column can be most of the file.
+  // Skip media columns for plain-text records: the text does not need them, and they can be most of the file.
   const isPlain = among([...MESSAGES, ...COMPLETIONS]).length === 0;
   const others = [...PROMPTS, ...CONTEXTS, ...CHAT_FIELDS, ...VERDICTS, ...WEIGHTS, ...MASKS, ...CHOICES];
   return among([...main, ...others, ...(isPlain ? [] : MEDIA)]);
@@ -135,7 +135,7 @@ export function documentOfRecord(
   if (document === undefined) return undefined;
   const isPlain = document.prompt === undefined && document.conversation === undefined;
   if (!isPlain) refuseUnsupported(reading);
-  // Naming the field of a plain text says that all other fields are metadata.
+  // If `data.field` names a plain text's field, all other fields are metadata, so a weight field is ignored.
   if (!(isPlain && field !== undefined) && !hasWeight(reading)) return leftOut(reading, 'the weight is 0');
   if (report !== undefined) for (const { name } of fields.unread()) report.addUnreadField(name);
   return document.conversation === undefined ? withoutAddedTokens(document, reading) : document;
@@ -278,7 +278,7 @@ function refusePreferences(reading: Reading): void {
   );
 }
 
-/** Fields beside a prompt or a conversation that would change what is learned. */
+/** Throws if a record has a field that would change what is learned but that training does not support. */
 function refuseUnsupported(reading: Reading): void {
   const refuse = (field: Field | undefined, why: string, remedy: string): void => {
     if (field !== undefined) throw refusal(reading, `has ${shownName(field.name)}, ${why}`, remedy);

@@ -12,7 +12,7 @@ export const PUNCTUATION = String.raw`\p{P}\u0021-\u002F\u003A-\u0040\u005B-\u00
 export const WORDS =
   /'s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+| ?\p{N}+| ?[^\p{White_Space}\p{L}\p{N}]+|\p{White_Space}+(?!\P{White_Space})|\p{White_Space}+/gu;
 
-/** The library's types leave this class out. */
+/** The tokenizer library exports this class, but its type declarations omit it. */
 const { SplitPreTokenizer } = library as unknown as {
   readonly SplitPreTokenizer: new (config: { pattern: Pattern; invert: true }) => { readonly pattern: RegExp | null };
 };

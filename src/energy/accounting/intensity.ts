@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { type Origin, QUALITIES } from '../figure.ts';
 
 const shortText = (maxLength: number) => z.string().min(1).max(maxLength);
-/** Truncated rather than rejected: a list of eight GPUs or a long error message must not invalidate a record. */
+/** Free text, truncated to 300 characters so that a long GPU list or error message cannot invalidate a record. */
 const description = z
   .string()
   .min(1)

@@ -12,7 +12,7 @@ export const PARTS = ['island', 'coordinator', 'network'] as const;
 
 const amount = z.number().min(0).max(1e12);
 const change = z.number().min(-1e12).max(1e12);
-/** In any currency. Negative when the grid has excess supply. */
+/** An electricity price per kWh, in any currency. Negative when the grid has excess supply. */
 const price = z.number().min(-1e6).max(1e6);
 const bySource = z.strictObject({ pv: amount, battery: amount, grid: amount, unallocated: amount });
 export type BySource = z.output<typeof bySource>;
@@ -27,7 +27,7 @@ const fields = z.strictObject({
   zone: z.string().min(1).max(60),
   /** Tokens trained in the interval; null if not counted. */
   tokens: z.int().min(0).nullable(),
-  /** The machine's consumption by source. It sums to the meter reading; no source explains `unallocated`. */
+  /** The machine's consumption by source, summing to the meter reading. `unallocated` is energy of unknown source. */
   computeWh: bySource,
   /** Provenance of the total, and of its split by source. */
   energyOrigin: originSchema,

@@ -31,7 +31,7 @@ export interface EnergyReport {
     readonly fromBatteryWh: number;
     readonly fromHouseholdWh: number;
     readonly averageG: number;
-    /** For the intervals whose marginal intensity is known. */
+    /** Emissions at marginal intensity, summed over only the intervals in which that intensity is known. */
     readonly marginal: { readonly g: number; readonly lostExportG: number; readonly extraImportWh: number };
     /** Battery charge deficit at the end, which will cause grid import later. */
     readonly storedDebtWh: number;
@@ -46,7 +46,7 @@ export interface EnergyReport {
   readonly qualityShare: Readonly<Record<Quality, number>>;
 }
 
-/** Eleven years of hours. */
+/** Limit on the hourly subtotals in a report: about eleven years. */
 const MAX_HOURS = 100_000;
 const MAX_ZONES = 1_000;
 

@@ -179,7 +179,7 @@ export function balanceInto(home: Home, step: HomeStep, flows: FlowsBuffer): voi
     );
   let pvToBattery = Math.min(surplus - pvToCompute, chargeable);
   if (computeMayUse.battery && pvToBattery > 0) {
-    // A battery cannot charge and discharge at once, so that energy bypasses it.
+    // A battery cannot charge and discharge at once, so solar energy that would pass through goes straight to compute.
     pvToCompute += Math.min(pvToBattery, compute - pvToCompute, dischargeable, above);
     pvToBattery = Math.min(surplus - pvToCompute, chargeable);
   }

@@ -4,7 +4,7 @@ export interface Bounds {
   readonly min: number;
   readonly max: number;
   readonly unit: string;
-  /** What to do, one sentence. */
+  /** One sentence for the error message that tells the user how to fix the value. */
   readonly remedy: string;
 }
 

@@ -159,10 +159,10 @@ function running(
   return stops ? { ...continued, isOn: false, sinceMs: nowMs, timerSinceMs: null, importWh: 0 } : continued;
 }
 
-/** Whether training may use the battery. It starts at a higher level than it stops, and never uses the reserve. */
+/** Whether training may use the battery. Starting needs a higher charge than continuing; the reserve is never used. */
 function batteryAllows(situation: Situation, { isOn }: PolicyMemory): boolean {
   const { site, policy } = situation;
-  // Recharging the battery would take solar power from the vehicle.
+  // Leave the battery alone while an electric vehicle waits: recharging it would take the vehicle's solar power.
   if (waitingVehicles(situation).length > 0) return false;
   const { batteryPercent, reservePercent } = site;
   if (policy.mode !== 'sun-and-battery' || batteryPercent === undefined || !site.isGridConnected) return false;
@@ -216,7 +216,7 @@ function surplusStop(situation: Situation, memory: PolicyMemory, surplus: number
   };
 }
 
-/** The first step whose forecast surplus lasts the minimum on time. Skips the current step, measured as too low. */
+/** Start of the next forecast surplus that lasts the minimum on time. Skips the current step, measured as too low. */
 function nextSurplusMs(
   { pvW, loadW }: SiteForecast,
   neededW: number,

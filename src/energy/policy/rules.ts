@@ -6,7 +6,7 @@ import type { Signal, SiteForecast, SiteNow } from './site-now.ts';
 
 export interface Stop {
   readonly reason: Reason;
-  /** One sentence for the owner. */
+  /** One sentence that tells the machine's owner why training is stopped. */
   readonly what: string;
   /** Expected end, Unix ms; null if unknown. */
   readonly untilMs: number | null;

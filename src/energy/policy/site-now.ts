@@ -52,9 +52,9 @@ export interface SiteNow {
 /** An electric vehicle or other evcc load that has priority over training. */
 export interface Vehicle {
   readonly name: string;
-  /** Minimum power to start charging; 0 while charging. */
+  /** Minimum power that the vehicle needs to start charging, W; 0 while it is charging. */
   readonly leastW: number;
-  /** Additional power that it could use. */
+  /** Additional charging power that the vehicle could use, W. */
   readonly moreW: number;
 }
 
@@ -65,7 +65,7 @@ export interface Signal {
   /** Power limit of the machine; 0 stops it. With `of: 'home'`, the grid import limit of the whole home. */
   readonly limitW: number;
   readonly of?: 'home' | undefined;
-  /** Null: until revoked. */
+  /** End of the limit, Unix ms; null if it lasts until revoked. */
   readonly untilMs: number | null;
 }
 

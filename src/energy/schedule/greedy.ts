@@ -26,7 +26,7 @@ export function kthLargest(values: Float64Array, k: number): number {
 }
 
 const BUCKETS = 4096;
-/** Refinement stops at this many slots, which the caller sorts. */
+/** The price bracket is narrowed until it holds at most this many (island, step) slots, which the caller sorts. */
 const FEW = 256;
 const ROUNDS = 4;
 

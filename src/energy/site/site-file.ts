@@ -35,7 +35,7 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
       ['grid.importLimitW', grid.importLimitW, 50],
       ['machine.trainW', machine.trainW, 3],
     ];
-    // 0 is deliberate, as for an empty house.
+    // Reject tiny powers, which were probably given in kW. Exactly 0 is allowed, as for an empty house.
     for (const [key, powerW, minW] of powers)
       if (powerW !== undefined && powerW > 0 && powerW < minW)
         throw invalid(

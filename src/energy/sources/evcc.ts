@@ -35,9 +35,9 @@ const loadpointSchema = z.object({
   connected: z.boolean().nullish(),
   charging: z.boolean().nullish(),
   enabled: z.boolean().nullish(),
-  /** W. */
+  /** Current charging power, W. */
   chargePower: z.number().min(-1e6).max(1e6).nullish(),
-  /** A. */
+  /** Current that the charger offers to the vehicle, A. */
   offeredCurrent: amount,
   /** The name of offeredCurrent in older versions. */
   chargeCurrent: amount,
@@ -182,7 +182,7 @@ const rate = z.object({
   start: z.iso.datetime({ offset: true }),
   end: z.iso.datetime({ offset: true }),
   value: z.number().nullish(),
-  /** The name of `value` before 0.207. */
+  /** evcc versions before 0.207 send `price` instead of `value`. */
   price: z.number().nullish(),
 });
 const ratesSchema = z.object({ rates: z.array(rate).max(2_000) });

@@ -30,7 +30,7 @@ export interface GridOperatorStatus {
 }
 
 const MAX_EVENTS = 500;
-/** Events further ahead are picked up by a later poll. */
+/** Look-ahead window for events. Events that start later are picked up by a later poll. */
 const AHEAD_MS = 31 * 86_400_000;
 const MAX_WINDOWS = 5_000;
 /** The program's units and the home's targets are read again this often. */
@@ -132,7 +132,7 @@ export class GridOperator {
       const dated = this.#dated(events);
       this.#setEvents(dated);
       this.#heardMs = nowMs();
-      // Undated events are kept after their end too, or a restart would begin them again.
+      // Also save ended events that have no creation time; otherwise a restart would treat them as new and rerun them.
       const undated = dated.filter(({ id }) => this.#firstSeen.has(id));
       this.#save([...new Set([...this.#events, ...undated])].slice(0, MAX_EVENTS));
       if (this.#failures > 0) say('the grid operator is reachable again');
@@ -143,7 +143,7 @@ export class GridOperator {
       if (!(error instanceof HelioError)) throw error;
       // The program may have been recreated with a new id.
       this.#program = undefined;
-      // Repeating events are expanded only some way ahead.
+      // Recompute the timeline even though the poll failed: repeating events are expanded only a limited time ahead.
       this.#setEvents(this.#events);
       if (this.#failures++ === 0 || this.#problem?.what !== error.what)
         say(
@@ -156,7 +156,7 @@ export class GridOperator {
     }
   }
 
-  /** A "do it now" event starts when it was created. Where the VTN gives no such time, its first receipt counts. */
+  /** Sets a missing creation time to the time of first receipt, because an immediate event starts when created. */
   #dated(events: readonly AdrEvent[]): readonly AdrEvent[] {
     const now = new Date(this.#deps.nowMs()).toISOString();
     const undated = events.filter(({ createdDateTime }) => Number.isNaN(parseTime(createdDateTime ?? '')));
@@ -184,7 +184,7 @@ export class GridOperator {
       .filter(({ entries }) => entries.length > 0)
       .sort((a, b) => a.entries[0]!.startMs - b.entries[0]!.startMs);
     const timeline = current.flatMap(({ entries }) => entries).sort((a, b) => a.startMs - b.startMs);
-    // Entries that start after the next poll are expanded again in time.
+    // Warn only if the cap drops an entry that starts before the next poll; that poll picks up the later ones.
     if ((timeline[MAX_WINDOWS]?.startMs ?? Number.POSITIVE_INFINITY) < nowMs + MAX_RETRY_AFTER_MS)
       this.#warnOnce(
         'many',

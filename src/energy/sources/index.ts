@@ -53,7 +53,7 @@ export interface Sources {
   weather(fromMs: number, toMs: number): Promise<WeatherFigures>;
 }
 
-/** Two years. */
+/** At most this many hours (two years) of a range are searched for weather data. */
 const MAX_HOURS = 17_544;
 
 type Get<T> = (fromMs: number, toMs: number) => Promise<T>;
@@ -117,7 +117,7 @@ export function openSources(config: SourcesConfig, deps: SourceDeps): Sources {
   };
 }
 
-/** The result of the first source in the chain that has data. A fallback's records why the primary source failed. */
+/** The result of the first source in the chain that has data. A fallback's result notes why the primary failed. */
 async function firstOf<T>(
   chain: readonly Link<T>[],
   fromMs: number,

@@ -20,9 +20,9 @@ export const eventSchema = z.object({
   programID: text.nullish(),
   /** Lower numbers take precedence. */
   priority: z.number().nullish(),
-  /** Shortens the list of intervals, or repeats it (3.1). */
+  /** Total event duration (OpenADR 3.1). The list of intervals is truncated or repeated to fill it. */
   duration: text.nullish(),
-  /** 3.1: names. 3.0: `{type, values}`. */
+  /** The event's addressees: plain names in OpenADR 3.1, `{type, values}` objects in 3.0. */
   targets: z
     .array(z.union([text, payload]))
     .max(200)
@@ -59,7 +59,7 @@ export interface EventWindow {
 export interface TimelineEntry extends Omit<EventWindow, 'wish'> {
   readonly eventId: string;
   readonly payloadType: string;
-  /** Infinity when the event has none. */
+  /** The event's priority; lower numbers take precedence. Infinity if the event has none. */
   readonly priority: number;
   readonly wish: LoadLimit | null;
 }
@@ -106,7 +106,7 @@ function loadLimitOf(type: string, value: unknown, units: string): LoadLimit | s
   }
 }
 
-/** Internally an open end is Infinity. */
+/** A time range in Unix ms. `endMs` is Infinity for an open end. */
 interface Span {
   readonly startMs: number;
   readonly endMs: number;
@@ -208,8 +208,8 @@ function timedIntervals(event: AdrEvent, share: number, unsupported: Report): re
 function eventEnd(event: AdrEvent, firstMs: number, cycleMs: number, unsupported: Report): number {
   const endMs = event.duration == null ? Number.NaN : addDuration(firstMs, event.duration, unsupported);
   if (endMs > firstMs) return endMs;
-  // PT0S is also the schema's default, which a VTN may fill in. It cancels only with the start that 7.9 names, and
-  // not an open-ended "do it now" event, which has that start too.
+  // A zero duration (PT0S) is also the schema's default, which a server may fill in. So it cancels the event only with
+  // the start 0001-01-01 (User Guide 7.9), and never an open-ended immediate event, which has that start too.
   const isCancelled =
     endMs === firstMs && isBeginningOfTime(event.intervalPeriod?.start ?? '') && Number.isFinite(cycleMs);
   return isCancelled ? firstMs : firstMs + cycleMs;
@@ -242,7 +242,7 @@ export function isFor({ targets }: AdrEvent, names: readonly string[] | undefine
   );
 }
 
-/** 3.1 writes 0001-01-01; 3.0 wrote zeros. */
+/** Whether a start time is OpenADR's placeholder for "now": 0001-01-01 in version 3.1, all zeros in 3.0. */
 const isBeginningOfTime = (start: string): boolean => /^000[01]-0[01]-0[01]/.test(start);
 
 /** An RFC 3339 time in Unix ms; NaN for anything else, because without an offset it would depend on the time zone. */

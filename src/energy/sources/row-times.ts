@@ -83,7 +83,7 @@ export function rowTimes(column: TimeColumn, options: RowTimeOptions, notices: s
         );
       skipped++;
     } else {
-      // A time that the file has only once belongs to the second pass if the row above is already past the first.
+      // In the hour that daylight saving repeats, a time listed once is the later instant if the row above is past it.
       const isPast = previous !== undefined && previous.startMs > first && lastRowAt.get(start.wallMs) === row;
       const isSecond = second !== undefined && (repeats.has(first) || isPast || column.times[row]!.isSecondPass);
       if (second !== undefined) {
@@ -93,7 +93,7 @@ export function rowTimes(column: TimeColumn, options: RowTimeOptions, notices: s
       const startMs = isSecond ? second : first;
       const lengths =
         end === undefined ? [] : [end.wallMs - wallMs, ...instantsOf(end, zone).map((ms) => ms - startMs)];
-      // Across a change of the clocks, one of these is an hour too long.
+      // Take the shorter interval length: across a daylight saving change, one candidate is an hour too long.
       const lengthMs = Math.min(...lengths.filter((ms) => ms > 0));
       times.push({ row, startMs, lengthMs: Number.isFinite(lengthMs) ? lengthMs : undefined });
     }
@@ -150,7 +150,7 @@ function orderOf(
   try {
     return dateOrderOf(cells, options);
   } catch (error) {
-    // In the wrong order, the row after midnight is a month later.
+    // Pick the day/month order that keeps rows consecutive: in the wrong one, each midnight jumps by a month.
     const [dayFirst, monthFirst] = (['day-first', 'month-first'] as const).map((order) => {
       const walls = cells.map((cell) => parseDateTime(cell, order)?.wallMs ?? Number.NaN);
       return walls.filter((wallMs, i) => Math.abs(wallMs - walls[i - 1]!) < DAY_MS).length;

@@ -28,7 +28,7 @@ export interface SeriesContext {
   readonly siteTimeZone?: string | undefined;
   /** Called once with what was skipped, missing or assumed. */
   readonly say?: ((sentence: string) => void) | undefined;
-  /** By path; see {@link readWorkbook}. */
+  /** Preloaded Excel workbooks by file path; see {@link readWorkbook}. */
   readonly workbooks?: ReadonlyMap<string, RawTable> | undefined;
 }
 
@@ -103,7 +103,7 @@ export function readTable(
   return series;
 }
 
-/** Loggers and weather services write -999 or 9999 for "no value". Among values of that size, such a number is real. */
+/** Replaces "no value" codes such as -999 or 9999 with NaN, unless the column's other values are similarly large. */
 function withoutSentinels(values: Float64Array, column: string, notices: string[]): Float64Array {
   const isCode = (value: number): boolean => /^(?:-9{3,}|9{4,})(?:\.9+)?$/.test(String(value));
   const others = values.filter((value) => !isCode(value));
@@ -130,7 +130,7 @@ function openTable(path: string, columns: readonly string[]): RawTable {
 interface Spacing {
   readonly stepMs: number;
   readonly valuesOf: (row: number) => readonly number[];
-  /** Like "prices.csv: lines 2 and 3". */
+  /** Describes the location of two rows for error messages, such as "prices.csv: lines 2 and 3". */
   readonly pairOf: (a: number, b: number) => string;
 }
 

@@ -29,7 +29,7 @@ const SAMPLE_ROWS = 50;
 const TIME_OF_DAY = /^\d\d?:\d\d(?!\d)/;
 const END_NAME = /(?<![a-z])(?:end|ending|ende|to|till|until|bis|fin|tot)(?![a-z])/;
 const INTERVAL = /^(.*:\d\d.*?)(?: ?[–—] ?| (?:-|to|bis) |\/(?=\d{4}-))(.*:\d\d.*)$/;
-/** Without spaces, only after a bare time of day: in 2026-03-04 10:00-05:00 the second part is an offset. */
+/** An interval such as 10:00-11:00. It must have no date, because in 2026-03-04 10:00-05:00 the end is a UTC offset. */
 const TIGHT_INTERVAL = /^(\d\d?:\d\d)-(\d\d?:\d\d)$/;
 const ZONE_SUFFIX = /[ [(]([A-Za-z]+(?:\/[\w+-]+)+)[\])]?$/;
 /** ISO 8601 basic format, and its variants of PVGIS (20260304:1010) and weather services (2026030410). */
@@ -169,7 +169,7 @@ const fromParts = ([year, month, day, hour, minute = 0]: readonly Cell[]): TimeT
 
 const ZONE_LABEL = /^#? ?(?:time ?zone|tz|zeitzone|utc offset)\b/;
 
-/** A number is hours ahead of UTC. */
+/** The time zone that a cell names. A numeric cell is an offset in hours ahead of UTC. */
 const zoneInCell = (cell: Cell | undefined): string | undefined =>
   /^[+-]?\d\d?(?:\.\d+)?$/.test(String(cell)) ? fixedZone(60 * Number(cell)) : zoneNamedIn(String(cell));
 

@@ -114,7 +114,7 @@ export class Vtn {
     const active = { programID, active: 'true' };
     let listing = await list(this.#activeOnly ? active : { programID });
     if (!listing.isComplete && !this.#activeOnly) {
-      // `active` is new in 3.1.
+      // The `active` filter is new in OpenADR 3.1, so an older server may reject this query.
       const shorter = await unlessRejected(list(active));
       this.#activeOnly = shorter !== undefined;
       listing = shorter ?? listing;
@@ -140,7 +140,7 @@ export class Vtn {
       return (listing?.rows ?? []).flatMap((row) => grantSchema.safeParse(row).data ?? []);
     };
     const vens = await grants('/vens', {});
-    // A VTN shows a client only its own, unless the client may read everything.
+    // The server normally lists only this client's `ven` object. If it lists several, match by client id.
     const ven = vens.length === 1 ? vens[0] : vens.find(({ clientID }) => clientID === this.clientId);
     if (ven === undefined) return this.#targets;
     const resources = await grants('/resources', { venID: ven.id });
@@ -152,7 +152,7 @@ export class Vtn {
     return targets.slice(0, MAX_TARGETS);
   }
 
-  /** A failure to read the targets must neither hide the untargeted events nor lift the targeted ones. */
+  /** Falls back to the last known targets if they cannot be read, so that no event is hidden or ends early. */
   #knownTargets(error: unknown): readonly string[] {
     if (!(error instanceof NoAnswer)) throw error;
     this.#warnOnce(
@@ -175,7 +175,7 @@ export class Vtn {
   async #withTargeted(untargeted: Listing, path: string, query: Query): Promise<Listing> {
     const listings = [untargeted];
     for (const target of this.#targets) {
-      // Once a query has worked, a refusal is a failure of the VTN, and must not lift the events that are known.
+      // If a query that once worked is refused, treat that as a server failure, so that known events stay in force.
       const key = `${path} ${query.active} ${target}`;
       const hasWorked = this.#acceptedQueries.has(key);
       const request = this.#list(path, { ...query, targets: target }, hasWorked);

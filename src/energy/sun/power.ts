@@ -24,7 +24,7 @@ export interface SolarPlant {
   readonly inverterW: number;
   readonly arrays: readonly {
     readonly plane: Plane;
-    /** After losses. */
+    /** Rated DC power of the array after system losses, W. */
     readonly peakW: number;
     readonly perDegree: number;
     readonly cell: CellModel;

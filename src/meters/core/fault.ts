@@ -45,7 +45,7 @@ export const unusableResponse = (
   remedy = 'Check the template against the device’s firmware.',
 ): HelioError => new HelioError('HELIO-6102', `${device}: ${what}.`, remedy);
 
-/** The device answered, and has no such field, register, model or topic. An optional term tolerates this. */
+/** The device responded but lacks the requested field, register, model or topic. Optional values tolerate this. */
 export class MissingValue extends HelioError {
   constructor(device: string, what: string, remedy = 'Check the template against the device’s firmware.') {
     super('HELIO-6102', `${device}: ${what}.`, remedy);

@@ -1,6 +1,6 @@
 /** sudo arguments for one 500 ms sample of Apple's `powermetrics`, which needs root. With `-n`, sudo never prompts. */
 export const POWERMETRICS = ['-n', 'powermetrics', '-n', '1', '-i', '500', '--samplers', 'cpu_power'] as const;
-/** The rule names the exact arguments: with any others, `powermetrics -o` could overwrite files as root. */
+/** The sudoers rule allows only these exact arguments; otherwise `powermetrics -o` could overwrite files as root. */
 export const POWERMETRICS_REMEDY = `Let it run without a password: echo "$USER ALL=(root) NOPASSWD: /usr/bin/${POWERMETRICS.slice(1).join(' ')}" | sudo tee /etc/sudoers.d/powermetrics.`;
 
 /** The last sample's CPU, GPU and neural engine power (package power on Intel Macs), W; undefined if not found. */

@@ -11,7 +11,7 @@ export interface AnyTerm {
   readonly when?: readonly Condition[] | undefined;
 }
 
-/** A term of the same source as the term that it guards, with a test. */
+/** A guard on a raw device value: another value from the same device, and a test that it must pass. */
 interface Condition {
   readonly optional?: boolean | undefined;
   readonly above?: number | undefined;
@@ -54,7 +54,7 @@ export async function evaluate<T extends AnyTerm>(
       else invalid ??= error;
     }
   }
-  // An invalid value must not pass for a part that is not installed.
+  // Throw an invalid value's error first, so that it is not mistaken for a component that is not installed.
   if (invalid !== undefined) throw invalid;
   if (!none && missing !== undefined) throw missing;
   return { value: null, modelled: false };
@@ -108,7 +108,7 @@ function holds({ optional, above, below, mask }: Condition, value: number | null
   );
 }
 
-/** Conditions choose between alternatives, so after an unknown state no other alternative may be used instead. */
+/** A `when` condition could not be evaluated. The right alternative is then unknown, so no other one is tried. */
 class ConditionError extends HelioError {}
 
 const conditionValue = (value: Promise<number | null>): Promise<number | null> =>
@@ -180,7 +180,7 @@ export function numberInText(
   where: string,
 ): number | null {
   if (path === undefined) return numberOf(body.slice(0, 1_000), words, device, where);
-  // An empty message means that the device has left the bus.
+  // An empty MQTT message or HTTP body means that the device has disconnected, so the value is unavailable.
   if (body.trim() === '') return null;
   let document: unknown;
   try {

@@ -60,7 +60,7 @@ export function fillTemplate(template: MeterTemplate, settings: Settings): Fille
   return { template: checked, isSeparate, ...signsFor(checked, signs) };
 }
 
-/** In `http://{host}`, the host `https://x` would connect to a machine named "https". */
+/** Rejects a host with a scheme: in `http://{host}`, `https://x` would connect to a machine named "https". */
 function checkHost(template: MeterTemplate, host: Setting | undefined): void {
   const isBare = 'url' in template ? template.url.includes('//{host}') : template.host === '{host}';
   if (isBare && String(host).includes('://'))
@@ -84,7 +84,7 @@ function splitPort(given: Map<string, Setting>, name: string): void {
   given.set('host', host).set('port', Number(port));
 }
 
-/** Settings that name what a plug or clamp measures. */
+/** Validates the settings that choose which quantity a smart plug or current clamp measures. */
 function checkQuantities(template: MeterTemplate, values: ReadonlyMap<string, Setting | undefined>): void {
   if (template.values === 'energy-dashboard') return;
   for (const [name, value] of values) {
@@ -144,7 +144,7 @@ function fill(node: unknown, values: ReadonlyMap<string, Setting | undefined>, n
   for (const [key, child] of Object.entries(node)) {
     const value = fill(child, values, name, depth + 1);
     if (value !== ABSENT) filled.push([key, value]);
-    // At the top level only this key is removed; deeper down, the enclosing object is.
+    // An omitted optional setting removes only its key at the top level, but the enclosing object if nested.
     else if (depth > 0) return ABSENT;
   }
   return Object.fromEntries(filled);

@@ -106,7 +106,7 @@ export class HomeAssistantClient {
       } catch (error) {
         client.close();
         failure = unreachable(device, url.host, error);
-        // An untrusted certificate is no reason to send the token unencrypted.
+        // Do not fall back to plain HTTP after a certificate error: that would send the token unencrypted.
         const code = (failure.cause as NodeJS.ErrnoException | undefined)?.code ?? '';
         if (CERTIFICATE_ERROR.test(code)) throw untrustedCertificate(device, url.host, code);
         if (failure.code === 'HELIO-6104') throw failure;
@@ -147,7 +147,7 @@ export class HomeAssistantClient {
     const id = this.#id + 1;
     this.#subscriptionId = id;
     await this.#request({ type: 'subscribe_entities', entity_ids: entities });
-    // The first event with all states comes right after the answer, and before the pong.
+    // Use a ping to wait for the initial states, which Home Assistant sends before it answers the ping.
     await this.ping();
   }
 

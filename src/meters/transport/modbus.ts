@@ -42,7 +42,7 @@ export function openModbus(template: Template): Transport<TermOf<'modbus'>> {
     },
     async poll() {
       sunspec.beginPoll();
-      // A register that is both a condition and a value must not change in between.
+      // Read each register once per poll, so that it has the same value as a condition and as a measurement.
       const registers = new Map<string, Promise<readonly number[]>>();
       return async (term) => {
         try {

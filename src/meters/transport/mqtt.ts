@@ -129,7 +129,7 @@ export function openMqtt(template: TemplateOf<'mqtt'>, clock: () => number): Tra
       const until = performance.now() + timeoutMs;
       return async ({ topic, path, ...words }, { aged, isCondition }) => {
         const { text, atMs } = await (words.optional === true ? ifPublished : firstOf)(topic, until);
-        // An empty message deletes the topic, and is never repeated.
+        // Skip the age check for conditions and for empty messages (topic deletions), which are published only once.
         if (isCondition === true || text === '') return numberInText(text, path, words, name, topic);
         const ageMs = Math.max(0, clock() - atMs);
         const ageS = Math.round(ageMs / 1_000);

@@ -4,7 +4,7 @@ import { decodeRegisters, REGISTER_TYPES, type RegisterType } from '../template/
 
 /** Possible base addresses of a SunSpec map (SunSpec Device Information Model Specification 1.1, §6.1). */
 const BASES = [40_000, 50_000, 0] as const;
-/** `SunS`. */
+/** The ASCII text `SunS`, which marks the start of a SunSpec register map. */
 const MARKER = [0x5375, 0x6e53] as const;
 const END = 0xffff;
 const MAX_MODELS = 100;

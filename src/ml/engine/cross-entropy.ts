@@ -59,7 +59,7 @@ export function headCrossEntropySum(
     const part = crossEntropy(g, logits, ts![i]!, ws![i]!, smoothing);
     let own = part.sum;
     if (dSum !== undefined) {
-      // Wait for the block's loss, so that the logits' memory can be reused.
+      // Make this node depend on the block's loss, so that the loss runs first and the logits' memory can be reused.
       const dScaled = after(g, g.one('Mul', [ws![i]!, dSum]), [own]);
       const { spread, dLogits } = gradientOf(g, part, dScaled, smoothing);
       if (trained) dWeight = addProduct(g, dWeight, dLogits, rows);

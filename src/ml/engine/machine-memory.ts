@@ -11,14 +11,14 @@ import type { MemoryNeed } from './session.ts';
 
 export interface MemoryLimit {
   readonly bytes: number;
-  /** Completes "…, but ". */
+  /** The limit in words, such as "this machine has 8 GB", for the end of the out-of-memory error message. */
   readonly description: string;
 }
 
 export interface MemoryLimits {
-  /** For all processes together. */
+  /** Limit on the resident memory of all processes together. */
   readonly resident: MemoryLimit;
-  /** For each process; undefined without `ulimit -v` or `-d`. */
+  /** Limit on the address space of each process; undefined without `ulimit -v` or `-d`. */
   readonly allocated: MemoryLimit | undefined;
 }
 
@@ -32,7 +32,7 @@ export interface SystemFacts {
 /** macOS and Windows grow their swap files on demand; Windows up to three times its RAM. */
 const DYNAMIC_SWAP_FACTOR = 3;
 
-/** Address space in use includes malloc's arenas, in which a small model can still fit. */
+/** Allowance for address space that counts as used but is free inside malloc's arenas, where a small model fits. */
 const REUSABLE_BYTES = 2 ** 28;
 
 function sizeOf(bytes: number): string {

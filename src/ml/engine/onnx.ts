@@ -94,7 +94,7 @@ function reachable(graph: Graph): readonly Node[] {
   return kept.reverse();
 }
 
-/** `Identity` forwards its last input. The others exist only for its custom gradient. */
+/** `Identity` forwards only its last input. Its other inputs exist only for its custom gradient. */
 const inputsOf = (node: Node): readonly Value[] => (node.op === 'Identity' ? node.inputs.slice(-1) : node.inputs);
 
 function writeNode(g: ProtobufWriter, node: Node, dialect: Dialect, nameOf: (value: Value) => string): void {

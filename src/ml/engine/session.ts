@@ -34,7 +34,7 @@ export interface MemoryNeed {
   /** The subject of the error message, such as "Training". */
   readonly task: string;
   readonly parameters: number;
-  /** Memory that is written, in all processes together. */
+  /** Resident memory (pages actually written), summed over all of the task's processes. */
   readonly residentBytes: number;
   /** Address space of the largest process, including arrays that are never written. */
   readonly allocatedBytes: number;
@@ -47,7 +47,7 @@ export interface Runtime {
   readonly sharedMemory: boolean;
   /** @throws HelioError HELIO-2001 if ONNX Runtime rejects the graph */
   compile(graph: Graph, name: string, options: CompileOptions): Promise<Session>;
-  /** Absent where the limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
+  /** Throws HELIO-2003 if the task cannot fit in memory. Absent where the limits are unknown, as in a browser. */
   requireMemory?(need: MemoryNeed): void;
 }
 

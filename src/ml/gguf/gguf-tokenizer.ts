@@ -35,7 +35,7 @@ export function unigramOf({ model, normalizer, pre_tokenizer: cut }: TokenizerJs
   if (typeof model.unk_id !== 'number') return 'Unigram without an unknown token';
   const [first, ...rest] = partsOf(normalizer, 'normalizers');
   const table = first?.type === 'Precompiled' ? first.precompiled_charsmap : undefined;
-  // Both tokenizers treat whitespace alike only if the table maps it to spaces.
+  // Hugging Face and llama.cpp treat whitespace alike only if the normalization table maps it to spaces.
   if (typeof table !== 'string' || precompiled(table)('a\n\tb') !== 'a  b')
     return 'Unigram without a normalization table that maps whitespace to spaces';
   const cuts = partsOf(cut, 'pretokenizers');

@@ -116,7 +116,7 @@ export const unusableModel = (
   remedy = 'Name the folder of a finished run, or of a Hugging Face model from a family that docs/guides/models.md lists.',
 ): HelioError => new HelioError('HELIO-3001', `${file} cannot be loaded as a model: ${detail}.`, remedy);
 
-/** Keys of a base's config that are regenerated or dropped on saving. */
+/** Keys of a base model's config.json that are regenerated or dropped when the model is saved. */
 const REGENERATED_KEYS: readonly string[] = ['architectures', 'transformers_version', 'torch_dtype', 'dtype'];
 
 /** `transformers` keys that do not affect the logits: metadata, special tokens, generation and runtime options. */

@@ -149,10 +149,10 @@ function decoderLogits(pass: ForwardPass, config: DecoderConfig, tokens: Value):
   return head(g, norm(x, 'model.norm'), parameter(table));
 }
 
-/** Defaults that a family's file starts from. */
+/** The implementation shared by Llama-like model families. Each family's file extends it. */
 export const decoder = {
   kind: 'language',
-  // Every matrix of attention and MLP.
+  // By default, LoRA adapts every attention and MLP matrix.
   loraTargets: ['q_proj', 'k_proj', 'v_proj', 'o_proj', 'gate_proj', 'up_proj', 'down_proj'],
   check: checkDecoder,
   parameters: decoderParameters,

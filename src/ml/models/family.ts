@@ -6,7 +6,7 @@ import type { LoraConfig } from './lora.ts';
 
 /** The interface of a model family. `families.ts` lists the implementations. */
 interface Family<C> {
-  /** As in "a Llama language model of 12 M parameters". */
+  /** The family's display name, as in "a Llama language model of 12 M parameters". */
   readonly title: string;
   /** `model_type` of config.json. */
   readonly modelType: string;
@@ -36,7 +36,7 @@ export interface LanguageFamily<C extends LanguageSizes> extends Family<C> {
 export interface ExampleFamily<C> extends Family<C> {
   readonly kind: 'examples';
   inputShape(config: C, batch: number): readonly number[];
-  /** Name of its last layer. */
+  /** Name of the model's output layer. */
   head(config: C): string;
 }
 
@@ -51,7 +51,7 @@ export interface LanguageSizes {
   readonly layers: number;
   readonly heads: number;
   readonly lora?: LoraConfig;
-  /** Keys of a base's config.json that do not affect the output. They are saved again unchanged. */
+  /** Keys of the base model's config.json that do not affect the output. They are saved again unchanged. */
   readonly notes?: Readonly<Record<string, unknown>>;
 }
 

@@ -15,7 +15,7 @@ export interface LoraConfig {
 export const loraTargets = ({ targets }: LoraConfig, layer: string): boolean =>
   targets.includes(layer.slice(layer.lastIndexOf('.') + 1));
 
-/** The base's parameters, frozen, followed by the adapters'. */
+/** The base model's parameters, marked as frozen, followed by the LoRA adapters' parameters. */
 export function withLora(base: readonly ParameterSpec[], lora: LoraConfig): readonly ParameterSpec[] {
   const adapters = base.flatMap((spec): readonly ParameterSpec[] => {
     const layer = spec.name.replace(/\.weight$/, '');

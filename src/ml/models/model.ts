@@ -70,7 +70,7 @@ export interface TokenIds {
   readonly eos_token_id: number;
 }
 
-/** Builds `config.json` for `transformers`. A base keeps its other keys, and its BOS and EOS ids override `special`. */
+/** Builds `config.json` for `transformers`. A base model's extra keys are kept; its BOS/EOS ids override `special`. */
 export function huggingFaceConfigOf(config: ModelConfig, special?: TokenIds): Readonly<Record<string, unknown>> {
   const family = familyOf(config);
   const own = { model_type: family.modelType, ...family.huggingFaceConfig(config as never), torch_dtype: 'float32' };

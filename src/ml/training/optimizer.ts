@@ -145,7 +145,7 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
   return g;
 }
 
-/** Updates the slow momentum, an average, and mixes in `fast`, a decayed sum that 1 − `momentum` scales to one. */
+/** Updates the slow momentum (an EMA) and mixes it with Muon's momentum `fast`, rescaled by 1 − `momentum`. */
 function withSlow(
   g: Graph,
   { halfLifeSteps, share }: SlowMomentum,
@@ -198,7 +198,7 @@ function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps
 
 /** Coefficients of the quintic iteration, from the same source. */
 const [QUINTIC_A, QUINTIC_B, QUINTIC_C] = [3.4445, -4.775, 2.0315] as const;
-/** The reference uses five. docs/design/decisions.md gives the reason for three. */
+/** Muon's reference implementation uses five iterations. docs/design/decisions.md explains why we use three. */
 const NEWTON_SCHULZ_STEPS = 3;
 
 /** From this aspect ratio on, iterating on the small Gram matrix is cheaper than iterating on X. */

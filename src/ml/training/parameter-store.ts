@@ -348,7 +348,7 @@ const updatesWithoutGraph = (optimizer: InnerOptimizer, rule: Rule, sharedMemory
 
 function mix(own: Float32Array, data: Float32Array, keep: number | Float32Array): void {
   if (keep === 0) own.set(data);
-  // This order gives exactly `data` for elements that have not changed.
+  // This order of operations gives exactly `data[i]` wherever `own[i]` still equals `keep[i]`.
   else if (typeof keep !== 'number') for (let i = 0; i < own.length; i++) own[i] = data[i]! + (own[i]! - keep[i]!);
   else for (let i = 0; i < own.length; i++) own[i] = keep * own[i]! + (1 - keep) * data[i]!;
 }

@@ -82,7 +82,7 @@ export interface Evaluation {
   readonly correct?: number;
 }
 
-/** What a trainer keeps when it receives global parameters: a fraction α of its own, or its progress since `from`. */
+/** Local state kept when global parameters arrive: a fraction α of the local ones, or the change since `from`. */
 export type KeptParameters =
   | { readonly kind: 'share'; readonly share: number }
   | { readonly kind: 'moved'; readonly from: ParameterArrays };

@@ -1,7 +1,7 @@
 import { eachTensor } from './rule.ts';
 import { dot, length } from './vectors.ts';
 
-/** c_ok, k_s and κ from Panocular's implementation of the paper. Its two caps then never apply, and its k_d is 1. */
+/** HeLoCo's c_ok, k_s and κ, as in Panocular's implementation. With these values its two caps never apply; k_d is 1. */
 const [ALIGNED_COSINE, SHRINKING, CAUTION] = [0.2, 0.5, 3] as const;
 
 /**

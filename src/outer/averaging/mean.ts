@@ -3,7 +3,7 @@ import { length } from './vectors.ts';
 
 export const mean: Rule = (into, { deltas, shares }) => weightedMean(into, deltas, shares);
 
-/** Embeddings use the plain mean, as in the paper. */
+/** Radial–directional averaging of each tensor. Embeddings use the plain mean, as in Decoupled DiLoCo. */
 export const radialDirectionalMean = eachTensor((into, { deltas, shares }, role) =>
   role === 'embedding' ? weightedMean(into, deltas, shares) : radialDirectional(into, deltas, shares),
 );

@@ -19,7 +19,7 @@ import { encodedBytes, encodeNumbers, readNumbers } from './numbers.ts';
 
 const GROUP = 4_096;
 
-/** k for a group of `length` values. */
+/** The k of top-k: how many of a group's `length` values are sent. */
 const keptOf = (length: number, oneIn: number): number => Math.ceil(length / oneIn);
 
 function keptInAll(elements: number, oneIn: number): number {

@@ -42,7 +42,7 @@ export function withStatistics(
 
 const SMALLEST_NORMAL_FLOAT32 = 2 ** -126;
 
-/** θ − Δ of only the statistics, which is the islands' mean. `theta` (pre-merge) and `delta` span the fragment. */
+/** The islands' mean running statistics, as θ − Δ. `theta` (pre-merge) and `delta` cover the whole fragment. */
 export function mergedStatistics(fragment: Fragment, theta: Float32Array, delta: Float32Array): Float32Array {
   const [{ elements: offset }, statistics] = splitStatistics(fragment);
   const merged = new Float32Array(statistics.elements);

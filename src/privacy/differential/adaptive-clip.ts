@@ -4,7 +4,7 @@
  * adaptive clipping, arXiv 1905.03871, section 2).
  */
 
-/** Fraction of each sum's privacy budget spent on that report. */
+/** Fraction of each sum's privacy budget spent on reporting whether updates were within the clipping norm. */
 const SHARE = 0.05;
 /** γ, the target fraction of unclipped updates, and η, the learning rate of the clipping norm. */
 const TARGET_QUANTILE = 0.5;
@@ -16,7 +16,7 @@ export const splitNoise = (noise: number) => ({
   ofWithin: noise / (2 * Math.sqrt(SHARE)),
 });
 
-/** @param within noisy estimate of the fraction of unclipped updates */
+/** Adjusts the clipping norm's scale. @param within noisy estimate of the fraction of unclipped updates */
 export const nextClip = (scale: number, within: number): number =>
   Math.min(MAX_CLIP_SCALE, Math.max(1 / MAX_CLIP_SCALE, scale * Math.exp(-RATE * (within - TARGET_QUANTILE))));
 

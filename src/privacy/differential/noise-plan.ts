@@ -18,7 +18,7 @@ export interface Wanted {
   readonly noise?: number | undefined;
 }
 
-/** `before` is earlier training on the same examples, which uses up budget. Undefined if not even one step fits. */
+/** Plans DP-SGD within the budget left after `before`, earlier training on the same data. Undefined if no step fits. */
 export function planNoise(
   wanted: Wanted,
   { rate, steps }: Omit<NoisySteps, 'noise'>,
@@ -53,7 +53,7 @@ function maxSteps(fits: (steps: number) => boolean, few: number, many: number): 
   return fitting;
 }
 
-/** Lowers the Rényi accountant's noise, which always suffices, by secant steps on ln ε, nearly linear in ln noise. */
+/** The least noise within ε: starts at the Rényi accountant's safe value, then takes secant steps in log space. */
 function minNoise(
   { epsilon, delta }: Wanted,
   steps: Omit<NoisySteps, 'noise'>,

@@ -21,7 +21,7 @@ export interface Measure {
 
 /** Cells of a numeric column's `count` measure. */
 export const COUNTED = ['inside', 'below', 'above', 'missing', 'unreadable'] as const;
-/** Cells that follow a column's categories. */
+/** Two extra counts after a column's listed categories: rows with an unlisted category, and rows with no value. */
 export const OTHERWISE = ['other', 'missing'] as const;
 
 /** Index of the cell that counts the sites in a sum. */

@@ -23,7 +23,7 @@ export interface SumContext {
  */
 export const thresholdOf = (members: number): number => Math.floor((2 * members) / 3) + 1;
 
-/** More than three fifths, so two different contributor lists would need a fifth of all sites to sign both. */
+/** Signatures needed on the contributor list: over 3/5 of sites, so two conflicting lists need 1/5 to sign both. */
 export const witnessesOf = (sites: number): number => Math.floor((3 * sites) / 5) + 1;
 
 /** @param holders the run's `outer.secureAggregation.committee` */

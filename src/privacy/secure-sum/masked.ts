@@ -12,7 +12,7 @@ export interface MaskingOptions {
   readonly masks: readonly Mask[];
   readonly rule: SumRule;
   readonly sites: number;
-  /** From 0 to 1. */
+  /** This site's weight in the mean, from 0 to 1. */
   readonly weight: number;
   /** 32 random bytes for differential privacy noise. */
   readonly seed: Uint8Array;

@@ -3,7 +3,7 @@ import { KERNELS_BASE64 } from './masks-wasm.ts';
 
 /** A pseudorandom mask: the keystream of a seed, added or subtracted. */
 export interface Mask {
-  /** 32 bytes, used for one sum only. */
+  /** The ChaCha20 key: 32 bytes, used for one secure sum only. */
   readonly seed: Uint8Array;
   readonly sign: 1 | -1;
 }

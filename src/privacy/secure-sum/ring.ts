@@ -20,7 +20,7 @@ export interface Ring {
  */
 export const reachOf = (sites: number): number => 8 * Math.ceil(Math.log2(sites));
 
-/** Minimum contributors among the `reach` sites after each one. It exceeds the likely colluders, so one is honest. */
+/** Minimum contributors among a site's `reach` ring successors: more than are likely to collude, so one is honest. */
 export const minContributorsInReach = (reach: number): number => Math.ceil((2 * reach) / 5);
 
 /** Returns undefined for a small sum, in which every pair of sites shares a mask. */

@@ -5,7 +5,7 @@ import type { Builder, DType, FloatType, Value } from './ir.ts';
  * half precision, operators that accumulate error in float32, and the rest in their input type.
  */
 
-/** Run in half precision. On supporting hardware, their kernels accumulate in float32. */
+/** Operators that run in half precision. On supporting hardware, their kernels accumulate in float32. */
 const HALF: ReadonlySet<string> = new Set(['Gemm', 'Head', 'MatMul', 'Conv']);
 /** Data movement: these keep the type of their first input. */
 const ANY: ReadonlySet<string> = new Set([
@@ -21,7 +21,7 @@ const ANY: ReadonlySet<string> = new Set([
   'Expand',
   'Equal',
 ]);
-/** Elementwise: float32 if any non-scalar input is float32. */
+/** Elementwise operators, which run in float32 if any non-scalar input is float32. */
 const MIXED: ReadonlySet<string> = new Set(['Add', 'Sub', 'Mul', 'Concat', 'Neg', 'Relu', 'Sigmoid']);
 
 /** The inputs of `op`, cast to the types that it computes in. */

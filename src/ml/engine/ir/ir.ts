@@ -93,7 +93,7 @@ export interface Operator {
   /** Infers output shapes and types. Throws if the inputs are incompatible. */
   infer(inputs: readonly Value[], attributes: Attributes): readonly Omit<Value, 'name'>[];
   emit?(node: Node, dialect: Dialect): OnnxForm;
-  /** Absent: not differentiable. */
+  /** The operator's backward rule. Absent if the operator is not differentiable. */
   readonly gradient?: GradientRule;
 }
 

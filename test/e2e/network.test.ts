@@ -34,14 +34,14 @@ describe('over the network', { timeout: 120_000 }, () => {
     expect(link).toMatch(/^https:\/\/\[::1\]:9\/join\/[a-z0-9-]+#.*fingerprint=[0-9a-f]{64}/);
     const port = /listening on \S*:(\d+)/.exec(serving.stderr())![1]!;
     const both = `${link}&at=${encodeURIComponent(`[::1]:${port}`)}`;
-    const foreign = both.replace(/fingerprint=../, 'fingerprint=00');
+    const foreign = both.replace(/(?<=fingerprint=)./, (digit) => (digit === '0' ? '1' : '0'));
     const outcome = await join(foreign, folder, {}, '--patience', '3').done;
     expect([outcome.status, outcome.stderr]).toEqual([
       3,
       expect.stringContaining('does not match the fingerprint in the invitation'),
     ]);
     const attic = await join(both, folder, {}, '--uplink', '::1').done;
-    expect([attic.status, attic.stderr]).toEqual([0, expect.stringContaining(`connected by [::1]:${port} from ::1`)]);
+    expect([attic.status, attic.stderr]).toEqual([0, expect.stringContaining(`connected via [::1]:${port} from ::1`)]);
     expect((await serving.done).status).toBe(0);
   });
 

@@ -51,7 +51,7 @@ it('a query over three sites matches the pooled table, and each site can review 
     4,
     expect.stringMatching(/HELIO-4012.*uses petal_length_cm, petal_width_cm, but this site has no such column/),
   ]);
-  await serving.said(/strange is gone: .*about petal_length_cm, petal_width_cm/);
+  await serving.said(/strange is gone: .*uses petal_length_cm, petal_width_cm/);
   expect((await careful.done).stderr).toMatch(/HELIO-4012.*answers only with differential privacy/);
 
   const sites = names.map((name) => join(name, `${name}.csv`));

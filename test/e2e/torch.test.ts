@@ -32,6 +32,9 @@ describe('PyTorch islands on this machine', () => {
     const file = path.join(folder, 'run.yaml');
     writeFileSync(file, 'data: x.txt\n');
     const { status, stderr } = await run(['train', file, '--torch', '1'], folder, { HELIOTROPE_PYTHON: 'no-python' });
-    expect([status, stderr]).toEqual([2, expect.stringMatching(/HELIO-2003 no-python has .*npm run pytorch/s)]);
+    expect([status, stderr]).toEqual([
+      2,
+      expect.stringMatching(/HELIO-2003 no-python does not have .*npm run pytorch/s),
+    ]);
   });
 });

@@ -45,7 +45,7 @@ export function zoneNamedIn(label: string): string | undefined {
     .replace(/[^A-Z]+/g, ' ')} `;
   const offsets = [...text.matchAll(/(?:^|UTC|GMT|\() ?([+−-]) ?(\d\d?)(?::?(\d\d))?(?!\d)/gi)];
   const named = NAMED_ZONES.find(([names]) => names.test(words))?.[1];
-  // "CET (UTC+1) / CEST (UTC+2)" has two.
+  // A label may have several offsets, as in "CET (UTC+1) / CEST (UTC+2)".
   if (offsets.length !== 1) return offsets.length > 1 && named === 'UTC' ? undefined : named;
   const [, sign, hours, minutes = '00'] = offsets[0]!;
   return fixedZone((sign === '+' ? 1 : -1) * (60 * Number(hours) + Number(minutes)));

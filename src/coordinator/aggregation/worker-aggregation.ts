@@ -94,7 +94,7 @@ export class WorkerAggregation {
     const merge = (masks: MaskedSumInput['masks']): Promise<MergeResult> =>
       this.#thread.call('mergeSum', [fragment, { ...sum, masks }]);
     const words = wordsOf(this.fragments[fragment]!.elements);
-    // Exact integers span two words, and their masks are added with carry.
+    // Federated analytics adds its masks with carry, two words per integer, so threads cannot sum them in parallel.
     return !this.#isWhole && needsMaskThreads(sum.masks, words)
       ? sumMasksInThreads(sum.masks, words).then(merge)
       : merge(sum.masks);

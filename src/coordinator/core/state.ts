@@ -150,7 +150,7 @@ export interface Roster {
   readonly byInvitation: PersistentMap<number>;
 }
 
-/** For one fragment: the islands that are due, and the number still awaited. */
+/** For one fragment: the islands ready to upload (`due`), and how many others the merge waits for (`lacking`). */
 export interface Tally {
   readonly due: PersistentMap<true>;
   readonly lacking: number;

@@ -170,7 +170,7 @@ export const GRID_RULES: readonly Rule[] = [
   },
 ];
 
-/** Stops the sun modes when a required meter is offline. */
+/** Pauses training on solar surplus when a required meter has sent no reading for METER_TIMEOUT_MS. */
 export const meterRule: Rule = ({ site, nowMs }) => {
   const { silentMeter } = site;
   if (silentMeter === undefined || nowMs - silentMeter.sinceMs < METER_TIMEOUT_MS) return null;

@@ -71,10 +71,10 @@ export function boundedClaim(
       ? MAX_UNTIMED_ROUNDS * (maxInnerSteps(outer) * (isMomentum ? outer.shareMomentumEvery! : 1) + outer.overlapSteps)
       : Math.ceil(MAX_SPEEDUP * usual * Math.max(0, nowMs - workSinceMs));
   const steps = Math.min(claimedSteps, Math.max(1, timeFor));
-  // Logs from earlier versions lack `tokensPerStep`.
   const share = claimedSteps === 0 ? 0 : steps / claimedSteps;
   return {
     steps,
+    // Logs from earlier versions lack `tokensPerStep`, so their token claims have no per-step limit.
     tokens: Math.min(Math.floor(claimedTokens * share), steps * (tokensPerStep ?? Number.MAX_SAFE_INTEGER)),
   };
 }

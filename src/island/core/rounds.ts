@@ -19,6 +19,11 @@ import { type IslandTransition, noSuchFragment, type Pull } from './transition.t
 
 export const KEEP_NONE: Keep = { kind: 'share', share: 0 };
 export const KEEP_ALL: Keep = { kind: 'share', share: 1 };
+/**
+ * The outer step has already made part of the progress of the steps that overlapped the merge, so keeping all of their
+ * change overshoots (bench/results/quality.md).
+ */
+const DAMP_OVERLAP: Keep = { kind: 'share', share: 0.6 };
 
 /** Responds to the coordinator's pull by uploading the fragment's update. */
 export function contribute(turn: IslandTransition, pull: Pull): void {
@@ -133,6 +138,7 @@ function write(turn: IslandTransition, fragment: number): void {
   turn.clock(fragment, withOverlap(next, overlapSteps));
   turn.update({ place: Math.max(exactOverlap ? place : 0, nextPlace(turn.state, runStep)) });
   turn.effect({ kind: 'take', fragment, keep, place: turn.state.place });
+  if (overlapped !== null) turn.effect({ kind: 'take', fragment, keep: DAMP_OVERLAP, place: turn.state.place });
   turn.effect({ kind: 'rebase', fragment, version });
   if (overlapped !== null) for (const feature of turn.features) feature.onOverlapKept?.(turn);
 }

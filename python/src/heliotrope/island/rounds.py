@@ -33,6 +33,10 @@ from heliotrope.island.transition import Transition, no_such_fragment, with_item
 # Largest `slackMs` that the protocol allows.
 _MAX_SLACK_MS = 1e9
 
+# The outer step has already made part of the progress of the steps that overlapped the merge, so keeping all
+# of their change overshoots.
+_DAMP_OVERLAP = Keep(0.6)
+
 
 def contribute(turn: Transition, fragment: int) -> None:
     outer = turn.outer
@@ -190,6 +194,8 @@ def _write(turn: Transition, fragment: int) -> None:
     turn.set_clock(fragment, with_overlap(following, newest.overlap_steps))
     turn.update(place=max(place if outer.exact_overlap else 0, _next_place(turn.state, newest.run_step)))
     turn.effect(ApplyGlobal(fragment, keep, turn.state.place))
+    if overlapped is not None:
+        turn.effect(ApplyGlobal(fragment, _DAMP_OVERLAP, turn.state.place))
     turn.effect(Rebase(fragment, newest.version))
 
 

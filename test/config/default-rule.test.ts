@@ -52,6 +52,17 @@ describe('a run file without outer settings', () => {
     expect(jobOf(file).outer.tailAverage).toBe(tailAverage);
   });
 
+  it.each<[object, number]>([
+    [{ islands: 1 }, 0.95],
+    [{ islands: 4 }, 0.987],
+    [{ islands: 8 }, 0.994],
+    [{ islands: 1000 }, 0.995],
+    [{ islands: 4, outer: { upCodec: 'int4' } }, 0.95],
+    [{ islands: 4, inner: { betas: [0.9, 0.95] } }, 0.95],
+  ])("raises AdamW's β₂ with the number of islands: %j", (file, beta2) => {
+    expect(jobOf(file).inner.betas).toEqual([0.9, beta2]);
+  });
+
   it('holds the learning rate longer in an endless run, unless holdSteps is set', () => {
     const innerOf = (file: object) => jobOf({ stop: { minutes: 5 }, ...file }).inner;
     expect(innerOf({})).toMatchObject({ holdSteps: 300, weightDecay: { matrix: 0.025 } });

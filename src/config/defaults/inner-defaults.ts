@@ -56,6 +56,8 @@ function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: numb
     adamRate: Number(Math.max(ADAM_SHARE * rate, byWidth).toPrecision(3)),
     // Keep Muon's momentum short: beyond one round of inner steps it mostly carries the island's own noise.
     muonMomentum: innerSteps < 10 ? 0.7 : 0.8,
+    // Average AdamW's second moment over as many tokens as data-parallel training does with its larger batch.
+    betas: [0.9, Number(Math.min(MAX_BETA_2, 0.95 ** (1 / file.islands)).toFixed(3))],
     // Outer momentum amplifies weight decay, as it does any change that all islands' updates have in common.
     weightDecay: { matrix: 0.05, embedding: 0 },
     // Outer momentum takes several rounds to build up, which already acts as a warm-up.
@@ -66,6 +68,7 @@ function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: numb
 /** For endless runs. Earlier decay leaves too low a rate after a few thousand steps (docs/design/decisions.md). */
 const ENDLESS_INNER = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
 const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
+const MAX_BETA_2 = 0.995;
 const MAX_ADAM_RATE = 0.05;
 const ADAM_TIMES_WIDTH = 3.2;
 

@@ -44,6 +44,7 @@ const examplePrivacy = z.strictObject({
 const optimizer = z.enum(['muon', 'adamw', 'sgd']);
 const schedule = z.enum(['cosine', 'constant', 'wsd', 'inverse-time']);
 
+const betas = z.tuple([z.number().min(0).lt(1), z.number().min(0).lt(1)]);
 const holdSteps = count(ENDLESS_STEPS);
 const warmUpSteps = z.int().min(0).max(1_000_000);
 
@@ -97,10 +98,11 @@ const innerSchema = z
     newtonSchulzSteps: count(20)
       .default(3)
       .describe('Newton–Schulz iterations with which Muon orthogonalizes an update.'),
-    betas: z
-      .tuple([z.number().min(0).lt(1), z.number().min(0).lt(1)])
-      .default([0.9, 0.95])
-      .describe('AdamW decay rates [β₁, β₂] of the first and second moments.'),
+    betas: betas
+      .optional()
+      .describe(
+        'AdamW decay rates [β₁, β₂] of the first and second moments. Default [0.9, 0.95]; with 2-bit updates, β₂ is 0.95^(1/islands), at most 0.995.',
+      ),
     epsilon: positive.default(1e-8).describe('AdamW epsilon, added to the denominator of the update.'),
     sgdMomentum: momentum
       .optional()
@@ -444,6 +446,7 @@ export const jobSchema = z
       warmUpSteps,
       holdSteps: holdSteps.default(150),
       muonMomentum: momentum.default(0.8),
+      betas: betas.default([0.9, 0.95]),
       sgdMomentum: momentum.default(0.9),
       weightDecay: weightDecay.default(0.1),
       clipNorm: positive.default(1),

@@ -11,16 +11,23 @@ const withInner = (trial: Unseeded, inner: object): Unseeded => ({ ...trial, inn
 const decay = (matrix: number) => ({ weightDecay: { matrix, embedding: 0 } });
 
 /**
- * The data-parallel baseline gets the same inner optimizer improvements as the islands, with its own tuned learning
- * rate and momentum.
+ * The data-parallel baseline gets the islands' inner optimizer and weight averaging, with its own tuned learning rate
+ * and momentum.
  */
 function parallel([model, steps, islands, batch]: Shape) {
-  const trial = together(model, steps, islands);
+  const { inner, outer } = byDefault(model, steps, islands);
+  const { tailAverage = 0, innerSteps = 1 } = outer;
+  const trial = { ...together(model, steps, islands), outer: tailAverage > 0 ? { tailAverage, innerSteps } : {} };
   if (batch !== undefined) return { ...trial, batch, inner: tunedOnGpu(steps, islands) };
-  const { inner } = byDefault(model, steps, islands);
-  const adamRate = Math.max(0.8 * trial.inner.rate, inner.kind === 'muon' ? inner.adamRate : 0);
-  const [rate, matrix] = islands < 16 ? [trial.inner.rate, 0.05] : [0.08, 0.1];
-  return { ...trial, inner: { ...muon(rate, adamRate), ...decay(matrix) } };
+  const [rate, matrix] = tunedOnCpu(steps, islands) ?? [trial.inner.rate, 0.05];
+  const adamRate = Math.max(0.8 * Math.min(rate, trial.inner.rate), inner.kind === 'muon' ? inner.adamRate : 0);
+  return { ...trial, inner: { ...muon(rate, adamRate), ...decay(matrix), betas: inner.betas! } };
+}
+
+/** The data-parallel learning rate and weight decay, where the best ones depend on the number of workers. */
+function tunedOnCpu(steps: number, islands: number): readonly [rate: number, decay: number] | undefined {
+  if (steps === 1600 && islands >= 4) return [islands < 8 ? 0.035 : islands < 16 ? 0.04 : 0.05, 0.05];
+  return islands < 16 ? undefined : [0.08, 0.1];
 }
 
 /** Best data-parallel settings for 32 sequences per step, from `bench scale` (bench/results/scale.md). */
@@ -34,22 +41,13 @@ function tunedOnGpu(steps: number, islands: number) {
  */
 function oneWorker(shape: Shape): Unseeded {
   const [model, steps, islands, batch = SIZES[model].batch] = shape;
-  const { rate, adamRate, weightDecay } = parallel(shape).inner;
+  const { inner } = parallel(shape);
+  const { rate, adamRate, weightDecay } = inner;
+  const betas = 'betas' in inner ? { betas: inner.betas } : {};
   return {
-    ...withInner(byDefault(model, steps, 1), { rate, adamRate, weightDecay }),
+    ...withInner(byDefault(model, steps, 1), { rate, adamRate, weightDecay, ...betas }),
     batch: islands * batch,
   };
-}
-
-/** Like-for-like rows without weight averaging, which the data-parallel baseline does not use. */
-function lastMergeRows(shape: Shape, trial: Unseeded, target: Pick<Row, 'target'>): readonly Row[] {
-  const alone = (name: string, own: Unseeded) => ({
-    name: `${name}, last merge alone`,
-    beside: `data-parallel, ${trial.islands}`,
-    trial: changed(own, { tailAverage: 0 }),
-  });
-  const worker = alone(`one-worker MuLoCo, ${trial.islands}`, oneWorker(shape));
-  return [worker, { ...alone(`${trial.islands} islands`, trial), alsoBeside: worker.name, ...target }];
 }
 
 /** @param targets maximum gap in percent, by number of islands */
@@ -63,20 +61,10 @@ function gapRows(
     const [beside, alsoBeside] = [`data-parallel, ${islands}`, `one-worker MuLoCo, ${islands}`];
     const target = targets[islands] === undefined ? {} : { target: targets[islands] };
     const trial = byDefault(model, steps, islands, batch === undefined ? {} : { batch });
-    // A target is judged like for like, so on a row without the weight averaging that the baseline lacks.
-    const isAveraged = trial.outer.tailAverage !== 0;
     return [
       { name: beside, x: islands, line: 'data-parallel', trial: parallel(shape) },
       { name: alsoBeside, x: islands, line: 'one worker', beside, trial: oneWorker(shape) },
-      {
-        name: `${islands} islands`,
-        x: islands,
-        line: 'islands',
-        alsoBeside,
-        ...(isAveraged ? {} : target),
-        trial,
-      },
-      ...(isAveraged ? lastMergeRows(shape, trial, target) : []),
+      { name: `${islands} islands`, x: islands, line: 'islands', alsoBeside, ...target, trial },
     ];
   });
 }

@@ -11,6 +11,7 @@ import { seededRandom } from '../../src/util/random.ts';
 import { heldOut, materialOf, sourcesOf } from './material.ts';
 import { batchOf, SIZES, type Trial, type TrialResult } from './trial.ts';
 import { runVirtually } from './virtual-run.ts';
+import { WeightAverage } from './weight-average.ts';
 
 /** Runs a trial and evaluates the merged model. */
 export async function runTrial(trial: Trial): Promise<TrialResult> {
@@ -73,6 +74,9 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
   const tokensPerStep = batchOf(trial) * SIZES[trial.model].context;
   const quiet = { merges: 0, goodput: 1, peakBytesPerS: 0, meanBytesPerS: 0, virtualS: totalSteps };
   if (alone) {
+    const { tailAverage = 0, innerSteps = 1 } = trial.outer;
+    const average = new WeightAverage(tailAverage);
+    const read = () => first!.read(first!.specs.map(({ name }) => name));
     for (let step = 0; step < (who === 'untrained' ? 0 : totalSteps); step++) {
       // The longer single-machine baseline cycles through the islands' batches.
       const batches =
@@ -80,9 +84,10 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
           ? sources.map((source) => source(step))
           : [sources[step % islands]!(Math.floor(step / islands))];
       await first!.step(...batches);
+      if (tailAverage > 0 && ((step + 1) % innerSteps === 0 || step + 1 === totalSteps)) average.add(await read());
     }
     const bytesPerIsland = who === 'together' && islands > 1 ? 2 * 4 * countParameters(parametersOf(model)) * steps : 0;
-    const parameters = await first!.read(first!.specs.map(({ name }) => name));
+    const parameters = tailAverage > 0 ? average.parameters : await read();
     return {
       trainer: first!,
       all: trainers,

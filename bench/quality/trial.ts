@@ -22,7 +22,7 @@ export interface Trial {
   /** Sequences per step and island; defaults to the model's batch size. */
   readonly batch?: number;
   readonly inner: Inner;
-  /** Overrides of FedAvg's settings. */
+  /** Overrides of FedAvg's settings. Data-parallel uses only `tailAverage`, of its weights every `innerSteps`. */
   readonly outer: Partial<OuterSettings>;
   /** mixed: every island samples all documents (IID). own-documents: each island has different documents. */
   readonly shards: 'mixed' | 'own-documents';
@@ -70,6 +70,8 @@ export type Inner = {
   /** Defaults: weight decay 0.1 on everything except norms, and 20 warm-up steps. */
   readonly weightDecay?: InnerOptimizer['weightDecay'];
   readonly warmUpSteps?: number;
+  /** Default [0.9, 0.95]. */
+  readonly betas?: readonly [number, number];
   /** For an open-ended run: the step at which the learning rate starts to decay. */
   readonly holdSteps?: number;
 } & (

@@ -92,11 +92,17 @@ export function byDefault(
   const { layers, width } = SIZES[model];
   const file = { data: 'none', model: { layers, width }, islands, stop: { steps }, ...overrides };
   const job = resolveJob(parseRunFile(JSON.stringify(file), 'trial'), 'trial', hints);
-  const { rate, adamRate, muonMomentum, weightDecay, warmUpSteps, schedule, holdSteps } = job.inner;
+  const { rate, adamRate, muonMomentum, betas, weightDecay, warmUpSteps, schedule, holdSteps } = job.inner;
   const endless = schedule === 'inverse-time';
   const { strategy: _, ...outer } = job.outer;
   return base(model, steps, islands, {
-    inner: { ...muon(rate, adamRate, muonMomentum), weightDecay, warmUpSteps, ...(endless ? { holdSteps } : {}) },
+    inner: {
+      ...muon(rate, adamRate, muonMomentum),
+      betas,
+      weightDecay,
+      warmUpSteps,
+      ...(endless ? { holdSteps } : {}),
+    },
     outer,
     ...(overrides.batch === undefined ? {} : { batch: overrides.batch }),
     ...(endless ? { endless } : {}),

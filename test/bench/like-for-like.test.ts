@@ -3,6 +3,9 @@ import { savingsOf } from '../../bench/energy/fleet.ts';
 import type { FleetOutcome } from '../../bench/energy/simulation/run-fleet.ts';
 import { defaultRuleSections } from '../../bench/quality/default-rule.ts';
 import { byteFigures, targetOf } from '../../bench/quality/report.ts';
+import { WeightAverage } from '../../bench/quality/weight-average.ts';
+import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
+import { STRATEGIES } from '../../src/outer/strategies.ts';
 
 it('carbon savings are relative to the same homes training continuously', () => {
   const outcome = (
@@ -37,12 +40,34 @@ it('a long run has a tighter target than a short one', () => {
   expect(targets).toEqual([2.8, 0.5]);
 });
 
-it('loss targets against data-parallel use only rows without tail averaging', () => {
-  const judged = defaultRuleSections
-    .filter(({ id }) => id.startsWith('default-'))
-    .flatMap(({ rows }) => rows.filter(({ target }) => target !== undefined));
-  expect(judged.map(({ name }) => name)).toContain('4 islands, last merge alone');
-  expect(judged.filter(({ trial }) => trial.outer.tailAverage !== 0)).toEqual([]);
+it('loss targets against data-parallel compare rows with the same weight averaging', () => {
+  const averagingOf = ({ outer }) => (outer.tailAverage > 0 ? [outer.tailAverage, outer.innerSteps] : []);
+  const pairs = defaultRuleSections.flatMap(({ rows }) =>
+    rows.flatMap(({ trial, target }) => {
+      const baseline = rows.find(({ name }) => name === `data-parallel, ${trial.islands}`);
+      return target === undefined || baseline === undefined ? [] : [[trial, baseline.trial].map(averagingOf)];
+    }),
+  );
+  expect(pairs).toContainEqual([
+    [16, 10],
+    [16, 10],
+  ]);
+  for (const [islands, baseline] of pairs) expect(baseline).toEqual(islands);
+});
+
+it("the baseline's weight average equals the coordinator's", () => {
+  const fragment = { index: 0, elements: 2, tensors: [{ name: 'w', elements: 2, role: 'other' }] };
+  const outer = { ...STRATEGIES.fedavg({ islands: 1, steps: 1, inner: 'muon' }), tailAverage: 4 };
+  const coordinator = new Aggregation([fragment], outer, { parameters: new Map([['w', Float32Array.of(1, 2)]]) });
+  const average = new WeightAverage(4);
+  for (let merge = 1; merge <= 12; merge++) {
+    coordinator.follow(0, Float32Array.of(Math.sin(merge), 1));
+    average.add(new Map([['w', coordinator.array('parameters', 0).slice()]]));
+  }
+  coordinator.settle();
+  expect([...average.parameters.get('w')]).toEqual(
+    [...coordinator.array('parameters', 0)].map((value) => expect.closeTo(value, 4)),
+  );
 });
 
 it('byte savings count the download of the averaged model, and are also given against bf16', () => {

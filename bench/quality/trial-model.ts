@@ -8,6 +8,7 @@ import type { BatchSource } from '../../src/data/batches.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import type { IslandEffect, IslandEvent } from '../../src/island/core/state.ts';
 import type { Trainer } from '../../src/ml/training/trainer.ts';
+import { writeKeeping } from '../../src/ml/training/training-engine.ts';
 import { type Fragment, pack, unpack } from '../../src/outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import type { EncodedFragment } from '../../src/protocol/frame.ts';
@@ -112,11 +113,12 @@ export class TrialModel implements GlobalModel {
       });
 
     type Values = Float32Array | Promise<Float32Array>;
-    const write = (fragment: number, to: Values, keep: Values | { kind: 'share'; share: number }, place: number) =>
+    type Kept = { kind: 'share'; share: number } | { kind: 'moved'; from: Values; scale?: number };
+    const write = (fragment: number, to: Values, keep: Kept, place: number) =>
       void this.#enqueue(async () => {
         const layout = fragments[fragment]!;
-        const kept = 'kind' in keep ? keep : ({ kind: 'moved', from: unpack(layout, await keep) } as const);
-        await trainer.write(unpack(layout, await to), kept);
+        const kept = keep.kind === 'share' ? keep : { ...keep, from: unpack(layout, await keep.from) };
+        await writeKeeping(trainer, unpack(layout, await to), kept);
         trainer.moveTo(place);
       });
 
@@ -124,7 +126,10 @@ export class TrialModel implements GlobalModel {
       switch (effect.kind) {
         case 'take': {
           const { fragment, keep, place } = effect;
-          const kept = keep.kind === 'share' ? keep : (keep.from === 'receipt' ? previous : uploaded)[fragment]!;
+          const kept =
+            keep.kind === 'share'
+              ? keep
+              : { ...keep, from: (keep.from === 'receipt' ? previous : uploaded)[fragment]! };
           return write(fragment, newest[fragment]!, kept, place);
         }
         case 'rebase':
@@ -143,7 +148,7 @@ export class TrialModel implements GlobalModel {
         }
         case 'average': {
           const { own, mean } = regional[effect.fragment]!;
-          return write(effect.fragment, mean, own, effect.place);
+          return write(effect.fragment, mean, { kind: 'moved', from: own }, effect.place);
         }
         default:
           return;

@@ -352,10 +352,8 @@ describe('a round that the coordinator lets overlap its merge', () => {
     expect(next(island)).toBe('step');
     island.steps(1);
     expect(next(island)).toBe('hold');
-    expect(island.merged(0, 2, 20, 2).filter(({ kind }) => kind === 'take')).toEqual([
-      { kind: 'take', fragment: 0, keep: { kind: 'moved', from: 'handing-in' }, place: 23 },
-      { kind: 'take', fragment: 0, keep: { kind: 'share', share: 0.6 }, place: 23 },
-    ]);
+    const keep = { kind: 'moved', from: 'handing-in', scale: 0.6 };
+    expect(island.merged(0, 2, 20, 2)).toContainEqual({ kind: 'take', fragment: 0, keep, place: 23 });
     // The next round was not offered an overlap.
     island.steps(6);
     expect(next(island)).toBe('step');

@@ -23,7 +23,7 @@ export const KEEP_ALL: Keep = { kind: 'share', share: 1 };
  * The outer step has already made part of the progress of the steps that overlapped the merge, so keeping all of their
  * change overshoots (bench/results/quality.md).
  */
-const DAMP_OVERLAP: Keep = { kind: 'share', share: 0.6 };
+const OVERLAP_SCALE = 0.6;
 
 /** Responds to the coordinator's pull by uploading the fragment's update. */
 export function contribute(turn: IslandTransition, pull: Pull): void {
@@ -133,12 +133,11 @@ function write(turn: IslandTransition, fragment: number): void {
   const keep: Keep =
     carried === null || (exactOverlap && !carryOver)
       ? { kind: 'share', share: localShare }
-      : { kind: 'moved', from: carried.since };
+      : { kind: 'moved', from: carried.since, ...(overlapped === null ? {} : { scale: OVERLAP_SCALE }) };
   const next = received(version, Math.max(clock.round, round) + 1, stepsUntilDue, carried);
   turn.clock(fragment, withOverlap(next, overlapSteps));
   turn.update({ place: Math.max(exactOverlap ? place : 0, nextPlace(turn.state, runStep)) });
   turn.effect({ kind: 'take', fragment, keep, place: turn.state.place });
-  if (overlapped !== null) turn.effect({ kind: 'take', fragment, keep: DAMP_OVERLAP, place: turn.state.place });
   turn.effect({ kind: 'rebase', fragment, version });
   if (overlapped !== null) for (const feature of turn.features) feature.onOverlapKept?.(turn);
 }

@@ -142,11 +142,11 @@ export type IslandEffect =
 
 /**
  * The local progress kept when global parameters are applied: a fraction α, θ ← α θ + (1 − α) θ_global; or the change
- * since the upload or since receipt, θ ← θ_global + (θ − θ_from).
+ * since the upload or since receipt, θ ← θ_global + scale · (θ − θ_from). The scale defaults to 1.
  */
 export type Keep =
   | { readonly kind: 'share'; readonly share: number }
-  | { readonly kind: 'moved'; readonly from: 'handing-in' | 'receipt' };
+  | { readonly kind: 'moved'; readonly from: 'handing-in' | 'receipt'; readonly scale?: number };
 type Contribution = Content & { readonly kind: 'contribution' };
 /** A fragment's base version, latest version and round number. */
 export type HeldFragment = Pick<FragmentClock, 'version' | 'round'> & { readonly newest: number };

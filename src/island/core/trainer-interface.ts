@@ -87,10 +87,10 @@ export interface GeneratedGroups {
 /** `step` is null if the batch was only checked, or no group passed. */
 export type LearnedBatch = Omit<RlVerdicts, 'kind'> & { readonly step: IslandStep | null };
 
-/** Local progress kept when loading global parameters: a fraction α, or the change since the parameters `from`. */
+/** Local progress kept when loading global parameters: a fraction α, or the change since the parameters `from`, times `scale`. */
 export type KeptProgress =
   | { readonly kind: 'share'; readonly share: number }
-  | { readonly kind: 'moved'; readonly from: Floats };
+  | { readonly kind: 'moved'; readonly from: Floats; readonly scale?: number };
 
 /** Asynchronous interface to `FragmentExchange`, so that encoding and decoding overlap with training. */
 export interface IslandExchange {

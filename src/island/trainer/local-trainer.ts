@@ -5,6 +5,7 @@ import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import { joinArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Evaluation, StepResult, TrainerOptions, TrainerState } from '../../ml/training/trainer.ts';
 import type { TrainingEngine } from '../../ml/training/training-engine.ts';
+import { writeKeeping } from '../../ml/training/training-engine.ts';
 import { unpack } from '../../outer/fragments/fragments.ts';
 import { targetUpdates } from '../../outer/sampling.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
@@ -147,9 +148,10 @@ export class LocalTrainer implements IslandTrainer {
   async take(fragment: number, parameters: Floats, kept: KeptProgress, place: number): Promise<void> {
     const { trainer, assignment } = this.#ready();
     const layout = assignment.fragments[fragment]!;
-    await trainer.write(
+    await writeKeeping(
+      trainer,
       tensorsOf(layout, parameters),
-      kept.kind === 'share' ? kept : { kind: 'moved', from: tensorsOf(layout, kept.from) },
+      kept.kind === 'share' ? kept : { ...kept, from: tensorsOf(layout, kept.from) },
     );
     hold(this.#globals, fragment, parameters);
     trainer.moveTo(place);

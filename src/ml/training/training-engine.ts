@@ -1,4 +1,5 @@
-import type { Trainer } from './trainer.ts';
+import type { ParameterArrays } from '../tensor/parameters.ts';
+import type { KeptParameters, Trainer } from './trainer.ts';
 
 /**
  * What an island needs of a training engine. {@link Trainer}, the embedded engine, documents the methods;
@@ -24,3 +25,13 @@ export type TrainingEngine = Pick<
   | 'load'
   | 'release'
 >;
+
+/** Like `write`, but a kept change is multiplied by `scale`. */
+export async function writeKeeping(
+  engine: Pick<TrainingEngine, 'write'>,
+  parameters: ParameterArrays,
+  kept: KeptParameters & { readonly scale?: number },
+): Promise<void> {
+  await engine.write(parameters, kept);
+  if (kept.scale !== undefined) await engine.write(parameters, { kind: 'share', share: kept.scale });
+}

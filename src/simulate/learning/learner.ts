@@ -37,7 +37,9 @@ type Operation =
       readonly kind: 'take';
       readonly fragment: number;
       readonly parameters: Float32Array;
-      readonly kept: KeptProgress | { readonly kind: 'moved'; readonly from: Promise<Float32Array> };
+      readonly kept:
+        | KeptProgress
+        | { readonly kind: 'moved'; readonly from: Promise<Float32Array>; readonly scale?: number };
       readonly place: number;
     };
 
@@ -162,8 +164,8 @@ export class Learner {
   #kept(fragment: number, keep: Keep): Take['kept'] {
     if (keep.kind === 'share') return keep;
     return keep.from === 'receipt'
-      ? { kind: 'moved', from: this.#received[fragment]! }
-      : { kind: 'moved', from: this.#uploaded[fragment]! };
+      ? { ...keep, from: this.#received[fragment]! }
+      : { ...keep, from: this.#uploaded[fragment]! };
   }
 
   #copy(fragment: number): Promise<Float32Array> {
@@ -230,7 +232,7 @@ async function resume(trainer: LocalTrainer, seed: number, data: ClientData, bef
 async function replay(trainer: LocalTrainer, operation: Operation): Promise<void> {
   if (operation.kind === 'take') {
     const { fragment, parameters, kept, place } = operation;
-    const own: KeptProgress = kept.kind === 'share' ? kept : { kind: 'moved', from: await kept.from };
+    const own: KeptProgress = kept.kind === 'share' ? kept : { ...kept, from: await kept.from };
     return trainer.take(fragment, parameters, own, place);
   }
   for (let done = 0; done < operation.count; ) if ((await trainer.step()) !== null) done++;

@@ -6,6 +6,7 @@ import { loadWeights } from '../../../src/ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../../src/ml/models/model.ts';
 import type { ParameterArrays } from '../../../src/ml/tensor/parameters.ts';
 import { Trainer, type TrainerOptions } from '../../../src/ml/training/trainer.ts';
+import { writeKeeping } from '../../../src/ml/training/training-engine.ts';
 import {
   FIXTURES,
   ids,
@@ -141,6 +142,16 @@ describe('Trainer', () => {
     const [first, ...rest] = (await trainer.read([name])).get(name)!;
     expect(first).toBeCloseTo(0.5, 6);
     expect(rest).toEqual([...merged.subarray(1)]);
+  });
+
+  it('scales the kept change', async () => {
+    const trainer = await create();
+    const name = 'transformer.wte.weight';
+    const own = (await trainer.read([name])).get(name)!.slice();
+    const merged = own.map((_, i) => 0.1 * i);
+    const from = new Map([[name, own.map((x) => x - 0.5)]]);
+    await writeKeeping(trainer, new Map([[name, merged]]), { kind: 'moved', from, scale: 0.6 });
+    expect([...(await trainer.read([name])).get(name)!]).toEqual([...merged].map((x) => expect.closeTo(x + 0.3, 3)));
   });
 
   it('reads consistent snapshots while training', async () => {

@@ -135,7 +135,7 @@ export class FragmentSync {
     const kept: KeptProgress =
       keep.kind === 'share'
         ? keep
-        : { kind: 'moved', from: (keep.from === 'receipt' ? this.#applied : this.#snapshots)[fragment]! };
+        : { ...keep, from: (keep.from === 'receipt' ? this.#applied : this.#snapshots)[fragment]! };
     const [seconds] = await this.#context.timed('take', () => trainer.take(fragment, newest[fragment]!, kept, place));
     counters.took('exchangeS', seconds);
     const isForEvaluation = keep.kind === 'share' && keep.share === 1;

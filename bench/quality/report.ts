@@ -221,7 +221,7 @@ function sectionText(
   caveat: string | undefined,
 ): string {
   const bytesMatter = summaries.some(({ row }) => row.trial.who === 'islands');
-  const flow = ['lost', 'speeds', 'overlap'].includes(section.id);
+  const flow = ['lost', 'speeds', 'overlap', 'default-overlap-1600'].includes(section.id);
   const tuning = section.id.startsWith('tuning');
   const peaks = section.id === 'fragments';
   const heads = [

@@ -62,7 +62,8 @@ def test_uploads_the_round_as_it_was_and_keeps_the_later_steps() -> None:
     waited_early = island.waits
     island.steps(1)
     assert (waited_early, island.waits) == (False, True)
-    assert [effect for effect in island.merged(version=2, round_=2) if isinstance(effect, sm.ApplyGlobal)] == [
+    effects = island.merged(version=2, round_=2)
+    assert [effect for effect in effects if isinstance(effect, sm.ApplyGlobal)] == [
         sm.ApplyGlobal(0, sm.Keep(0.0, moved_from="handing-in"), 23),
         sm.ApplyGlobal(0, sm.Keep(0.6), 23),
     ]

@@ -124,7 +124,6 @@ const novelRows = (islands: number, what: string): readonly Row[] => {
 
 /** Trials take one second per step, so a merge that takes n seconds is overlapped by n steps. */
 const overlapRows = (steps: number, delays: readonly number[]): readonly Row[] => [
-  { name: 'data-parallel', trial: parallel(['small', steps, 4]) },
   { name: 'no overlap', trial: byDefault('small', steps, 4) },
   ...delays.map((latencyS) => ({
     name: `${latencyS} steps during each merge`,
@@ -194,9 +193,14 @@ export const defaultRuleSections: readonly Section[] = [
     ...ONE_SEED,
     baseline: 'no overlap',
   }),
-  effect('default-overlap-1600', 'The cost of overlap (4 islands, 1,600 steps, H 10)', overlapRows(1600, [2, 8]), {
-    baseline: 'data-parallel',
-  }),
+  effect(
+    'default-overlap-1600',
+    'The cost of overlap (4 islands, 1,600 steps, H 10)',
+    [{ name: 'data-parallel', trial: parallel(['small', 1600, 4]) }, ...overlapRows(1600, [2, 8])],
+    {
+      baseline: 'data-parallel',
+    },
+  ),
   effect(
     'default-wide',
     'Two bits on a model twelve times larger (4 islands, 400 steps, one seed)',

@@ -199,19 +199,34 @@ averaging also sends the averaged model, at 4 bytes per weight, to the islands t
 uploading and downloading float32 gradients in every step; relative to bf16 it is half. *One-worker MuLoCo, M* is a second
 baseline: data-parallel training with M workers plus an outer optimizer. Its bytes count only the outer step.
 
-**Weight averaging.** From 1,600 steps on, the default rule ends with an average of its last merges, and data-parallel does not.
-The rows named *last merge alone* are the like-for-like comparison, and targets are judged on them.
+**Weight averaging.** From 1,600 steps on, the default rule ends with an average of its last merges. The baselines average their
+weights at the same steps, with the same coefficients.
 
-**Overlap.** The \`default-…\` rows are for links on which islands do not overlap, except in \`default-overlap\`.
+**Overlap.** The \`default-…\` rows are for links on which islands do not overlap, except in the \`default-overlap\` sections. There a
+merge arrives a fixed number of steps after the upload, and *goodput* is the share of time spent on steps that are merged.
 
-**Tried and not adopted.** Prototypes, which this benchmark cannot rerun: small model, 8 islands, 200 steps, one seed, validation
-loss. The default rule reaches 3.045, and data-parallel Muon 2.866; no other optimizer was tried data-parallel. So few trials
-cannot rule a method out.
+**Prototypes.** These figures come from a separate implementation of the small model, which this benchmark cannot rerun. They are
+validation losses of one seed unless stated, and runs that differ only slightly scatter by about 0.005. So few trials cannot rule
+a method out.
 
-- SPlus (kvfrans/splus) for the hidden matrices, without its weight average: 3.276, the better of two settings.
-- AdamW's β₂ of 0.95^(1/8) instead of 0.95: 3.025. This gain of 0.7 % is not confirmed by other seeds or longer runs.
-- IsoLoCo (shoroi/isoloco) with AdamW at 0.004, η 1.8 and μ 0.7: 3.551, one setting.
-- With 4 islands and overlap, neither μ 0.5, nor H 10, nor extrapolating the last outer step lowered the loss.
+| 8 islands, 400 steps | settings tried | best loss |
+| --- | --- | --- |
+| Muon, β₂ 0.95 | 1 | 2.724 |
+| Muon, β₂ 0.95^(1/8): the default | 1 | 2.717 |
+| SPlus (arXiv 2506.07254) for the hidden matrices | 3 | 2.741 |
+| SOAP (arXiv 2409.11321) for the hidden matrices | 3 | 2.769 |
+| Muon, with IsoLoCo's merge (arXiv 2607.03011) | 1 | 2.732 |
+| data-parallel Muon | 1 | 2.656 |
+| data-parallel SOAP | 1 | 2.655 |
+
+- IsoLoCo as published, with AdamW as the inner optimizer, reached 3.551 after 200 steps, against the default's 3.045.
+- At 1,600 steps, the higher β₂ lowers the loss of 4 islands from 2.568 to 2.557 (two seeds), and that of 8 from 2.513 to 2.508.
+- At 1,600 steps these gave no consistent gain: a lower outer learning rate for embeddings and norms, a second outer momentum,
+  linear decay, five Newton–Schulz steps, and other inner learning rates and momenta.
+- The data-parallel learning rates for 1,600 steps are the best of two (4 workers) and three (8); that for 16 is extrapolated.
+- Keeping 0.5 to 0.6 of the change made during overlap, instead of all of it, lowers its cost with 4 islands and H 10. At 400
+  steps: from 1.8 to 0.8 % with three overlapping steps, and from 6.0 to 3.5 % with eight. At 1,600 steps: from 1.0 to 0.4 %
+  with six, and no gain with two. Extrapolating the last outer step, or restarting from the last global model, was worse.
 `;
 
 function sectionText(

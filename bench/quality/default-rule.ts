@@ -148,7 +148,7 @@ export const defaultRuleSections: readonly Section[] = [
   effect(
     'default-1600',
     'The default rule: small model, 1,600 steps',
-    gapRows(['small', 1600], [2, 4, 8, 16], { 4: 0.5, 8: 1, 16: 2 }),
+    gapRows(['small', 1600], [4, 8, 16], { 4: 0.5, 8: 1, 16: 2 }),
   ),
   effect(
     'default-6400',
@@ -197,16 +197,14 @@ export const defaultRuleSections: readonly Section[] = [
     'default-overlap-1600',
     'The cost of overlap (4 islands, 1,600 steps, H 10)',
     [{ name: 'data-parallel', trial: parallel(['small', 1600, 4]) }, ...overlapRows(1600, [2, 8])],
-    {
-      baseline: 'data-parallel',
-    },
+    { baseline: 'data-parallel' },
   ),
   effect(
     'default-wide',
     'Two bits on a model twelve times larger (4 islands, 400 steps, one seed)',
     [
-      { name: 'int4, error feedback', trial: byDefault('wide', 400, 4) },
-      { name: 'int2, no error feedback', trial: byDefault('wide', 400, 4, {}, { twoBits: true }) },
+      { name: 'int4, error feedback', trial: byDefault('wide', 400, 4, {}, { twoBits: false }) },
+      { name: 'int2, no error feedback', trial: byDefault('wide', 400, 4) },
     ],
     { ...ONE_SEED, baseline: 'int4, error feedback' },
   ),

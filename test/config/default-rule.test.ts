@@ -81,8 +81,9 @@ describe('a run file without outer settings', () => {
     ['sampling', { outer: { sampling: { sites: 2 } } }],
     ['masks', { outer: { secureAggregation: {} } }],
     ['an untied embedding', { model: { tied: false } }],
-    ['a wider model than was measured', { model: { layers: 1, width: 192 } }],
-    ['a deeper model than was measured', { model: { layers: 6 } }],
+    ['a wider model than was measured', { model: { layers: 1, width: 320 } }],
+    ['a deeper model than was measured', { model: { layers: 9 } }],
+    ['a larger model than was measured, at the default depth', { model: { width: 256 } }],
     ['adapters', { model: { base: 'b', lora: {} } }],
     ['a model for tables', { model: { architecture: 'mlp' } }],
     ['noise', { inner: { differentialPrivacy: { epsilon: 3 } } }],
@@ -91,6 +92,10 @@ describe('a run file without outer settings', () => {
     expect(outer).toMatchObject({ downCodec: 'int4', innerSteps: 10 });
     expect(outer.errorFeedback).not.toBe(false);
     expect(inner).toMatchObject({ muonMomentum: 0.8, weightDecay: 0.1, warmUpSteps: 20 });
+  });
+
+  it.each([{ layers: 2, width: 256 }, { layers: 8 }])('uses 2-bit updates up to the measured size: %o', (model) => {
+    expect(jobOf({ model }).outer).toMatchObject({ upCodec: 'int2', errorFeedback: false });
   });
 
   it.each([{ errorFeedback: false }, { topology: 'star' }, { rate: 1.07, momentum: 0.7 }])(

@@ -3,6 +3,7 @@ import { type DifferentialPrivacy, roundsIn } from '../../outer/settings.ts';
 import { chooseSettings, type RunShape, STRATEGIES } from '../../outer/strategies.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
+import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
 import { DEFAULT_MERGE_INTERVALS, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { optimizerOf } from './inner-defaults.ts';
 
@@ -58,14 +59,14 @@ function shapeOf(file: RunFile): RunShape {
 
 /** Whether the default strategy uses 2-bit updates. */
 export function suitsTwoBits(file: RunFile): boolean {
-  const { width = MAX_TWO_BIT.width, layers = MAX_TWO_BIT.layers, tied } = file.model;
+  const { width = DEFAULT_SIZE.width, layers = DEFAULT_SIZE.layers, tied } = file.model;
   const isConfirmed = width <= MAX_TWO_BIT.width && layers * width ** 2 <= MAX_TWO_BIT.layers * MAX_TWO_BIT.width ** 2;
   // The 2-bit codec cannot encode zero, so the unused rows of an untied embedding matrix would drift.
   return followsDefaultRule(file) && isConfirmed && tied !== false;
 }
 
-/** The largest model on which 2-bit updates beat int4 in a run of 400 steps. The default model is smaller. */
-const MAX_TWO_BIT = { layers: 5, width: 128 } as const;
+/** The largest model on which 2-bit updates beat int4 in a run of 400 steps. */
+const MAX_TWO_BIT = { layers: 2, width: 256 } as const;
 
 /**
  * Whether this is the kind of run that the default rule was measured on: a new language model with Muon in plain

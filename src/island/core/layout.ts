@@ -19,6 +19,7 @@ import { type Schedule, summedFactors } from '../../ml/training/schedule.ts';
 import type { TrainerOptions } from '../../ml/training/trainer.ts';
 import { cutIntoFragments, type Fragment, type TensorLayout } from '../../outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
+import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
@@ -65,7 +66,7 @@ function baseModelOf(config: Readonly<Record<string, unknown>>): LanguageConfig 
 }
 
 function freshModelOf(model: Job['model'], contextLength: number, vocabularySize: number): LanguageConfig {
-  const { layers = 4, width = 128, heads = 4 } = model;
+  const { layers = DEFAULT_SIZE.layers, width = DEFAULT_SIZE.width, heads = DEFAULT_SIZE.heads } = model;
   const sizes = { vocabularySize, contextLength, width, layers, heads };
   if (model.architecture === 'gpt2') return { architecture: 'gpt2', ...sizes };
   return {

@@ -4,6 +4,9 @@ import { count, positive } from './numbers.ts';
 /** `base`: defined by `model.config`. `external`: defined by the islands' PyTorch code. `question`: no model. */
 const ARCHITECTURES = ['llama', 'gpt2', 'mlp', 'cnn', 'base', 'external', 'question'] as const;
 
+/** Size of a new language model whose run file sets none. */
+export const DEFAULT_SIZE = { layers: 4, width: 128, heads: 4 } as const;
+
 /** The `model` keys that each architecture accepts. */
 const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly string[]>> = {
   llama: [

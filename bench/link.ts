@@ -24,10 +24,8 @@ export const overlapped = {
 const SETUPS = [
   // The default without an `outer` section: for 240 steps, int2 and 5 steps per round, overlapped on this link.
   { id: 'default', steps: 240, outer: {} },
-  // The round length of a default run of 1,600 steps.
-  { id: 'default-long', steps: 240, outer: { innerSteps: 10 } },
-  // Without another island to wait for, or to share the cores with, only the link costs time.
-  { id: 'default-one-island', steps: 240, outer: { innerSteps: 10 }, islands: 1 },
+  // The length of the quality comparison, with 10 steps per round.
+  { id: 'default-long', steps: 1600, outer: {} },
   { id: 'default-blocking', steps: 240, outer: { adaptiveOverlap: false } },
   { id: 'decoupled', steps: 240, outer: { ...overlapped, quorum: 2, graceS: 5 } },
   {
@@ -69,9 +67,8 @@ export async function link({
   const figures: Figure[] = [];
   for (const setup of setups) {
     const steps = short ? Math.max(8, setup.steps / 3) : setup.steps;
-    const islands = 'islands' in setup ? setup.islands : ISLANDS;
-    console.error(`${setup.id}: ${steps} steps on ${islands} islands …`);
-    const { share, stepMs, up, summary } = await measure(steps, setup.outer, islands);
+    console.error(`${setup.id}: ${steps} steps on ${ISLANDS} islands …`);
+    const { share, stepMs, up, summary } = await measure(steps, setup.outer);
     const target = ['every-step', 'rounds', 'default-blocking'].includes(setup.id) ? null : 0.97;
     const seconds = (up.length * WINDOW_MS) / 1000;
     const total = up.reduce((sum, bytes) => sum + bytes, 0);
@@ -109,10 +106,10 @@ export async function link({
   return true;
 }
 
-async function measure(steps: number, outer: object, count: number) {
+async function measure(steps: number, outer: object) {
   const { islands, summary } = await realRun(
     smallRun(steps, outer),
-    Array.from({ length: count }, () => LINK),
+    Array.from({ length: ISLANDS }, () => LINK),
   );
   const stepMs = median(
     islands.flatMap(({ spans }) => spans.flatMap(({ name, tookMs }) => (name === 'step' ? tookMs : []))),

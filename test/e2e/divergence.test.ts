@@ -30,6 +30,14 @@ it('a run that diverges before its first checkpoint fails, keeps its best model,
   expect(validationLoss.after).toBe(lowestLoss!.loss);
   for (const text of [readFileSync(path.join(made, 'README.md'), 'utf8'), JSON.stringify(reportIn(made))])
     expect(text).toMatch(/raining diverged: the validation loss rose.*the best saved, from step.*momentum: 0\.3/s);
+  expect(JSON.stringify(reportIn(made))).toMatch(
+    new RegExp(`"id":"final","atS":[\\d.]+,"runStep":${diverged!.keptStep},`),
+  );
+
+  const refused = await run(['train', '--resume', 'unstable', '--engine', 'embedded'], folder);
+  expect(refused.status).not.toBe(0);
+  expect(refused.stderr).toMatch(/diverged at step 120 of 120, and has nothing left to train.*Raise stop\.steps/s);
+  expect(JSON.parse(readFileSync(path.join(made, 'summary.json'), 'utf8')).status).toBe('failed');
 
   // One more round that hardly moves the weights, so the result shows where it started.
   const stored = path.join(made, 'run.yaml');

@@ -45,8 +45,8 @@ export class AlreadyFinished extends HelioError {}
 /**
  * Builds a run's state and tensors. A resumed run is restored from its latest checkpoint and the merges committed after
  * it, or from its best saved weights if it diverged.
- * @throws HelioError HELIO-1001 if the run file changed incompatibly, HELIO-1005 if the run is finished, HELIO-3001 if
- * stored data is damaged
+ * @throws HelioError HELIO-1001 if the run file changed incompatibly or leaves a diverged run no steps, HELIO-1005 if
+ * the run is finished, HELIO-3001 if stored data is damaged
  */
 export async function loadRunState({
   prepared,
@@ -80,7 +80,16 @@ export async function loadRunState({
   // A checkpoint from before the first merge may predate the model description, and so have different tensors.
   const isInitial =
     prepared.model === null && history.checkpoint?.state.fragments.every(({ version }) => version === 0);
-  const isRolledBack = recovery?.state.divergence?.diverged !== undefined && settings.divergence !== undefined;
+  const hasDiverged = recovery?.state.divergence?.diverged !== undefined && settings.divergence !== undefined;
+  // Without work left, a rollback would report the best weights as the result of a run that finished.
+  const isRolledBack = hasDiverged && hasWorkLeft(settings, recovery.state);
+  if (hasDiverged && !isRolledBack && summaryOf(folder)?.diverged !== undefined) {
+    throw new HelioError(
+      'HELIO-1001',
+      `${folder} diverged at ${stepText(runStepOf(recovery.state), settings.steps)}, and has nothing left to train.`,
+      `Raise ${stopKeysOf(settings)} and lower the learning rates in its run.yaml, or start a new run. Nothing was changed.`,
+    );
+  }
   const best = isRolledBack ? await readBestModel(store, blobs, prepared, recovery.state) : undefined;
   const from =
     best !== undefined
@@ -132,8 +141,14 @@ function stopKeysOf({ steps, stop }: RunSettings): string {
 }
 
 /** Whether a finished run has written its summary. A run that was killed before that writes it on resume. */
-const isReported = (folder: string): boolean =>
-  readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished';
+const isReported = (folder: string): boolean => summaryOf(folder)?.status === 'finished';
+
+const summaryOf = (folder: string): Summary | undefined => readJson<Summary>(path.join(folder, 'summary.json'));
+
+const hasWorkLeft = (
+  { steps, stop: { tokens = Infinity, minutes = Infinity } }: RunSettings,
+  state: RunState,
+): boolean => runStepOf(state) < steps && state.mergedTokens < tokens && state.mergedAtMs < minutes * 60_000;
 
 /**
  * Deletes unreferenced blobs that a killed process left. Blobs are listed before references are read. That read is

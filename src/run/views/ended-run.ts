@@ -142,12 +142,13 @@ async function checkpointsOf({
   const isLanguage = existsSync(path.join(folder, 'tokenizer.json')) && !isExternal(job);
   const { prompt = '' } = job.sample;
   const text = summary?.samples?.after.slice(prompt.length);
-  const last = earlier.find(({ runStep }) => runStep === now.runStep);
+  const finalStep = summary?.diverged?.keptStep ?? now.runStep;
+  const last = earlier.find(({ runStep }) => runStep === finalStep);
   return [
     {
       id: FINAL,
       atS: now.endedAtS,
-      runStep: now.runStep,
+      runStep: finalStep,
       validationLoss: now.validationLoss,
       formats: isLanguage ? ['hf', 'gguf'] : ['hf'],
       sample: text === undefined ? (last?.sample ?? null) : { prompt, text },

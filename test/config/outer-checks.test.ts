@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { checkOuter, checkResumedSettings, outerNotices } from '../../src/config/checks/outer-checks.ts';
+import { divergenceRemedy } from '../../src/config/checks/stability-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
 
@@ -125,6 +126,15 @@ describe('notices about rounding and risky settings', () => {
     checkOuter(changed);
     expect(outerNotices(changed).join(' ')).not.toContain('diverge');
   });
+
+  it.each(['muon', 'adamw'])(
+    'an extreme %s learning rate is named before the run and after it diverged',
+    (optimizer) => {
+      const extreme = job('strategy: diloco', `stop: { steps: 100 }\ninner: { optimizer: ${optimizer}, rate: 5 }`);
+      expect(outerNotices(extreme).join(' ')).toContain(`inner.rate 5 is very high for ${optimizer}`);
+      expect(divergenceRemedy(extreme)).toMatch(/^Start a new run without inner\.rate/);
+    },
+  );
 
   it.each([20, 100, 400, 1600, 'endless'])('the default rule is not warned about in %s steps', (steps) => {
     expect(outerNotices(job('', `stop: { steps: ${steps} }`)).join(' ')).not.toContain('diverge');

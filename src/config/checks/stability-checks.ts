@@ -4,7 +4,7 @@ import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { count } from '../../util/format.ts';
 
-/** Finds `outer` settings that need more merges than the run has, and names values that suit its length. */
+/** Finds settings that are likely to diverge, and names values that suit the run. */
 
 interface Risk {
   readonly what: string;
@@ -58,8 +58,23 @@ function suggestion({ outer, stop }: Job, risks: readonly Risk[]): string {
   return `{ ${entries.join(', ')} } in outer${outer.strategy === 'auto' ? '' : ', or remove outer.strategy'}`;
 }
 
-/** A warning before a run that is too short for its settings. */
-export function stabilityNotices(job: Job): readonly string[] {
+/** Learning rates above these are more than ten times any default. SGD has no limit: its scale depends on the model. */
+const MAX_PLAUSIBLE_RATES: Readonly<Record<string, number>> = { muon: 0.7, adamw: 0.1 };
+
+const hasExtremeRate = (job: Job): boolean =>
+  !isExternal(job) && job.inner.rate > (MAX_PLAUSIBLE_RATES[job.inner.optimizer] ?? Number.POSITIVE_INFINITY);
+
+/** Warnings before a run that is likely to diverge. */
+export const stabilityNotices = (job: Job): readonly string[] => [...rateNotices(job), ...lengthNotices(job)];
+
+function rateNotices(job: Job): readonly string[] {
+  if (!hasExtremeRate(job)) return [];
+  const { rate, optimizer } = job.inner;
+  return [`This run may diverge: inner.rate ${rate} is very high for ${optimizer}. Remove it to use the default.`];
+}
+
+/** A warning if the run is too short for its `outer` settings. */
+function lengthNotices(job: Job): readonly string[] {
   const risks = risksOf(job);
   if (risks.length === 0) return [];
   const rounds = count(roundsIn(job.stop.steps, job.outer), 'round');
@@ -70,6 +85,8 @@ export function stabilityNotices(job: Job): readonly string[] {
 /** What to change after a run has diverged, as a sentence without its full stop. */
 export function divergenceRemedy(job: Job): string {
   const { outer, inner } = job;
+  if (hasExtremeRate(job))
+    return `Start a new run without inner.rate: ${inner.rate} is very high for ${inner.optimizer}`;
   const risks = risksOf(job);
   if (risks.length > 0) return `Start a new run with ${suggestion(job, risks)}`;
   const changes = [

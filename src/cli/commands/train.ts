@@ -162,6 +162,7 @@ async function dryRun(file: string, options: TrainOptions, context: CommandConte
   const engineArguments = existsSync(file)
     ? await engineArgumentsFor(file, options, { environment, notify: tell, confirm, signal })
     : undefined;
+  signal.addEventListener('abort', () => tell('stopping the dry run'), { once: true });
   tell('the dry run times a few training steps; with a large model this takes minutes');
   const plan = await withStages(tell, (onStage) =>
     planRun(file, options.islands, { engineArguments, environment, signal, onStage }),

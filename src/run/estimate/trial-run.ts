@@ -43,7 +43,7 @@ const MERGES = { quick: 5, slow: 3 } as const;
 /** Inner steps between merges if steps are cheap. */
 const QUICK_STEPS = 5;
 /** A step with fewer floating-point operations counts as cheap. */
-const QUICK_OPERATIONS = 1e11;
+const QUICK_OPERATIONS = 3e10;
 /** A corpus up to this size fits in an island's memory and is used whole. A larger one is sampled. */
 const LONG_TEXT_BYTES = 64 * 2 ** 20;
 const SAMPLE_BYTES = 4 * 2 ** 20;
@@ -91,7 +91,7 @@ async function measure(file: string, job: Job, options: TrialOptions): Promise<T
     throw new HelioError(
       'HELIO-5002',
       `The trial run of ${job.stop.steps} steps did not finish${summary === undefined ? '' : `: ${summary.reason}`}.`,
-      'Try again. If it fails again, train with fewer steps and check events.log in the run folder.',
+      'Start the run without --dry-run: its events.log will show the cause.',
     );
   }
   const { waitS, exchangeS, evaluateS, peakMemoryBytes } = island;
@@ -151,7 +151,8 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
       overlapSteps: Math.min(overlapSteps, innerSteps - 1),
       quorum: quorum === 'all' ? quorum : 1,
     },
-    stop: { steps: MERGES[pace] * innerSteps },
+    // The loss after a few shortened rounds says nothing about the real run.
+    stop: { steps: MERGES[pace] * innerSteps, divergence: false },
     evaluation: { everyMerges: 1, tokens: Math.min(job.evaluation.tokens, 2 * job.batch * job.context) },
     sample: { ...job.sample, tokens: 1 },
   };

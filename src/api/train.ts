@@ -128,6 +128,8 @@ export async function trainRun(
   const islands = homes?.islands ?? options.islands;
   const notify = (sentence: string): void => emit({ kind: 'notice', sentence });
   const runFile = file ?? path.join(source[1]!, 'run.yaml');
+  if (homes !== undefined && readRunFile(runFile, islands).job.energy.plan !== undefined)
+    notify('energy.plan has no effect on simulated homes: each follows its own policy.');
   const chosen = { ...options, ...(islands === undefined ? {} : { islands }) };
   const { summary, folder } = await runLocally({
     engineArguments: await engineArgumentsFor(runFile, chosen, { environment, notify, confirm, signal }),

@@ -51,7 +51,10 @@ export function uploadTarget(name: string, environment: NodeJS.ProcessEnv): Uplo
     throw refusal(`HF_ENDPOINT ${hubUrl} is not an https:// URL.`, 'Correct it: the upload sends your token there.');
   const accessToken = tokenOf(environment)?.value;
   if (accessToken?.startsWith('hf_') !== true)
-    throw refusal(accessToken === undefined ? 'No Hub token was found.' : 'The Hub token lacks "hf_".', LOG_IN);
+    throw refusal(
+      accessToken === undefined ? 'No Hub token was found.' : 'The Hub token is invalid: it does not start with "hf_".',
+      LOG_IN,
+    );
   return { repo, hubUrl, accessToken };
 }
 

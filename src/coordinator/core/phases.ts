@@ -234,7 +234,7 @@ function checkQuorum(tx: Transition): void {
 const describeEmptyRun = ({ islands }: RunState): string =>
   islands.away.size === 0
     ? 'no island is connected'
-    : `no island is training; paused by their owners' policies and expected back: ${islands.away.size}`;
+    : `no island is training; paused by energy policies or schedules, and expected back: ${islands.away.size}`;
 
 /** Finishes the run after a final checkpoint, from which it can be extended. */
 function conclude(tx: Transition): void {

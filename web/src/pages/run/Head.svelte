@@ -19,6 +19,9 @@
   const over = $derived(isOver(run.state));
   const shownState = $derived(shownRunState(run.state, run.islands.training));
   const next = $derived(shownState === run.state ? run.standing.next?.what : undefined);
+  /** A longer reason is shown below the headline. */
+  const MAX_HEADLINE_REASON = 120;
+  const headline = $derived((next?.length ?? 0) > MAX_HEADLINE_REASON ? run.sentence.replace(`: ${next}`, '') : run.sentence);
   const canInvite = $derived(run.may.length > 0 && (run.invitation !== null || run.may.includes('invite')));
   const suggestsInvite = $derived(canInvite && /\binvite \S+$/.test(run.standing.fix ?? ''));
 </script>
@@ -29,7 +32,7 @@
     {#if run.startedAtS !== null}<time class="muted small" title={utcOf(run.startedAtS)}>started {dateOf(run.startedAtS)}</time>{/if}
     {#if run.state === 'finished' && next !== undefined}<span class="muted small"><Message text={next} /></span>{/if}
   </div>
-  <Headline text={run.sentence} />
+  <Headline text={headline} />
   {#if !over}
     {#if !isEndless(run.steps)}
       <div class="progress" role="progressbar" aria-label="Steps" aria-valuemin="0" aria-valuemax={run.steps} aria-valuenow={run.runStep}>
@@ -40,7 +43,7 @@
       {asSentence(stepText(run.runStep, run.steps)).replace(/\.$/, '')}{#if run.endsAtS !== null}, ends at about <time title={utcOf(run.endsAtS)}>{clockOf(run.endsAtS)}</time>{/if}
     </p>
   {/if}
-  {#if run.state !== 'finished' && next !== undefined && !run.sentence.includes(next)}<p><Message text={asSentence(next)} /></p>{/if}
+  {#if run.state !== 'finished' && next !== undefined && !headline.includes(next)}<p><Message text={asSentence(next)} /></p>{/if}
   <!-- Try it and Invite replace the suggested commands that do the same. -->
   {#if run.standing.fix !== null && !(run.state === 'finished' && canTry) && !suggestsInvite}<Fix text={run.standing.fix} />{/if}
   {#if formats.length > 0}<Downloads run={run.run} {formats} />{/if}

@@ -9,7 +9,9 @@ const QUESTION = ['question'];
 const PASSAGE = ['passage', 'context'];
 const PROMPT = ['prompt', 'query', 'ctx', 'context', 'input', 'goal', 'text'];
 const CHOICES = ['choices', 'options', 'endings'];
-const CHOICE_COLUMN = /^(?:[a-j]|(?:choice|option|answer|ending|sol)[ _-]?(?:[a-j]|\d+))$/i;
+const CHOICE_COLUMN = /^(?:\(?[a-j][).]?|(?:choice|option|answer|ending|sol)[ _-]?(?:[a-j]|\d+))$/i;
+/** Beside one of these, a list named `answers` holds the choices. */
+const CHOICE_KEY = ['answerkey', 'label', 'gold'];
 const ANSWER = ['answer', 'answerkey', 'answers', 'label', 'gold', 'target', 'completion', 'output', 'response'];
 
 export interface PlainTask {
@@ -18,6 +20,8 @@ export interface PlainTask {
   readonly records: readonly TaskRecord[];
   /** Says how the fields were interpreted. */
   readonly notice: string;
+  /** Other interpretations that fit every record and would give another score. */
+  readonly ambiguities: readonly string[];
 }
 
 export function plainTask(file: string, records: readonly TaskRecord[]): PlainTask {
@@ -34,7 +38,10 @@ export function plainTask(file: string, records: readonly TaskRecord[]): PlainTa
     );
   };
   const prompt = required('prompt', [...QUESTION, ...PROMPT]);
-  const answer = required('answer', ANSWER);
+  const listed = named(['answers']);
+  const hasAnswerList = listed !== undefined && named(CHOICE_KEY) !== undefined && isList(records[0]!.fields[listed]);
+  const list = named(CHOICES) ?? (hasAnswerList ? listed : undefined);
+  const answer = required('answer', hasAnswerList ? CHOICE_KEY : ANSWER);
   const isQuestion = named(QUESTION) !== undefined;
   const passage = isQuestion ? named(PASSAGE) : undefined;
   const promptOf = (record: TaskRecord): string => {
@@ -42,11 +49,14 @@ export function plainTask(file: string, records: readonly TaskRecord[]): PlainTa
     const lead = passage === undefined || isBlank(record.fields[passage]) ? '' : `${textOf(record, passage)}\n`;
     return isQuestion ? `${lead}Question: ${text}\nAnswer:` : text;
   };
-  const list = named(CHOICES);
   const columns = names.filter((name) => CHOICE_COLUMN.test(name));
   const sources = list !== undefined ? [list] : columns.length > 1 ? columns.toSorted(inNaturalOrder) : [];
-  const { config, fields, reading } =
-    sources.length > 0 ? asChoices(records, sources, answer) : asGeneration(records, answer);
+  const {
+    config,
+    fields,
+    reading,
+    alternatives = [],
+  } = sources.length > 0 ? asChoices(records, sources, answer) : asGeneration(records, answer);
   const ignored = names.filter((name) => ![prompt, passage, answer, ...sources].includes(name));
   return {
     config: {
@@ -60,6 +70,10 @@ export function plainTask(file: string, records: readonly TaskRecord[]): PlainTa
     },
     records: records.map((record, i) => ({ where: record.where, fields: { prompt: promptOf(record), ...fields[i] } })),
     notice: `${file}: the prompt is from ${passage === undefined ? '' : `${passage} and `}${prompt}; ${reading}${ignored.length === 0 ? '' : `; not used: ${ignored.slice(0, 20).join(', ')}`}.`,
+    ambiguities: alternatives.map(
+      (other) =>
+        `${file}: ${answer} could also be ${other}, which would change the score. If it is, give letters instead.`,
+    ),
   };
 }
 
@@ -67,10 +81,12 @@ interface Interpretation {
   readonly config: Partial<TaskConfig> & Pick<TaskConfig, 'output_type'>;
   readonly fields: readonly object[];
   readonly reading: string;
+  readonly alternatives?: readonly string[];
 }
 
 const inNaturalOrder = (a: string, b: string): number => a.localeCompare(b, 'en', { numeric: true });
 const isBlank = (value: unknown): boolean => value === null || (typeof value === 'string' && value.trim() === '');
+const isList = (value: unknown): boolean => Array.isArray(typeof value === 'string' ? parseList(value) : value);
 
 function textOf({ where, fields }: TaskRecord, name: string, value: unknown = fields[name]): string {
   if (!isBlank(value) && typeof value !== 'object') return pythonString(value);
@@ -125,7 +141,8 @@ function choicesOf(record: TaskRecord, sources: readonly string[]): Choices {
   return { texts: texts(Object.values(value)), labels: Object.keys(value) };
 }
 
-const indexFrom = (first: number) => (answer: string) => (/^\d+$/.test(answer) ? Number(answer) - first : -1);
+// pandas writes 1.0 for an integer in a column with gaps.
+const indexFrom = (first: number) => (answer: string) => (/^\d+(\.0+)?$/.test(answer) ? Number(answer) - first : -1);
 
 /** Ways to name the correct choice. One of them must fit the whole file. */
 const CONVENTIONS: Readonly<Record<string, (answer: string, choices: Choices) => number>> = {
@@ -163,5 +180,8 @@ function asChoices(records: readonly TaskRecord[], sources: readonly string[], a
     config: { output_type: 'multiple_choice', doc_to_choice: 'choices' },
     fields: choices.map(({ texts }, i) => ({ choices: texts, target: gold[i] })),
     reading: `the choices are from ${sources.join(', ')}; ${answer} is ${name}`,
+    alternatives: readings
+      .filter((other) => other.misfits.length === 0 && other.gold.some((index, i) => index !== gold[i]))
+      .map((other) => other.name),
   };
 }

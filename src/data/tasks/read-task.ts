@@ -72,10 +72,19 @@ function plainSource(file: string, { fewshot = 0 }: TaskOptions): Source {
   const isCsv = /\.[ct]sv(\.gz)?$/i.test(file);
   if (!isCsv && !/\.(jsonl?|ndjson)(\.gz)?$/i.test(file) && !/^\s*[[{]/.test(readTaskText(file)))
     throw taskError(file, 'the format is not recognized', 'Use a .yaml, .jsonl, .json, .csv or .tsv file.');
-  const { config, records, notice } = plainTask(file, isCsv ? readCsvRecords(file) : readJsonRecords(file));
+  const read = isCsv ? readCsvRecords(file).map(withoutPadding) : readJsonRecords(file);
+  const { config, records, notice, ambiguities } = plainTask(file, read);
   const examples = { count: fewshot, pool: records, excludesItem: true };
-  return { config, locate: () => file, isPlain: true, records, examples, notices: [notice] };
+  return { config, locate: () => file, isPlain: true, records, examples, notices: [notice, ...ambiguities] };
 }
+
+/** Spaces around a cell are invisible in a spreadsheet, but would change its tokens. */
+const withoutPadding = ({ where, fields }: TaskRecord): TaskRecord => ({
+  where,
+  fields: Object.fromEntries(
+    Object.entries(fields).map(([name, cell]) => [name, String(cell).replace(/^[ \t]+|(?<![ \t])[ \t]+$/g, '')]),
+  ),
+});
 
 function yamlSource(file: string, { fewshot }: TaskOptions, find: FindFile): Source {
   const located = readTaskConfig(file, find);
@@ -112,11 +121,15 @@ function yamlSource(file: string, { fewshot }: TaskOptions, find: FindFile): Sou
   return { ...located, isPlain: false, records, examples: { count, pool, excludesItem }, notices };
 }
 
-/** lm-eval takes an unknown field name as constant text, which gives a meaningless score. */
+/** lm-eval takes an unknown field name, or one in single braces, as constant text, which gives a meaningless score. */
 const misspelledFields = ({ config, locate }: LocatedConfig, { fields }: TaskRecord): string[] =>
   (['doc_to_text', 'doc_to_target'] as const).flatMap((key) => {
     const value = config[key];
-    return typeof value === 'string' && /^[a-z_]\w*$/i.test(value) && !Object.hasOwn(fields, value)
+    if (typeof value !== 'string') return [];
+    const braced = [...value.matchAll(/(?<!\{)\{(\w+)\}(?!\})/g)].find(([, name]) => Object.hasOwn(fields, name!));
+    if (braced !== undefined)
+      return [`${locate(key)}: ${braced[0]} is literal text. To insert the field, write {${braced[0]}}.`];
+    return /^[a-z_]\w*$/i.test(value) && !Object.hasOwn(fields, value)
       ? [`${locate(key)}: the data have no field ${value}, so ${key} is that word for every item.`]
       : [];
   });

@@ -3,6 +3,7 @@ import { gunzipSync } from 'node:zlib';
 import { parse } from 'csv-parse/sync';
 import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
 import { decodeText } from '../../formats/text-encoding.ts';
+import { count } from '../../util/format.ts';
 import { messageOf, type TaskRecord, taskError } from './task.ts';
 
 /** Reads a task's records. Unlike the readers of training data, it skips nothing: a dropped item changes the score. */
@@ -56,6 +57,8 @@ export function readJsonRecords(file: string, namedAt?: string): readonly TaskRe
 
 export const readCsvRecords = (file: string): readonly TaskRecord[] => readCsv(file).records;
 
+const CSV_REMEDY = 'Give every row as many cells as the header, and quote cells that contain the separator.';
+
 /** CSV with a header row, separated by commas, semicolons or tabs. Every value is text. */
 export function readCsv(file: string): { readonly delimiter: string; readonly records: readonly TaskRecord[] } {
   // Excel reads a first line such as `sep=;`, so some programs write one.
@@ -68,17 +71,21 @@ export function readCsv(file: string): { readonly delimiter: string; readonly re
   try {
     // Spreadsheets write cleared rows as separators alone.
     const skipped = { skip_empty_lines: true, skip_records_with_empty_values: true };
-    rows = parse(text, { delimiter, info: true, relax_quotes: true, ...skipped }) as never;
+    rows = parse(text, { delimiter, info: true, relax_quotes: true, relax_column_count: true, ...skipped }) as never;
   } catch (error) {
-    throw taskError(
-      `${file}:${(error as { lines?: number }).lines ?? 1}`,
-      messageOf(error),
-      'Give every row as many cells as the header, and quote cells that contain the separator.',
-    );
+    throw taskError(`${file}:${(error as { lines?: number }).lines ?? 1}`, messageOf(error), CSV_REMEDY);
   }
   const names = rows[0]?.record.map((name) => name.trim()) ?? [];
   const repeated = names.find((name, i) => name !== '' && names.indexOf(name) < i);
   if (repeated !== undefined) throw taskError(`${file}:1`, `two columns are named ${repeated}`, 'Rename one.');
+  // The parser's own check would also refuse a line of spaces.
+  const uneven = rows.find(({ record }) => record.length !== names.length);
+  if (uneven !== undefined)
+    throw taskError(
+      `${file}:${uneven.info.lines}`,
+      `the row has ${count(uneven.record.length, 'cell')}, but the header has ${names.length}`,
+      CSV_REMEDY,
+    );
   const records = rows.slice(1).map(({ record, info }) => ({
     // The parser counts up to the last line of a row.
     where: `${file}:${info.lines - record.join('').split('\n').length + 1}`,

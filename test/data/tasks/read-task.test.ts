@@ -32,6 +32,10 @@ describe('a plain file', () => {
     ['keys', 'a.jsonl', lines({ question, options: { A: 'x', B: 'y' }, answer: 'B' })],
     ['columns', 'a.csv', '\ufeffQuestion;A;B;C;Answer\r\nWhich?;x;y;;B\r\n'],
     ['columns above cleared rows', 'a.csv', 'Question,A,B,Answer\r\nWhich?,x,y,B\r\n,,,\r\n'],
+    ['padded columns', 'a.csv', 'question, A, B, answer\nWhich? , x , y, B\n   \n'],
+    ['columns in parentheses', 'a.csv', 'question,(A),(B),answer\nWhich?,x,y,B\n'],
+    ['a decimal index', 'a.csv', 'question,A,B,answer\nWhich?,x,y,1.0\n'],
+    ['a label beside answers', 'a.jsonl', lines({ question, answers: choices, label: 1 })],
     ['an index, compressed', 'a.jsonl.gz', gzipSync(lines({ question, choices, answer: 1 }))],
     ['a list in a cell', 'a.tsv', "question\tchoices\tanswer\nWhich?\t['x', 'y']\t1\n"],
   ])('names the correct choice by %s', (_, name, text) => {
@@ -52,6 +56,15 @@ describe('a plain file', () => {
     const task = read('a.jsonl', lines({ id: 4, question, choices: [1, 0], answer: 1 })) as ChoiceTask;
     expect(task.items[0]!.gold).toEqual([1]);
     expect(task.notices[0]).toMatch(/answer is an index from 0; not used: id\.$/);
+  });
+
+  it.each([
+    [choices, [1, 1], ['an index from 1']],
+    [[1, 2, 0], [0, 2], ['the text of a choice']],
+    [choices, [0, 1], []],
+  ])('with the choices %j and the answers %j, warns that they could be %j', (given, answers, others) => {
+    const task = read('a.jsonl', lines(...answers.map((answer) => ({ question, choices: given, answer }))));
+    expect(task.notices.slice(1)).toEqual(others.map((other) => expect.stringContaining(`could also be ${other},`)));
   });
 
   it('names the items whose result no model can change', () => {
@@ -82,7 +95,7 @@ describe('a plain file', () => {
     ['a.jsonl', lines({ foo: 1 }), /a\.jsonl:1: no field holds the prompt; the fields are foo/],
     ['a.jsonl', '\n', /a\.jsonl: the file has no records/],
     ['a.csv', 'prompt,answer\n"a\nb",c\n"d\ne",\n', /a\.csv:4: answer is empty/],
-    ['a.csv', 'prompt,answer\na,b\nc,d,e\n', /a\.csv:3: Invalid Record Length/],
+    ['a.csv', 'prompt,answer\na,b\nc,d,e\n', /a\.csv:3: the row has 3 cells, but the header has 2/],
     ['a.txt', 'Hello', /a\.txt: the format is not recognized/],
   ])('reports a fault with its line: %s %j', (name, text, message) => {
     expect(() => read(name, text)).toThrow(message);
@@ -129,6 +142,13 @@ doc_to_target: a
       expect.stringMatching(/task\.yaml:2: the data have no field qq/),
       expect.stringMatching(/can be among its own few-shot examples/),
     ]);
+  });
+
+  it('warns about a field in single braces', () => {
+    expect(extended('doc_to_text: "Q: {q}"').notices).toEqual([
+      expect.stringMatching(/:2: \{q\} is literal.*\{\{q\}\}/),
+    ]);
+    expect(extended('doc_to_text: "Q: {{q}} {x}"').notices).toEqual([]);
   });
 
   it("is checked against the model's context", () => {

@@ -80,6 +80,8 @@ export function advanceEvaluation(tx: Transition): void {
   if (before === null || tx.nowMs < before.nextLookMs) return;
   if (hasOverflowed(tx, before)) {
     giveUp(tx, before, `the loss is not finite or above ${MAX_LOSS}`);
+    // The last loss describes earlier weights, and must not become the run's result.
+    if (tx.settings.divergence === undefined) tx.update({ lastLoss: null, lastAccuracy: null });
     return judgeValidation(tx, before, null);
   }
   if (tx.nowMs >= before.untilMs) return giveUp(tx, before, 'no island answered in time');
@@ -282,7 +284,8 @@ export function answerEvaluation(tx: Transition, event: Event & { readonly kind:
   } else {
     setParts(tx, evaluation.parts.with(event.part, { ...part, asked, passed: [...part.passed, island] }));
     recordLapse(tx, island, `a loss of ${lossSum} over ${tokens} tokens is impossible`);
-    if (tx.settings.divergence !== undefined && lossSum > MAX_LOSS * tokens) {
+    const { divergence, skipsOverflow = false } = tx.settings;
+    if ((divergence !== undefined || skipsOverflow) && lossSum > MAX_LOSS * tokens) {
       const overflowed = [...new Set([...(evaluation.overflowed ?? []), island])];
       tx.update({ evaluation: { ...tx.state.evaluation!, overflowed } });
     }

@@ -27,6 +27,7 @@ export function settingsOf(
     ...(isQuestion(job) || job.rl !== undefined || job.stop.divergence === false
       ? {}
       : { divergence: divergenceOf(job, trainedCount) }),
+    ...(job.stop.divergence === false ? { skipsOverflow: true } : {}),
     leaseMs: leaseS * 1000,
     gatherMs: gatherS * 1000,
     // No island can replace a site with private data, so a federation waits the full time.

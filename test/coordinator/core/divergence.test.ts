@@ -65,6 +65,13 @@ describe('a run that diverges', () => {
     ]);
   });
 
+  it('ends without a loss, and without waiting, if the stop is off and the loss overflows', () => {
+    const settings = { divergence: undefined, skipsOverflow: true };
+    const w = world([6, 4, 5_000], { islands: 1, settings }).run();
+    expect([w.end?.status, w.state.lastLoss]).toEqual(['finished', null]);
+    expect(w.nowMs).toBeLessThan(1.1 * world([6, 4, 3], { islands: 1, settings }).run().nowMs);
+  });
+
   it('is reported when only its final model is bad, although its islands repair some of it', () => {
     expect(outcome([6.2, 6.2, 6.2, 6.2, 26], { training: [4.5], settings: { steps: 200 } })).toEqual(['failed', 200]);
   });

@@ -131,10 +131,15 @@ describe('notices about rounding and risky settings', () => {
     'an extreme %s learning rate is named before the run and after it diverged',
     (optimizer) => {
       const extreme = job('strategy: diloco', `stop: { steps: 100 }\ninner: { optimizer: ${optimizer}, rate: 5 }`);
-      expect(outerNotices(extreme).join(' ')).toContain(`inner.rate 5 is very high for ${optimizer}`);
-      expect(divergenceRemedy(extreme)).toMatch(/^Start a new run without inner\.rate/);
+      expect(outerNotices(extreme).join(' ')).toContain('may diverge with inner.rate 5');
+      expect(divergenceRemedy(extreme)).toContain('default learning rates instead of inner.rate 5');
     },
   );
+
+  it("names Muon's second learning rate, which stays in run.yaml when inner.rate is lowered", () => {
+    expect(divergenceRemedy(job('', 'inner: { rate: 0.02, adamRate: 10 }'))).toMatch(/instead of inner\.adamRate 10$/);
+    expect(divergenceRemedy(job('', 'inner: { rate: 0.02, adamRate: 0.3 }'))).toContain('inner.adamRate below 0.3');
+  });
 
   it.each([20, 100, 400, 1600, 'endless'])('the default rule is not warned about in %s steps', (steps) => {
     expect(outerNotices(job('', `stop: { steps: ${steps} }`)).join(' ')).not.toContain('diverge');

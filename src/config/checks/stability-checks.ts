@@ -61,16 +61,26 @@ function suggestion({ outer, stop }: Job, risks: readonly Risk[]): string {
 /** Learning rates above these are more than ten times any default. SGD has no limit: its scale depends on the model. */
 const MAX_PLAUSIBLE_RATES: Readonly<Record<string, number>> = { muon: 0.7, adamw: 0.1 };
 
-const hasExtremeRate = (job: Job): boolean =>
-  !isExternal(job) && job.inner.rate > (MAX_PLAUSIBLE_RATES[job.inner.optimizer] ?? Number.POSITIVE_INFINITY);
+/** The inner learning rates in use. Muon leaves embeddings and norms to AdamW. */
+function innerRatesOf(job: Job): readonly { readonly key: string; readonly value: number }[] {
+  if (isExternal(job)) return [];
+  const keys = job.inner.optimizer === 'muon' ? (['rate', 'adamRate'] as const) : (['rate'] as const);
+  return keys.map((key) => ({ key: `inner.${key}`, value: job.inner[key] }));
+}
+
+/** @returns undefined if all learning rates are plausible */
+function extremeRates(job: Job): string | undefined {
+  const limit = MAX_PLAUSIBLE_RATES[job.inner.optimizer] ?? Number.POSITIVE_INFINITY;
+  const extreme = innerRatesOf(job).filter(({ value }) => value > limit);
+  return extreme.length === 0 ? undefined : extreme.map(({ key, value }) => `${key} ${value}`).join(' and ');
+}
 
 /** Warnings before a run that is likely to diverge. */
 export const stabilityNotices = (job: Job): readonly string[] => [...rateNotices(job), ...lengthNotices(job)];
 
 function rateNotices(job: Job): readonly string[] {
-  if (!hasExtremeRate(job)) return [];
-  const { rate, optimizer } = job.inner;
-  return [`This run may diverge: inner.rate ${rate} is very high for ${optimizer}. Remove it to use the default.`];
+  const rates = extremeRates(job);
+  return rates === undefined ? [] : [`This run may diverge with ${rates}. The defaults are over ten times lower.`];
 }
 
 /** A warning if the run is too short for its `outer` settings. */
@@ -85,12 +95,13 @@ function lengthNotices(job: Job): readonly string[] {
 /** What to change after a run has diverged, as a sentence without its full stop. */
 export function divergenceRemedy(job: Job): string {
   const { outer, inner } = job;
-  if (hasExtremeRate(job))
-    return `Start a new run without inner.rate: ${inner.rate} is very high for ${inner.optimizer}`;
+  const rates = extremeRates(job);
+  if (rates !== undefined) return `Start a new run with the default learning rates instead of ${rates}`;
   const risks = risksOf(job);
   if (risks.length > 0) return `Start a new run with ${suggestion(job, risks)}`;
   const changes = [
-    isExternal(job) ? "a lower learning rate in the islands' optimizer" : `inner.rate below ${inner.rate}`,
+    ...(isExternal(job) ? ["a lower learning rate in the islands' optimizer"] : []),
+    ...innerRatesOf(job).map(({ key, value }) => `${key} below ${value}`),
     `outer.rate below ${outer.rate}`,
     ...(outer.momentum > 0 ? [`outer.momentum below ${outer.momentum}`] : []),
     ...((outer.differentialPrivacy ?? inner.differentialPrivacy) === undefined ? [] : ['less privacy noise']),

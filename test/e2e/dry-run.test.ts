@@ -26,6 +26,18 @@ describe('train --dry-run', { timeout: 240_000 }, () => {
     expect(plannedSteps(stop, 512, (taken) => taken)).toBe(steps);
   });
 
+  it('estimates a scheduled run whose strategy diverges in the trial, and warns of it', async () => {
+    const folder = scratch();
+    const file = tinyRun(folder, 'unstable', {
+      outer: { strategy: 'dilocox' },
+      stop: { steps: 100, tokens: 10_000 },
+      energy: { plan: { deadline: '2099-01-01T00:00:00Z' } },
+    });
+    const { status, stdout, stderr } = await run(['train', file, '--dry-run', '--json'], folder);
+    expect(status, stderr).toBe(0);
+    expect((JSON.parse(stdout) as Plan).warnings).toContainEqual(expect.stringContaining('may train badly or diverge'));
+  });
+
   it.each([
     [
       'a model whose memory is dominated by logits',

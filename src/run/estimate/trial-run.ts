@@ -141,6 +141,7 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
     ...(await sampledData(prepared, folder)),
     name: 'rehearsal',
     tasks: undefined,
+    energy: { ...job.energy, plan: undefined },
     islands: 1,
     model: base === undefined ? job.model : { ...job.model, base: placeOfModel(base, dataFolder) },
     tokenizer: preparation.kind === 'text' && base === undefined ? { path: 'tokenizer.json' } : job.tokenizer,

@@ -109,6 +109,8 @@ function uploadFailure({ repo }: UploadTarget, error: unknown, status: number | 
       ? `${LOG_IN} Check that you may write to ${repo.split('/')[0]}.`
       : status === undefined
         ? 'Check the connection, HTTPS_PROXY and HF_ENDPOINT, and run the command again.'
-        : 'Run the command again later; large files that have arrived are not sent again.';
+        : status < 500 && status !== 408 && status !== 429
+          ? 'The Hub refused the request: correct what it names, and run the command again.'
+          : 'Run the command again later; large files that have arrived are not sent again.';
   return new HelioError('HELIO-3008', `The upload to ${repo} failed: ${why}.`, remedy);
 }

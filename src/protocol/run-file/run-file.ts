@@ -292,7 +292,7 @@ const common = {
       plan: z
         .strictObject({
           deadline: z.iso
-            .datetime({ offset: true })
+            .datetime({ offset: true, error: 'needs seconds and a time zone, such as 2027-03-01T08:00:00Z' })
             .describe(
               'Time by which stop.tokens should be trained, such as 2027-03-01T08:00:00Z or 2027-03-01T09:00:00+01:00.',
             ),

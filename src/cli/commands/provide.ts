@@ -116,7 +116,7 @@ export function registerProvide({ command, finish, context }: Registrar): void {
     .option('--roof <power>', 'peak power of the solar panels: 8kW, or none')
     .option('--tilt <degrees>', 'tilt of the panels from horizontal; default: 30')
     .option('--facing <direction>', 'direction that the panels face: south, east and west, 200')
-    .option('--export-limit <power>', 'most solar power that the home may export: 4kW, or 0; default: unlimited')
+    .option('--export-limit <power>', 'most solar power that the home may export: 4kW, 70% or 0; default: unlimited')
     .option('--battery <energy>', 'battery capacity: 10kWh, or none')
     .option('--reserve <percent>', 'battery charge that training never uses; default: 20')
     .option('--quiet <hours>', 'quiet hours without training: 22:00-06:00, or none')

@@ -233,14 +233,18 @@ function exportLimitOf({ exportLimit }: Flags, roofW: number): number | undefine
       'Add --roof, such as 8kW.',
     );
   if (/^\s*0\s*(k?w)?\s*$/i.test(exportLimit)) return 0;
-  // `none` could mean no limit or no export.
-  if (!/\d/.test(exportLimit))
-    throw new HelioError(
+  const refusal = (why: string): HelioError =>
+    new HelioError(
       'HELIO-1006',
-      `--export-limit ${exportLimit} is not a power.`,
-      'Use a value such as 4 kW, or 0 if the home may not export.',
+      `--export-limit ${exportLimit} ${why}.`,
+      'Use a value such as 4 kW, a share of --roof such as 70%, or 0 if the home may not export.',
     );
-  return parsePower('--export-limit', exportLimit);
+  // `none` could mean no limit or no export.
+  if (!/\d/.test(exportLimit)) throw refusal('is not a power');
+  const percent = /^\s*(\d+)\s*%\s*$/.exec(exportLimit)?.[1];
+  const limitW = percent === undefined ? parsePower('--export-limit', exportLimit) : (roofW * Number(percent)) / 100;
+  if (limitW > roofW) throw refusal(`is ${limitW} W, more than the panels' ${roofW} W`);
+  return limitW;
 }
 
 const missing = (flag: string): HelioError =>

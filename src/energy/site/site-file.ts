@@ -2,7 +2,7 @@ import { parseYaml } from '../../formats/yaml-document.ts';
 import { HelioError } from '../../util/errors.ts';
 import { homeOf, reservePercentOf } from './home.ts';
 import { metersOf, type Site, siteSchema } from './site-schema.ts';
-import { plantOf } from './solar.ts';
+import { inverterPowerW, plantOf } from './solar.ts';
 
 /** Maximum length of a site file, in characters. */
 const MAX_SITE_LENGTH = 200_000;
@@ -42,12 +42,12 @@ function checkWasteMode(site: Site, file: string, isSimulated: boolean): void {
   if (solar?.exportLimitW === undefined)
     throw refuse('no export limit curtails solar power', 'Set solar.exportLimitW (0 for a zero-export inverter)');
   const peakW = solar.arrays.reduce((sum, array) => sum + array.peakW, 0);
-  const maxW = Math.min(peakW, solar.inverterW ?? peakW);
+  const maxW = Math.round(Math.min(peakW, inverterPowerW(solar)));
   // The machine's idle power is drawn anyway.
   if (maxW - solar.exportLimitW < minTrainPowerW(machine) - machine.idleW)
     throw refuse(
       `solar power of at most ${maxW} W leaves too little above the export limit of ${solar.exportLimitW} W`,
-      'Check solar.exportLimitW',
+      'Check solar.exportLimitW and solar.inverterW',
     );
   if (!isSimulated && metersOf(site).length === 0)
     throw refuse('no meter shows when solar power is curtailed', 'Add a grid meter (heliotrope meters list)');

@@ -15,18 +15,22 @@ const DC_TO_AC = 1.2;
 /** Lower bound of the default inverter size, for very small balcony systems. */
 const MIN_INVERTER_W = 50;
 
+/** The inverter's maximum AC power, as given or by default. */
+export function inverterPowerW({ arrays, inverterW }: NonNullable<Site['solar']>): number {
+  return inverterW ?? Math.max(MIN_INVERTER_W, arrays.reduce((sum, array) => sum + array.peakW, 0) / DC_TO_AC);
+}
+
 /** @returns undefined for a site without panels */
 function solarSystemOf({ solar }: Site): SolarSystem | undefined {
   if (solar === undefined) return undefined;
-  const peakW = solar.arrays.reduce((sum, array) => sum + array.peakW, 0);
-  const { arrays, inverterW = Math.max(MIN_INVERTER_W, peakW / DC_TO_AC), lossPercent, exportLimitW } = solar;
+  const { arrays, lossPercent, exportLimitW } = solar;
   return {
     arrays: arrays.map(({ module, horizonDeg, ...array }) => ({
       ...array,
       ...(module === undefined ? {} : { module }),
       ...(horizonDeg === undefined ? {} : { horizonDeg }),
     })),
-    inverterW,
+    inverterW: inverterPowerW(solar),
     ...(lossPercent === undefined ? {} : { lossPercent }),
     ...(exportLimitW === undefined ? {} : { exportLimitW }),
   };

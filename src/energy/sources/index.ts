@@ -255,6 +255,26 @@ function checkUnit({ points }: Points, { path, unit }: { readonly path: string; 
 const LARGE_UNIT_CURRENCIES = ['EUR', 'USD', 'GBP', 'CHF', 'CAD', 'AUD', 'NZD', 'SGD'];
 const MAX_TYPICAL_PRICE = 5;
 
+/** @throws HelioError HELIO-6203 if the column's name, such as `Price (EUR/MWh)`, contradicts the declared unit */
+function checkPriceColumn({
+  path,
+  value,
+  unit,
+}: {
+  readonly path: string;
+  readonly value: string;
+  readonly unit: string;
+}): void {
+  const prefix = /(?:\/|per)[ _]?([km])wh/i.exec(value)?.[1]?.toLowerCase();
+  const named = prefix === 'm' ? 'MWh' : 'kWh';
+  if (prefix === undefined || named === unit) return;
+  throw new HelioError(
+    'HELIO-6203',
+    `${path}: the column ${value} has prices per ${named}, but the tariff's unit is ${unit}.`,
+    `Set unit: ${named}.`,
+  );
+}
+
 /** Warns of prices that seem to be in cents, per MWh, or in a currency other than the declared one. */
 function warnOfPriceUnit(
   { points }: Points,
@@ -305,6 +325,7 @@ function tariffOf(config: TariffConfig, site: SourcesConfig, deps: SourceDeps): 
       return async (fromMs, toMs) => ({ perKWh: priceSeries(tariff, fromMs, toMs, origin), currency });
     }
     case 'file': {
+      checkPriceColumn(config);
       const points = pointsOf(config, config.unit === 'MWh' ? 0.001 : 1, contextOf(site, deps));
       warnOfPriceUnit(points, config, deps);
       const origin: Origin = { quality: 'assumed', method: config.path };

@@ -211,7 +211,11 @@ describe('setting the mode', () => {
   it.each([
     [{ solar: undefined }, /no export limit curtails solar power/],
     [{ solar: roof(), ...tariff(0.3) }, /no export limit .* no tariff with negative prices/],
-    [{ solar: roof(7_900) }, /at most 8000 W leaves too little above the export limit of 7900 W/],
+    [{ solar: roof(7_000) }, /at most 6667 W leaves too little above the export limit of 7000 W/],
+    [
+      { solar: { ...roof(7_900), inverterW: 9_000 } },
+      /at most 8000 W leaves too little above the export limit of 7900 W/,
+    ],
     [{ meters: [] }, /no meter shows when solar power is curtailed/],
   ])('refuses a site that could never train: %j', (change, message) => expect(() => siteWith(change)).toThrow(message));
 
@@ -224,6 +228,8 @@ describe('setting the mode', () => {
     expect(site).toMatchObject({ solar: { exportLimitW: 0 }, policy: { mode: 'waste' } });
     expect(previewOf(site, {}, NOON_MS, false).json.today.trainedHours).toBeGreaterThan(8);
     await expect(askAll({ ...flags, exportLimit: 'none' }, undefined)).rejects.toThrow(/is not a power/);
+    await expect(askAll({ ...flags, exportLimit: '70' }, undefined)).rejects.toThrow(/is 70000 W, more than/);
+    expect(await askAll({ ...flags, exportLimit: '70%' }, undefined)).toMatchObject({ exportLimitW: 5_600 });
     await expect(askAll({ ...flags, roof: 'none' }, undefined)).rejects.toThrow(/needs the size of the solar panels/);
   });
 

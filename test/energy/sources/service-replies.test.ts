@@ -154,6 +154,15 @@ describe('prices', () => {
     expect(service.said).toEqual([expect.stringContaining('120 EUR per kWh, which is implausible')]);
   });
 
+  it.each([
+    ['Price (EUR/kWh)', 'MWh', 'kWh'],
+    ['price_per_mwh', 'kWh', 'MWh'],
+  ])('the column %s is refused with unit %s', async (value, unit, named) => {
+    const rows = [{ time: iso(NOW), [value]: 2 }];
+    expect(() => fileTariff(rows, { value, unit })).toThrow(`has prices per ${named}`);
+    expect(await priceNow(fileTariff(rows, { value, unit: named }))).toBe(named === 'MWh' ? 0.002 : 2);
+  });
+
   it('a JSON file without the named key is refused, instead of being all gaps', () => {
     expect(() => fileTariff([{ time: iso(NOW), price: 0.3 }])).toThrow(/has no key value; it has time, price/);
   });

@@ -34,6 +34,7 @@ import {
   stopSignal,
   tell,
 } from '../common/context.ts';
+import { planLines } from '../common/estimate-text.ts';
 import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
 import { lazyModule } from '../common/lazy-module.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
@@ -43,7 +44,7 @@ import type { OnMarket } from '../market/train.ts';
 // These modules are loaded lazily, because most runs need none of them.
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
 const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
-const { planLines, planRun } = lazyModule(() => import('../../run/estimate/dry-run.ts'));
+const { planRun } = lazyModule(() => import('../../run/estimate/dry-run.ts'));
 
 export interface TrainOptions extends LocalTraining, Omit<OnMarket, 'islands' | 'resume'> {
   /** Rents the islands instead of starting them on this machine. */
@@ -169,6 +170,6 @@ async function dryRun(file: string, options: TrainOptions, context: CommandConte
   );
   if (plan === undefined) return 130;
   if (context.json) printJson(plan);
-  else for (const line of await planLines(plan, duration)) print(line);
+  else for (const line of planLines(plan, duration)) print(line);
   return 0;
 }

@@ -14,6 +14,7 @@ import { openMeteoFeed } from './open-meteo.ts';
 import { INTENSITY, type Points, PRICE, seriesFrom, withLatestHeld } from './points.ts';
 import { electricityMapsFeed, G_PER_KWH_OF_LB_PER_MWH, gbFeed, wattTimeFeed } from './services.ts';
 import { readTable, readWorkbook, type SeriesContext, type TableFile } from './table-file.ts';
+import { checkPriceColumn, checkUnit, warnOfPriceUnit } from './unit-checks.ts';
 import { AIR_C, WIND_M_PER_S, weatherFile } from './weather-file.ts';
 import { weatherIn } from './weather-table.ts';
 
@@ -226,68 +227,6 @@ const pointsOf = (file: TableFile & { readonly value: string }, factor: number, 
   stepMs: file.stepMinutes * 60_000,
   points: readTable(file, [file.value], context).map(([atMs, value]) => [atMs, value! * factor]),
 });
-
-/** No grid's daily maximum is below this, g/kWh. */
-const MIN_PEAK_G = 2;
-const DAY_VALUES = 24;
-
-/** Detects values in kg declared as g, and the reverse. */
-function checkUnit({ points }: Points, { path, unit }: { readonly path: string; readonly unit: string }): void {
-  const values = points.map(([, value]) => value).filter((value) => value > 0);
-  if (values.length < DAY_VALUES) return;
-  const least = values.reduce((a, b) => Math.min(a, b));
-  const most = values.reduce((a, b) => Math.max(a, b));
-  if (most < MIN_PEAK_G)
-    throw new HelioError(
-      'HELIO-6203',
-      `${path}: the largest of ${values.length} values is ${most} g/kWh, as its unit is ${unit}.`,
-      'That is implausibly low. If the values are in kilograms, set unit: kg/kWh.',
-    );
-  if (least > INTENSITY.most)
-    throw new HelioError(
-      'HELIO-6203',
-      `${path}: all ${values.length} values are ${least} g/kWh or more, as its unit is ${unit}.`,
-      'That is implausibly high. If the values are in grams, set unit: g/kWh.',
-    );
-}
-
-/** Currencies in which a kWh typically costs well below 1, and never more than this for long. */
-const LARGE_UNIT_CURRENCIES = ['EUR', 'USD', 'GBP', 'CHF', 'CAD', 'AUD', 'NZD', 'SGD'];
-const MAX_TYPICAL_PRICE = 5;
-
-/** @throws HelioError HELIO-6203 if the column's name, such as `Price (EUR/MWh)`, contradicts the declared unit */
-function checkPriceColumn({
-  path,
-  value,
-  unit,
-}: {
-  readonly path: string;
-  readonly value: string;
-  readonly unit: string;
-}): void {
-  const prefix = /(?:\/|per)[ _]?([km])wh/i.exec(value)?.[1]?.toLowerCase();
-  const named = prefix === 'm' ? 'MWh' : 'kWh';
-  if (prefix === undefined || named === unit) return;
-  throw new HelioError(
-    'HELIO-6203',
-    `${path}: the column ${value} has prices per ${named}, but the tariff's unit is ${unit}.`,
-    `Set unit: ${named}.`,
-  );
-}
-
-/** Warns of prices that seem to be in cents, per MWh, or in a currency other than the declared one. */
-function warnOfPriceUnit(
-  { points }: Points,
-  { path, currency }: { readonly path: string; readonly currency: string },
-  { say }: SourceDeps,
-): void {
-  const values = Float64Array.from(points, ([, value]) => value).filter((value) => !Number.isNaN(value));
-  const median = values.sort()[values.length >> 1] ?? 0;
-  if (median > MAX_TYPICAL_PRICE && LARGE_UNIT_CURRENCIES.includes(currency))
-    say(
-      `${path}: the median price is ${median} ${currency} per kWh, which is implausible. Check \`unit\` and \`currency\` of the tariff, and that the prices are not in cents.`,
-    );
-}
 
 /** Rounds the range outward to whole hours, so that one cached response serves the whole hour. */
 const fromFeed =

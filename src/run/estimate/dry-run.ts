@@ -12,9 +12,8 @@ import { mergedCodec, roundsIn } from '../../outer/settings.ts';
 import { bytesPerRound, momentumMergesIn } from '../../outer/shared-momentum.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { readingLines } from '../../report/column-text.ts';
 import { privacyNotices } from '../../report/run-notices.ts';
-import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
+import { bytes, integer } from '../../util/format.ts';
 import { readRunFileAndBase } from '../folder/find-model.ts';
 import { frozenFile } from '../prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../prepare/prepare-run.ts';
@@ -194,40 +193,5 @@ function warningsOf(
       job.inner.warmUpSteps >= steps,
       `inner.warmUpSteps ${job.inner.warmUpSteps} is at least stop.steps ${steps}: the learning rate never reaches its peak.`,
     ),
-  ];
-}
-
-export function planLines(plan: Plan, duration: (seconds: number) => string): readonly string[] {
-  const fact = (name: string, text: string): string => `  ${name.padEnd(18)}${text}`;
-  const unit = plan.vocabularySize === null ? 'examples' : 'tokens';
-  return [
-    `${plan.name}: estimate, nothing is trained`,
-    fact(
-      'model',
-      `${integer(plan.parameters)} parameters${plan.trainedParameters < plan.parameters ? `, ${integer(plan.trainedParameters)} of them trainable and shared` : ''}${plan.vocabularySize === null ? '' : `, vocabulary ${integer(plan.vocabularySize)}`}`,
-    ),
-    fact(
-      'training',
-      `${integer(plan.tokens)} ${unit} on ${count(plan.islands, 'island')}; one epoch has about ${integer(plan.trainingTextTokens)} ${unit}`,
-    ),
-    fact(
-      'memory',
-      `${bytes(plan.memoryPerIslandBytes)} per island (measured), ${bytes(plan.coordinatorMemoryBytes)} for the coordinator`,
-    ),
-    fact('disk', `${bytes(plan.diskBytes)}, if all islands are on this machine: checkpoints and the model`),
-    fact(
-      'exchange',
-      `${count(plan.merges, 'merge')} of ${bytes(plan.bytesPerMerge)} per island, upload plus download: ${bytes(plan.bytesPerIsland)} in total`,
-    ),
-    fact('', `initial model download per island: ${bytes(plan.bytesToBegin)}`),
-    fact('', `per-step data-parallel in float32: ${bytes(plan.bytesPerIslandDataParallel)}`),
-    fact(
-      'speed',
-      `${integer(plan.tokensPerS)} ${unit}/s per island on ${count(plan.threadsPerIsland, 'thread')} (measured)`,
-    ),
-    fact('time', `about ${duration(plan.timeS)}`),
-    fact('energy', `about ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)} (${plan.energyMethod})`),
-    ...readingLines(plan.columns ?? []).map((line, i) => fact(i === 0 ? 'columns' : '', line)),
-    ...plan.warnings.map((warning) => `  warning: ${warning}`),
   ];
 }

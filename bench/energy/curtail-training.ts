@@ -31,10 +31,7 @@ export interface Losses {
   readonly extraEnergy: number;
 }
 
-/**
- * Both sides use a run file's defaults. The sites' file gives as `islands` the number that train at once, not the
- * number of sites: the outer learning rate and momentum for three islands are too high for one.
- */
+/** Both sides use a run file's defaults, which adapt the outer rates to the number of sites in each merge. */
 export async function lossesOf(sites: Sites, seed: number): Promise<Losses> {
   const { grids, startMs, siteHours, stepsPerHour, thresholdG } = sites;
   const steps = siteHours * stepsPerHour;
@@ -46,13 +43,11 @@ export async function lossesOf(sites: Sites, seed: number): Promise<Losses> {
     everyMs,
     trains: () => true,
   });
-  const hours = activeHours(sites);
-  const settings = byDefault('small', hours * stepsPerHour, Math.round(siteHours / hours));
-  const { loss, merges, mergedTokens, trainedTokens } = await trainOnSchedule(
-    { ...settings, islands: grids.length, seed },
-    tokens,
-    { everyMs, trains: (site, atMs) => valueAt(grids[site]!, startMs + (atMs * HOUR_MS) / hourMs) < thresholdG },
-  );
+  const settings = byDefault('small', activeHours(sites) * stepsPerHour, grids.length);
+  const { loss, merges, mergedTokens, trainedTokens } = await trainOnSchedule({ ...settings, seed }, tokens, {
+    everyMs,
+    trains: (site, atMs) => valueAt(grids[site]!, startMs + (atMs * HOUR_MS) / hourMs) < thresholdG,
+  });
   const extraEnergy = trainedTokens / central.trainedTokens - 1;
   return { sites: loss, central: central.loss, merges, merged: mergedTokens / trainedTokens, extraEnergy };
 }

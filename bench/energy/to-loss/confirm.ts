@@ -7,7 +7,7 @@ const HOUR_MS = 1_000 * STEPS_PER_HOUR;
 
 /**
  * Checks the progress model by training the small model twice: always on, and on the hourly schedule of a planned run.
- * Each run has the default settings for its steps and its mean number of islands.
+ * Each run has the default settings for its steps and its number of islands.
  */
 export async function confirm(
   baseline: SteadyRun,
@@ -21,9 +21,9 @@ export async function confirm(
     { everyMs: HOUR_MS, trains: () => true },
   );
   const hours = wholeHours(schedule).filter((hour) => hour.includes(true));
-  const settings = byDefault('small', hours.length * STEPS_PER_HOUR, Math.round(islandHours / hours.length));
+  const settings = byDefault('small', hours.length * STEPS_PER_HOUR, schedule[0]!.length);
   const planned = await trainOnSchedule(
-    { ...settings, islands: schedule[0]!.length, seed },
+    { ...settings, seed },
     islandHours * STEPS_PER_HOUR * TOKENS_PER_STEP,
     // If merges lag behind the schedule, its last hour continues.
     { everyMs: HOUR_MS, trains: (island, atMs) => (hours[Math.floor(atMs / HOUR_MS)] ?? hours.at(-1)!)[island]! },

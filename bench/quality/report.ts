@@ -222,7 +222,7 @@ a method out.
 - IsoLoCo as published, with AdamW as the inner optimizer, reached 3.551 after 200 steps, against the default's 3.045.
 - At 1,600 steps, the higher β₂ lowers the loss of 4 islands from 2.568 to 2.557 (two seeds), and that of 8 from 2.513 to 2.508.
 - At 1,600 steps these gave no consistent gain: a lower outer learning rate for embeddings and norms, a second outer momentum,
-  linear decay, five Newton–Schulz steps, and other inner learning rates and momenta.
+  rounds of five steps, linear decay, five Newton–Schulz steps, and other inner learning rates and momenta.
 - The data-parallel learning rates for 1,600 steps are the best of two (4 workers) and three (8); that for 16 is extrapolated.
 - Keeping 0.5 to 0.6 of the change made during overlap, instead of all of it, lowers its cost with 4 islands and H 10. At 400
   steps: from 1.8 to 0.8 % with three overlapping steps, and from 6.0 to 3.5 % with eight. At 1,600 steps: from 1.0 to 0.4 %

@@ -14,7 +14,7 @@ import { openMeteoFeed } from './open-meteo.ts';
 import { INTENSITY, type Points, PRICE, seriesFrom, withLatestHeld } from './points.ts';
 import { electricityMapsFeed, G_PER_KWH_OF_LB_PER_MWH, gbFeed, wattTimeFeed } from './services.ts';
 import { readTable, readWorkbook, type SeriesContext, type TableFile } from './table-file.ts';
-import { checkPriceColumn, checkUnit, warnOfPriceUnit } from './unit-checks.ts';
+import { checkUnit, warnOfPriceColumn, warnOfPriceUnit } from './unit-checks.ts';
 import { AIR_C, WIND_M_PER_S, weatherFile } from './weather-file.ts';
 import { weatherIn } from './weather-table.ts';
 
@@ -264,7 +264,7 @@ function tariffOf(config: TariffConfig, site: SourcesConfig, deps: SourceDeps): 
       return async (fromMs, toMs) => ({ perKWh: priceSeries(tariff, fromMs, toMs, origin), currency });
     }
     case 'file': {
-      checkPriceColumn(config);
+      warnOfPriceColumn(config, deps);
       const points = pointsOf(config, config.unit === 'MWh' ? 0.001 : 1, contextOf(site, deps));
       warnOfPriceUnit(points, config, deps);
       const origin: Origin = { quality: 'assumed', method: config.path };

@@ -32,24 +32,17 @@ export function checkUnit({ points }: Points, { path, unit }: { readonly path: s
 const LARGE_UNIT_CURRENCIES = ['EUR', 'USD', 'GBP', 'CHF', 'CAD', 'AUD', 'NZD', 'SGD'];
 const MAX_TYPICAL_PRICE = 5;
 
-/** @throws HelioError HELIO-6203 if the column's name, such as `Price (EUR/MWh)`, contradicts the declared unit */
-export function checkPriceColumn({
-  path,
-  value,
-  unit,
-}: {
-  readonly path: string;
-  readonly value: string;
-  readonly unit: string;
-}): void {
+/** Warns if the column's name, such as `Price (EUR/MWh)`, contradicts the declared unit. Either may be outdated. */
+export function warnOfPriceColumn(
+  { path, value, unit }: { readonly path: string; readonly value: string; readonly unit: string },
+  { say }: SourceDeps,
+): void {
   const prefix = /(?:\/|per)[ _]?([km])wh/i.exec(value)?.[1]?.toLowerCase();
   const named = prefix === 'm' ? 'MWh' : 'kWh';
-  if (prefix === undefined || named === unit) return;
-  throw new HelioError(
-    'HELIO-6203',
-    `${path}: the column ${value} has prices per ${named}, but the tariff's unit is ${unit}.`,
-    `Set unit: ${named}.`,
-  );
+  if (prefix !== undefined && named !== unit)
+    say(
+      `${path}: the column ${value} is read per ${unit}, against its name. If the name is right, set unit: ${named}.`,
+    );
 }
 
 /** Warns of prices that seem to be in cents, per MWh, or in a currency other than the declared one. */

@@ -157,10 +157,12 @@ describe('prices', () => {
   it.each([
     ['Price (EUR/kWh)', 'MWh', 'kWh'],
     ['price_per_mwh', 'kWh', 'MWh'],
-  ])('the column %s is refused with unit %s', async (value, unit, named) => {
+  ])('the column %s draws a warning with unit %s', async (value, unit, named) => {
     const rows = [{ time: iso(NOW), [value]: 2 }];
-    expect(() => fileTariff(rows, { value, unit })).toThrow(`has prices per ${named}`);
     expect(await priceNow(fileTariff(rows, { value, unit: named }))).toBe(named === 'MWh' ? 0.002 : 2);
+    expect(service.said).toEqual([]);
+    expect(await priceNow(fileTariff(rows, { value, unit }))).toBe(unit === 'MWh' ? 0.002 : 2);
+    expect(service.said).toEqual([expect.stringContaining(`set unit: ${named}`)]);
   });
 
   it('a JSON file without the named key is refused, instead of being all gaps', () => {

@@ -170,6 +170,12 @@ const stopSchema = z
       .describe(
         `Inner steps per island; also the length of the learning rate schedule. endless: run until another stop condition is met or the run is stopped. Default: ${DEFAULT_STEPS}, or endless if another condition is set.`,
       ),
+    epochs: positive
+      .max(1_000_000)
+      .optional()
+      .describe(
+        'Passes over the training data, by all islands together. They are converted to stop.steps when the run starts. Default: 3 for fine-tuning without another stop condition.',
+      ),
     tokens: count(Number.MAX_SAFE_INTEGER).optional().describe('Stop once this many tokens have been merged.'),
     loss: positive.optional().describe('Stop once the validation loss is at or below this value.'),
     patience: count(1_000_000)
@@ -221,6 +227,15 @@ const taskSchema = z.strictObject({
     .describe('The only folders that the task may read. A host sets this for a submitted run.'),
 });
 
+export const DEFAULT_DPO_BETA = 0.1;
+
+const dpoSchema = z.strictObject({
+  beta: positive
+    .max(100)
+    .default(DEFAULT_DPO_BETA)
+    .describe('Strength β of the KL penalty. Higher values keep the model closer to model.base.'),
+});
+
 const common = {
   name: z
     .string()
@@ -231,6 +246,9 @@ const common = {
   model: modelSchema.describe('The model to train.'),
   data: dataSchema,
   rl: rlSchema.optional().describe('Reinforcement learning with GRPO. `data` then holds prompts and answers.'),
+  dpo: dpoSchema
+    .optional()
+    .describe('Direct preference optimization (DPO). It is used whenever the records have `chosen` and `rejected`.'),
   tokenizer: tokenizerSchema,
   inner: innerSchema.describe('The inner optimizer, which each island runs locally between merges.'),
   batch: count(65_536).default(8).describe('Batch size per island and step, in sequences or examples.'),
@@ -377,6 +395,7 @@ const TRAINING_KEYS = [
   'model',
   'data',
   'rl',
+  'dpo',
   'tokenizer',
   'inner',
   'outer',

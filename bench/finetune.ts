@@ -67,9 +67,11 @@ export async function finetune({ short, json }: { readonly short: boolean; reado
       };
       const job = {
         ...{ name, model, data: path.join(PACKAGE_FOLDER, 'data', TEXTS[text]), context: 128, batch: 8, islands: 2 },
-        inner: { optimizer, ...(rate === undefined ? {} : { rate }) },
+        inner: { optimizer, warmUpSteps: Math.min(20, Math.floor(steps / 2)), ...(rate === undefined ? {} : { rate }) },
         stop: { steps },
         evaluation: { everyMerges: 1, tokens: 16_384 },
+        // The best checkpoint would hide the forgetting that this benchmark measures.
+        checkpoints: { keepBest: false },
       };
       // JSON is valid YAML.
       writeFileSync(file, JSON.stringify(job));

@@ -8,7 +8,8 @@ model: { base: HuggingFaceTB/SmolLM2-135M, lora: { rank: 8, alpha: 16 } }
 data: { paths: ../data/wordnet/train.jsonl, heldOut: 0.0625, packing: false }
 context: 12
 islands: 4
+inner: { rate: 0.005, warmUpSteps: 20 }
 stop: { steps: 60 }
-evaluation: { everyMerges: 6 }
+evaluation: { everyMerges: 6, tokens: 32768 }
 tasks: [../data/wordnet/task.yaml]
 sample: { prompt: 'a small songbird. Category:', tokens: 1, temperature: 0 }

@@ -128,7 +128,8 @@ export function plan(model: number | string, options: api.PlanOptions): api.Task
 
 /**
  * Reads and validates a run file. The result has absolute paths and all defaults filled in, so later changes to it do
- * not update the defaults that depend on them. A base model on the Hugging Face Hub is downloaded.
+ * not update the defaults that depend on them. A base model on the Hugging Face Hub is downloaded. The data of a
+ * fine-tune are read, and it gets the length and the islands that {@link train} would choose.
  *
  * @throws HelioError HELIO-1001 with the line and column of the mistake
  * @example

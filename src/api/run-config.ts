@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
 import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
-import { fetchHubModel } from '../config/hub/model.ts';
+import { isMapping } from '../config/defaults/table-defaults.ts';
 import { movePaths } from '../config/job-paths.ts';
 import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -22,7 +22,20 @@ function portableRunFile(job: Job, folder: string): string {
 
 export async function loadRunConfig(file: string): Promise<RunConfig> {
   const { job, folder } = await readRunFileAndBase(file);
-  return parse(portableRunFile(job, folder));
+  return parse(portableRunFile(job.provisional === undefined ? job : await withDataDefaults(job, folder), folder));
+}
+
+/** The job with the settings that `train` would choose. They stay open if the caller has yet to supply the data. */
+async function withDataDefaults(job: Job, folder: string): Promise<Job> {
+  const { prepareRun } = await import('../run/prepare/prepare-run.ts');
+  const { withLocalIslands } = await import('../run/local/local-islands.ts');
+  try {
+    const prepared = await prepareRun(await withLocalIslands(job), folder);
+    return { ...prepared.job, model: job.model, sample: job.sample };
+  } catch (error) {
+    if (error instanceof HelioError && (error.code === 'HELIO-1003' || error.code === 'HELIO-1004')) return job;
+    throw error;
+  }
 }
 
 /**
@@ -42,10 +55,16 @@ export async function temporaryRunFile(config: object, islands: number | undefin
       throw new HelioError(error.code, error.what.replace(/^run:\d+:\d+/, 'run'), error.remedy);
     }
   };
-  // Some defaults depend on the base model's config.json.
-  const { base } = resolve().model;
-  if (base !== undefined) await fetchHubModel(base);
+  const portable = parse(portableRunFile(resolve(), folder));
+  // Only the caller's keys are written, so that defaults and warnings are those of the same run file.
+  const entries = Object.entries(config).map(([key, given]) => {
+    if (given === undefined || !KEYS_WITH_PATHS.has(key)) return [key, given];
+    if (!isMapping(given) || !isMapping(portable[key])) return [key, portable[key]];
+    return [key, Object.fromEntries(Object.keys(given).map((name) => [name, portable[key][name]]))];
+  });
   const file = path.join(scratchFolder(tmpdir(), 'heliotrope-run'), 'run.yaml');
-  writeFileAtomic(file, portableRunFile(resolve(), folder));
+  writeFileAtomic(file, stringify({ ...Object.fromEntries(entries), ...(islands !== undefined && { islands }) }));
   return file;
 }
+
+const KEYS_WITH_PATHS: ReadonlySet<string> = new Set(['model', 'data', 'tokenizer', 'tasks', 'rl']);

@@ -3,6 +3,8 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import { explicitSettings, isProvisional } from '../config/defaults/provisional.ts';
+import { isMapping } from '../config/defaults/table-defaults.ts';
 import { readRunFile } from '../config/run-file.ts';
 import { type HostRunOptions, hostRun } from '../host/serve-one.ts';
 import type { Summary } from '../report/summary.ts';
@@ -53,7 +55,12 @@ export function runOriginOf(
   const resumes = options.continue === true || options.standby === true;
   if (!resumes || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
   if (readJson<Summary>(path.join(folder, 'summary.json'))?.status !== 'finished') {
-    warnOfChanges(file, folder, options.islands === undefined ? job.islands : undefined, notify);
+    warnOfChanges(
+      file,
+      folder,
+      options.islands === undefined && !isProvisional(job, 'islands') ? job.islands : undefined,
+      notify,
+    );
     return { kind: 'resume', folder };
   }
   notify(`${folder} is finished; nothing to do`);
@@ -76,14 +83,39 @@ function warnOfChanges(
   // Defaults depend on the number of islands. Resolve with the stored number, so that `outer` does not differ for that
   // reason alone.
   const job = { ...readRunFile(file, before.islands).job, islands: asked ?? before.islands };
-  const changed = (['islands', 'outer', 'inner', 'batch', 'context', 'stop', 'seed'] as const).filter(
-    (key) => !isDeepStrictEqual(job[key], before[key]),
-  );
+  // Defaults that follow from the data were settled when the run began, so only explicit settings are compared.
+  const { epochs, ...stop } = job.stop;
+  const explicit = explicitSettings({ ...job, stop });
+  if (epochs !== undefined)
+    notify(
+      `stop.epochs applies when a run begins; the resumed run keeps stop.steps ${before.stop.steps} from ${stored}`,
+    );
+  const matches = job.provisional === undefined ? isDeepStrictEqual : isPartOf;
+  const changed = (
+    [
+      'islands',
+      'outer',
+      'inner',
+      'batch',
+      'context',
+      'stop',
+      'evaluation',
+      'checkpoints',
+      'energy',
+      'market',
+      'seed',
+    ] as const
+  ).filter((key) => !matches(explicit[key], before[key]));
   if (changed.length === 0) return;
   const what = `${file} (with current defaults) differs from the resumed run in ${abbreviatedList(changed)}; the run keeps its stored settings`;
   const islands = changed.includes('islands') ? '; --islands N sets how many islands it waits for' : '';
   notify(`${what}: see ${stored}${islands}`);
 }
+
+const isPartOf = (part: unknown, whole: unknown): boolean =>
+  isMapping(part) && isMapping(whole)
+    ? Object.entries(part).every(([key, value]) => isPartOf(value, whole[key]))
+    : part === undefined || isDeepStrictEqual(part, whole);
 
 /** The result of the finished run that has the name in `file`. */
 export function storedResult(file: string, runs: string): { folder: string; summary: Summary } {

@@ -14,14 +14,20 @@ import type { Summary } from '../report/summary.ts';
 import type { CurvePoint, WorldOutcome } from '../simulate/world/description.ts';
 import type { worldSchema } from '../simulate/world-file.ts';
 
+type RunFileInput = z.input<ReturnType<typeof runFileSchemaOf>>;
+
 /** The contents of a run file. Relative paths start at `cwd`. */
-export type RunConfig = z.input<ReturnType<typeof runFileSchemaOf>>;
+export type RunConfig = Omit<RunFileInput, 'model'> & { model?: Exclude<RunFileInput['model'], string> };
 
 /** The contents of a world file. Relative paths start at `cwd`. */
 export type WorldConfig = z.input<typeof worldSchema>;
 
 /** A run file's path or contents, or a run to resume by name or folder. `train` gives unnamed contents a unique name. */
-export type RunSource = string | RunConfig | { readonly resume: string };
+export type RunSource =
+  | string
+  | RunConfig
+  | (Omit<RunConfig, 'model'> & { model: string })
+  | { readonly resume: string };
 
 /**
  * An operation in progress. Await the task for its result, and iterate over it with `for await` for its events.

@@ -10,11 +10,13 @@ import { STRATEGIES } from '../outer/strategies.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import { type AnalyticsJob, isQuestion } from '../protocol/run-file/job.ts';
 import type { Question } from '../protocol/run-file/question.ts';
-import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
+import { DEFAULT_STEPS, type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
+import { isFineTune, withFineTuneOptimizer } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
 import { resolveInner } from './defaults/inner-defaults.ts';
 import { resolveOuter, shortRoundIntervals, suitsTwoBits } from './defaults/outer-defaults.ts';
+import { explicitSettings, markProvisional } from './defaults/provisional.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
 import { placeOfModel, resolveModelName } from './hub/model.ts';
@@ -53,7 +55,8 @@ export const questionFile = ({ name, question, islands, energy, seed }: Analytic
 });
 
 /**
- * Reads and validates a run file, and fills in all defaults.
+ * Reads and validates a run file, and fills in all defaults. Those that depend on the data are provisional until
+ * `prepareRun` has read them.
  * @param islands overrides the file's number of islands, on which some defaults depend
  * @throws HelioError HELIO-1001 if the file is unreadable or invalid, with line and column
  */
@@ -99,10 +102,16 @@ export function resolveRunFile(
     .basename(file)
     .replace(/\.ya?ml$/, '')
     .replace(/[^A-Za-z0-9._-]/g, '-');
-  const read = withNamedModels(parseRunFile(source, file, schema, expand), place);
+  let written: object = {};
+  const record = (document: unknown): unknown => {
+    const expanded = expand?.(document) ?? document;
+    written = { ...(withKindDefaults(expanded) as object), ...(islands !== undefined && { islands }) };
+    return expanded;
+  };
+  const read = withNamedModels(parseRunFile(source, file, schema, record), place);
   const base = read.model.base === undefined ? undefined : readBaseConfig(read.model.base, folder);
   const context = read.context ?? (base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT));
-  return resolveJob({ ...read, context, islands: islands ?? read.islands }, name, { baseWidth: base?.width });
+  return resolveJob({ ...read, context, islands: islands ?? read.islands }, name, { baseWidth: base?.width, written });
 }
 
 /** Resolves model names, which marks Hub models as such. */
@@ -123,6 +132,8 @@ const withKnownRules = (): typeof runFileSchema =>
     ? runFileSchema
     : runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
 
+const withKindDefaults = (document: unknown): unknown => withRlDefaults(withTableDefaults(document));
+
 /** @param source YAML text; @param file the file name, for error messages */
 export function parseRunFile(
   source: string,
@@ -136,7 +147,7 @@ export function parseRunFile(
       schema,
       code: 'HELIO-1001',
       published: 'schema/run.schema.json',
-      withDefaults: (document) => withRlDefaults(withTableDefaults(expand(document))),
+      withDefaults: (document) => withKindDefaults(expand(document)),
     });
   try {
     return parse(schema);
@@ -159,15 +170,45 @@ interface ModelHints {
   readonly baseWidth?: number | undefined;
   /** Whether the default strategy uses 2-bit updates. By default, this follows from the model and settings. */
   readonly twoBits?: boolean;
+  /** The document before the schema added its defaults. Without it, every value of the parsed file counts as set. */
+  readonly written?: object;
 }
 
 /** Fills in all defaults, including the strategy's outer settings and the inner learning rate. */
-export function resolveJob(
-  file: RunFile,
-  name: string,
-  { baseWidth, twoBits = suitsTwoBits(file) }: ModelHints = {},
-): Job {
+export function resolveJob(file: RunFile, name: string, hints: ModelHints = {}): Job {
   if (file.question !== undefined) return questionJob(file, file.question, name);
+  const { steps, ...rules } = file.stop;
+  const { written = file } = hints;
+  if (rules.epochs !== undefined && isEndless(steps)) {
+    const job = withDefaults({ ...file, stop: { steps: DEFAULT_STEPS, ...rules } }, name, hints);
+    return markProvisional(job, { ...written, stop: rules });
+  }
+  const job = withDefaults(file, name, hints);
+  // A fine-tune gets `model.config` when it starts.
+  const awaitsData = rules.epochs !== undefined || (isFineTune(file) && file.model.config === undefined);
+  return awaitsData ? markProvisional(job, written) : job;
+}
+
+/** The job as a parsed run file, in which the provisional optimizer, merge and validation settings are unset again. */
+export function explicitRunFile(job: Job): RunFile {
+  const { provisional: _, ...settings } = job;
+  const explicit = explicitSettings(job);
+  const { shape } = withAnyRules;
+  return {
+    ...settings,
+    inner: shape.inner.parse(explicit.inner),
+    outer: shape.outer.parse(explicit.outer),
+    evaluation: shape.evaluation.parse(explicit.evaluation),
+    checkpoints: shape.checkpoints.parse(explicit.checkpoints),
+  };
+}
+
+/** Fills in the final defaults of a file from {@link explicitRunFile}. */
+export const resolveAgain = (file: RunFile, baseWidth: number | undefined): Job =>
+  withDefaults(file, file.name!, { baseWidth });
+
+function withDefaults(given: RunFile, name: string, { baseWidth, twoBits = suitsTwoBits(given) }: ModelHints): Job {
+  const file = withFineTuneOptimizer(given, baseWidth);
   const outer = resolveOuter(file, twoBits);
   return jobSchema.parse({
     ...file,
@@ -181,7 +222,7 @@ export function resolveJob(
 }
 
 const FRESH_CONTEXT = 128;
-/** Default context for fine-tuning. A base model's full context costs memory and gains little at small batches. */
+/** Default context for fine-tuning on packed text. A base model's full context costs memory and gains little. */
 const BASE_CONTEXT = 256;
 
 /** Returns undefined for an unreadable base model. The error is reported when the model is loaded. */
@@ -195,8 +236,9 @@ function readBaseConfig(base: string, folder: string): Pick<LanguageConfig, 'con
   }
 }
 
-/** Serializes a job. For a federated query, only the author's keys are written, because the rest is derived. */
+/** Serializes a job without its provisional defaults. For a federated query, only the author's keys are written. */
 export function writeRunFile(job: Job): string {
   if (isQuestion(job)) return stringify(questionFile(job));
-  return stringify(isEndless(job.stop.steps) ? { ...job, stop: { ...job.stop, steps: 'endless' } } : job);
+  const file = explicitSettings(job);
+  return stringify(isEndless(job.stop.steps) ? { ...file, stop: { ...job.stop, steps: 'endless' } } : file);
 }

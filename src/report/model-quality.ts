@@ -9,7 +9,7 @@ export interface Quality {
   readonly second: { readonly name: string; readonly before: string; readonly after: string } | null;
 }
 
-export function qualityOf(s: Pick<Summary, 'perplexity' | 'accuracy' | 'external'>): Quality {
+export function qualityOf(s: Pick<Summary, 'perplexity' | 'accuracy' | 'external' | 'dpo'>): Quality {
   const shown = (value: number | null, format: (x: number) => string): string => (value === null ? '–' : format(value));
   if (s.perplexity !== null) {
     const { before, after } = s.perplexity;
@@ -26,13 +26,17 @@ export function qualityOf(s: Pick<Summary, 'perplexity' | 'accuracy' | 'external
       before: shown(s.accuracy.before, percent),
       after: shown(s.accuracy.after, percent),
     };
+    if (s.dpo !== undefined) return { ...DPO_UNITS, second: { ...second, name: 'reward accuracy' } };
     return s.external === undefined
       ? { lossUnit: 'nats per example', unit: 'examples', second }
       : { lossUnit: AS_MEASURED, unit: s.external.unit, second };
   }
+  if (s.dpo !== undefined) return { ...DPO_UNITS, second: null };
   if (s.external !== undefined) return { lossUnit: AS_MEASURED, unit: s.external.unit, second: null };
   return { lossUnit: 'mean squared error / variance of the target', unit: 'examples', second: null };
 }
+
+const DPO_UNITS = { lossUnit: 'nats per preference pair', unit: 'tokens' } as const;
 
 /** Only an external model's training loop knows what its loss means. */
 const AS_MEASURED = 'as measured by the islands';
@@ -53,7 +57,7 @@ export interface Headline {
 export function headlineOf(
   s: Pick<
     Summary,
-    'validationLoss' | 'trainingLoss' | 'perplexity' | 'accuracy' | 'external' | 'personal' | 'privateData'
+    'validationLoss' | 'trainingLoss' | 'perplexity' | 'accuracy' | 'external' | 'personal' | 'privateData' | 'dpo'
   >,
 ): Headline {
   const { before, after, limited } = s.validationLoss;
@@ -80,13 +84,23 @@ export const divergenceLines = ({ diverged }: Pick<Summary, 'diverged'>): readon
 /** A validation loss above this multiple of its minimum counts as overfitting rather than noise. */
 const OVERFIT_RATIO = 1.01;
 
-/** A warning if the validation loss has risen from its minimum, which suggests overfitting. Otherwise null. */
+function bestModelNotice({ step, lastLoss }: NonNullable<Summary['best']>, before: number | null, after: number) {
+  const later =
+    lastLoss === null || lastLoss <= after ? '' : `; by the end the loss had risen to ${lastLoss.toFixed(4)}`;
+  const isWorse = before !== null && after > OVERFIT_RATIO * before;
+  const advice = isWorse ? '; it is worse than the initial model: a lower learning rate or more data may help' : '';
+  return `the saved model is the best checkpoint, from step ${step}${later}${advice}`;
+}
+
+/** Names the step of the best model, or warns if the validation loss has risen from its minimum. Otherwise null. */
 export function overfittingNotice({
   lowestLoss,
   validationLoss,
   diverged,
-}: Pick<Summary, 'lowestLoss' | 'validationLoss' | 'diverged'>): string | null {
-  const { after } = validationLoss;
+  best,
+}: Pick<Summary, 'lowestLoss' | 'validationLoss' | 'diverged' | 'best'>): string | null {
+  const { before, after } = validationLoss;
+  if (best !== undefined && after !== null) return bestModelNotice(best, before, after);
   if (diverged !== undefined || lowestLoss == null || after === null || after <= OVERFIT_RATIO * lowestLoss.loss)
     return null;
   return `the loss was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;

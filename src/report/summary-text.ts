@@ -136,8 +136,8 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
 const when = (condition: boolean, line: string): readonly string[] => (condition ? [line] : []);
 
 /** The command that best demonstrates the trained model. */
-const commandFor = ({ external, perplexity }: Summary): string =>
-  external !== undefined ? 'export' : perplexity === null ? 'eval' : 'sample';
+const commandFor = ({ external, perplexity, dpo }: Summary): string =>
+  external !== undefined ? 'export' : perplexity === null && dpo === undefined ? 'eval' : 'sample';
 
 /** A federation's held-out data stays at its sites. */
 const dataFor = (s: Summary): string => (s.privateData === true && commandFor(s) === 'eval' ? ' --data YOUR_DATA' : '');

@@ -15,6 +15,11 @@ export interface Summary {
   readonly name: string;
   readonly status: 'finished' | 'interrupted' | 'failed';
   readonly reason: string;
+  /**
+   * Set with `checkpoints.keepBest`. The saved model and the `after` figures are those of `step`; `lastLoss` is the
+   * run's last validation loss.
+   */
+  readonly best?: { readonly step: number; readonly lastLoss: number | null };
   /** Set if training diverged. The saved model and the `after` figures are then those of step `keptStep`. */
   readonly diverged?: {
     readonly step: number;
@@ -56,6 +61,8 @@ export interface Summary {
   readonly perplexity: { readonly before: number | null; readonly after: number | null } | null;
   /** A classifier's accuracy on held-out examples. */
   readonly accuracy: { readonly before: number | null; readonly after: number | null } | null;
+  /** Set for DPO. Losses are then means over pairs, and `accuracy` is the share of pairs ranked correctly. */
+  readonly dpo?: { readonly beta: number };
   /** Set for reinforcement learning, which has no validation loss. */
   readonly rl?: {
     /** The kind of reward. */

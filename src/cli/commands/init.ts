@@ -2,7 +2,7 @@ import { existsSync, lstatSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
 import { type DataSet, type FoundData, findData } from '../../config/draft/find-data.ts';
-import { draftRunFile, quoted } from '../../config/draft/run-file-text.ts';
+import { draftRunFile, needsBase, quoted } from '../../config/draft/run-file-text.ts';
 import { resolveRunFile } from '../../config/run-file.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -49,7 +49,12 @@ export async function init(named: string | undefined, options: InitOptions, cont
     throw new HelioError('HELIO-1006', `${options.out} already exists.`, 'Choose another name with --out FILE.');
   if (!existsSync(place))
     throw new HelioError('HELIO-1003', `${named} does not exist.`, 'Name the folder or the file with your data.');
-  const found = await findData(place, context.runs);
+  const found = await findData(
+    place,
+    context.runs,
+    undefined,
+    options.kind === 'table' || options.target !== undefined,
+  );
   const set = chooseSet(found, place, options);
   const others = found.sets.filter((other) => other !== set);
   const { text, notes } = await checkedDraft(set, others, file, runName(place), options.target);
@@ -92,8 +97,8 @@ async function checkedDraft(set: DataSet, others: readonly DataSet[], file: stri
   try {
     const draft = await draftRunFile(set, file, name, target);
     const job = resolveRunFile(draft.text, file, path.dirname(file));
-    // Checking conversations would download the base model.
-    const isCheckable = set.kind !== 'conversations' && (set.kind !== 'text' || set.bytes <= MAX_CHECKED_TEXT_BYTES);
+    // Checking a fine-tune would download the base model.
+    const isCheckable = !needsBase(set) && (set.kind !== 'text' || set.bytes <= MAX_CHECKED_TEXT_BYTES);
     const isImageFolder = set.kind === 'images' && set.files.length === 1;
     if (!isCheckable || (isImageFolder && set.bytes > MAX_CHECKED_IMAGE_BYTES)) return draft;
     const { notices } = await prepareRun(job, path.dirname(file));

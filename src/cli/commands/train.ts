@@ -1,15 +1,18 @@
-import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
 import {
   checkLocalTraining,
   engineArgumentsFor,
   type LocalTraining,
+  localIslandsOf,
   requireTrainable,
+  reselectFor,
   trainRun,
 } from '../../api/train.ts';
 import type { TrainEvent } from '../../api/types.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { reportLines } from '../../report/summary-text.ts';
+import { withoutRepeats } from '../../run/engine/select-engine.ts';
 import type { LocalRun } from '../../run/local/local-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, duration, integer } from '../../util/format.ts';
@@ -56,7 +59,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
   const training = command(
     'train [run.yaml]',
     'train with a coordinator and islands on this machine, or on rented islands',
-    '  heliotrope train examples/minimal.yaml\n  heliotrope train run.yaml --islands 2 --dry-run\n  heliotrope train --resume my-run\n  heliotrope train run.yaml --on market --budget 20 --max-carbon 50\n\nA run file needs only this:\n  data: ./texts/*.txt',
+    '  heliotrope train examples/minimal.yaml\n  heliotrope train run.yaml --islands 2 --dry-run\n  heliotrope train --resume my-run\n  heliotrope train run.yaml --on market --budget 20 --max-carbon 50\n\nA run file needs only this:\n  data: ./texts/*.txt\n\nOr, to fine-tune a model with LoRA:\n  model: HuggingFaceTB/SmolLM2-135M-Instruct\n  data: ./chats.jsonl',
   )
     .option(...ISLANDS_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
@@ -160,13 +163,15 @@ async function dryRun(file: string, options: TrainOptions, context: CommandConte
   const parentGone = new AbortController();
   if (options.parent === true) onParentGone(() => parentGone.abort());
   const [signal, confirm] = [AbortSignal.any([stopSignal(), parentGone.signal]), confirmation(options.yes)];
-  const engineArguments = existsSync(file)
-    ? await engineArgumentsFor(file, options, { environment, notify: tell, confirm, signal })
-    : undefined;
+  const islands = await localIslandsOf(file, options, environment);
+  const chosen = { ...options, ...(islands === undefined ? {} : { islands }) };
+  const selecting = { environment, notify: withoutRepeats(tell), confirm, signal };
+  const engineArguments = await engineArgumentsFor(file, chosen, selecting);
+  const selectEngine = (job: Job) => reselectFor(job, chosen, selecting);
   signal.addEventListener('abort', () => tell('stopping the dry run'), { once: true });
   tell('the dry run times a few training steps; with a large model this takes minutes');
   const plan = await withStages(tell, (onStage) =>
-    planRun(file, options.islands, { engineArguments, environment, signal, onStage }),
+    planRun(file, islands, { engineArguments, selectEngine, environment, signal, onStage }),
   );
   if (plan === undefined) return 130;
   if (context.json) printJson(plan);

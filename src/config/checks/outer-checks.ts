@@ -323,7 +323,11 @@ export function outerNotices(job: Job): readonly string[] {
       `outer.innerSteps ${innerSteps} is more than stop.steps ${steps}: the islands are merged once, at the last step.`,
     ),
     ...when(
-      !isEndless(steps) && innerSteps < steps && steps % innerSteps !== 0,
+      // A fine-tune's steps follow from its data, so its default rounds rarely divide them.
+      !(model.base !== undefined && strategy === 'auto') &&
+        !isEndless(steps) &&
+        innerSteps < steps &&
+        steps % innerSteps !== 0,
       `stop.steps ${steps} is not a multiple of outer.innerSteps ${innerSteps}: the last round has only ${steps % innerSteps} steps.`,
     ),
     ...when(

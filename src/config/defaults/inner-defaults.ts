@@ -1,6 +1,7 @@
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
+import { fineTuneRate, isFineTune, wholeModuleRate } from './fine-tune-defaults.ts';
 
 type Optimizer = Job['inner']['optimizer'];
 
@@ -27,9 +28,10 @@ export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: numb
   return {
     rate,
     adamRate: ADAM_SHARE * rate,
+    ...wholeModuleRate(file),
     schedule: isEndless(steps) ? 'inverse-time' : 'cosine',
     // In a short run, a full-length warm-up would never reach the chosen learning rate.
-    warmUpSteps: Math.min(WARM_UP_STEPS, Math.floor(steps / 2)),
+    warmUpSteps: Math.min(WARM_UP_STEPS, isFineTune(file) ? Math.round(steps / 10) : Math.floor(steps / 2)),
     // SGD's learning rate is so high that the usual weight decay would shrink the weights too fast.
     ...(optimizer === 'sgd' ? { weightDecay: 0 } : {}),
     ...(file.outer.strategy === 'scaffold' ? SCAFFOLD_INNER : {}),
@@ -75,14 +77,10 @@ const ADAM_TIMES_WIDTH = 3.2;
 /** SCAFFOLD needs SGD without momentum. Clipping is loose: local gradients can be large even if their mean is zero. */
 const SCAFFOLD_INNER = { sgdMomentum: 0, clipNorm: 10 } as const;
 
-/**
- * The default learning rate. Muon's falls with the square root of the run's length
- * (docs/design/decisions.md). Fine-tuning uses lower rates for wider base models, to limit forgetting
- * (docs/design/decisions.md).
- */
-function defaultRate(optimizer: Job['inner']['optimizer'], { model, stop, outer }: RunFile, baseWidth: number): number {
-  if (model.base !== undefined && model.lora !== undefined) return ADAPTER_RATES[optimizer];
-  if (model.base !== undefined) return twoDigits(FULL_TUNING_RATES[optimizer] * Math.min(1, NARROW / baseWidth));
+/** The default learning rate. For a new model, Muon's falls with the square root of the run's length. */
+function defaultRate(optimizer: Optimizer, file: RunFile, baseWidth: number): number {
+  const { model, stop, outer } = file;
+  if (model.base !== undefined) return twoDigits(fineTuneRate(optimizer, file, baseWidth));
   const { steps } = stop;
   if (optimizer === 'muon' && isEndless(steps)) return MAX_MUON_RATE;
   if (optimizer === 'muon') {
@@ -93,9 +91,6 @@ function defaultRate(optimizer: Job['inner']['optimizer'], { model, stop, outer 
   return optimizer === 'adamw' ? 0.004 : 0.05;
 }
 const MAX_MUON_RATE = 0.03;
-const ADAPTER_RATES = { muon: 0.005, adamw: 0.002, sgd: 0.05 } as const;
-/** Full fine-tuning learning rates at a width of {@link NARROW}. */
-const FULL_TUNING_RATES = { muon: 0.002, adamw: 0.0005, sgd: 0.005 } as const;
 const NARROW = 128;
 const ADAM_SHARE = 0.8;
 const WARM_UP_STEPS = 20;

@@ -5,6 +5,7 @@ import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
 import { DEFAULT_MERGE_INTERVALS, type RunFile } from '../../protocol/run-file/run-file.ts';
+import { singleIslandOuter } from './fine-tune-defaults.ts';
 import { optimizerOf } from './inner-defaults.ts';
 
 /** The strategy's settings, overridden by those in the file. @param twoBits the result of {@link suitsTwoBits} */
@@ -22,6 +23,7 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
     ...usual,
     tailAverage: tailAverageOf(steps, rounds, twoBits),
     fragments: Math.min(usual.fragments, layers, innerSteps),
+    ...singleIslandOuter(file),
     ...secureAggregationDefaults(file),
     ...adaptiveDefaults(file),
     ...given,

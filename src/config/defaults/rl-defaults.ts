@@ -15,7 +15,7 @@ export function withRlDefaults(file: unknown): unknown {
     const given = file[key] ?? {};
     return isMapping(given) ? { [key]: { ...defaults, ...given } } : {};
   };
-  const { base, lora } = isMapping(file.model) ? file.model : {};
+  const { base, lora } = isMapping(file.model) ? file.model : { base: file.model, lora: {} };
   const isAdamW = !isMapping(file.inner) || (file.inner.optimizer ?? 'adamw') === 'adamw';
   const rate = base === undefined || !isAdamW ? {} : { rate: lora === undefined ? 1e-6 : 1e-4 };
   return {

@@ -44,6 +44,8 @@ export interface DataSet {
   readonly bytes: number;
   /** The field of JSON Lines or Parquet that is read, where it is not the default. */
   readonly field?: string | undefined;
+  /** For text: whether the records are prompts with answers, such as instructions or preference pairs. */
+  readonly hasPrompts?: boolean;
   /** For images: their count, followed for IDX files by channels (optional), height and width. */
   readonly shape?: readonly number[];
 }
@@ -75,9 +77,15 @@ const FOLDER_MARKERS = ['run.id', 'run.sqlite', 'model.safetensors', 'pyvenv.cfg
 /**
  * Searches a folder, except for `runs`, or takes a single file.
  * @param permit called for every file before any is read; throws to refuse one
+ * @param wantsTable reads a spreadsheet as a table even if its columns are those of text records
  * @throws HelioError HELIO-1003 if there are too many files
  */
-export async function findData(place: string, runs: string, permit?: (file: string) => unknown): Promise<FoundData> {
+export async function findData(
+  place: string,
+  runs: string,
+  permit?: (file: string) => unknown,
+  wantsTable = false,
+): Promise<FoundData> {
   const skipped: SkippedFile[] = [];
   const names: string[] = [];
   // Reading a named pipe would wait forever.
@@ -99,7 +107,7 @@ export async function findData(place: string, runs: string, permit?: (file: stri
   const files: DataFile[] = [];
   for (const file of names) {
     if (inImageFolder.has(file)) continue;
-    const content = await inspectFile(file);
+    const content = await inspectFile(file, wantsTable);
     if (content === undefined) continue;
     if (file !== place && PROJECT_FILE.test(path.basename(file))) skipped.push({ file, reason: 'is a project file' });
     else if (content.kind === 'unusable') skipped.push({ file, reason: content.reason });
@@ -160,7 +168,8 @@ function groupFiles(files: readonly DataFile[]): readonly DataSet[] {
     const { content } = group[0]!;
     if (content.kind !== 'text' && content.kind !== 'conversations' && content.kind !== 'table') return [];
     const field = content.kind === 'table' ? undefined : content.field;
-    return [{ kind: content.kind, files: group.map(({ file }) => file), bytes: bytesOf(group), field }];
+    const prompts = content.kind === 'text' && content.hasPrompts === true && { hasPrompts: true };
+    return [{ kind: content.kind, files: group.map(({ file }) => file), bytes: bytesOf(group), field, ...prompts }];
   });
 }
 

@@ -3,20 +3,19 @@ import { createReadStream } from 'node:fs';
 import { pipeline, type Readable } from 'node:stream';
 import { createGunzip, createZstdDecompress } from 'node:zlib';
 import { asyncBufferFromFile, parquetMetadataAsync, parquetSchema } from 'hyparquet';
+import { readRecords } from '../../data/text/record-files.ts';
 import { layoutOfColumns } from '../../data/text/records.ts';
 import { foldName } from '../../formats/cells.ts';
 import { readTableFile } from '../../formats/table-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { inspectRecords, inspectText } from './inspect-text.ts';
+import { inspectRecords, inspectText, type TextContent } from './inspect-text.ts';
 
 export type FileContent =
-  /** `field` is set where the text is not in a field that is read by default. */
-  | { readonly kind: 'text' | 'conversations'; readonly field?: string }
+  | TextContent
   /** Files with the same `header` are parts of one table. */
   | { readonly kind: 'table'; readonly header: string }
   | { readonly kind: 'images'; readonly shape: readonly number[] }
-  | { readonly kind: 'labels'; readonly count: number }
-  | { readonly kind: 'unusable'; readonly reason: string };
+  | { readonly kind: 'labels'; readonly count: number };
 
 const HEAD_BYTES = 2 ** 14;
 const MAX_RECORD_BYTES = 2 ** 22;
@@ -24,14 +23,14 @@ const MAX_RECORD_BYTES = 2 ** 22;
 const unusable = (reason: string): FileContent => ({ kind: 'unusable', reason });
 
 /** @returns undefined for a file whose name is not that of training data */
-export async function inspectFile(file: string): Promise<FileContent | undefined> {
+export async function inspectFile(file: string, wantsTable = false): Promise<FileContent | undefined> {
   const name = file.toLowerCase().replace(/\.(gz|zst)$/, '');
   const isCompressed = name.length < file.toLowerCase().length;
   try {
     if (/\.(txt|md|rst)$/.test(name)) return await inspectStart(file, inspectText, HEAD_BYTES);
     if (/\.(jsonl|ndjson|json)$/.test(name)) return await inspectJson(file);
     if (/\.(xlsx|parquet)$/.test(name) && isCompressed) return unusable('is compressed; unpack it');
-    if (/\.(csv|tsv|data|xlsx)$/.test(name)) return await inspectTable(file);
+    if (/\.(csv|tsv|data|xlsx)$/.test(name)) return await inspectTable(file, wantsTable);
     if (name.endsWith('.parquet')) return await inspectParquet(file);
     if (/[.-](idx\d?|ubyte)$/.test(name)) return inspectIdx(await readHead(file));
     if (/\.(png|jpe?g|webp|gif|bmp|tiff?)$/.test(name))
@@ -60,14 +59,30 @@ async function readHead(file: string, isEnough = (head: Buffer) => head.length >
 }
 
 /** Files whose columns differ only in case and order are parts of one table. */
-async function inspectTable(file: string): Promise<FileContent> {
+async function inspectTable(file: string, wantsTable: boolean): Promise<FileContent> {
   try {
     const { header } = await readTableFile(file, { source: { name: '', code: 'HELIO-1003' } });
+    const records = wantsTable ? undefined : answersIn(header);
+    if (records !== undefined && (await hasRecordCells(file, records))) return records;
     return { kind: 'table', header: header.map(foldName).sort().join(',') };
   } catch (error) {
     if (error instanceof HelioError) return unusable(error.what.trim().replace(/\.$/, ''));
     throw error;
   }
+}
+
+/** Recognizes conversations, and prompts with answers. A `text` column alone is as likely a feature of a table. */
+function answersIn(columns: readonly string[]): TextContent | undefined {
+  const kind = layoutOfColumns(columns.filter((name) => foldName(name) !== 'text'));
+  return kind === 'text' ? { kind, hasPrompts: true } : kind && { kind };
+}
+
+/** Columns named `messages` or `rejected` may just as well hold counts. */
+async function hasRecordCells(file: string, { kind }: TextContent): Promise<boolean> {
+  const cells = Object.entries((await readRecords(file)).records[0]?.fields ?? {});
+  if (kind === 'conversations') return cells.some(([, cell]) => Array.isArray(cell) || /^\s*\[/.test(String(cell)));
+  const numeric = cells.filter(([, cell]) => !Number.isNaN(Number(cell))).map(([name]) => name);
+  return answersIn(numeric) === undefined;
 }
 
 async function inspectStart(file: string, inspect: typeof inspectText, bytes: number): Promise<FileContent> {
@@ -85,7 +100,7 @@ async function inspectParquet(file: string): Promise<FileContent> {
   const metadata = await parquetMetadataAsync(await asyncBufferFromFile(file));
   const columns = parquetSchema(metadata).children.map(({ element }) => element.name);
   const kind = layoutOfColumns(columns);
-  if (kind !== undefined) return { kind };
+  if (kind !== undefined) return answersIn(columns) ?? { kind };
   if (columns.includes('content')) return { kind: 'text', field: 'content' };
   return { kind: 'table', header: columns.join(',') };
 }

@@ -11,7 +11,7 @@ import { HelioError } from '../../util/errors.ts';
 
 export type TextContent =
   /** `field` is set where the text is not in a field that is read by default. */
-  | { readonly kind: 'text' | 'conversations'; readonly field?: string }
+  | { readonly kind: 'text' | 'conversations'; readonly field?: string; readonly hasPrompts?: boolean }
   | { readonly kind: 'unusable'; readonly reason: string };
 
 /** A shorter string in a record is more likely a name or an identifier than the text. */
@@ -55,6 +55,8 @@ export const inspectRecords = (head: Uint8Array, isCut: boolean): TextContent =>
       return {
         kind: document.conversation === undefined ? 'text' : 'conversations',
         ...(field === undefined ? {} : { field }),
+        ...(document.conversation === undefined &&
+          (document.prompt ?? document.rejected) !== undefined && { hasPrompts: true }),
       };
     }
     return unusable('is empty');

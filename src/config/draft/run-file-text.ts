@@ -4,7 +4,7 @@ import { pathToFileURL } from 'node:url';
 import { encodeTargets } from '../../data/tables/encode-rows.ts';
 import { inferLayout } from '../../data/tables/infer-layout.ts';
 import { listed, openTable } from '../../data/tables/table-parts.ts';
-import { filesOf, GLOB } from '../../data/text/corpus-files.ts';
+import { filesOf, GLOB, isTableFile } from '../../data/text/corpus-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
@@ -36,6 +36,9 @@ export const quoted = (text: string): string =>
     return `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
   });
 
+/** Whether the data are answers to learn, for which the run file names an instruction-tuned base model. */
+export const needsBase = ({ kind, hasPrompts }: DataSet): boolean => kind === 'conversations' || hasPrompts === true;
+
 const clamp = (value: number, min: number, max: number): number => Math.max(min, Math.min(max, Math.round(value)));
 
 /**
@@ -48,7 +51,7 @@ export async function draftRunFile(set: DataSet, file: string, name: string, tar
   const { lines, notes } =
     set.kind === 'table'
       ? await tableSection(set, folder, target)
-      : { text: textSection, conversations: conversationSection, images: imageSection }[set.kind](set, folder);
+      : (needsBase(set) ? fineTuneSection : set.kind === 'text' ? textSection : imageSection)(set, folder);
   const header = [
     `# yaml-language-server: $schema=${pathToFileURL(path.join(PACKAGE_FOLDER, 'schema/run.schema.json'))}`,
     '# Written by `heliotrope init`. Keys that are left out have defaults; the schema above describes them all.',
@@ -103,7 +106,7 @@ const scheduleLines = (islands: number, steps: number): readonly string[] => [
   '',
   '# Each island is a process that trains on its own shard of the data.',
   `islands: ${islands}`,
-  '# Steps per island. Other limits: minutes, tokens, loss, and patience for early stopping.',
+  '# Steps per island. Other limits: epochs, minutes, tokens, loss, and patience for early stopping.',
   `stop: { steps: ${steps} }`,
 ];
 
@@ -118,7 +121,7 @@ function textSection(set: DataSet, folder: string): Section {
       ...corpusLines(set, folder),
       '',
       '# A small Llama, trained from scratch with a tokenizer of its own. Set layers, width and heads to resize it.',
-      '# To fine-tune a pretrained model instead: model: { base: HuggingFaceTB/SmolLM2-135M, lora: { rank: 8 } }',
+      '# To fine-tune a pretrained model instead, keep only name and data, and add: model: HuggingFaceTB/SmolLM2-135M',
       'model: { architecture: llama }',
       `context: ${context} # tokens per training sequence`,
       ...scheduleLines(islands, steps),
@@ -134,21 +137,29 @@ function textSection(set: DataSet, folder: string): Section {
   };
 }
 
-function conversationSection(set: DataSet, folder: string): Section {
+function fineTuneSection(set: DataSet, folder: string): Section {
   return {
     lines: [
       ...corpusLines(set, folder),
-      '  packing: false # one conversation per sequence',
       '',
-      '# Conversations need a pretrained model with a chat template: a name on the Hugging Face Hub, or a folder.',
+      '# The instruction-tuned model to fine-tune: a name on the Hugging Face Hub, or a folder.',
       'model:',
       `  base: ${CHAT_MODEL}`,
       '  lora: { rank: 8, alpha: 16 } # remove this line to train all weights',
-      'context: 256 # tokens per conversation; the rest is cut off',
-      'batch: 2 # conversations per step',
-      ...scheduleLines(1, 100),
+      '',
+      '# `train` chooses these settings from the records and this machine, and prints them. To set one, uncomment it.',
+      '# stop: { epochs: 3 } # passes over the data; the result is the checkpoint with the lowest validation loss',
+      '# context: 2048 # maximum tokens per record; by default, it follows from the longest records',
+      '# batch: 8 # records per step and island',
+      '# islands: 1 # by default, one per device',
     ],
-    notes: [...fieldNotes(set), `Training downloads ${CHAT_MODEL} (270 MB) from the Hugging Face Hub.`],
+    notes: [
+      ...fieldNotes(set),
+      ...(set.files.some(isTableFile)
+        ? ['The rows are read as training records. To predict a column instead, use --target.']
+        : []),
+      `Training downloads ${CHAT_MODEL} (270 MB) from the Hugging Face Hub.`,
+    ],
   };
 }
 

@@ -3,7 +3,7 @@ import type { Divergence, DivergenceWatch, ValidatedModel } from './divergence-s
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
-import { type RunState, runStepOf } from './state.ts';
+import { type RunSettings, type RunState, runStepOf } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -11,8 +11,8 @@ import type { Transition } from './transition.ts';
  * persists without falling or belongs to the final model. Also decides when the best model is saved.
  *
  * Each evaluator has one vote. A loss is high only if a strict majority of at least two islands report so, unless one
- * island trains alone and so controls the model anyway. Nothing here acts without `settings.divergence`, so logs of
- * earlier releases replay unchanged.
+ * island trains alone and so controls the model anyway. Nothing here acts without `settings.divergence` or
+ * `settings.keepsBest`, so logs of earlier releases replay unchanged.
  */
 
 /** A high loss exceeds the minimum by this factor and by this margin, and has lost half of the run's progress. */
@@ -41,12 +41,16 @@ const upperMedian = (values: readonly number[]): number | undefined =>
 /** The number of islands that must agree on a verdict. */
 const minWitnesses = ({ state }: Transition): number => (countTraining(state) > 1 ? 2 : 1);
 
+export const ranksModels = ({ divergence, keepsBest }: RunSettings): boolean =>
+  divergence !== undefined || keepsBest === true;
+
 /** Saves the weights whose validation begins, because a merge may replace them before the result is known. */
 export function saveCandidate(tx: Transition): void {
-  const { divergence, outer } = tx.settings;
+  const { divergence, keepsBest, outer } = tx.settings;
   const { merges, evaluation } = tx.state;
-  if (divergence === undefined || evaluation === null) return;
-  if (merges - (watchOf(tx).savedMerges ?? 0) < divergence.saveEveryMerges * outer.fragments) return;
+  const interval = keepsBest === true ? 1 : divergence && divergence.saveEveryMerges * outer.fragments;
+  if (interval === undefined || evaluation === null) return;
+  if (merges - (watchOf(tx).savedMerges ?? 0) < interval) return;
   change(tx, { savedMerges: merges });
   tx.effect({ kind: 'save-candidate', merges });
 }
@@ -74,11 +78,12 @@ export function judgeValidation(
   result: Pick<ValidatedModel, 'loss' | 'accuracy'> | null,
 ): void {
   // The extra validation of an interrupted run does not count: a resumed run ends at the same merge.
-  if (tx.settings.divergence === undefined || tx.state.checkpoint?.thenStop === true) return;
+  if (!ranksModels(tx.settings) || tx.state.checkpoint?.thenStop === true) return;
   const votes = votesOf(evaluation);
   if (votes.length < minWitnesses(tx)) return;
   const { merges, runStep, label } = evaluation;
   if (result !== null) rank(tx, { merges, runStep, ...result, medianLoss: upperMedian(votes)! });
+  if (tx.settings.divergence === undefined) return;
   const loss = result === null ? MAX_LOSS : lowerMedian(votes)!;
   const trainingLoss = lowerMedian(
     trainingIslands(tx.state).flatMap(({ progress }) => (progress === null ? [] : (reportedLoss(progress) ?? []))),

@@ -1,4 +1,4 @@
-import { hasOverflowed, judgeValidation, saveCandidate } from './divergence.ts';
+import { hasOverflowed, judgeValidation, ranksModels, saveCandidate } from './divergence.ts';
 import {
   acceptedAnswer,
   combineParts,
@@ -36,8 +36,8 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label']): voi
   const { own = false } = settings.evaluation;
   const count = own ? Math.max(1, able) : settings.evaluation.parts;
   const decides = settings.stop.loss !== undefined || settings.stop.patience !== undefined;
-  // Divergence is judged on the results of at least two islands.
-  const needsSecond = settings.divergence !== undefined && count === 1 && able > 1;
+  // Divergence and the best model are judged on the results of at least two islands.
+  const needsSecond = ranksModels(settings) && count === 1 && able > 1;
   const wanted = own ? 1 : needsSecond ? 2 : initialEvaluators(count, able, decides);
   const part: EvaluationPart = { wanted, asked: [], answers: [], passed: [] };
   tx.update({

@@ -46,6 +46,8 @@ export interface RunSettings {
     /** Whether differential privacy adds noise, which makes the loss wander. */
     readonly isNoisy: boolean;
   };
+  /** Saves every validated model as a candidate for the best, also without `divergence`. */
+  readonly keepsBest?: boolean;
   /** Without `divergence`: skips a validation whose loss overflows, instead of waiting for another island. */
   readonly skipsOverflow?: boolean;
   readonly leaseMs: number;

@@ -8,6 +8,7 @@ import { openTable } from '../../data/tables/table-parts.ts';
 import { TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { openOwnPassages } from '../../island/node/data/job-data.ts';
 import { readOptionsOf } from '../../island/node/data/preparation.ts';
+import { countLocalDevices } from '../../run/engine/local-devices.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { portablePath } from '../../util/platform/files.ts';
@@ -20,6 +21,7 @@ const SIZES = {
   large: { layers: 12, width: 768, heads: 12 },
 } as const;
 const MAX_NAMED_FILES = 5;
+const PLAIN_TEXT = /\.(txt|md|rst)(\.gz|\.zst)?$/i;
 const FORMATS =
   'Use conversations (.jsonl), text (.txt, .md, .jsonl), a table (.csv, .tsv, .xlsx, .parquet), or a folder of PNG or JPEG images with one subfolder for each class.';
 
@@ -29,8 +31,8 @@ interface Drafted {
   readonly context?: number;
   readonly batch?: number;
   readonly inner?: object;
-  readonly islands: number;
-  readonly stop: { readonly steps: number };
+  readonly islands?: number;
+  readonly stop?: { readonly steps: number };
 }
 
 /**
@@ -41,7 +43,7 @@ export async function draftOf(request: DraftRequest, roots: readonly string[], r
   const permit = (file: string) => permittedFiles([file], roots, false)[0]!;
   const place = path.resolve(request.data.folder, request.data.name);
   const { folder: from } = permit(place);
-  const { sets, skipped } = await findData(place, runs, permit);
+  const { sets, skipped } = await findData(place, runs, permit, request.target !== undefined);
   const [set, ...others] = sets;
   const reasons = skipped.slice(0, MAX_NAMED_FILES).map(({ file, reason }) => `${file} ${reason}.`);
   if (skipped.length > MAX_NAMED_FILES) reasons.push(`${count(skipped.length, 'file')} are skipped in all.`);
@@ -50,15 +52,22 @@ export async function draftOf(request: DraftRequest, roots: readonly string[], r
     throw new HelioError('HELIO-1003', reasons.join(' ') || `${place} has no training data.`, FORMATS);
   }
   const target = set.kind === 'table' ? request.target : undefined;
-  const drafted: Drafted = parse((await draftRunFile(set, path.join(from, 'run.yaml'), request.name, target)).text);
-  const { islands = drafted.islands, steps = drafted.stop.steps, batch = drafted.batch, learningRate } = request;
+  const isLanguage = set.kind === 'text' || set.kind === 'conversations';
+  const isFineTune = isLanguage && request.base !== undefined;
+  // A new model reads prompts and answers like any text.
+  const data = isFineTune ? set : { ...set, hasPrompts: false };
+  const drafted: Drafted = parse((await draftRunFile(data, path.join(from, 'run.yaml'), request.name, target)).text);
+  const usual: Pick<Drafted, 'islands' | 'stop'> = isFineTune
+    ? { islands: request.isLocal === true ? await countLocalDevices({}, process.env) : 1 }
+    : drafted;
+  const { islands = usual.islands, steps, epochs, batch = drafted.batch, learningRate } = request;
   const file = {
     ...drafted,
-    ...(set.kind === 'text' || set.kind === 'conversations' ? languageSettings(request, set, drafted, from) : {}),
+    ...(isLanguage ? languageSettings(request, set, drafted, from) : {}),
     batch,
     inner: learningRate === undefined ? drafted.inner : { ...drafted.inner, rate: learningRate },
     islands,
-    stop: { steps },
+    stop: (steps ?? epochs) === undefined ? usual.stop : { steps, epochs },
   };
   return {
     kind: set.kind,
@@ -97,7 +106,7 @@ function languageSettings({ base, lora, size, context }: DraftRequest, set: Data
   const named = base.startsWith(from + path.sep) ? `./${portablePath(path.relative(from, base))}` : base;
   return {
     model: { base: named, lora: lora ? { rank: 8, alpha: 16 } : undefined },
-    // The default context of a base model respects its limit. Plain text may be too short to fill it.
-    context: context ?? (set.kind === 'text' ? drafted.context : undefined),
+    // Records decide their own length. Plain text may be too short to fill the default context.
+    context: context ?? (set.files.every((file) => PLAIN_TEXT.test(file)) ? drafted.context : undefined),
   };
 }

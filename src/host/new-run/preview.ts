@@ -15,6 +15,7 @@ import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { openRlTask } from '../../rl/task.ts';
 import { workloadOf } from '../../run/market/workload.ts';
+import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Preview, PreviewDocument, Sample } from './schema.ts';
@@ -39,8 +40,12 @@ export function requireBuiltin(job: Job): void {
   );
 }
 
-/** @param submitted a job with absolute paths @throws HelioError the error with which the run would fail to start */
-export async function previewOf(submitted: Job): Promise<Preview> {
+/**
+ * @param submitted a job with absolute paths
+ * @param source its run file, whose keys without effect are reported
+ * @throws HelioError the error with which the run would fail to start
+ */
+export async function previewOf(submitted: Job, source?: string): Promise<Preview> {
   requireBuiltin(submitted);
   const run = await prepareRun(submitted, '/');
   const { job, targets } = run;
@@ -56,7 +61,7 @@ export async function previewOf(submitted: Job): Promise<Preview> {
     targets: Math.round(
       Math.min(stop.steps * (job.rl?.learners ?? islands) * targets.perStep, stop.tokens ?? Number.POSITIVE_INFINITY),
     ),
-    notices: [...run.notices],
+    notices: [...run.notices, ...(source === undefined ? [] : keyWarnings(source, run))],
     order: { ...wantsFor(job, islands, run.parameterCount, {}), workload: workloadOf(run) },
   };
 }

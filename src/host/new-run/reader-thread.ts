@@ -27,7 +27,7 @@ const calls = {
   draft: (request: DraftRequest, roots: readonly string[], runs: string) =>
     withShortPaths(roots, () => draftOf(request, roots, runs)),
   preview: (submission: Submission, roots: readonly string[]) =>
-    withShortPaths(roots, async () => previewOf(await submittedJob(submission, roots))),
+    withShortPaths(roots, async () => previewOf(await submittedJob(submission, roots), submission.file)),
   /** The resolved run file, whose paths are absolute and inside `roots`. */
   async resolve(submission: Submission, roots: readonly string[]): Promise<string> {
     const job = await submittedJob(submission, roots);

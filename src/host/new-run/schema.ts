@@ -42,8 +42,11 @@ export const draftRequestSchema = z.strictObject({
   size: z.enum(['small', 'medium', 'large']).default('small'),
   /** For a table: the column to predict. */
   target: z.string().min(1).max(1_000).optional(),
+  /** Whether the host trains the run itself. A fine-tune then gets one island per device. */
+  isLocal: z.boolean().optional(),
   // The run file's schema checks the ranges, and reports them with its own messages.
   islands: z.number().optional(),
+  epochs: z.number().optional(),
   steps: z.number().optional(),
   batch: z.number().optional(),
   context: z.number().optional(),

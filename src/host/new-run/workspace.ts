@@ -14,6 +14,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Placement } from '../../report/api/commands.ts';
 import { readHosting } from '../../run/folder/hosting-file.ts';
 import { listRuns } from '../../run/folder/run-folder.ts';
+import { withLocalIslands } from '../../run/local/local-islands.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
@@ -118,10 +119,18 @@ export class Workspace {
     return (await this.#client()).quote(wants);
   }
 
-  /** Checks a submitted job before its folder is created. @throws HelioError if it cannot get its islands */
-  async checkPlacement(job: Job, placement: Placement): Promise<void> {
+  /**
+   * Checks a submitted job before its folder is created.
+   * @returns the job with the number of islands that it gets there
+   * @throws HelioError if it cannot get its islands
+   */
+  async checkPlacement(job: Job, placement: Placement): Promise<Job> {
     requireBuiltin(job);
-    if (placement.kind === 'local') return checkLocalRunMemory(job, '/', job.islands);
+    if (placement.kind === 'local') {
+      const local = await withLocalIslands(job);
+      checkLocalRunMemory(local, '/', local.islands);
+      return local;
+    }
     requireRentable(job);
     const { availableMicro } = (await (await this.#client()).mine()).funds;
     if (availableMicro < parseCredits(placement.budget))
@@ -130,6 +139,7 @@ export class Workspace {
         `This host has ${formatCredits(availableMicro)} credits on the market, less than the budget of ${placement.budget}.`,
         "Lower the budget, or ask the market's operator to add credits.",
       );
+    return job;
   }
 
   async close(): Promise<void> {

@@ -64,7 +64,7 @@ const innerSchema = z
     optimizer: optimizer
       .optional()
       .describe(
-        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default for full fine-tuning of model.base is adamw. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
+        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048 unless inner.rate is set. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
       ),
     rate: positive
       .max(10)
@@ -125,7 +125,9 @@ const innerSchema = z
     decayShare: share.default(0.2).describe('wsd: fraction of the steps over which the learning rate decays.'),
     warmUpSteps: warmUpSteps
       .optional()
-      .describe('Steps of learning rate warm-up. Default: 20, or 10 with 2-bit updates; at most half of the run.'),
+      .describe(
+        'Steps of learning rate warm-up. Default: 20, or 10 with 2-bit updates; at most half of the run, or a tenth of a fine-tune.',
+      ),
     finalShare: share.default(0.05).describe('Minimum learning rate of the schedule, as a fraction of the peak.'),
     clipNorm: positive
       .optional()
@@ -160,7 +162,7 @@ const innerSchema = z
   })
   .prefault({});
 
-const DEFAULT_STEPS = 400;
+export const DEFAULT_STEPS = 400;
 
 const stopSchema = z
   .strictObject({
@@ -168,13 +170,13 @@ const stopSchema = z
       .union([count(ENDLESS_STEPS), z.literal('endless')])
       .optional()
       .describe(
-        `Inner steps per island; also the length of the learning rate schedule. endless: run until another stop condition is met or the run is stopped. Default: ${DEFAULT_STEPS}, or endless if another condition is set.`,
+        `Inner steps per island; also the length of the learning rate schedule. endless: run until another stop condition is met or the run is stopped. Default: from stop.epochs; without it ${DEFAULT_STEPS}, or endless if another condition is set.`,
       ),
     epochs: positive
       .max(1_000_000)
       .optional()
       .describe(
-        'Passes over the training data, by all islands together. They are converted to stop.steps when the run starts. Default: 3 for fine-tuning without another stop condition.',
+        'Passes over the training data, by all islands together. They are converted to stop.steps when the run starts. Not for private data, which the host cannot count. Default for fine-tuning without another stop condition: 3, or 1 for streamed data (at most 10,000 steps) and above 30 million tokens.',
       ),
     tokens: count(Number.MAX_SAFE_INTEGER).optional().describe('Stop once this many tokens have been merged.'),
     loss: positive.optional().describe('Stop once the validation loss is at or below this value.'),
@@ -199,21 +201,31 @@ const ASYNC_INTERVAL_NOTE = 'With `pull: due`, the interval is at least a quarte
 /** Default intervals of validation and checkpoints, in merges. */
 export const DEFAULT_MERGE_INTERVALS = { evaluation: 2, checkpoints: 5 } as const;
 
-const everyMerges = (what: string, defaultMerges: number) =>
+const everyMerges = (what: string, defaultMerges: number, note = '') =>
   count(1_000_000)
     .optional()
     .describe(
-      `${what} every this many merges of the whole model. ${ASYNC_INTERVAL_NOTE} Default: ${defaultMerges}, or ${2 * defaultMerges} with the short rounds of the default 2-bit strategy.`,
+      `${what} every this many merges of the whole model. ${ASYNC_INTERVAL_NOTE} Default: ${defaultMerges}, or ${2 * defaultMerges} with the short rounds of the default 2-bit strategy.${note}`,
     );
 
 const evaluationSchema = z.strictObject({
-  everyMerges: everyMerges('Validate', DEFAULT_MERGE_INTERVALS.evaluation),
+  everyMerges: everyMerges(
+    'Validate',
+    DEFAULT_MERGE_INTERVALS.evaluation,
+    ' A fine-tune validates about once per epoch, and more often on large data sets.',
+  ),
   tokens: count(100_000_000).default(32_768).describe('Number of held-out tokens or examples per validation.'),
 });
 
 const checkpointsSchema = z.strictObject({
   everyMerges: everyMerges('Save a checkpoint', DEFAULT_MERGE_INTERVALS.checkpoints),
   keep: count(1_000).default(2).describe('Number of most recent checkpoints to keep.'),
+  keepBest: z
+    .boolean()
+    .optional()
+    .describe(
+      'Make the trained model with the lowest validation loss the result, instead of the last one. Default: true for fine-tuning, except with private data or differential privacy.',
+    ),
 });
 
 const taskSchema = z.strictObject({
@@ -255,9 +267,13 @@ const common = {
   context: context
     .optional()
     .describe(
-      "Sequence length of a language model, in tokens. Default: 128; with model.base, 256 or the base model's maximum if that is smaller.",
+      "Sequence length of a language model, in tokens. Default: 128. With model.base, it follows from the lengths of the records, and is 256 for packed text; never more than the base model's maximum.",
     ),
-  islands: count(10_000).default(4).describe('Number of islands. The data are split into this many shards.'),
+  islands: count(10_000)
+    .default(4)
+    .describe(
+      'Number of islands. The data are split into this many shards. A fine-tune on this machine defaults to one island per device.',
+    ),
   stop: stopSchema.describe('Stop conditions. The run ends when the first one is met.'),
   evaluation: evaluationSchema.prefault({}).describe('Validation on held-out data during the run.'),
   tasks: z
@@ -385,8 +401,19 @@ function checkQuestion(
     context.addIssue({ code: 'custom', path: ['question'], message: 'conflicts with the other settings of the run' });
 }
 
+const modelOrBase = z
+  .union([
+    z
+      .string()
+      .min(1)
+      .transform((base) => modelSchema.parse({ base, lora: {} })),
+    modelSchema,
+  ])
+  .prefault({})
+  .describe('The model to train. A name or a folder alone is fine-tuned with LoRA: `{ base: NAME, lora: {} }`.');
+
 const fileOf = (names?: RuleNames) =>
-  z.strictObject({ ...common, data: dataSchema.optional(), outer: outerSchemaOf(names) });
+  z.strictObject({ ...common, model: modelOrBase, data: dataSchema.optional(), outer: outerSchemaOf(names) });
 type FileSchema = ReturnType<typeof fileOf>;
 export type RunFile = z.output<FileSchema>;
 
@@ -415,7 +442,7 @@ export function runFileSchemaOf(names?: RuleNames): FileSchema {
 
 function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.RefinementCtx): void {
   const isPrivate = file.outer.differentialPrivacy !== undefined || file.inner.differentialPrivacy !== undefined;
-  if (isPrivate && isEndless(file.stop.steps))
+  if (isPrivate && isEndless(file.stop.steps) && file.stop.epochs === undefined)
     context.addIssue({
       code: 'custom',
       path: ['stop', 'steps'],
@@ -437,6 +464,7 @@ function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.Refine
         path: ['tasks'],
         message: 'applies only to built-in language models: remove it',
       });
+    checkFineTuning(file, context);
     return checkData(file, context);
   }
   // Omitted keys have their default values by now.
@@ -449,6 +477,24 @@ function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.Refine
       path: [key],
       message: 'applies only to training and cannot be combined with `question`: remove it',
     });
+}
+
+function checkFineTuning({ model, data, rl, dpo, stop, checkpoints }: RunFile, context: z.RefinementCtx): void {
+  const refuse = (path: string[], message: string): void => context.addIssue({ code: 'custom', path, message });
+  if (stop.epochs !== undefined && (data?.private === true || model.architecture === 'external'))
+    refuse(
+      ['stop', 'epochs'],
+      'needs the size of the data, which only the islands have: use stop.steps or stop.tokens',
+    );
+  if (dpo !== undefined && model.base === undefined) refuse(['dpo'], 'needs model.base, the reference model');
+  if (dpo !== undefined && rl !== undefined) refuse(['dpo'], 'cannot be combined with `rl`: remove one of them');
+  if (checkpoints.keepBest === true && rl !== undefined)
+    refuse(['checkpoints', 'keepBest'], 'needs a validation loss, which reinforcement learning lacks: remove it');
+  if (checkpoints.keepBest === true && model.personal !== undefined)
+    refuse(
+      ['checkpoints', 'keepBest'],
+      'cannot restore the layers that model.personal leaves on the islands: remove it',
+    );
 }
 
 /** A run file with all defaults resolved. It is saved as `run.yaml` in the run's folder and sent to islands. */
@@ -476,6 +522,8 @@ export const jobSchema = z
     checkpoints: checkpointsSchema
       .extend({ everyMerges: count(1_000_000).default(DEFAULT_MERGE_INTERVALS.checkpoints) })
       .prefault({}),
+    /** The defaults that may change once the data are read. Never stored or sent (config/defaults/provisional.ts). */
+    provisional: z.record(z.string(), z.unknown()).optional(),
     // Coordinators of earlier versions omit the keys that have defaults here.
     outer: z.strictObject({
       strategy,

@@ -11,7 +11,7 @@ import { type Checkpointed, readModel, saveParameters } from './run-checkpoint.t
 /** The weights that a run ends with. */
 export interface KeptModel {
   readonly parameters: ParameterArrays;
-  /** Set if they are those of an earlier validation, because the run diverged. */
+  /** Set if they are those of an earlier validation, because the run diverged or keeps its best model. */
   readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy'> | undefined;
 }
 
@@ -48,6 +48,17 @@ export class BestModel {
   /** See {@link readBestModel}. */
   read(prepared: PreparedRun, state: RunState): Promise<KeptModel> {
     return readBestModel(this.#store, this.#blobs, prepared, state);
+  }
+
+  /**
+   * The weights that replace the run's last ones as its result, if any. With `checkpoints.keepBest`, only trained
+   * models compete: the user already has the initial one.
+   */
+  async result(prepared: PreparedRun, state: RunState): Promise<KeptModel | undefined> {
+    if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
+    const best = prepared.job.checkpoints.keepBest === true ? await this.#store.pinned('best') : undefined;
+    if (best === undefined || (state.lastLoss !== null && state.lastLoss <= best.model.loss)) return undefined;
+    return { parameters: await readModel(this.#blobs, best.blobs, prepared.fragments), validated: best.model };
   }
 
   async #delete(unreferenced: readonly string[]): Promise<void> {

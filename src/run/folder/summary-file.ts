@@ -13,6 +13,7 @@ const known = amount.nullable();
 const summarySchema = z.object({
   status: z.enum(['finished', 'interrupted', 'failed']),
   reason: z.string(),
+  best: z.object({ step: z.int() }).optional().catch(undefined),
   diverged: z.object({ keptStep: z.int() }).optional().catch(undefined),
   startedAt: z.string().refine((text) => !Number.isNaN(Date.parse(text))),
   /** End time on the simulated clock. For a real run, the file's modification time is used. */

@@ -20,6 +20,7 @@ import { withTrained } from '../prepare/parameters.ts';
 import { NUMBERS } from '../prepare/prepare-question.ts';
 import { scoreRun } from '../tasks/score-run.ts';
 import { writeReport } from '../views/write-report.ts';
+import { withBestModel } from './best-summary.ts';
 import type { CostCounter } from './costs.ts';
 import { withDivergence } from './diverged-summary.ts';
 import type { OpenedRun } from './open-run.ts';
@@ -64,8 +65,9 @@ export async function conclude(
     ending.status === 'finished' && prepared.job.tasks?.length
       ? await tryOptionalOutput('the task scores', say, () => scoreRun(folder, say, signal))
       : undefined;
+  const outcome = withDivergence(withRlResult(totals, prepared.job, server.state), prepared.job, server.state, kept);
   const summary: Summary = {
-    ...withDivergence(withRlResult(totals, prepared.job, server.state), prepared.job, server.state, kept),
+    ...(prepared.job.checkpoints.keepBest === true ? withBestModel(outcome, kept) : outcome),
     ...(tasks === undefined ? {} : { tasks }),
     ...(simulation === undefined ? {} : { simulation }),
   };

@@ -4,24 +4,20 @@ import type { RunState } from '../../coordinator/core/state.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
+import { withKeptFigures } from './best-summary.ts';
 
 /** Makes a diverged run's summary describe the model that was kept, and say what happened and what to change. */
 export function withDivergence(summary: Summary, job: Job, state: RunState, kept: KeptModel): Summary {
   const { diverged, best } = state.divergence ?? {};
   if (diverged === undefined) return summary;
-  const { runStep: keptStep = 0, loss = null, accuracy = null } = kept.validated ?? {};
+  const keptStep = kept.validated?.runStep ?? 0;
   const model =
     keptStep === 0 ? 'the initial one, as no saved model was better' : `the best saved, from step ${keptStep}`;
   const what = `${describeDivergence(diverged, best)}. The run folder's model is ${model}`;
   const remedy = divergenceRemedy(job);
   return {
-    ...summary,
+    ...withKeptFigures(summary, kept),
     reason: summary.status === 'failed' ? `${what}. ${remedy}` : summary.reason,
     diverged: { step: diverged.runStep, loss: diverged.loss, keptStep, what, remedy },
-    validationLoss: { before: summary.validationLoss.before, after: loss },
-    perplexity: summary.perplexity && { ...summary.perplexity, after: loss === null ? null : Math.exp(loss) },
-    accuracy: summary.accuracy && { ...summary.accuracy, after: accuracy },
-    // Each site's last result is that of the diverged model.
-    islandDetails: summary.islandDetails.map(({ measured: _, ...detail }) => detail),
   };
 }

@@ -112,6 +112,9 @@ async function reopen(folder: string, awaitedIslands: number | undefined): Promi
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   const opened = isExternal(job) ? reopenExternal(job, folder) : await reopenPrepared(job, folder);
   try {
+    // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.
+    if (job.stop.epochs !== undefined && 'prepared' in opened)
+      writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile(opened.prepared.job));
     const secretsNotice = separateSecretsOnResume(folder);
     return 'prepared' in opened ? { ...opened, awaitedIslands, secretsNotice } : opened;
   } catch (error) {

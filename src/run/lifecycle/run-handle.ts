@@ -189,6 +189,8 @@ async function openParts(
   const record = (each: RunRecord): void => journal.record(each, () => ({ sentBytes: 0, receivedBytes: 0 }));
   const checkpoints = new Checkpoints({ folder, prepared, store, blobs, record });
   const bestModel = new BestModel(store, blobs, aggregation);
+  // The previous process may have been killed between logging a validation and ranking its weights.
+  if (state.divergence?.best !== undefined) await bestModel.rankCandidate(state.divergence.best);
   const { job, preparation, dataFolder } = prepared;
   const shards =
     job.data.private || rl !== undefined || preparation.kind === 'external'
@@ -337,8 +339,7 @@ async function runUntilEnded(
   const { opened, server, store, costs, journal, aggregation, shards, checks, hide, checkpoints } = parts;
   let isOver = false;
   const concluded = async (ending: Ending): Promise<Summary> => {
-    const hasDiverged = server.state.divergence?.diverged !== undefined;
-    const kept = hasDiverged ? await parts.bestModel.read(opened.prepared, server.state) : undefined;
+    const kept = await parts.bestModel.result(opened.prepared, server.state);
     await store.flush();
     const summary = await conclude(
       opened,

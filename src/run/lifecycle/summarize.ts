@@ -6,41 +6,16 @@ import { spentEpsilon } from '../../coordinator/core/stop-rules.ts';
 import { islandShare, type RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import type { Ending } from '../../coordinator/run-server.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
-import { quantizationOf } from '../../island/core/layout.ts';
-import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
-import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { generateEach } from '../../ml/inference/generate.ts';
 import { isLanguage } from '../../ml/models/model.ts';
-import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { energySummary } from '../../report/energy-text.ts';
 import type { IslandDetail, Summary } from '../../report/summary.ts';
 import { byName, count } from '../../util/format.ts';
 import type { ValidationCurve } from '../folder/metrics-file.ts';
-import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import type { Costs } from './costs.ts';
 
-/** Continuations of the same prompt by the untrained and the trained model. Null if the model generates no text. */
-export async function sampleBoth(prepared: PreparedRun, after: ParameterArrays): Promise<Summary['samples']> {
-  const { model, tokenizer, job } = prepared;
-  if (model === null || !isLanguage(model) || tokenizer === undefined) return null;
-  // A host without ONNX Runtime, such as an Intel Mac, still finishes the run that other machines trained.
-  if (onnxRuntimeError() !== undefined) return null;
-  const runtime = nodeRuntime();
-  const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };
-  // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
-  const quantization = quantizationOf(job, prepared.parameterCount);
-  const texts = await generateEach(
-    runtime,
-    model,
-    [initialParameters(prepared), after],
-    tokenizer,
-    options,
-    quantization,
-  );
-  return { before: texts[0]!, after: texts[1]! };
-}
+export { sampleBoth } from './sample-both.ts';
 
 /** Builds a run's summary from the coordinator's state and the hosting costs of all its processes. */
 export function summarize(
@@ -105,7 +80,9 @@ export function summarize(
     trainingLoss: meanLoss(islands),
     ...(model === null ? { external: { unit: unitOf(job) } } : {}),
     lowestLoss: lowestOf(validation),
-    perplexity: language === null ? null : { before: perplexity(before), after: perplexity(after) },
+    ...(job.dpo === undefined ? {} : { dpo: job.dpo }),
+    perplexity:
+      language === null || job.dpo !== undefined ? null : { before: perplexity(before), after: perplexity(after) },
     accuracy:
       state.firstAccuracy === null
         ? null

@@ -28,6 +28,7 @@ export function settingsOf(
       ? {}
       : { divergence: divergenceOf(job, trainedCount) }),
     ...(job.stop.divergence === false ? { skipsOverflow: true } : {}),
+    ...(job.checkpoints.keepBest === true ? { keepsBest: true } : {}),
     leaseMs: leaseS * 1000,
     gatherMs: gatherS * 1000,
     // No island can replace a site with private data, so a federation waits the full time.

@@ -1,8 +1,10 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
+import { requireTrainableJob } from '../../config/checks/engine-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
+import { isProvisional } from '../../config/defaults/provisional.ts';
 import { fetchHubDatasets } from '../../config/hub/dataset.ts';
 import { fetchHubModel, placeOfModel } from '../../config/hub/model.ts';
 import { checkTasks } from '../../config/job-tasks.ts';
@@ -21,11 +23,13 @@ import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
+import { ENDLESS_STEPS } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
+import { lengthNotices, withRecordDefaults, withRunLength } from './data-defaults.ts';
 
 /** Everything about a run that is fixed before the first island joins. */
 export interface PreparedRun {
@@ -56,30 +60,41 @@ export interface BuiltinRun extends PreparedRun {
   readonly model: ModelConfig;
   readonly preparation: Preparation;
   readonly targets: Targets;
+  /** Number and lengths of the text records, if the data are records. */
+  readonly records?: DataSummary['records'];
   /** How each table column was parsed. Only for a new run. */
   readonly readings?: DataSummary['readings'];
 }
 
 /**
  * Reads the data, trains or loads the tokenizer, loads the base model and checks all sizes, so that run-file errors
- * surface here and not on an island.
+ * surface here and not on an island. The result's job has the defaults that depend on the data.
  * @param dataFolder base of the job's relative paths
  * @param given the stored preparation of a resumed run
  */
 export async function prepareRun(read: Job, dataFolder: string, given?: Preparation): Promise<BuiltinRun> {
+  const isNew = given === undefined;
   checkRl(read);
-  checkOuter(read);
+  if (read.provisional === undefined) checkOuter(read);
   checkEnergyPlan(read);
   checkInner(read);
   if (read.model.base !== undefined) await fetchHubModel(read.model.base);
   const base = loadBase(read, dataFolder);
   const unpinned = base === undefined ? read : withBaseSizes(read, base.model);
-  if (base !== undefined && given === undefined) checkTokenizer(read);
-  const { job: sized, notices: hubNotices } = await fetchHubDatasets(unpinned);
+  if (base !== undefined && isNew) checkTokenizer(read);
+  const { job: asked, notices: hubNotices } = await fetchData(unpinned);
   const preparation = given ?? base?.preparation;
-  const data = await prepareData(sized, dataFolder, preparation, given === undefined);
-  const { prompt = data.opening, chat = data.isChat } = sized.sample;
-  const job = { ...withTask(sized, data.preparation), sample: { ...sized.sample, prompt, chat } };
+  const baseModel = base?.model as LanguageConfig | undefined;
+  let sized = asked;
+  const data = await prepareData(asked, dataFolder, preparation, isNew, (records) => {
+    if (isNew) sized = withRecordDefaults(asked, records, baseModel);
+    return sized;
+  });
+  const { prompt = data.opening, chat = data.isChat } = asked.sample;
+  const settled = withRunLength(sized, data, baseModel, isNew);
+  const job = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
+  if (read.provisional !== undefined) checkOuter(job);
+  requireTrainableJob(job);
   const model = modelOf(job, data.sizes);
   const specs = parametersOf(model);
   if (trainable(specs).length === 0) {
@@ -93,8 +108,8 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;
   // A task file that has changed or is gone must not keep a run from resuming.
   const taskNotices =
-    given === undefined && tokenizer !== undefined
-      ? checkTasks(job, dataFolder, tokenizer, ((base?.model ?? model) as LanguageConfig).contextLength)
+    isNew && tokenizer !== undefined
+      ? checkTasks(job, dataFolder, tokenizer, ((baseModel ?? model) as LanguageConfig).contextLength)
       : [];
   return {
     job,
@@ -109,14 +124,23 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     trainingTokens: data.training,
     heldOutTokens: data.heldOut,
     targets: data.targets,
+    records: data.records,
     readings: data.readings,
     notices: [
-      ...(given === undefined ? hubNotices : []),
+      ...(isNew ? [...hubNotices, ...lengthNotices(asked, job, data)] : []),
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
       ...data.notices,
       ...taskNotices,
     ],
   };
+}
+
+/** A Hub data set that is not streamed is read only as far as the steps need, but epochs ask for all of it. */
+async function fetchData(job: Job): ReturnType<typeof fetchHubDatasets> {
+  const { stop } = job;
+  const steps = stop.epochs !== undefined && isProvisional(job, 'stop', 'steps') ? ENDLESS_STEPS : stop.steps;
+  const fetched = await fetchHubDatasets({ ...job, stop: { ...stop, steps } });
+  return { ...fetched, job: { ...fetched.job, stop } };
 }
 
 /** Resolves the task from the table's target column. Islands never receive `auto`. */

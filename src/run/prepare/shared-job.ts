@@ -13,15 +13,16 @@ export const WITHHELD = 'withheld';
 export function sharedJob(job: Job): Job {
   const { model, tokenizer } = job;
   // Islands must not learn what the tenant is willing to pay. Tasks are host files, and released islands reject the key.
-  const { market: _, tasks: ____, ...shared } = job;
+  const { market: _, tasks: ____, provisional: _provisional, ...shared } = job;
   const { prompt: __, chat: ___, ...sample } = job.sample;
-  // Released islands reject this key too.
+  // Released islands reject these keys too.
   const { divergence: _divergence, ...stop } = job.stop;
+  const { keepBest: _keepBest, ...checkpoints } = job.checkpoints;
   // Islands of version 0.1.0 require `labels`, which an image folder does not have.
   const paths = 'paths' in job.data ? 1 : 'images' in job.data ? 2 : namedData(job).length;
   const hidden = Array.from({ length: paths }, () => WITHHELD);
   return {
-    ...withData({ ...shared, stop, data: withoutReaderSettings(job.data) }, hidden),
+    ...withData({ ...shared, stop, checkpoints, data: withoutReaderSettings(job.data) }, hidden),
     model: {
       ...model,
       ...(model.base === undefined ? {} : { base: hubNameOf(model.base) ?? (path.basename(model.base) || 'base') }),

@@ -142,7 +142,7 @@ async function checkpointsOf({
   const isLanguage = existsSync(path.join(folder, 'tokenizer.json')) && !isExternal(job);
   const { prompt = '' } = job.sample;
   const text = summary?.samples?.after.slice(prompt.length);
-  const finalStep = summary?.diverged?.keptStep ?? now.runStep;
+  const finalStep = summary?.diverged?.keptStep ?? now.bestStep ?? now.runStep;
   const last = earlier.find(({ runStep }) => runStep === finalStep);
   return [
     {
@@ -189,6 +189,7 @@ function concluded(
     startedAtS,
     endedAtS,
     runStep: summary.steps,
+    ...(summary.best && { bestStep: summary.best.step }),
     islands: { training: 0, away: 0, joining: 0, gone: islands },
     validationLoss: summary.validationLoss.after,
     trainingLoss: summary.trainingLoss ?? null,

@@ -48,10 +48,10 @@ async function newestLosses({ history }: RunSource): Promise<readonly number[]> 
 export async function runOf(source: RunSource, may: (action: Run['may'][number]) => boolean): Promise<Run> {
   const line = await lineOf(source);
   const { job } = source;
-  const now = source.now();
+  const { bestStep: _, ...now } = source.now();
   const { energy, joinRequests, invitation } = now;
   const heldOutReward = await heldOutRewardOf(source);
-  const hasPerplexity = line.unit === 'tokens' && !isExternal(job);
+  const hasPerplexity = line.unit === 'tokens' && !isExternal(job) && job.dpo === undefined;
   return {
     ...now,
     ...line,
@@ -121,12 +121,20 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
     case 'suspended':
       return `The run is ${standing.reason === 'paused-by-operator' ? 'paused' : 'suspended'} at ${at}${loss}. ${reason}`.trim();
     case 'finished':
-      return finishedSentence(line, loss.replace(/^, (validation )?/, ': '), duration(source.now().wallS));
+      return (
+        finishedSentence(line, loss.replace(/^, (validation )?/, ': '), duration(source.now().wallS)) +
+        bestSentence(source)
+      );
     case 'interrupted':
-      return `The run was stopped at ${at}${loss}.`;
+      return `The run was stopped at ${at}${loss}.${bestSentence(source)}`;
     case 'failed':
       return `The run failed at ${at}${loss}: ${reason}.`;
   }
+}
+
+function bestSentence(source: RunSource): string {
+  const { runStep, bestStep = runStep } = source.now();
+  return bestStep === runStep ? '' : ` The model and its loss are those of the best checkpoint, from step ${bestStep}.`;
 }
 
 function finishedSentence({ standing, energyWh, simulation }: RunLine, loss: string, time: string): string {

@@ -6,24 +6,25 @@
   /** The run's name and hyperparameters. An empty field shows its default. */
   const { form }: { form: NewRunForm } = $props();
   const SETTINGS: readonly (readonly [Setting, string])[] = [
+    ['epochs', 'Epochs'],
     ['steps', 'Steps'],
     ['islands', 'Islands'],
     ['batch', 'Batch size'],
     ['context', 'Context length'],
     ['learningRate', 'Learning rate'],
   ];
-  const placeholderOf = (value: number | undefined): string => (value === undefined ? 'auto' : String(Number(value.toPrecision(value < 1 ? 2 : 15))));
+  const placeholderOf = (value: number | undefined): string => (value === undefined ? 'auto' : String(Number(value < 1 ? value.toPrecision(2) : value.toFixed(1))));
 </script>
 
 <div class="fields">
-  <label class="form-field">Run name <input class="field" placeholder={form.defaultName} spellcheck="false" bind:value={form.entries.name} /></label>
+  <label class="form-field name">Run name <input class="field" placeholder={form.defaultName} spellcheck="false" bind:value={form.entries.name} /></label>
   {#each SETTINGS.filter(([key]) => form.isLanguage || key !== 'context') as [key, label] (key)}
-    {@const isWhole = key !== 'learningRate'}
-    <NumberInput {label} {isWhole} min={isWhole ? 1 : 0} placeholder={placeholderOf(form.preview?.settings[key])} bind:value={form.entries[key]} />
+    {@const isWhole = key !== 'learningRate' && key !== 'epochs'}
+    <NumberInput {label} {isWhole} min={isWhole ? 1 : 0} placeholder={placeholderOf(key === 'epochs' ? form.epochs : form.preview?.settings[key])} bind:value={form.entries[key]} />
   {/each}
 </div>
 <p class="small muted">
-  Empty fields are chosen to suit the data. Steps and batch size are per island.
+  Empty fields are chosen to suit the data. Steps and batch size are per island. If epochs and steps are both set, the shorter applies.
   {#if form.runNames.includes(form.name)}A run named {form.name} exists. If it has ended, it is kept under a numbered name.{/if}
 </p>
 <FieldError problem={form.problemAt('settings')} />
@@ -33,6 +34,9 @@
     display: grid;
     grid-template-columns: repeat(3, minmax(0, 1fr));
     gap: var(--s3) var(--s4);
+  }
+  .name {
+    grid-column: 1 / -1;
   }
   .fields :global(input::placeholder) {
     color: var(--muted);

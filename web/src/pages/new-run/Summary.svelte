@@ -30,13 +30,13 @@
   });
   const rows = $derived.by((): readonly (readonly [string, string])[] => {
     if (preview === undefined || form.failure !== undefined) return ['Parameters', 'Training', 'Epochs'].map((name) => [name, '–']);
-    const { parameters, trainedParameters, targets, targetsPerEpoch, settings } = preview;
+    const { parameters, trainedParameters, targets, settings } = preview;
     return [
       ['Parameters', compact(parameters)],
       ...(trainedParameters < parameters ? [['Trainable', compact(trainedParameters)] as const] : []),
       ['Training', `${count(settings.steps, 'step')} on ${count(settings.islands, 'island')}`],
       [`Trained ${unit}`, compact(targets)],
-      ['Epochs', (targets / targetsPerEpoch).toLocaleString('en-US', { maximumSignificantDigits: 2 })],
+      ['Epochs', form.epochs!.toLocaleString('en-US', { maximumSignificantDigits: 2 })],
     ];
   });
 

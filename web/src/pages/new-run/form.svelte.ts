@@ -5,7 +5,7 @@ import { Resource } from '../../data/resource.svelte.ts';
 import { ask, problemIn, problemOf } from './client.ts';
 import { runNameFor } from './names.ts';
 
-export type Setting = 'islands' | 'steps' | 'batch' | 'context' | 'learningRate';
+export type Setting = 'islands' | 'epochs' | 'steps' | 'batch' | 'context' | 'learningRate';
 export type Field = 'data' | 'model' | 'settings' | 'file';
 
 /** Everything that the user has entered. An empty setting has its default; an invalid one is NaN. */
@@ -32,7 +32,7 @@ export const SUGGESTED_BASES = [
 ] as const;
 
 const DEFAULTS: Entries = {
-  ...{ islands: null, steps: null, batch: null, context: null, learningRate: null },
+  ...{ islands: null, epochs: null, steps: null, batch: null, context: null, learningRate: null },
   data: null,
   target: '',
   start: 'base',
@@ -85,17 +85,21 @@ export class NewRunForm {
   readonly base = $derived(
     this.entries.start === 'new' ? undefined : this.entries.base || this.entries.otherBase.trim(),
   );
+  /** The passes over the data that the previewed run makes. */
+  readonly epochs = $derived(this.preview && this.preview.targets / this.preview.targetsPerEpoch);
   readonly file = $derived(this.entries.edited ?? this.draft?.file);
 
   readonly #request = $derived.by(() => {
-    const { data, target, lora, size, islands, steps, batch, context, learningRate } = this.entries;
-    const settings = Object.entries({ islands, steps, batch, context, learningRate, target: target || null });
+    const { data, target, lora, size, on, islands, epochs, steps, batch, context, learningRate } = this.entries;
+    const settings = Object.entries({ islands, epochs, steps, batch, context, learningRate, target: target || null });
     const given = Object.fromEntries(settings.filter(([, value]) => value !== null && !Number.isNaN(value)));
-    return data && { name: this.name, data: { ...data }, base: this.base, lora, size, ...given };
+    return (
+      data && { name: this.name, data: { ...data }, base: this.base, lora, size, isLocal: on === 'local', ...given }
+    );
   });
   readonly #hasInvalidSetting = $derived.by(() => {
-    const { islands, steps, batch, context, learningRate } = this.entries;
-    return [islands, steps, batch, this.isLanguage && context, learningRate].some(Number.isNaN);
+    const { islands, epochs, steps, batch, context, learningRate } = this.entries;
+    return [islands, epochs, steps, batch, this.isLanguage && context, learningRate].some(Number.isNaN);
   });
   /** Changes whenever the data have to be read again. */
   readonly key = $derived(

@@ -1,0 +1,22 @@
+import type { Summary } from '../../report/summary.ts';
+import type { KeptModel } from '../checkpoints/best-model.ts';
+
+/** Replaces the figures of the last model with those of the model that was kept. */
+export function withKeptFigures(summary: Summary, { validated }: KeptModel): Summary {
+  const { loss = null, accuracy = null } = validated ?? {};
+  return {
+    ...summary,
+    validationLoss: { before: summary.validationLoss.before, after: loss },
+    perplexity: summary.perplexity && { ...summary.perplexity, after: loss === null ? null : Math.exp(loss) },
+    accuracy: summary.accuracy && { ...summary.accuracy, after: accuracy },
+    // Each site's last result is that of the last model.
+    islandDetails: summary.islandDetails.map(({ measured: _, ...detail }) => detail),
+  };
+}
+
+/** Makes the summary of a run with `checkpoints.keepBest` describe the saved model, and name its step. */
+export function withBestModel(summary: Summary, kept: KeptModel): Summary {
+  if (summary.diverged !== undefined) return summary;
+  const best = { step: kept.validated?.runStep ?? summary.steps, lastLoss: summary.validationLoss.after };
+  return { ...(kept.validated === undefined ? summary : withKeptFigures(summary, kept)), best };
+}

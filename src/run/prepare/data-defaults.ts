@@ -1,0 +1,147 @@
+/** Chooses the settings that follow from a run's data: sequence length, run length and validation interval. */
+import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
+import { isProvisional } from '../../config/defaults/provisional.ts';
+import { explicitRunFile, resolveAgain } from '../../config/run-file.ts';
+import { cachedShareOf } from '../../island/node/data/hub-dataset-files.ts';
+import type { LanguageConfig } from '../../ml/models/model.ts';
+import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
+import { DEFAULT_DPO_BETA, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { count, integer } from '../../util/format.ts';
+import type { DataSummary } from '../data/data-summary.ts';
+import { contextFor, evaluationTokensFor, keepsWhole, type RecordSurvey } from '../data/record-survey.ts';
+
+type Base = Pick<LanguageConfig, 'contextLength' | 'width'>;
+type Amounts = Pick<DataSummary, 'targets' | 'training' | 'heldOut'>;
+
+const DEFAULT_EPOCHS = 3;
+/** Data with more training tokens get one epoch by default. */
+const MAX_REPEATED_TOKENS = 30e6;
+/** A streamed data set may be a whole web crawl, so its default epoch is cut at this many steps. */
+const MAX_STREAMED_STEPS = 10_000;
+/** More passes over the data are likely to overfit. */
+const MANY_EPOCHS = 4;
+/** Training between two validations covers this many times the validated data, or one epoch if that is less. */
+const TRAINED_PER_VALIDATED = 9;
+const MAX_VALIDATIONS = 100;
+/** The host of a federation sees only a sample of the records, so it leaves room for longer ones. */
+const MIN_PRIVATE_CONTEXT = 1_024;
+
+/** Sets what a new fine-tune's records decide: DPO, whole records instead of packed windows, and their length. */
+export function withRecordDefaults(job: Job, records: RecordSurvey | undefined, base: Base | undefined): Job {
+  if (records === undefined || base === undefined || !('packing' in job.data)) return job;
+  const limit = isProvisional(job, 'context') ? base.contextLength : job.context;
+  const packing = isProvisional(job, 'data', 'packing') ? !keepsWhole(records, limit) : job.data.packing;
+  const fitting = Math.max(contextFor(records, limit), job.data.private ? Math.min(limit, MIN_PRIVATE_CONTEXT) : 0);
+  const context = isProvisional(job, 'context') && !packing ? fitting : job.context;
+  const { tokens } = job.evaluation;
+  const countsRecords = isProvisional(job, 'evaluation', 'tokens') && !packing;
+  return {
+    ...job,
+    ...(records.kind === 'pairs' && { dpo: job.dpo ?? { beta: DEFAULT_DPO_BETA } }),
+    data: { ...job.data, packing },
+    context,
+    evaluation: { ...job.evaluation, tokens: countsRecords ? evaluationTokensFor(records, context, tokens) : tokens },
+  };
+}
+
+/**
+ * Converts epochs to steps, and resolves every default that depends on the steps. The result has no `stop.epochs` and
+ * nothing provisional, so a stored run does not change with its data or with later defaults.
+ *
+ * @param isNew whether the run starts now
+ * @throws HelioError HELIO-1001 if the epochs take too many steps
+ */
+export function withRunLength(job: Job, data: Amounts, base: Base | undefined, isNew: boolean): Job {
+  const { provisional, ...settled } = job;
+  if (job.stop.epochs === undefined && (provisional === undefined || !isNew)) return settled;
+  const { epochs: _, ...stop } = { ...job.stop, steps: stepsOf(job, data) };
+  const file = { ...explicitRunFile(job), stop };
+  const resolved = resolveAgain(file, base?.width);
+  if (!isNew || !isFineTune(job)) return resolved;
+  // Sites validate on different data from one time to the next, and ε does not cover a choice by validation loss.
+  const isPrivate = job.data.private || (job.inner.differentialPrivacy ?? job.outer.differentialPrivacy) !== undefined;
+  if (isPrivate) return resolved;
+  const checkpoints = { keepBest: true, ...file.checkpoints };
+  return resolveAgain({ ...withValidationInterval(file, resolved, data), checkpoints }, base?.width);
+}
+
+/** Steps per island in one pass over the training data. Usually not a whole number. */
+const stepsPerEpoch = ({ rl, islands }: Job, { targets }: Amounts): number =>
+  targets.perEpoch / (targets.perStep * (rl?.learners ?? islands));
+
+/** Whether the run file of a fine-tune has no stop condition. */
+const hasDefaultLength = (job: Job): boolean =>
+  isFineTune(job) && isProvisional(job, 'stop', 'steps') && !isEndless(job.stop.steps) && job.stop.epochs === undefined;
+
+const isStreamed = (job: Job): boolean => cachedShareOf(job) < 1;
+
+function stepsOf(job: Job, data: Amounts): number {
+  const { epochs, steps } = job.stop;
+  // The tolerance keeps a rounding error from adding a step.
+  const stepsIn = (passes: number): number => Math.max(1, Math.ceil(passes * stepsPerEpoch(job, data) - 1e-6));
+  if (epochs === undefined) {
+    if (!hasDefaultLength(job) || job.data.private) return steps;
+    if (isStreamed(job)) return Math.min(stepsIn(1), MAX_STREAMED_STEPS);
+    return stepsIn(data.training > MAX_REPEATED_TOKENS ? 1 : DEFAULT_EPOCHS);
+  }
+  const chosen = Math.min(stepsIn(epochs), isProvisional(job, 'stop', 'steps') ? ENDLESS_STEPS : steps);
+  if (!isEndless(chosen)) return chosen;
+  throw new HelioError(
+    'HELIO-1001',
+    `stop.epochs ${epochs} takes ${integer(stepsIn(epochs))} steps, but a run has fewer than ${integer(ENDLESS_STEPS)}.`,
+    'Lower stop.epochs, or raise batch.',
+  );
+}
+
+/**
+ * Validates often enough to find the best model, for a small share of the training time. Only merged models are
+ * validated, so rounds that would span more than an epoch are shortened.
+ */
+function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile {
+  const { steps, patience, loss } = job.stop;
+  const { strategy, ...outer } = file.outer;
+  // These settings count or wait for validations, so another interval would change their meaning.
+  const isFixed = (file.evaluation.everyMerges ?? patience ?? loss) !== undefined;
+  if (isFixed || isEndless(steps) || job.outer.pull === 'due') return file;
+  const epoch = stepsPerEpoch(job, data);
+  const validated = job.evaluation.tokens / (job.context * job.batch * job.islands);
+  const interval = Math.ceil(Math.max(steps / MAX_VALIDATIONS, Math.min(epoch, TRAINED_PER_VALIDATED * validated)));
+  const mayShorten = strategy === 'auto' && Object.keys(outer).length === 0;
+  const innerSteps = Math.min(job.outer.innerSteps, mayShorten ? Math.max(interval, Math.ceil(epoch)) : Infinity);
+  const everyMerges = Math.max(1, Math.floor(interval / innerSteps));
+  return { ...file, outer: { ...file.outer, innerSteps }, evaluation: { ...file.evaluation, everyMerges } };
+}
+
+const OPTIMIZER_NAMES = { muon: 'Muon', adamw: 'AdamW', sgd: 'SGD' } as const;
+
+/** Tells the user what was chosen for a new run. @param asked the job before its data were read */
+export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly string[] {
+  if (!isFineTune(job) && asked.stop.epochs === undefined) return [];
+  const { steps, tokens = Infinity } = job.stop;
+  const epochs = Math.min(steps / stepsPerEpoch(job, data), tokens / data.targets.perEpoch);
+  const isKnown = !job.data.private && !isEndless(steps);
+  const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
+  const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
+  const settings = [
+    ...(isFineTune(job) ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : 'all weights'] : []),
+    ...(job.dpo === undefined ? [] : [`DPO with β ${job.dpo.beta}`]),
+    ...(isEndless(steps) ? [] : [`${count(steps, 'step')}${isKnown ? ` (${passes})` : ''}`]),
+    `batch ${job.batch}`,
+    ...('packing' in job.data ? [`context ${integer(job.context)}`] : []),
+    `${OPTIMIZER_NAMES[job.inner.optimizer]} at a learning rate of ${job.inner.rate}`,
+  ];
+  const notices = [`Settings: ${settings.join(', ')}.`];
+  if (epochs + 1e-3 < (asked.stop.epochs ?? 0))
+    notices.push(`stop.steps or stop.tokens ends the run before stop.epochs ${asked.stop.epochs}.`);
+  if (isKnown && isStreamed(job))
+    notices.push('The size of an epoch is estimated from the first part of the streamed data set.');
+  if (job.data.private && hasDefaultLength(asked))
+    notices.push("The host cannot count the sites' private records, so the length is a default. Set stop.steps.");
+  const isOverlong = !job.data.private && (isKnown || tokens < Infinity) && epochs > MANY_EPOCHS;
+  if (isOverlong && !hasDefaultLength(asked) && asked.stop.epochs === undefined)
+    notices.push(
+      `The run makes ${epochs.toFixed(1)} passes over the data: expect overfitting. \`stop: { epochs: ${DEFAULT_EPOCHS} }\` is usual for fine-tuning.`,
+    );
+  return notices;
+}

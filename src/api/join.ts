@@ -30,7 +30,7 @@ import { openHomeOf } from '../provider/home.ts';
 import { readSiteFile } from '../provider/site-file.ts';
 import type { EngineOptions } from '../run/engine/options.ts';
 import { runWithFallback } from '../run/engine/run-with-fallback.ts';
-import { type KnownRun, selectEngine } from '../run/engine/select-engine.ts';
+import { type KnownRun, selectEngine, withoutRepeats } from '../run/engine/select-engine.ts';
 import { readSelection } from '../run/engine/selection.ts';
 import { nameIn } from '../run/folder/run-identity.ts';
 import { openSimulatedHome } from '../run/simulated/simulated-home.ts';
@@ -38,6 +38,7 @@ import { readClock } from '../simulate/homes/site-clock.ts';
 import { HelioError } from '../util/errors.ts';
 import { VERSION } from '../util/package.ts';
 import type { OperationContext } from './context.ts';
+import { joinedRunWarnings } from './ignored-options.ts';
 import type { JoinResult } from './types.ts';
 
 /**
@@ -170,9 +171,10 @@ export async function joinRun(
     const terms = approved ?? (await readTerms(host, { routes, patienceS: options.patience, log }, signal))?.terms;
     return terms && knownRunOf(terms);
   };
+  const selecting = { ...context, say: withoutRepeats(log), signal, threads };
   const selection =
     options.selected === undefined
-      ? await selectEngine(options, { ...context, say: log, signal, threads, fetchRun }).then(
+      ? await selectEngine(options, { ...selecting, fetchRun }).then(
           ([first]) => first,
           (error: unknown) => (signal.aborted ? undefined : Promise.reject(error)),
         )
@@ -201,6 +203,10 @@ export async function joinRun(
   };
   const ending = await runWithFallback(selection, {
     ...island,
+    selectPyTorch: async (job) => (await selectEngine(options, { ...selecting, run: { job, counts: undefined } }))[0]!,
+    onJob(job) {
+      for (const warning of joinedRunWarnings(options, job)) log(warning);
+    },
     link: ownLink,
     rules: home?.governor,
     books: home?.books,

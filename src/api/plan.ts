@@ -1,10 +1,6 @@
 /** Estimates from scaling laws and link speeds, for `heliotrope plan` and the public `plan`. */
 
-import { existsSync, statSync } from 'node:fs';
-import path from 'node:path';
 import { readSource } from '../config/source-file.ts';
-import { configReader } from '../ml/models/config-reader.ts';
-import { isLanguage, parametersOf, readModelConfig } from '../ml/models/model.ts';
 import type { FoundPlan, Verdict } from '../plan/index.ts';
 import {
   type DescribedIslands,
@@ -15,17 +11,16 @@ import {
   judge,
   lossRangeOf,
   MEASURED_NUMBERS_PER_S,
-  type ModelSize,
   parseIslands,
   type Question,
 } from '../plan/index.ts';
 import { FITTED_RANGE, lossWarning } from '../report/plan-text.ts';
 import { HelioError } from '../util/errors.ts';
-import { parseAmount } from '../util/format.ts';
 import type { OperationContext } from './context.ts';
+import { type ModelOptions, sizeOf } from './plan-model.ts';
 import type { PlanResult } from './types.ts';
 
-export interface PlanOptions {
+export interface PlanOptions extends ModelOptions {
   /** A number of islands, or the path of an islands file. */
   readonly islands: string;
   readonly device?: DescribedIslands['device'];
@@ -68,7 +63,13 @@ export function planTraining(model: string, options: PlanInput, notify: Operatio
       '--loss and --tokens both set when training ends.',
       'Give only one. With --loss, `plan` computes the tokens that are needed.',
     );
-  const size = sizeOf(model);
+  const size = sizeOf(model, options);
+  if (size.adapter !== undefined && options.tokens === undefined)
+    throw new HelioError(
+      'HELIO-1006',
+      'No scaling law gives the length or the loss of a fine-tune.',
+      'Give --tokens: the tokens of the data times the epochs, such as 10M.',
+    );
   if (options.loss !== undefined && isTooSmallForLaw(size.parameters))
     throw new HelioError(
       'HELIO-1006',
@@ -138,32 +139,4 @@ function groupsOf({ islands, ...options }: PlanInput, notify: OperationContext['
     if (value !== undefined && groups.every((group) => Object.hasOwn(group, key)))
       notify(`${islands} sets ${key} for all of its islands, so the corresponding option is ignored`);
   return groups.map((described, i) => groupOf(described, defaults, i));
-}
-
-/** The model's size, from text such as `107B`, a config.json, or a folder with one. */
-function sizeOf(model: string): ModelSize {
-  if (!existsSync(model)) {
-    if (parseAmount(model) > 0) return { parameters: parseAmount(model) };
-    throw new HelioError(
-      'HELIO-1006',
-      `${model} is neither a model size nor a file.`,
-      'Give a parameter count, such as 350M or 107B, or the path of a config.json.',
-    );
-  }
-  const file = statSync(model).isDirectory() ? path.join(model, 'config.json') : model;
-  const source = readSource(file, {
-    code: 'HELIO-1006',
-    what: "model's configuration",
-    where: 'Give a folder with a config.json, or a parameter count such as 350M or 107B.',
-  });
-  const config = readModelConfig(configReader(source, file));
-  if (!isLanguage(config))
-    throw new HelioError(
-      'HELIO-1006',
-      `${file} describes a model for tables or images, but \`plan\` has scaling laws only for language models.`,
-      'Measure it with `heliotrope train RUN.yaml --dry-run`, or for many islands with `heliotrope simulate RUN.yaml`.',
-    );
-  const parameters = parametersOf(config).reduce((sum, { shape }) => sum + shape.reduce((a, b) => a * b, 1), 0);
-  const { layers, width, contextLength: context, vocabularySize } = config;
-  return { parameters, vocabularySize, attention: { layers, width, context } };
 }

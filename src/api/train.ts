@@ -4,11 +4,15 @@ import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { checkLocalRunMemory, countsOf } from '../config/checks/memory-checks.ts';
-import { readRunFile } from '../config/run-file.ts';
+import { usesIslandPerDevice } from '../config/defaults/fine-tune-defaults.ts';
+import { readRunFile, storedJobOf } from '../config/run-file.ts';
 import { isExternal } from '../protocol/run-file/external.ts';
 import { isQuestion } from '../protocol/run-file/job.ts';
+import { pyTorchReason } from '../protocol/run-file/requirements.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { countLocalDevices } from '../run/engine/local-devices.ts';
 import type { EngineOptions } from '../run/engine/options.ts';
-import { selectEngine } from '../run/engine/select-engine.ts';
+import { selectEngine, withoutRepeats } from '../run/engine/select-engine.ts';
 import { EMBEDDED_CPU, selectionArguments } from '../run/engine/selection.ts';
 import { findRun } from '../run/folder/run-folder.ts';
 import { findPython } from '../run/local/find-python.ts';
@@ -79,7 +83,8 @@ export function checkLocalTraining(file: string, options: LocalTraining): void {
   const { islands, dryRun, homes, torch = 0 } = options;
   const { job, folder } = readRunFile(file, islands);
   // Count one island for a dry run or simulated homes, and skip PyTorch islands, which may use GPU memory.
-  checkLocalRunMemory(job, folder, dryRun === true || homes !== undefined ? 1 : job.islands - torch);
+  const local = islands === undefined && usesIslandPerDevice(job) ? 1 : job.islands;
+  checkLocalRunMemory(job, folder, dryRun === true || homes !== undefined ? 1 : local - torch);
 }
 
 interface TrainContext extends Pick<OperationContext, 'runs' | 'environment' | 'confirm'> {
@@ -90,6 +95,19 @@ interface TrainContext extends Pick<OperationContext, 'runs' | 'environment' | '
   readonly homes?: RunInHomes | undefined;
 }
 
+/** The number of islands: as given, or one per device for a new fine-tune. Undefined leaves it to the run file. */
+export async function localIslandsOf(
+  runFile: string,
+  options: LocalTraining,
+  environment: NodeJS.ProcessEnv,
+): Promise<number | undefined> {
+  if (options.islands !== undefined || options.resume !== undefined) return options.islands;
+  if (!usesIslandPerDevice(readRunFile(runFile).job)) return undefined;
+  return options.torch || countLocalDevices(options, environment);
+}
+
+type EngineContext = Omit<OperationContext, 'runs'> & { readonly signal: AbortSignal };
+
 /**
  * Chooses the engine once for all islands of a local run, and deals the GPUs to them.
  * @returns lists of `join` arguments, which the islands take in turn
@@ -97,9 +115,20 @@ interface TrainContext extends Pick<OperationContext, 'runs' | 'environment' | '
 export async function engineArgumentsFor(
   runFile: string,
   options: LocalTraining,
-  { notify, ...context }: Omit<OperationContext, 'runs'> & { readonly signal: AbortSignal },
+  context: EngineContext,
 ): Promise<readonly (readonly string[])[]> {
-  const { job, folder } = readRunFile(runFile, options.islands);
+  return selectFor(readRunFile(runFile, options.islands), options, context);
+}
+
+/** Only the base's tensors and the data show that a run needs PyTorch. @returns undefined if the first choice stands */
+export const reselectFor = async (prepared: Job, options: LocalTraining, context: EngineContext) =>
+  pyTorchReason(prepared) === undefined ? undefined : selectFor({ job: prepared, folder: '' }, options, context);
+
+async function selectFor(
+  { job, folder }: { readonly job: Job; readonly folder: string },
+  options: LocalTraining,
+  { notify, ...context }: EngineContext,
+): Promise<readonly (readonly string[])[]> {
   const islands = job.islands - (options.torch ?? 0);
   if (islands < 1) return [[]];
   const threads = Math.max(1, Math.floor(availableParallelism() / job.islands));
@@ -125,17 +154,25 @@ export async function trainRun(
       'Check the path. examples/ has run files to start from.',
     );
   }
-  const islands = homes?.islands ?? options.islands;
   const notify = (sentence: string): void => emit({ kind: 'notice', sentence });
   const runFile = file ?? path.join(source[1]!, 'run.yaml');
+  const islands = homes?.islands ?? (await localIslandsOf(runFile, options, environment));
   if (homes !== undefined && readRunFile(runFile, islands).job.energy.plan !== undefined)
     notify('energy.plan has no effect on simulated homes: each follows its own policy.');
   const chosen = { ...options, ...(islands === undefined ? {} : { islands }) };
+  const engineContext = { environment, notify: withoutRepeats(notify), confirm, signal };
   const { summary, folder } = await runLocally({
-    engineArguments: await engineArgumentsFor(runFile, chosen, { environment, notify, confirm, signal }),
+    engineArguments: await engineArgumentsFor(runFile, chosen, engineContext),
+    reselect: (line) => reselectFor({ ...storedJobOf(line.folder), islands: line.islands }, chosen, engineContext),
     ...(homes === undefined ? {} : { homes: homes.homes, threads: homes.threads }),
     ...(options.torch === undefined ? {} : { torch: { islands: options.torch, python: findPython(environment) } }),
-    serveArguments: [...source, ...(islands === undefined ? [] : ['--islands', String(islands)]), '--runs', runs],
+    serveArguments: [
+      ...source,
+      ...(islands === undefined ? [] : ['--islands', String(islands)]),
+      '--runs',
+      runs,
+      '--local-islands',
+    ],
     signal,
     onServing: (line) => {
       homes?.begins(line.folder);

@@ -175,7 +175,10 @@ export class IslandSession {
   /** Turns an incoming item into an event. Payloads stay outside the state machine. */
   async #handle(item: Incoming): Promise<void> {
     if (item.kind === 'told') return this.#dispatch({ kind: 'told', message: this.#parse(item.message) });
-    if (item.kind !== 'received') return this.#dispatch(item);
+    if (item.kind !== 'received') {
+      this.#startup.connectionChanged();
+      return this.#dispatch(item);
+    }
     const { platform } = this.#context;
     const { content, payload, sinceMs } = item;
     if (content.kind === 'preparation' || content.kind === 'base') this.#startup.store(content.kind, item);
@@ -196,7 +199,10 @@ export class IslandSession {
   }
 
   #parse(message: CoordinatorMessage): InboundMessage {
-    if (message.kind === 'admitted') this.#resultOf = message.capabilities.includes('result') ? message.run : undefined;
+    if (message.kind === 'admitted') {
+      this.#resultOf = message.capabilities.includes('result') ? message.run : undefined;
+      this.#startup.admitted(message);
+    }
     if (message.kind !== 'welcome') return message;
     const welcome = this.#startup.welcome(message);
     this.#sync.onWelcome(welcome);

@@ -11,9 +11,10 @@ export interface Device {
 
 /**
  * Specifications from manufacturers' data sheets. Rents are Akash list prices of 20 September 2026; for the RTX 4090,
- * the midpoint of Vast.ai's in May 2026.
+ * the midpoint of Vast.ai's in May 2026. The RTX 4060's peak and rent are assumed: the RTX 4090's, scaled by cores and clock.
  */
 export const DEVICES = {
+  'rtx-4060': { name: 'RTX 4060', flopPerS: 30e12, memoryBytes: 8 * 2 ** 30, watts: 115, rentPerHour: 0.07 },
   'rtx-4090': { name: 'RTX 4090', flopPerS: 165e12, memoryBytes: 24e9, watts: 450, rentPerHour: 0.38 },
   a100: { name: 'A100', flopPerS: 312e12, memoryBytes: 80e9, watts: 400, rentPerHour: 1.71 },
   h100: { name: 'H100', flopPerS: 989e12, memoryBytes: 80e9, watts: 700, rentPerHour: 2.71 },

@@ -14,7 +14,9 @@ export type LossRange = 'fitted' | 'extrapolated' | 'unusable';
 
 export const isTooSmallForLaw = (parameters: number): boolean => parameters < FITTED.parameters[0] / MAX_FACTOR_BELOW;
 
-export function lossRangeOf({ parameters, vocabularySize }: ModelSize, tokens: number): LossRange {
+export function lossRangeOf({ parameters, vocabularySize, adapter }: ModelSize, tokens: number): LossRange {
+  // The law describes pretraining.
+  if (adapter !== undefined) return 'unusable';
   if (isTooSmallForLaw(parameters) || tokens < FITTED.tokens[0] / MAX_FACTOR_BELOW) return 'unusable';
   // No trained model is worse than uniform guessing.
   if (vocabularySize !== undefined && clusterLoss(parameters, tokens) >= Math.log(vocabularySize)) return 'unusable';

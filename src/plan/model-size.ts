@@ -4,11 +4,27 @@ export interface ModelSize {
   readonly vocabularySize?: number;
   /** Shapes for the attention FLOPs, which grow with the context. Omitted if only the parameter count is known. */
   readonly attention?: { readonly layers: number; readonly width: number; readonly context: number };
+  /** Parameters that compute one token, if a mixture of experts uses fewer than all. */
+  readonly activeParameters?: number;
+  /** Present for a LoRA fine-tune. */
+  readonly adapter?: {
+    readonly parameters: number;
+    /** Memory of each GPU, with the whole frozen base and the activations. */
+    readonly deviceBytes: number;
+    /** Tokens per step and island. */
+    readonly batchTokens: number;
+  };
 }
 
-/** Forward and backward: 6 N, and 12 · layers · width · context for attention (PaLM, arXiv 2204.02311, appendix B). */
-export const flopPerToken = ({ parameters, attention }: ModelSize): number =>
-  6 * parameters + (attention === undefined ? 0 : 12 * attention.layers * attention.width * attention.context);
+/** The parameters that islands exchange. */
+export const trainedParameters = ({ parameters, adapter }: ModelSize): number => adapter?.parameters ?? parameters;
+
+/**
+ * Forward and backward: 6 N, and 12 · layers · width · context for attention (PaLM, arXiv 2204.02311, appendix B). LoRA
+ * saves the 2 N of the weights' gradients, and spends them on activation checkpointing.
+ */
+export const flopPerToken = ({ parameters, activeParameters = parameters, attention }: ModelSize): number =>
+  6 * activeParameters + (attention === undefined ? 0 : 12 * attention.layers * attention.width * attention.context);
 
 /** Bytes per parameter: bf16 weights and gradients, float32 master weights and Adam state (arXiv 1910.02054, §3.1). */
 const STATE_BYTES = 16;
@@ -16,14 +32,16 @@ const STATE_BYTES = 16;
 const STATE_MEMORY_SHARE = 0.8;
 
 /** Training state per GPU when sharded across an island's GPUs (FSDP2), bytes. */
-export const stateBytesPerDevice = ({ parameters }: ModelSize, devices: number): number =>
-  (STATE_BYTES * parameters) / devices;
+export const stateBytesPerDevice = ({ parameters, adapter }: ModelSize, devices: number): number =>
+  adapter?.deviceBytes ?? (STATE_BYTES * parameters) / devices;
 
 export const fits = (model: ModelSize, devices: number, memoryBytes: number): boolean =>
-  stateBytesPerDevice(model, devices) <= STATE_MEMORY_SHARE * memoryBytes;
+  stateBytesPerDevice(model, devices) <= (model.adapter === undefined ? STATE_MEMORY_SHARE : 1) * memoryBytes;
 
 /** The fewest GPUs that fit the model, rounded up to a power of two. */
 export function fewestDevices(model: ModelSize, memoryBytes: number): number {
+  // A frozen base is not sharded, so more GPUs do not help it fit.
+  if (model.adapter !== undefined) return 1;
   const minDevices = stateBytesPerDevice(model, 1) / (STATE_MEMORY_SHARE * memoryBytes);
   return 2 ** Math.max(0, Math.ceil(Math.log2(minDevices)));
 }

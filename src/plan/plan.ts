@@ -11,7 +11,15 @@ import {
   usefulShare,
 } from './exchange.ts';
 import { clusterLoss, type Gap, gapOf, tokensFor } from './loss.ts';
-import { batchTokens, fewestDevices, fits, flopPerToken, type ModelSize, stateBytesPerDevice } from './model-size.ts';
+import {
+  batchTokens,
+  fewestDevices,
+  fits,
+  flopPerToken,
+  type ModelSize,
+  stateBytesPerDevice,
+  trainedParameters,
+} from './model-size.ts';
 
 export interface IslandGroup {
   readonly name: string;
@@ -116,13 +124,14 @@ export function planWith(
   innerStepFactor: number,
 ): FoundPlan | undefined {
   const { parameters } = model;
+  const trained = trainedParameters(model);
   const count = islandsIn(groups);
   const isAlone = exchange.kind === 'alone';
   const isButterfly = exchange.topology === 'butterfly';
   if (isButterfly && !(canReduce(count) && groups.every((group) => supportsButterfly(model, group)))) return undefined;
   const targetTokens = 'tokens' in until ? until.tokens : tokensFor(parameters, until.loss);
   if (!Number.isFinite(targetTokens)) return undefined;
-  const batch = batchTokens(model, targetTokens) / count;
+  const batch = model.adapter?.batchTokens ?? batchTokens(model, targetTokens) / count;
   // Round up to a multiple of 100, which divides evenly into rounds.
   const planned = 100 * Math.ceil(targetTokens / count / batch / 100);
   const defaultInnerSteps = chooseSettings({ islands: count, steps: planned, inner: 'muon' }).innerSteps;
@@ -135,7 +144,7 @@ export function planWith(
   const speeds = groups.map((group) => speedOf(model, group));
   const roundS = (innerSteps * batch * count) / sum(groups, (group, i) => group.count * speeds[i]!);
   const timesOf = (way: Exchange): readonly number[] =>
-    groups.map(({ link }) => exchangeTime(parameters, count, way, link, host).allS);
+    groups.map(({ link }) => exchangeTime(trained, count, way, link, host).allS);
   const exchanged = timesOf(exchange);
   const slowestS = Math.max(...exchanged);
   const islands = groups.map((group, i): IslandPlan => {
@@ -161,7 +170,7 @@ export function planWith(
   const calendarS = tokens / mergedPerS;
   const deviceS = (group: IslandGroup): number => group.count * devicesOf(model, group) * calendarS * daily(group);
   const energyWh = (group: IslandGroup): number => (deviceS(group) * group.device.watts * POWER_OVERHEAD) / 3_600;
-  const { islandBytes, hostBytes } = trafficOf(parameters, count, exchange);
+  const { islandBytes, hostBytes } = trafficOf(trained, count, exchange);
   const betweenS = exchange.kind === 'rounds' ? roundS + slowestS : Math.max(roundS, slowestS);
   return {
     islands,
@@ -191,7 +200,7 @@ export function planWith(
           host.bitsPerS,
           sum(groups, (group) => group.count * group.link.upBitsPerS),
         ),
-    hostMemoryBytes: isAlone ? 0 : hostMemoryBytes(parameters, count, exchange),
+    hostMemoryBytes: isAlone ? 0 : hostMemoryBytes(trained, count, exchange),
   };
 }
 

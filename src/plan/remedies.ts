@@ -67,7 +67,7 @@ export const withSpeedup = (question: Question, links: number, host: number): Qu
 });
 
 function smallerModel({ model, until, ...question }: Question): Remedies['smallerModel'] {
-  if ('loss' in until) return undefined;
+  if ('loss' in until || model.adapter !== undefined) return undefined;
   // Keep the number of GPUs per island, even if the smaller model would fit on fewer.
   const groupsFor = (share: number): Question['groups'] =>
     question.groups.map((group) => ({

@@ -1,5 +1,6 @@
 import { bestOf, DEFAULT_DEADLINE_S, findFastestPlan, findPlan } from './choose.ts';
 import { exchangeTime, usefulShare } from './exchange.ts';
+import { trainedParameters } from './model-size.ts';
 import { type Obstacle, obstaclesOf } from './obstacles.ts';
 import { type FoundPlan, islandsIn, type Question } from './plan.ts';
 import { isPractical, type Remedies, remediesFor, withSpeedup } from './remedies.ts';
@@ -100,7 +101,7 @@ function dataParallelShare({ model, groups, host }: Question, plan: FoundPlan): 
   const exchange = { kind: 'rounds', fragments: 1, codec: 'f32' } as const;
   const count = islandsIn(groups);
   const slowestS = Math.max(
-    ...groups.map(({ link }) => exchangeTime(model.parameters, count, exchange, link, host).allS),
+    ...groups.map(({ link }) => exchangeTime(trainedParameters(model), count, exchange, link, host).allS),
   );
   const stepS = plan.batchTokens / Math.max(...plan.islands.map(({ tokensPerS }) => tokensPerS));
   return usefulShare(exchange, 1, stepS, slowestS);

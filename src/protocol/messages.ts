@@ -277,6 +277,8 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     run,
     /** Heartbeat timeout in seconds, for both sides. */
     leaseS: finite.positive(),
+    /** What `welcome` will say, for a run with a base model (capability `preview`). No download starts before `resume`. */
+    preview: z.object({ job: z.record(z.string(), z.unknown()), role: roleSchema.optional() }).optional(),
   }),
   /** Reply to an island's heartbeat. */
   z.object({ kind: z.literal('alive') }),

@@ -20,8 +20,11 @@ export const OLDEST_PROTOCOL = 7;
  * - result: the island downloads the finished model (`result.ts`), and the host waits for it.
  * - tables: reads table layout version 2, with missing values and dates.
  * - text (island): has version 2 of the text reader (`reader` in the preparation).
+ * - text-4 (island): has version 4 of the text reader.
  * - stream: the island can train on streamed text (`streamIndexSchema` in `delivery.ts`).
  * - rl: the island can be a learner or a rollout island in reinforcement learning (`rl.ts`).
+ * - preview: `admitted` describes a run that has a base model, so that the island can check it before the download.
+ * - transformers, nf4, dpo, modules-to-save (island): can train a run with that feature (`run-file/requirements.ts`).
  */
 export const CAPABILITIES = [
   'receipts',
@@ -38,7 +41,14 @@ export const CAPABILITIES = [
   'text',
   'stream',
   'rl',
+  'text-4',
+  'preview',
+  'transformers',
+  'nf4',
+  'dpo',
+  'modules-to-save',
 ] as const;
+export type Capability = (typeof CAPABILITIES)[number];
 
 export interface Versions {
   readonly protocol: number;

@@ -32,7 +32,7 @@ export function planLines(question: Question, plan: FoundPlan, verdict: Verdict)
     ...plan.islands.map((island) =>
       fact(
         island.name.slice(0, 13),
-        `${islands === 1 ? '' : `${integer(island.count)} × `}${integer(island.devices)} ${island.device}, ${bytes(island.stateBytesPerDevice)} of state on each; ${integer(island.tokensPerS)} tokens/s, ${percent(island.usefulShare)} of them merged`,
+        `${islands === 1 ? '' : `${integer(island.count)} × `}${integer(island.devices)} ${island.device}, ${bytes(island.stateBytesPerDevice)} of ${question.model.adapter === undefined ? 'state' : 'memory'} on each; ${integer(island.tokensPerS)} tokens/s, ${percent(island.usefulShare)} of them merged`,
       ),
     ),
     ...(plan.exchange.kind === 'alone' ? [] : exchangeLines(plan)),
@@ -214,7 +214,11 @@ function obstacleText(obstacle: Obstacle, { model, groups, deadlineS }: Question
     case 'memory': {
       const has = groups.find(({ name }) => name === obstacle.island)!.device.memoryBytes;
       const needs = plan.islands.find(({ name }) => name === obstacle.island)!.stateBytesPerDevice;
-      return `The model does not fit: it needs ${bytes(needs)} on each device, which has ${bytes(has)}. Omit --devices to see how many devices it needs.`;
+      const remedy =
+        model.adapter === undefined
+          ? 'Omit --devices to see how many devices it needs.'
+          : 'Use --quantization nf4, a shorter --context or a larger device.';
+      return `The model does not fit: it needs ${bytes(needs)} on each device, which has ${bytes(has)}. ${remedy}`;
     }
     case 'late':
       return deadlineS === undefined ? undefined : `The deadline is in ${days(deadlineS)}.`;

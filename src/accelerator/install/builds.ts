@@ -48,6 +48,7 @@ export interface BuildChoice {
 /** What `python/src` imports besides PyTorch. Each has wheels for every supported platform and Python version. */
 export const PACKAGES: readonly string[] = [
   'accelerate==1.16.0',
+  'bitsandbytes==0.51.0',
   'cryptography==51.0.1',
   'numpy==2.4.6',
   'peft==0.22.0',

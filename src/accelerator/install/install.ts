@@ -11,6 +11,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes } from '../../util/format.ts';
+import { systemProbe } from '../gpus/probe.ts';
 import { type Build, describeBuild, PACKAGES } from './builds.ts';
 import { checkPytorch } from './check.ts';
 import {
@@ -23,6 +24,7 @@ import {
   recordFile,
   userOf,
 } from './environment.ts';
+import { readIndexSettings } from './index-settings.ts';
 import type { InstallContext, InstallPlan } from './plan.ts';
 import { fetchUv, runUv, type UvCommand } from './uv.ts';
 
@@ -72,6 +74,47 @@ export async function installPytorch(plan: InstallPlan, context: InstallContext)
   });
 }
 
+/** The pinned packages that an install by an earlier version lacks, or has in another version. */
+export const missingPackages = ({ packages }: Installed): readonly string[] =>
+  PACKAGES.filter((pin) => !packages.includes(pin));
+
+/** Adding a package is safe while islands use the environment; replacing one is not. */
+export const isUpgradable = (installed: Installed): boolean =>
+  missingPackages(installed).length > 0 && installed.packages.every((pin) => PACKAGES.includes(pin));
+
+/**
+ * Adds the missing packages to the current environment, which saves downloading PyTorch again.
+ * @throws HelioError HELIO-2006 if that fails; the environment then works as before
+ */
+export function addPackages(context: InstallContext): Promise<ManagedPytorch | undefined> {
+  const { environment, say, signal } = context;
+  return withInstallLock(context, async () => {
+    const found = findManaged(environment);
+    if (found === undefined || !isUpgradable(found.installed)) return found;
+    const missing = missingPackages(found.installed).join(', ');
+    const settings = readIndexSettings(systemProbe(environment));
+    const args = packageArguments(found.python, found.installed.build.version);
+    await runUv(
+      await fetchUv(settings, signal),
+      { args, doing: `install ${missing}`, remedy: RETRY },
+      settings,
+      signal,
+    );
+    const installed = { ...found.installed, packages: PACKAGES };
+    writeFileAtomic(recordFile(environment), `${JSON.stringify(installed, null, 2)}\n`);
+    await remove(path.join(pytorchFolder(environment), 'cache')).catch(() => {});
+    say(`Installed ${missing}.`);
+    return { ...found, installed };
+  });
+}
+
+/** By default uv stops at the first index that has a package, even in another version. */
+const INSTALL = ['pip', 'install', '--index-strategy', 'unsafe-first-match'];
+
+function packageArguments(python: string, torchVersion: string): string[] {
+  return [...INSTALL, '--python', python, '--only-binary', ':all:', `torch===${torchVersion}`, ...PACKAGES];
+}
+
 async function createEnvironment(folder: string, plan: InstallPlan, context: InstallContext): Promise<void> {
   const { build, index, settings } = plan;
   const { environment, say, signal } = context;
@@ -93,15 +136,13 @@ async function createEnvironment(folder: string, plan: InstallPlan, context: Ins
   });
 
   const python = pythonIn(folder);
-  // By default uv stops at the first index that has a package, even in another version.
-  const install = ['pip', 'install', '--python', python, '--index-strategy', 'unsafe-first-match'];
   // `==2.16.0` would also match another build, such as 2.16.0+cpu.
   const torch = `torch${build.extra === undefined ? '' : `[${build.extra}]`}===${build.version}`;
   say(`Downloading ${describeBuild(build)}.`);
   await withProgress(path.join(folder, '..', 'cache'), build, say, async () => {
-    await uv({ args: [...install, torch], index, doing: 'install PyTorch', remedy: RETRY });
+    await uv({ args: [...INSTALL, '--python', python, torch], index, doing: 'install PyTorch', remedy: RETRY });
     // A separate step, because PyTorch's indexes have outdated copies of other packages.
-    const args = [...install, '--only-binary', ':all:', `torch===${build.version}`, ...PACKAGES];
+    const args = packageArguments(python, build.version);
     await uv({ args, doing: 'install the packages that accompany PyTorch', remedy: RETRY });
   });
 

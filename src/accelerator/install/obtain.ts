@@ -1,12 +1,15 @@
+import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { type Build, describeBuild } from './builds.ts';
 import { findPytorch, type ManagedPytorch, markInUse, type Pytorch, serves } from './environment.ts';
-import { installPytorch, requireSpace } from './install.ts';
+import { addPackages, installPytorch, isUpgradable, missingPackages, requireSpace } from './install.ts';
 import { describePlan, type InstallContext, planInstall } from './plan.ts';
 
 export interface ObtainOptions extends InstallContext {
   /** Asks for consent to the download. Without it, nothing is downloaded and no index is contacted. */
   readonly confirm?: ((question: string) => Promise<boolean>) | undefined;
+  /** Whether to offer the packages that an install by an earlier version lacks. */
+  readonly upgrades?: boolean;
 }
 
 export type Obtained<P extends Pytorch = Pytorch> =
@@ -25,11 +28,28 @@ export async function obtainPytorch(builds: readonly Build[], options: ObtainOpt
   if (found?.source === 'own') return { kind: 'ready', pytorch: found };
   const obtained: Obtained<ManagedPytorch> =
     found !== undefined && serves(found.installed, builds)
-      ? { kind: 'ready', pytorch: found }
+      ? { kind: 'ready', pytorch: options.upgrades === true ? await tryUpgrade(found, options) : found }
       : await installWithConsent(builds, options);
   if (obtained.kind === 'ready') markInUse(obtained.pytorch);
   return obtained;
 }
+
+/** Asks to add the packages that an install lacks. @returns `found` itself if nothing was added */
+export async function upgradeWithConsent(found: ManagedPytorch, options: ObtainOptions): Promise<ManagedPytorch> {
+  if (!isUpgradable(found.installed)) return found;
+  const remedy = options.confirm === undefined ? ' To upgrade it: `heliotrope pytorch install --yes`.' : '';
+  options.say(`The PyTorch install lacks ${missingPackages(found.installed).join(', ')}.${remedy}`);
+  if (!(await options.confirm?.('Download the missing packages?'))) return found;
+  return (await addPackages(options)) ?? found;
+}
+
+/** After a failed upgrade, the install still trains every run that it trained before. */
+const tryUpgrade = (found: ManagedPytorch, options: ObtainOptions): Promise<ManagedPytorch> =>
+  upgradeWithConsent(found, options).catch((error: unknown) => {
+    if (!(error instanceof HelioError)) throw error;
+    options.say(`${error.what} ${error.remedy}`);
+    return found;
+  });
 
 /** States the size of the download, asks, and installs. */
 export async function installWithConsent(

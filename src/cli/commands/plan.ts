@@ -29,6 +29,19 @@ export function registerPlan({ command, finish, context }: Registrar): void {
       number(0.01, 1e6),
       PLAN_DEFAULTS.hostSpeed,
     )
+    .option('--lora <rank>', 'plan a LoRA fine-tune of this rank; needs --tokens', whole(1, 1_024))
+    .addOption(
+      new Option('--quantization <format>', 'format of the frozen base; implies --lora 8; default: nf4').choices([
+        'nf4',
+        'int8',
+        'none',
+      ]),
+    )
+    .option(
+      '--context <tokens>',
+      "sequence length; default: the model's maximum, with LoRA at most 2048",
+      whole(1, 1e8),
+    )
     .option('--tokens <n>', 'training tokens; default: 20 per parameter', amount)
     .option('--loss <nats>', 'target loss, instead of --tokens', number(0, 100))
     .option('--deadline <duration>', 'maximum training time: 30d', duration)

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { detectGpus } from '../../accelerator/gpus/detect.ts';
 import { describeGpu } from '../../accelerator/gpus/gpu.ts';
 import { systemProbe } from '../../accelerator/gpus/probe.ts';
-import { type BuildChoice, chooseBuilds, describeBuild } from '../../accelerator/install/builds.ts';
+import { type BuildChoice, chooseBuilds, describeBuild, PACKAGES } from '../../accelerator/install/builds.ts';
 import { checkPytorch } from '../../accelerator/install/check.ts';
 import {
   findPytorch,
@@ -11,8 +11,8 @@ import {
   recordedPytorch,
   serves,
 } from '../../accelerator/install/environment.ts';
-import { isCurrent, removePytorch } from '../../accelerator/install/install.ts';
-import { installWithConsent } from '../../accelerator/install/obtain.ts';
+import { isCurrent, isUpgradable, removePytorch } from '../../accelerator/install/install.ts';
+import { installWithConsent, upgradeWithConsent } from '../../accelerator/install/obtain.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { withJson } from '../common/arguments.ts';
@@ -77,7 +77,11 @@ async function install(mode: 'install' | 'repair', options: InstallOptions, cont
   try {
     if (recorded !== undefined && (mode === 'repair' || !isReplaced(recorded, choice, options))) {
       const health = await checkPytorch(recorded, environment, signal);
-      if (health.ok) return finished(recorded, false);
+      if (health.ok) {
+        const consent = { environment, say: tell, confirm: confirmation(options.yes), signal };
+        const upgraded = await upgradeWithConsent(recorded, consent);
+        return isUpgradable(upgraded.installed) ? 1 : finished(upgraded, upgraded !== recorded);
+      }
       tell(`The install is damaged: ${health.problem}.`);
     }
     const confirm = confirmation(options.yes);
@@ -102,7 +106,8 @@ async function install(mode: 'install' | 'repair', options: InstallOptions, cont
 function isReplaced({ installed }: ManagedPytorch, { gpus, builds }: BuildChoice, { cpu }: InstallOptions): boolean {
   const isForOtherHardware = !builds.some(({ id }) => id === installed.build.id);
   if (isForOtherHardware && gpus.length === 0 && !cpu) return false;
-  return !builds.some((build) => isCurrent(installed, build));
+  const upgraded = isUpgradable(installed) ? { ...installed, packages: PACKAGES } : installed;
+  return !builds.some((build) => isCurrent(upgraded, build));
 }
 
 /** @returns 1 if the PyTorch that islands would use does not work */

@@ -17,10 +17,12 @@ import { BaseFiles } from '../../island/node/storage/base-file.ts';
 import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { type AnalyticsJob, isQuestion } from '../../protocol/run-file/job.ts';
+import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import { auditHtml } from '../../report/audit-html.ts';
 import { columnLines } from '../../report/column-text.ts';
 import { contractLines } from '../../report/contract-text.ts';
 import { numberLines } from '../../report/question-terms.ts';
+import { requirePyTorch } from '../../run/engine/local-devices.ts';
 import { csvRow } from '../../util/csv.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
@@ -188,9 +190,18 @@ async function dryRunWith({ sink }: BaseFiles, options: DryRunOptions, context: 
       'To see the exact values that this site would upload: heliotrope site review LINK --data FILE',
     );
   const files = options.data.map((file) => path.resolve(file));
+  const reason = pyTorchReason(offer.job);
+  const engine = reason === undefined ? undefined : await requirePyTorch(reason, { environment: context.environment });
   const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-dry-run-'));
   try {
-    const round = await trainFirstRound(offer, options.name, files, scratch, options.threads ?? availableParallelism());
+    const round = await trainFirstRound(
+      offer,
+      options.name,
+      files,
+      scratch,
+      options.threads ?? availableParallelism(),
+      engine,
+    );
     const written = writeRound(round, options.out);
     if (context.json) printJson({ steps: round.steps, tokens: round.tokens, loss: round.loss, files: written });
     else for (const line of linesOf(round, options.out)) print(sanitized(line));

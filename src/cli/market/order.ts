@@ -35,7 +35,10 @@ async function plannedOrder(file: string, asked: PlanOptions, context: CommandCo
   requireRentable(job);
   const { islands = job.islands, prefer = job.market?.prefer } = options;
   const prepared = await prepareRun({ ...job, islands }, folder);
-  const wants = { ...wantsFor(job, islands, prepared.parameterCount, options), workload: workloadOf(prepared) };
+  const wants = {
+    ...wantsFor(prepared.job, islands, prepared.parameterCount, options),
+    workload: workloadOf(prepared),
+  };
   return { market, wants, prefer };
 }
 

@@ -8,12 +8,14 @@ import { priceAsker, pricesOf } from '../../market/agents/provider/prices.ts';
 import { Provider } from '../../market/agents/provider/provider.ts';
 import { formatCredits, MICRO } from '../../market/core/ledger/money.ts';
 import { isIncome } from '../../market/core/ledger/statement.ts';
+import { capabilityAttributes } from '../../market/core/model/terms.ts';
 import type { Reason } from '../../protocol/status.ts';
 import { writeEarnings } from '../../provider/overview/daily-counts.ts';
 import { isWatched } from '../../provider/overview/live.ts';
 import { followSiteFile } from '../../provider/site-file.ts';
 import { isRunning, readSiteStatus } from '../../provider/status-file.ts';
 import { measureSelection } from '../../run/engine/measure-machine.ts';
+import { offeredCapabilities } from '../../run/engine/offered-capabilities.ts';
 import { type EngineOptions, engineArguments } from '../../run/engine/options.ts';
 import { selectEngine } from '../../run/engine/select-engine.ts';
 import { type Selection, selectionArguments } from '../../run/engine/selection.ts';
@@ -70,13 +72,18 @@ export async function provideOnMarket(
   });
   const client = await openMarket(options, context);
   const selection = await selectForProvider(options, context);
+  const capabilities = await offeredCapabilities(selection, options, context.environment);
+  if (!capabilities.includes('transformers') && options.engine !== 'embedded')
+    tell(
+      'runs that need PyTorch get no bids from this machine; to change that, run `heliotrope pytorch install` and restart',
+    );
   tell('measuring this machine');
   const machine = {
     ...(await measureSelection(selection, threads, context.environment)),
     prices,
     region,
     uplinkMbitPerS: uplink,
-    attributes: attribute,
+    attributes: { ...capabilityAttributes(capabilities), ...attribute },
   };
   let known = { atMs: performance.now(), terms: offerOf(site, machine, Date.now()) };
   let latest = site;

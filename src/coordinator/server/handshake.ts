@@ -10,6 +10,7 @@ import type { Event } from '../core/events.ts';
 import { leaseOf } from '../core/leases.ts';
 import { countOf, islandOf } from '../core/roster.ts';
 import type { LocalFragmentState, RunState } from '../core/state.ts';
+import { requireCapabilities } from './capabilities.ts';
 import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
@@ -212,6 +213,7 @@ export class Handshake {
         'The island joins the run directly instead.',
       );
     this.#context.inspect(peer, hello);
+    requireCapabilities(this.#options, hello);
     requireTableReader(this.#options, hello);
     requireTextReader(this.#options, hello.capabilities);
     const leaseMs = leaseOf(hello.host, settings.leaseMs);
@@ -237,12 +239,14 @@ export class Handshake {
     peer.isOtherVersion = hello.software !== `heliotrope ${version}`;
     this.#context.arrives(peer, leaseMs);
     this.#resuming.set(peer, setTimeout(() => this.#expire(peer), this.#options.resumeMs ?? RESUME_TIMEOUT_MS).unref());
+    const previews = peer.capabilities.includes('preview') && (job.model.base !== undefined || job.dpo !== undefined);
     peer.channel.send({
       kind: 'admitted',
       protocol: agreedVersion(OWN_VERSIONS, hello, 'island'),
       capabilities: [...peer.capabilities],
       run,
       leaseS: leaseMs / 1000,
+      ...(previews ? { preview: { job, role: peer.role } } : {}),
     });
   }
 

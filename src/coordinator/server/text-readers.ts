@@ -3,7 +3,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSource } from './data-source.ts';
 
-/** Keeps islands without the capability `text` from reading the run's files with version 1 of the text reader. */
+/** Keeps older islands from reading text with an earlier reader than the run's (capabilities `text` and `text-4`). */
 
 interface Run {
   readonly job: Job;
@@ -12,13 +12,19 @@ interface Run {
   readonly data?: DataSource | undefined;
 }
 
-const lacksReader = ({ job, preparation }: Run, capabilities: readonly string[]): boolean =>
-  !capabilities.includes('text') &&
-  'paths' in job.data &&
-  preparation.includes('"reader"') &&
-  (JSON.parse(preparation) as { readonly reader?: number }).reader !== undefined;
+/** The reader version that islands need. In reinforcement learning, only the host reads the prompts. */
+function readerOf({ job, preparation }: Run): number | undefined {
+  if (!('paths' in job.data) || job.rl !== undefined || !preparation.includes('"reader"')) return undefined;
+  return (JSON.parse(preparation) as { readonly reader?: number }).reader;
+}
 
-/** @throws HelioError HELIO-4006 if an older island would read the run's files from the disk that it shares with the host */
+const lacksVersion4 = (run: Run, capabilities: readonly string[]): boolean =>
+  !capabilities.includes('text-4') && (readerOf(run) ?? 1) >= 4;
+
+const lacksReader = (run: Run, capabilities: readonly string[]): boolean =>
+  (!capabilities.includes('text') && readerOf(run) !== undefined) || lacksVersion4(run, capabilities);
+
+/** @throws HelioError HELIO-4006 if an older island would read files itself: the run's on a shared disk, or its own */
 export function requireTextReader(run: Run, capabilities: readonly string[]): void {
   if (run.data?.stream !== undefined && !capabilities.includes('stream'))
     throw new HelioError(
@@ -26,7 +32,11 @@ export function requireTextReader(run: Run, capabilities: readonly string[]): vo
       "The run streams its text, which this island's version of Heliotrope does not support.",
       'Install the version that the host has. Or the host starts a run on a fixed sample: maxGB in the data set name.',
     );
-  if (capabilities.includes('files') && lacksReader(run, capabilities))
+  if (
+    capabilities.includes('files')
+      ? lacksReader(run, capabilities)
+      : run.job.data.private && lacksVersion4(run, capabilities)
+  )
     throw new HelioError(
       'HELIO-4006',
       "This island's version of Heliotrope would read the run's text differently than the host.",

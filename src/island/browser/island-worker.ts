@@ -8,6 +8,7 @@ import { RemoteExchange } from '../trainer/remote-exchange.ts';
 import { RemoteTrainer } from '../trainer/remote-trainer.ts';
 import { ReconnectingConnection } from '../transport/reconnecting-connection.ts';
 import { loadBrowserIdentity } from './identity.ts';
+import { requireTabMemory } from './memory-limit.ts';
 import type { BrowserIslandStatus, FromIsland, IslandStart, ToIsland } from './page-messages.ts';
 import { VisitorRules } from './visitor-rules.ts';
 import { openBrowserSocket } from './web-socket-wire.ts';
@@ -83,6 +84,7 @@ async function run(start: IslandStart): Promise<Awaited<ReturnType<IslandSession
     evaluates: true,
     rules: own,
     kind: 'tab',
+    requireMemory: requireTabMemory,
     keepReceipt: ({ tokens }: Receipt) => {
       merged.merges++;
       merged.tokens += tokens;

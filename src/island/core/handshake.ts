@@ -4,6 +4,7 @@ import { runInvitedTo } from '../../protocol/invitation.ts';
 import { manifestProblem } from '../../protocol/manifest.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
 import { readJob } from '../../protocol/run-file/job.ts';
+import { REQUIREMENTS } from '../../protocol/run-file/requirements.ts';
 import { CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { IslandPlatform } from './platform.ts';
@@ -26,6 +27,8 @@ export type HelloFields = Pick<
   | 'fetchesResult'
   | 'upBitsPerS'
 >;
+
+const NOT_IN_BROWSERS = ['rl', ...REQUIREMENTS.filter((each) => each.needsPyTorch).map((each) => each.capability)];
 
 /**
  * Builds the `hello` message: the island's identity, capabilities and signature of the challenge for this run.
@@ -52,7 +55,7 @@ export async function helloOf(
     capabilities: CAPABILITIES.filter(
       (name) =>
         (name !== 'files' || platform.data.kind === 'shared') &&
-        (name !== 'rl' || kind !== 'tab') &&
+        (kind !== 'tab' || !NOT_IN_BROWSERS.includes(name)) &&
         (name !== 'gather' || platform.exchangesDirectly === true) &&
         (name !== 'result' || platform.fetchesResult === true),
     ),

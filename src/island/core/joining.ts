@@ -3,6 +3,7 @@
 import { countFragments } from '../../outer/shared-momentum.ts';
 import type { CoordinatorMessage } from '../../protocol/messages.ts';
 import { onlyPyTorch } from '../../protocol/run-file/external.ts';
+import { hasBaseFile } from '../../protocol/run-file/requirements.ts';
 import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { received, withOverlap } from './fragment-clock.ts';
@@ -44,8 +45,8 @@ export function onAdmitted(turn: IslandTransition, { run }: CoordinatorMessage &
 export function onWelcome(turn: IslandTransition, welcome: Welcome): void {
   const { link, prepared } = turn.state;
   if (link !== 'joining' || turn.state.awaited !== null) throw malformedMessage('sent a second welcome message');
-  const { outer, model } = welcome.job;
-  const withBase = model.lora !== undefined;
+  const { outer } = welcome.job;
+  const withBase = hasBaseFile(welcome.job);
   for (const feature of turn.features) feature.onWelcome?.(turn, welcome);
   if (welcome.fragments.some((fragment) => fragment >= countFragments(outer)))
     throw malformedMessage(`announced fragment ${Math.max(...welcome.fragments)} of ${countFragments(outer)}`);

@@ -3,6 +3,7 @@ import { parametersOf } from '../../ml/models/model.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { Role } from '../../protocol/rl.ts';
+import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { DEFAULT_SPILL_MB } from '../../util/floats.ts';
@@ -17,6 +18,8 @@ export interface ParameterCounts {
 }
 
 const FLOAT_BYTES = 4;
+/** Four bits, and a float32 scale for each block of 64 weights (QLoRA, arXiv 2305.14314). */
+export const NF4_BYTES = 0.5625;
 
 /**
  * Parameter counts for the smallest vocabulary or input, available before any data is read.
@@ -47,7 +50,7 @@ export const islandBytes = (
   { trained, frozen }: ParameterCounts,
   quantization = quantizationOf(job, frozen),
 ): number =>
-  (quantization === 'int8' ? 1 : FLOAT_BYTES) * frozen +
+  (pyTorchReason(job) !== undefined ? NF4_BYTES : quantization === 'int8' ? 1 : FLOAT_BYTES) * frozen +
   FLOAT_BYTES *
     trained *
     ((job.inner.optimizer === 'adamw' ? 4 : 3) + (FLOAT_BYTES * trained < DEFAULT_SPILL_MB * 2 ** 20 ? 1 : 0));
@@ -55,19 +58,31 @@ export const islandBytes = (
 /** Merged weights and the average of a merge. A frozen base model is streamed from its files. */
 export const coordinatorBytes = ({ trained }: ParameterCounts): number => FLOAT_BYTES * 2 * trained;
 
-/** The memory that an island needs for a run, known from the welcome message before the weights arrive. */
-export function islandMemoryNeed(job: Job, fragments: readonly Fragment[], role?: Role): MemoryNeed | undefined {
-  const frozen = minParameterCounts(job)?.frozen;
-  if (frozen === undefined) return undefined;
+/**
+ * The RAM that an island needs for a run, known before the weights arrive.
+ *
+ * @param fragments undefined before the welcome message
+ * @param pyTorchDevice undefined for the embedded engine. PyTorch checks its device's memory itself.
+ */
+export function islandMemoryNeed(
+  job: Job,
+  fragments: readonly Fragment[] | undefined,
+  role?: Role,
+  pyTorchDevice?: string,
+): MemoryNeed | undefined {
+  const counts = minParameterCounts(job);
+  if (counts === undefined) return undefined;
+  const frozen = pyTorchDevice === undefined ? counts.frozen : 0;
   // Any further fragments hold shared momentum.
-  const trained = fragments.slice(0, job.outer.fragments).reduce((sum, { elements }) => sum + elements, 0);
+  const trained =
+    fragments?.slice(0, job.outer.fragments).reduce((sum, { elements }) => sum + elements, 0) ?? counts.trained;
   // A rollout island has no optimizer state, and can hold every weight in int8.
   // A learner's base is never quantized, because rollouts are checked against it.
   const quantization = role === 'learner' ? 'none' : undefined;
   const bytes = role === 'rollout' ? trained + frozen : islandBytes(job, { trained, frozen }, quantization);
   return {
     task: role === 'rollout' ? 'Generating in this run' : 'Training in this run',
-    parameters: trained + frozen,
+    parameters: trained + counts.frozen,
     residentBytes: bytes,
     allocatedBytes: bytes,
     remedy: 'Join from a machine with more memory, or raise the limit.',

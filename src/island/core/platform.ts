@@ -8,6 +8,7 @@ import type { IslandLocation } from '../../protocol/location.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import type { Role } from '../../protocol/rl.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { Terms } from './contract.ts';
 import type { DataAccess } from './data-access.ts';
@@ -50,8 +51,12 @@ export interface IslandPlatform {
   readonly upBitsPerS?: number | null;
   /** Called on joining, with the network traffic that each round will cause. */
   welcomed?(bytes: ExchangeBytes): void;
-  /** Absent if memory limits are unknown, as in a browser. @throws HelioError HELIO-2003 */
+  /** Absent if memory limits are unknown. @throws HelioError HELIO-2003 */
   requireMemory?(need: MemoryNeed): void;
+  /** Called once, before the trainer is prepared. */
+  readonly onJob?: ((job: Job) => void) | undefined;
+  /** Readies the engine before the model is downloaded, which may take minutes. @throws HelioError if it cannot train */
+  review?(preview: RunPreview): Promise<void>;
   /** The island's type. The coordinator gives a browser tab a longer heartbeat timeout than a process. */
   readonly kind: 'process' | 'tab' | 'cluster';
   keepReceipt(receipt: Receipt, signature: string, hostKey: string): void;
@@ -128,4 +133,10 @@ export interface Span {
 export interface ExchangeBytes {
   readonly upBytes: number;
   readonly downBytes: number;
+}
+
+/** What an island knows of a run before it downloads anything. */
+export interface RunPreview {
+  readonly job: Job;
+  readonly role?: IslandPlatform['role'];
 }

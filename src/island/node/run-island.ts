@@ -22,6 +22,7 @@ import type {
   IslandPlatform,
   OwnerRules,
   RunEnergyLog,
+  RunPreview,
 } from '../core/platform.ts';
 import { ButterflyExchange } from '../features/butterfly/butterfly-exchange.ts';
 import { butterflyExtension } from '../features/butterfly/direct-link.ts';
@@ -53,6 +54,8 @@ export interface NodeIslandOptions {
   readonly gpuMemoryBytes?: number | undefined;
   /** Default: the embedded engine. */
   readonly engine?: EngineChoice | undefined;
+  /** Called before a base model is downloaded. Returns the engine for this run, which replaces `engine`. */
+  readonly review?: ((preview: RunPreview) => Promise<EngineChoice>) | undefined;
   readonly stateFolder: (run: string) => string;
   /** The data that the owner allows training on. Paths are absolute. */
   readonly data: DataAccess;
@@ -78,6 +81,7 @@ export interface NodeIslandOptions {
   readonly onSession?:
     | ((state: () => Pick<IslandSession, 'link' | 'isTraining'> & { engine: EngineReport | undefined }) => void)
     | undefined;
+  readonly onJob?: IslandPlatform['onJob'];
   readonly onReceipt?: ((receipt: Receipt) => void) | undefined;
   /** Port for butterfly exchange with other islands; 0 for any, undefined to go through the coordinator only. */
   readonly listen?: number | undefined;
@@ -135,6 +139,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   let folder: string | undefined;
   // An island with private data reveals its updates only to the host.
   const exchangesDirectly = options.listen !== undefined && options.data.kind !== 'own';
+  let choice = options.engine;
   const host: IslandPlatform = {
     name: options.name,
     identity: options.identity,
@@ -145,7 +150,14 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     get engineReport() {
       return engineReport;
     },
-    pyTorchDevice: options.engine?.kind === 'pytorch' ? options.engine.device : undefined,
+    get pyTorchDevice() {
+      return choice?.kind === 'pytorch' ? choice.device : undefined;
+    },
+    async review(preview) {
+      if (options.review === undefined) return;
+      choice = await options.review(preview);
+      await engine.call('useEngine', [choice]);
+    },
     stateFolder(run) {
       folder = options.stateFolder(run);
       return folder;
@@ -159,6 +171,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     contract: options.contract,
     rules: options.rules,
     books: options.books,
+    onJob: options.onJob,
     kind: 'process',
     requireMemory,
     get upBitsPerS() {

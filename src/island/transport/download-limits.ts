@@ -6,8 +6,8 @@ import type { Manifest } from '../../protocol/manifest.ts';
 
 /** A tokenizer or table layout. */
 export const MAX_PREPARATION_BYTES = 2 ** 28;
-/** Frozen base weights, which are streamed to disk: eight billion 16-bit values. */
-export const MAX_BASE_BYTES = 2 ** 34;
+/** Frozen base weights, which are streamed to disk: 137 billion 16-bit values. */
+export const MAX_BASE_BYTES = 2 ** 38;
 /** Upper bounds for every codec: bytes per value, and fixed overhead. */
 const BYTES_PER_ELEMENT = 8;
 const OVERHEAD_BYTES = 2 ** 20;

@@ -1,7 +1,9 @@
 /**
  * Chooses how an island trains: with PyTorch on the GPU, else with WebGPU, else with the faster engine on the CPU.
- * Every choice but the embedded engine on the CPU must pass a self-test first.
+ * Every choice but the embedded engine on the CPU must pass a self-test first. A run that only PyTorch can
+ * train gets PyTorch or an error.
  */
+
 import { detectGpus } from '../../accelerator/gpus/detect.ts';
 import { type Gpu, marketModel, visibleDevices } from '../../accelerator/gpus/gpu.ts';
 import { systemProbe } from '../../accelerator/gpus/probe.ts';
@@ -11,6 +13,7 @@ import { obtainPytorch } from '../../accelerator/install/obtain.ts';
 import type { ParameterCounts } from '../../island/core/memory-need.ts';
 import { embeddedEngineReason } from '../../island/node/trainer/pytorch-engine.ts';
 import { nodeProviders, requireProvider } from '../../ml/engine/node-runtime.ts';
+import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { EngineOptions } from './options.ts';
@@ -34,6 +37,8 @@ export interface SelectionContext extends SelfTestContext {
   readonly run?: KnownRun | undefined;
   /** Asks the host for the run, if `run` is unknown. Called only before a download would be proposed. */
   readonly fetchRun?: () => Promise<KnownRun | undefined>;
+  /** Asks for PyTorch on one device, for inference. The clause says why the embedded engine cannot be used. */
+  readonly inferenceReason?: string;
   /** Receives every reason for the choice, also those too routine for `say`. `ok` is false for a failed self-test. */
   readonly explain?: (sentence: string, ok?: boolean) => void;
 }
@@ -54,6 +59,9 @@ const NAMED_GPUS = {
   coreml: { what: 'an Apple GPU', has: (gpu: Gpu) => gpu.vendor === 'apple' },
   dml: { what: 'an NVIDIA, AMD or Intel GPU', has: (gpu: Gpu) => gpu.vendor !== 'apple' },
 } as const;
+
+export const namedGpus = (device: 'auto' | keyof typeof NAMED_GPUS, gpus: readonly Gpu[]): readonly Gpu[] =>
+  device === 'auto' ? gpus : gpus.filter(NAMED_GPUS[device].has);
 
 /** Another engine must beat the embedded one on the CPU by more than the noise of the measurement. */
 const MIN_SPEEDUP = 1.15;
@@ -97,14 +105,24 @@ export async function selectEngine(
   checkEngineOptions(options);
   requireProvider('cpu');
   const selections = await new Selector(options, context, machine).select();
+  if (context.inferenceReason !== undefined) return selections;
   for (const text of new Set(selections.filter((each) => !isEmbeddedCpu(each)).map(describeSelection)))
     context.say(`training with ${text}`);
   return selections;
 }
 
+/** For a caller that selects again once it knows the run, so that an unchanged choice is reported once. */
+export function withoutRepeats(say: SelectionContext['say']): SelectionContext['say'] {
+  const said = new Set<string>();
+  return (sentence) => {
+    if (!said.has(sentence)) say(sentence);
+    said.add(sentence);
+  };
+}
+
 class Selector {
   readonly #device: NonNullable<EngineOptions['device']>;
-  readonly #engine: EngineOptions['engine'];
+  readonly #namedEngine: EngineOptions['engine'];
   readonly #context: SelectionContext;
   readonly #machine: typeof MACHINE;
   #run: KnownRun | undefined;
@@ -113,7 +131,7 @@ class Selector {
 
   constructor({ device = 'auto', engine }: EngineOptions, context: SelectionContext, machine: typeof MACHINE) {
     this.#device = device;
-    this.#engine = engine;
+    this.#namedEngine = engine;
     this.#context = context;
     this.#machine = machine;
     this.#run = context.run;
@@ -121,11 +139,16 @@ class Selector {
 
   async select(): Promise<readonly Selection[]> {
     const device = this.#device;
+    if (this.#pyTorchReason !== undefined && (device === 'webgpu' || this.#namedEngine === 'embedded'))
+      throw new HelioError(
+        'HELIO-2003',
+        `PyTorch is needed, because ${this.#pyTorchReason}.`,
+        `Remove ${device === 'webgpu' ? '--device webgpu' : '--engine embedded'}.`,
+      );
     if (device === 'webgpu') return this.#namedWebGpu();
     if (device === 'cpu') return this.#engine === 'pytorch' ? this.#onCpu() : [EMBEDDED_CPU];
     if (this.#isSmall) return [EMBEDDED_CPU];
-    const found = await this.#machine.gpus(this.#context.environment);
-    const gpus = device === 'auto' ? found : found.filter(NAMED_GPUS[device].has);
+    const gpus = namedGpus(device, await this.#machine.gpus(this.#context.environment));
     const onGpus = (await this.#pytorchOn(gpus)) ?? (this.#isSmall ? [EMBEDDED_CPU] : await this.#webGpuOn(gpus));
     if (onGpus !== undefined) return this.#explained(onGpus);
     if (device === 'auto') return this.#explained(await this.#onCpu());
@@ -136,6 +159,14 @@ class Selector {
         : `--device ${device} cannot train here. ${this.#obstacles.join(' ')}`,
       'Omit --device to use the fastest device that works. `heliotrope doctor` shows what was found.',
     );
+  }
+
+  get #pyTorchReason(): string | undefined {
+    return this.#context.inferenceReason ?? (this.#run && pyTorchReason(this.#run.job));
+  }
+
+  get #engine(): EngineOptions['engine'] {
+    return this.#pyTorchReason === undefined ? this.#namedEngine : 'pytorch';
   }
 
   get #isAutomatic(): boolean {
@@ -194,7 +225,8 @@ class Selector {
       };
     };
     const passed: Selection[] = [];
-    for (const group of groupsOf(gpus, this.#context.islands ?? 1)) {
+    const { islands = 1, inferenceReason } = this.#context;
+    for (const group of groupsOf(gpus, inferenceReason === undefined ? islands : gpus.length)) {
       // GPUs that cannot work together may still work alone.
       for (const tried of group.length === 1 ? [group] : [group, ...group.map((gpu) => [gpu])]) {
         if (!(await this.#passes('check', on(tried), tried))) continue;
@@ -225,9 +257,17 @@ class Selector {
     if (python !== undefined) {
       const pytorch = { python, device: 'cpu', gpus: 1, env: {} };
       const selection: Selection = { device: 'cpu', pytorch, mayFallBack: !isRequired };
+      // The self-test compares training steps, and a CPU has no driver to distrust.
+      if (this.#context.inferenceReason !== undefined) return [selection];
       if (await this.#passes(isRequired ? 'check' : 'compare', selection, [])) return [selection];
     }
     if (!isRequired) return [EMBEDDED_CPU];
+    if (this.#pyTorchReason !== undefined)
+      throw new HelioError(
+        'HELIO-2003',
+        `PyTorch is needed, because ${this.#pyTorchReason}. ${this.#obstacles.join(' ')}`,
+        'Run `heliotrope pytorch install`, or set HELIOTROPE_PYTHON to a Python with torch, transformers and peft.',
+      );
     throw new HelioError(
       'HELIO-2003',
       `--engine pytorch cannot train here. ${this.#obstacles.join(' ')}`,
@@ -244,10 +284,12 @@ class Selector {
     signal?.throwIfAborted();
     if (this.#isSmall) return undefined;
     const reason = this.#run && embeddedEngineReason(this.#run.job);
+    if (!isInstalled && confirm !== undefined && this.#pyTorchReason !== undefined)
+      say(`PyTorch is needed, because ${this.#pyTorchReason}.`);
     try {
       const obtained =
         reason === undefined
-          ? await this.#machine.obtainPytorch(builds, { environment, say, confirm, signal })
+          ? await this.#machine.obtainPytorch(builds, { environment, say, confirm, signal, upgrades: true })
           : ({ kind: 'unavailable', reason: `PyTorch is not used, because ${reason}.` } as const);
       if (obtained.kind === 'ready') return obtained.pytorch.python;
       this.#blocked(obtained.reason);

@@ -3,6 +3,7 @@ import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
 import { examplePrivacyNotices } from '../../config/checks/example-privacy-checks.ts';
 import { outerNotices } from '../../config/checks/outer-checks.ts';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
+import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import { estimateEnergy } from '../../energy/accounting/index.ts';
 import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
@@ -15,6 +16,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { privacyNotices } from '../../report/run-notices.ts';
 import { bytes, integer } from '../../util/format.ts';
 import { readRunFileAndBase } from '../folder/find-model.ts';
+import { keyWarnings, runFileText } from '../prepare/key-warnings.ts';
 import { frozenFile } from '../prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../prepare/prepare-run.ts';
 import { runTrial, type TrialOptions } from './trial-run.ts';
@@ -74,7 +76,10 @@ export function plannedSteps(stop: Job['stop'], tokensPerStep: number, timeOf: (
 export async function planRun(
   file: string,
   islands: number | undefined,
-  options: Omit<TrialOptions, 'threads'>,
+  options: Omit<TrialOptions, 'threads'> & {
+    /** Chooses the engine for the prepared job, instead of `engineArguments`. */
+    readonly selectEngine?: (job: Job) => Promise<TrialOptions['engineArguments']>;
+  },
 ): Promise<Plan | undefined> {
   options.onStage?.('loading the model and preparing the data');
   const { job: read, folder } = await readRunFileAndBase(file, islands);
@@ -83,7 +88,8 @@ export async function planRun(
   const { job, model, trainedCount, parameterCount, targets } = prepared;
   const cores = availableParallelism();
   const threadsPerIsland = Math.max(1, Math.floor(cores / job.islands));
-  const measured = await runTrial(prepared, { ...options, threads: threadsPerIsland });
+  const engineArguments = (await options.selectEngine?.(job)) ?? options.engineArguments;
+  const measured = await runTrial(prepared, { ...options, engineArguments, threads: threadsPerIsland });
   if (measured === undefined) return undefined;
   const concurrency = Math.min(job.islands, Math.max(1, Math.floor(cores / threadsPerIsland)));
   const tokensPerStep = targets.perStep * job.islands;
@@ -144,7 +150,10 @@ export async function planRun(
     energyWh: energy.energyWh,
     energyMethod: energy.energyMethod,
     gCO2e: energy.gCO2e,
-    warnings: warningsOf(prepared, tokens, job.islands * memoryPerIslandBytes + coordinatorMemoryBytes, cores),
+    warnings: [
+      ...keyWarnings(runFileText(file), prepared),
+      ...warningsOf(prepared, tokens, job.islands * memoryPerIslandBytes + coordinatorMemoryBytes, cores),
+    ],
   };
 }
 
@@ -180,7 +189,10 @@ function warningsOf(
     ...energyPlanNotices(job, Date.now()),
     ...when(job.islands > 8, `${job.islands} islands: beyond 8, additional islands have diminishing returns.`),
     ...when(job.islands > cores, `${job.islands} islands share ${cores} cores: they take turns.`),
-    ...when(epochs > 4, `The run makes ${epochs.toFixed(1)} passes over the data: expect overfitting.`),
+    ...when(
+      epochs > 4 && !isFineTune(job),
+      `The run makes ${epochs.toFixed(1)} passes over the data: expect overfitting.`,
+    ),
     ...when(
       memoryBytes > 0.8 * totalmem(),
       `Islands and coordinator need about ${bytes(memoryBytes)}; this machine has ${bytes(totalmem())}.`,

@@ -161,7 +161,8 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
 
 /** Replaces a large corpus, which islands would tokenize to disk, with its first few megabytes. */
 async function sampledData({ job, dataFolder }: BuiltinRun, folder: string): Promise<Partial<Job>> {
-  if (!('paths' in job.data)) return {};
+  // `recordOf` cannot write preference pairs.
+  if (!('paths' in job.data) || job.dpo !== undefined) return {};
   const { training } = await openJobCorpus(job, trustedFiles(job, dataFolder));
   if (training.bytes <= LONG_TEXT_BYTES) return {};
   const file = path.join(folder, 'sample.jsonl');

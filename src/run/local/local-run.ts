@@ -27,6 +27,8 @@ export interface LocalRunOptions {
   readonly device?: string;
   /** `join` arguments that name the engine and device. The islands take the lists in turn. */
   readonly engineArguments?: readonly (readonly string[])[] | undefined;
+  /** Called once the run is prepared. A result replaces `engineArguments`. */
+  readonly reselect?: (line: Serving) => Promise<LocalRunOptions['engineArguments']>;
   /** Name and extra `join` arguments of each island. Default: island-1, island-2 and so on. */
   readonly homes?: readonly { readonly name: string; readonly joinArguments: readonly string[] }[];
   /** The last `islands` islands train with PyTorch, using this interpreter. */
@@ -157,8 +159,9 @@ class CoordinatorSupervisor {
       switch (line?.kind) {
         case 'serving':
           if (this.#served === undefined) {
+            const engineArguments = await this.#options.reselect?.(line);
             this.#options.onServing(line);
-            this.#islands.start(line);
+            this.#islands.start(line, engineArguments);
           }
           this.#served = line;
           break;
@@ -236,7 +239,7 @@ export class IslandSupervisor {
     return this.#fatalError.promise;
   }
 
-  start(serving: JoinedRun): void {
+  start(serving: JoinedRun, engineArguments = this.#engineArguments): void {
     const threads = this.#threads ?? Math.max(1, Math.floor(availableParallelism() / serving.islands));
     const inNode = Math.max(0, serving.islands - (this.#torch?.islands ?? 0));
     const plain = Array.from({ length: serving.islands }, (_, i) =>
@@ -245,7 +248,7 @@ export class IslandSupervisor {
         : { name: `torch-${i + 1 - inNode}`, joinArguments: undefined },
     );
     for (const [i, { name, joinArguments }] of (this.#homes ?? plain).entries()) {
-      const engine = this.#engineArguments[i % this.#engineArguments.length]!;
+      const engine = engineArguments[i % engineArguments.length]!;
       this.#launch(name, serving, threads, joinArguments && [...engine, ...joinArguments]);
     }
   }

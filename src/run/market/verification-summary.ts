@@ -9,7 +9,7 @@ import { whyUnverifiable } from '../verification/verifiable.ts';
 /** A notice if the work of the run in `folder` cannot be verified; otherwise undefined. */
 export function verificationNotice(folder: string, { flopPerToken }: OrderRequirements): string | undefined {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
-  // With LoRA, only the adapters are trained, and they are small regardless of the base model's size.
+  // With LoRA, `whyUnverifiable` counts the trained parameters itself.
   const parameters = job.model.lora === undefined ? flopPerToken / flopPerTokenOf(1) : 0;
   const why = whyUnverifiable(job, parameters);
   return why && `the work of rented islands is not verified (docs/guides/market.md): ${why}`;

@@ -1,5 +1,6 @@
 import path from 'node:path';
 import { trainingOf } from '../../island/core/layout.ts';
+import { activeParameters } from '../../island/core/model-cost.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
 import { flopPerTokenOf, type Speeds, type Workload } from '../../market/core/model/throughput.ts';
 import { isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
@@ -23,7 +24,7 @@ const MERGE_FLOP_PER_PARAMETER = 2_000;
 
 /** Forward FLOPs per token or example: two per weight use, plus attention (PaLM, arXiv 2204.02311, appendix B). */
 function forwardFlop(model: ModelConfig): number {
-  const weights = 2 * countParameters(parametersOf(model));
+  const weights = 2 * activeParameters(model);
   if (isLanguage(model)) return weights + 4 * model.layers * model.width * model.contextLength;
   if (model.architecture !== 'cnn') return weights;
   // A 3 × 3 kernel is used at every pixel, and each stage halves height and width.
@@ -43,7 +44,7 @@ export function flopPerStep(training: Training): number {
   const specs = parametersOf(model);
   const trained = trainable(specs);
   // The backward pass costs twice the forward pass, less the gradients of frozen weights.
-  const frozen = 2 * (countParameters(specs) - countParameters(trained));
+  const frozen = 2 * (activeParameters(model, specs) - activeParameters(model, trained));
   const passes = ((recompute === true ? 4 : 3) * forwardFlop(model) - frozen) * positionsPerStep(training);
   if (optimizer.kind !== 'muon') return passes;
   // A Newton–Schulz iteration on an n × k matrix (n ≤ k) has two products of 2n²k operations and one of 2n³.
@@ -54,16 +55,25 @@ export function flopPerStep(training: Training): number {
   return passes + (optimizer.newtonSchulzSteps ?? 3) * iteration;
 }
 
-/** An island's cost per paid token. Only loss targets are paid; prompts, padding, validation and merges add cost. */
+/** Engines do not compute a record's padding. DPO has two records per pair, and a forward pass of the reference model. */
+function stepFlopOf({ job, model, records }: BuiltinRun): number {
+  const training = trainingOf(job, model);
+  if (records === undefined || !isLanguage(model) || ('packing' in job.data && job.data.packing))
+    return flopPerStep(training);
+  const rows = job.dpo === undefined ? 1 : 2;
+  const contextLength = Math.min(job.context, Math.ceil(records.meanTokens / rows));
+  const step = { ...training, model: { ...model, contextLength }, batchSize: rows * training.batchSize };
+  return flopPerStep(step) + (job.dpo === undefined ? 0 : positionsPerStep(step) * forwardFlop(step.model));
+}
+
+/** An island's cost per paid token. Only loss targets are paid; prompts, validation and merges add cost. */
 export function workloadOf(run: BuiltinRun): Workload {
   const { job, model, targets, fragments, trainedCount, heldOutTokens } = run;
   const { outer, evaluation } = job;
   const tokensPerRound = Math.max(1, targets.perStep * outer.innerSteps);
   const validated = Math.min(heldOutTokens, evaluation.tokens) / (job.islands * evaluation.everyMerges);
   const flopPerRound =
-    outer.innerSteps * flopPerStep(trainingOf(job, model)) +
-    validated * forwardFlop(model) +
-    MERGE_FLOP_PER_PARAMETER * trainedCount;
+    outer.innerSteps * stepFlopOf(run) + validated * forwardFlop(model) + MERGE_FLOP_PER_PARAMETER * trainedCount;
   const isOverlapped = outer.overlapSteps > 0 || outer.oneStepDelay;
   const uploadBytes = bytesPerRound(outer, fragments, (fragment) => codecFor(outer.upCodec, fragment).mostBytes);
   return {

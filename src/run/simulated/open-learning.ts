@@ -1,4 +1,6 @@
+import { rmSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
+import path from 'node:path';
 import { checkLocalRunMemory } from '../../config/checks/memory-checks.ts';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
 import { fetchHubDatasets } from '../../config/hub/dataset.ts';
@@ -6,12 +8,16 @@ import { SpillBuffer } from '../../coordinator/aggregation/spill-buffer.ts';
 import type { BatchList } from '../../data/batches.ts';
 import type { DataSizes } from '../../island/core/layout.ts';
 import { trustedFiles } from '../../island/node/data/data-files.ts';
+import { stateFolder } from '../../island/node/storage/state-folder.ts';
+import { pyTorchEngineFor } from '../../island/node/trainer/pytorch-engine.ts';
 import { LocalTrainer, seedOf } from '../../island/trainer/local-trainer.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { readSafetensors } from '../../ml/tensor/safetensors.ts';
+import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { pack } from '../../outer/fragments/fragments.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
+import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ClientData, LearningContext } from '../../simulate/learning/learner.ts';
 import { Learning } from '../../simulate/learning/learning.ts';
@@ -19,6 +25,9 @@ import type { Partitioning } from '../../simulate/learning/partition.ts';
 import { SharedTrainer } from '../../simulate/learning/shared-trainer.ts';
 import type { SimulatedRun } from '../../simulate/world/description.ts';
 import { HelioError } from '../../util/errors.ts';
+import { writePiecesAtomic } from '../../util/files.ts';
+import { scratchFolder } from '../../util/scratch-folder.ts';
+import { requirePyTorch } from '../engine/local-devices.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { frozenFile, initialParameters } from '../prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../prepare/prepare-run.ts';
@@ -58,7 +67,10 @@ export async function openLearning(
   checkLocalRunMemory(asked, folder, 1, true);
   const hub = await fetchHubDatasets(asked, { cannotStream: 'a simulation reads its text from disk' });
   const run = await prepareRun(hub.job, folder);
-  const prepared = { ...run, notices: [...hub.notices, ...run.notices] };
+  const last = run.job.checkpoints.keepBest
+    ? ['A simulation saves its last model: checkpoints.keepBest does not apply.']
+    : [];
+  const prepared = { ...run, notices: [...hub.notices, ...run.notices, ...last] };
   const { job, fragments } = prepared;
   const { dataOf, heldOut } = await clientData(prepared, trustedFiles(job, folder), dealing);
   const seeds = new Map(await Promise.all(names.map(async (name) => [name, await seedOf(job, name)] as const)));
@@ -127,13 +139,21 @@ async function trainerOf(prepared: BuiltinRun, dataOf: LearningContext['dataOf']
     preparation.kind === 'text'
       ? { kind: 'text', vocabularySize: prepared.tokenizer!.vocabularySize }
       : { kind: 'examples', shape: preparation.shape, outputs: preparation.outputs };
+  const reason = pyTorchReason(job);
+  const pytorch = reason === undefined ? undefined : await requirePyTorch(reason);
+  // Python reads the base from a file.
+  const file = pytorch && path.join(scratchFolder(stateFolder(process.env), 'simulation'), 'base.safetensors');
+  if (file !== undefined && frozen !== null) writePiecesAtomic(file, frozen.pieces());
   const trainer = new LocalTrainer({
+    otherEngine: async (request) => pytorch && pyTorchEngineFor(pytorch, request, () => {}),
     runtime: async (device) => nodeRuntime(device),
     openData: async (_, seed) => ({ sizes, data: dataOf(0, seed) }),
-    openBase: (base) => readSafetensors(base as Uint8Array, 'the base'),
+    openBase: (base) => ('file' in base ? openSafetensors(base.file) : readSafetensors(base, 'the base')),
     checkpoints: async () => undefined,
     say: () => {},
-    close: () => {},
+    close() {
+      if (file !== undefined) rmSync(path.dirname(file), { recursive: true, force: true });
+    },
   });
   await trainer.prepare(
     {
@@ -148,7 +168,7 @@ async function trainerOf(prepared: BuiltinRun, dataOf: LearningContext['dataOf']
         evaluates: true,
       },
       preparation: '',
-      base: frozen === null ? null : Buffer.concat([...frozen.pieces()]),
+      base: frozen === null ? null : file !== undefined ? { file } : Buffer.concat([...frozen.pieces()]),
       threads: Math.max(1, Math.floor(availableParallelism() / job.islands)),
       device: 'cpu',
       stateFolder: '',

@@ -1,4 +1,7 @@
+import { minParameterCounts } from '../../island/core/memory-need.ts';
 import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
+import { MAX_VERIFIED_BASE_PARAMETERS } from '../../market/core/verification-rate.ts';
+import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
 /**
@@ -11,9 +14,15 @@ const MAX_PARAMETERS = 150e6;
  * Why this run's rounds cannot be recomputed, or undefined if they can. An island must start each round from exactly
  * the merged parameters of the whole model, on data that the host also has.
  */
-export function whyUnverifiable({ outer, model, data, inner, rl }: Job, parameters: number): string | undefined {
+export function whyUnverifiable(job: Job, parameters: number): string | undefined {
+  const { outer, model, data, inner, rl } = job;
   if (rl !== undefined) return 'its rollouts are not stored (learners check them, but nobody checks a learner)';
-  if (parameters > MAX_PARAMETERS) return `it has more than ${MAX_PARAMETERS / 1e6} million parameters`;
+  const reason = pyTorchReason(job);
+  if (reason !== undefined) return `${reason}, which the host's embedded engine cannot recompute`;
+  const { trained = parameters, frozen = 0 } = (model.lora && minParameterCounts(job)) ?? {};
+  if (frozen > MAX_VERIFIED_BASE_PARAMETERS)
+    return `its base has more than ${MAX_VERIFIED_BASE_PARAMETERS / 1e9} billion parameters`;
+  if (trained > MAX_PARAMETERS) return `it has more than ${MAX_PARAMETERS / 1e6} million parameters`;
   if (model.architecture === 'external') return "only its islands have the model's code";
   if (data.private) return 'its data is private';
   if (streamedDatasetOf({ data }) !== undefined) return 'its text is streamed; set maxGB in the data set name';

@@ -18,6 +18,7 @@ from torch import nn
 from heliotrope import _platform
 from heliotrope.assignment import Assignment
 from heliotrope.builtin.devices import device_name
+from heliotrope.builtin.preflight import check_job
 from heliotrope.builtin.trainer import BuiltinTrainer
 from heliotrope.errors import HelioError, explain_os_error
 from heliotrope.island.calls import Evaluation
@@ -59,6 +60,9 @@ class BuiltinLoop(Loop):
     def trainer(self) -> BuiltinTrainer:
         assert self._trainer is not None
         return self._trainer
+
+    def review(self, job: Mapping[str, Any]) -> None:
+        check_job(job, self._machine.device)
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
         self.trainer.renew_data(base_url, data_offer)

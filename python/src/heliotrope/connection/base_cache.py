@@ -16,7 +16,7 @@ from typing import Final
 
 from heliotrope.protocol.hashes import HASH_PATTERN
 
-_DEFAULT_MAX_BYTES: Final = 10e9
+_DEFAULT_MAX_BYTES: Final = 40e9
 # A base used this recently is not evicted, because another island may be about to load it.
 _IN_USE_S: Final = 600
 # A download that has not grown for this long was left behind by a killed process.

@@ -8,8 +8,8 @@ from heliotrope.protocol.manifest import Fragment
 
 MAX_PREPARATION_BYTES: Final = 2**28
 """Limit for a tokenizer or a table layout."""
-MAX_BASE_BYTES: Final = 2**34
-"""Limit for frozen base weights, which are streamed to disk: four billion float32 parameters."""
+MAX_BASE_BYTES: Final = 2**38
+"""Limit for frozen base weights, which are streamed to disk: 137 billion 16-bit values."""
 
 # Upper bounds over all codecs: bytes per value, and fixed overhead.
 _BYTES_PER_ELEMENT: Final = 8

@@ -98,6 +98,9 @@ class Trainer(Protocol):
     def evaluate(self, parameters: tuple[Floats, ...], part: int, of: int) -> Evaluation:
         """Evaluate global parameters on one part of the held-out data, then restore the local parameters."""
 
+    def review(self, job: Mapping[str, Any]) -> None:
+        """Raise HelioError if the run's model cannot be built or fit. Called before it is downloaded."""
+
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
         """Update the location of the run's data after a reconnect."""
 

@@ -87,6 +87,7 @@ class Session:
         self._preparation = ""
         self._base: Path | None = None
         self._host_key = ""
+        self._has_reviewed = False
         # An item that arrived while the trainer was busy and is handled next. None: the connection closed.
         self._deferred: list[Incoming | None] = []
         self._ending: str | None = None
@@ -224,6 +225,10 @@ class Session:
                 is_external = message["kind"] == "challenge" and message.get("model") == "external"
                 if is_external and await self._offer.offer_description():
                     return
+                if message["kind"] == "admitted" and "preview" in message and not self._has_reviewed:
+                    # The host sends the model only after `resume`, the reply to this message.
+                    self._has_reviewed = True
+                    await self._trainer.call("review", message["preview"]["job"])
                 if message["kind"] == "welcome":
                     await self._welcomed(message)
                 await self._dispatch(sm.InboundMessage(message))
@@ -259,6 +264,7 @@ class Session:
                 "HELIO-4006", "The run's tensors have changed since this island joined.", "Join again."
             )
         self._offer.may_describe = False
+        self._has_reviewed = True
         self._layout = fragments_in(manifest)
         self._uploader.outbox.welcomed(welcome["beginnings"])
         self._host_key = welcome["hostKey"]

@@ -272,7 +272,9 @@ def _welcomed(turn: Transition, welcome: Message) -> None:
     fragments = tuple(welcome["fragments"])
     if any(fragment >= outer.fragments for fragment in fragments):
         raise malformed(f"announced fragment {max(fragments)}, but the run has only {outer.fragments}")
-    with_base = welcome["job"]["model"].get("lora") is not None
+    job = welcome["job"]
+    # As `hasBaseFile` decides on the host.
+    with_base = job["model"].get("lora") is not None or "tensors" in job["model"] or "dpo" in job
     turn.update(
         run=welcome["run"],
         outer=outer,

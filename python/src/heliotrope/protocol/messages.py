@@ -63,6 +63,12 @@ class CoordinatorStatus(Status):
     kind: Literal["standing"]
 
 
+class Preview(TypedDict):
+    """The run, before any download (capability `preview`)."""
+
+    job: dict[str, object]
+
+
 class Admitted(TypedDict):
     """The island is admitted. `leaseS` is the heartbeat timeout for both sides."""
 
@@ -71,6 +77,7 @@ class Admitted(TypedDict):
     capabilities: Capabilities
     run: Run
     leaseS: Annotated[float, Limits(5e-324)]
+    preview: NotRequired[Preview]
 
 
 class Alive(TypedDict):

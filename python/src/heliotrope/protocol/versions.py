@@ -8,8 +8,18 @@ from heliotrope.errors import HelioError
 PROTOCOL_VERSION: Final = 7
 OLDEST_PROTOCOL: Final = 7
 
-CAPABILITIES: Final = ("receipts", "short-pieces", "stream")
-"""Optional features of this side: signed receipts, partial transfer pieces, and streamed training text."""
+CAPABILITIES: Final = (
+    "receipts",
+    "short-pieces",
+    "stream",
+    "text-4",
+    "preview",
+    "transformers",
+    "nf4",
+    "dpo",
+    "modules-to-save",
+)
+"""Optional features of this side. `src/protocol/versions.ts` describes them."""
 
 
 @dataclass(frozen=True, slots=True)

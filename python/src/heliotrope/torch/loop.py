@@ -91,6 +91,9 @@ class Loop(ABC):
         self._tell("go_to", place)
         return self._go_to(place)
 
+    def review(self, job: Mapping[str, Any]) -> None:  # noqa: B027
+        """A loop that brings its own model has nothing to check."""
+
     @abstractmethod
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None: ...
 

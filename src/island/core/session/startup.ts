@@ -3,7 +3,7 @@ import { countFragments } from '../../../outer/shared-momentum.ts';
 import type { Transfer } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import type { CoordinatorMessage } from '../../../protocol/messages.ts';
-import { unitOf } from '../../../protocol/run-file/job.ts';
+import { readJob, unitOf } from '../../../protocol/run-file/job.ts';
 import { type Floats, release } from '../../../util/floats.ts';
 import { requireSameTerms, type Terms } from '../contract.ts';
 import { dataArePrivate } from '../data-access.ts';
@@ -20,6 +20,9 @@ export class SessionStartup {
   readonly #features: readonly SessionHooks[];
   #preparation = '';
   #base: Assignment['base'] = null;
+  /** The review of the run, from its first preview on. */
+  #review: Promise<void> | undefined;
+  #connections = 0;
 
   constructor(context: SessionContext, features: readonly SessionHooks[]) {
     this.#context = context;
@@ -33,7 +36,35 @@ export class SessionStartup {
     this.#context.connection.send(hello);
   }
 
-  async resume({ run, holds }: IslandEffect & { readonly kind: 'resume' }): Promise<void> {
+  /** Starts to check that this island can build and fit the model, if the host describes it. */
+  admitted({ preview }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
+    const { platform, state } = this.#context;
+    if (preview === undefined || state.prepared || this.#review !== undefined) return;
+    const { job } = readJob(preview.job);
+    if (platform.contract !== undefined) requireSameTerms(platform.contract, { job: job as unknown as Terms['job'] });
+    const review = Promise.resolve(platform.review?.({ ...preview, job })).then(() => {
+      const need = islandMemoryNeed(job, undefined, preview.role, platform.pyTorchDevice);
+      if (need !== undefined) platform.requireMemory?.(need);
+    });
+    this.#review = review;
+    this.#context.inBackground(() => review);
+  }
+
+  connectionChanged(): void {
+    this.#connections++;
+  }
+
+  /** The host answers `resume` with the model, so it waits for the review. An install may outlast the connection. */
+  async resume(effect: IslandEffect & { readonly kind: 'resume' }): Promise<void> {
+    if (this.#review === undefined || this.#context.state.prepared) return this.#sendResume(effect);
+    const connection = this.#connections;
+    this.#context.inBackground(async () => {
+      await this.#review;
+      if (connection === this.#connections) await this.#sendResume(effect);
+    });
+  }
+
+  async #sendResume({ run, holds }: IslandEffect & { readonly kind: 'resume' }): Promise<void> {
     const { connection } = this.#context;
     const hashes = await Promise.all(holds.map((_, fragment) => contentHash(this.#context.globalBytes(fragment))));
     const hashed = holds.map((held, fragment) => ({ ...held, hash: hashes[fragment]! }));
@@ -48,7 +79,9 @@ export class SessionStartup {
     if (platform.contract !== undefined)
       requireSameTerms(platform.contract, { run, hostKey, job: job as unknown as Terms['job'] });
     if (welcome.data.kind === 'private' && platform.data.kind === 'delivered') throw dataArePrivate();
-    const need = state.prepared ? undefined : islandMemoryNeed(job, fragmentsIn(welcome.manifest), welcome.role);
+    const need = state.prepared
+      ? undefined
+      : islandMemoryNeed(job, fragmentsIn(welcome.manifest), welcome.role, platform.pyTorchDevice);
     if (need !== undefined) platform.requireMemory?.(need);
     if (unknown.length > 0)
       platform.say(`ignoring run settings that this version of Heliotrope does not know: ${unknown.join(', ')}`);
@@ -71,6 +104,7 @@ export class SessionStartup {
     const { run, job, manifest, data: offer, shard, checked } = welcome;
     const { platform, trainer, exchange, counters, given, newest } = this.#context;
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { preparation: given.preparation });
+    platform.onJob?.(job);
     counters.unit = unitOf(job);
     for (const feature of this.#features) feature.onPrepare?.(welcome);
     const parameters = Array.from({ length: countFragments(job.outer) }, (_, i) => newest[i]!);

@@ -1,3 +1,4 @@
+import type { EngineChoice } from '../../../ml/pytorch/engine-choice.ts';
 import { inMemory, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import { shapeOf, unpack } from '../../../outer/fragments/fragments.ts';
 import { weightInMerge } from '../../../outer/merge.ts';
@@ -39,8 +40,11 @@ export async function trainFirstRound(
   files: readonly string[],
   folder: string,
   threads: number,
+  engine: EngineChoice = { kind: 'embedded' },
 ): Promise<FirstRound> {
-  const trainer = new LocalTrainer(new NodeTrainerPlatform());
+  const platform = new NodeTrainerPlatform();
+  platform.useEngine(engine);
+  const trainer = new LocalTrainer(platform);
   const { fragments, parameters, base } = model;
   try {
     await trainer.prepare(

@@ -2,6 +2,7 @@ import { requireMemory } from '../../../ml/engine/machine-memory.ts';
 import { type Fragment, fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { decodeFloats } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
+import { hasBaseFile } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { LEFT_AFTER_REVIEW } from '../../../protocol/status.ts';
 import { HelioError } from '../../../util/errors.ts';
@@ -63,7 +64,7 @@ export async function readModel(
     // Check memory early: this first runs once the preprocessing has arrived, before the weights download.
     const need = islandMemoryNeed(job, fragmentsIn(manifest));
     if (need !== undefined) requireMemory(need);
-    const hasBase = job.model.lora === undefined || base !== null;
+    const hasBase = !hasBaseFile(job) || base !== null;
     return preparation !== undefined && hasBase && fragments.every((fragment) => parameters[fragment] !== undefined);
   });
   return offer as RunOfferWithModel | undefined;

@@ -10,7 +10,8 @@ const ENTRY = /^([0-9a-f]{64})\.safetensors$/;
 const DOWNLOAD = /^[0-9a-f-]+\.part$/;
 const SETTINGS = 'limit.json';
 
-export const DEFAULT_BASE_CACHE_BYTES = 10e9;
+/** Two bases of nine billion 16-bit weights. */
+export const DEFAULT_BASE_CACHE_BYTES = 40e9;
 /** A base used this recently is not evicted, because another island may be about to load it. */
 const IN_USE_MS = 600_000;
 /** A download that has not grown for this long was left behind by a killed process. */

@@ -15,6 +15,7 @@ import { readSafetensors, type Safetensors } from '../../../ml/tensor/safetensor
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { EngineReport } from '../../../protocol/engine-report.ts';
+import { pyTorchReason } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { writeFileAtomic, writePiecesAtomic } from '../../../util/files.ts';
@@ -95,19 +96,30 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
   }
 
   otherEngine(request: EngineRequest): Promise<PyTorchTrainer | undefined> {
-    return this.#startPyTorch((choice) => pyTorchEngineFor(choice, request, this.#say));
+    return this.#startPyTorch(request.assignment.job, (choice) => pyTorchEngineFor(choice, request, this.#say));
   }
 
   async otherDecoder(request: DecoderRequest): Promise<OpenedDecoder | undefined> {
-    const decoder = await this.#startPyTorch((choice) => pyTorchDecoderFor(choice, request, this.#say));
+    const decoder = await this.#startPyTorch(request.assignment.job, (choice) =>
+      pyTorchDecoderFor(choice, request, this.#say),
+    );
     return decoder && { decoder, quantized: decoder.facts.isInt8 || decoder.facts.precision !== 'float32' };
   }
 
   /** @returns undefined if the embedded engine was chosen, or if PyTorch fails and may fall back to it */
   async #startPyTorch<E extends { readonly facts: Pick<PyTorchFacts, 'deviceName' | 'precision'> }>(
+    job: Job,
     start: (choice: PyTorchChoice) => Promise<E>,
   ): Promise<E | undefined> {
-    if (this.#engine.kind === 'embedded') return undefined;
+    const reason = pyTorchReason(job);
+    if (this.#engine.kind === 'embedded') {
+      if (reason === undefined) return undefined;
+      throw new HelioError(
+        'HELIO-2003',
+        `PyTorch is needed, because ${reason}.`,
+        'Train with `heliotrope join`, which selects it.',
+      );
+    }
     try {
       const engine = await start(this.#engine);
       this.started({
@@ -117,7 +129,7 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
       });
       return engine;
     } catch (error) {
-      if (this.#engine.fallBack !== true || !(error instanceof HelioError)) throw error;
+      if (this.#engine.fallBack !== true || reason !== undefined || !(error instanceof HelioError)) throw error;
       this.#say(`${FALLBACK_NOTICE} ${error.what}`);
       return undefined;
     }

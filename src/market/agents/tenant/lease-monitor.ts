@@ -18,6 +18,8 @@ export interface SeenIsland {
 
 /** Time for a rented island to connect. With 15 s for new bids, a lease is replaced within a minute. */
 const CONNECT_TIMEOUT_S = 40;
+/** Added if the island first builds the model in PyTorch, whose first import can take minutes. */
+const REVIEW_TIMEOUT_S = 180;
 /** How long an island may be paused or disconnected before it counts as stalled; enough to restart or reconnect. */
 const PAUSE_TIMEOUT_S = 15;
 /** The default `policy.startDelayS`: every solar home waits this long before its first step, so a replacement would be no faster. */
@@ -72,6 +74,7 @@ interface Track {
 
 export class LeaseMonitor {
   readonly #startTimeoutS: number;
+  readonly #connectTimeoutS: number;
   readonly #tracks = new Map<string, Track>();
   readonly #replacedLeases = new Set<string>();
   /** Number of replaced leases and time of the last replacement, by provider. */
@@ -79,7 +82,8 @@ export class LeaseMonitor {
   #replacedInARow = 0;
 
   /** @param modelBytes the size of an island's initial download */
-  constructor(modelBytes: number) {
+  constructor(modelBytes: number, startsPyTorch = false) {
+    this.#connectTimeoutS = CONNECT_TIMEOUT_S + (startsPyTorch ? REVIEW_TIMEOUT_S : 0);
     this.#startTimeoutS = START_TIMEOUT_S + (8 * modelBytes) / MIN_DOWNLINK_BITS_PER_S;
   }
 
@@ -116,7 +120,7 @@ export class LeaseMonitor {
       return { state };
     }
     const delayS = islands.some((island) => startsSoon(island, unixS)) ? START_DELAY_S : 0;
-    const timeoutS = phase === 'not-connected' ? CONNECT_TIMEOUT_S : PAUSE_TIMEOUT_S + delayS;
+    const timeoutS = phase === 'not-connected' ? this.#connectTimeoutS : PAUSE_TIMEOUT_S + delayS;
     if (nowS - track.connectedS < Math.min(backoff * timeoutS, MAX_TIMEOUT_S)) return undefined;
     if (phase !== 'paused') return { state: phase };
     // An island that resumes after a long pause gets the full startup timeout again.

@@ -1,11 +1,16 @@
+import { modelOf } from '../../../island/core/layout.ts';
+import { trainingBytes } from '../../../island/core/model-cost.ts';
+import type { LanguageConfig } from '../../../ml/models/model.ts';
 import type { Preference } from '../../../protocol/run-file/market.ts';
+import { pyTorchReason, requiredCapabilities } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { nextTime } from '../../../util/time-of-day.ts';
 import { parseCredits } from '../../core/ledger/money.ts';
-import { ANY_ACCELERATOR, type Hours, type OrderRequirements } from '../../core/model/terms.ts';
+import { ANY_ACCELERATOR, capabilityAttributes, type Hours, type OrderRequirements } from '../../core/model/terms.ts';
 import { flopPerTokenOf } from '../../core/model/throughput.ts';
 import type { SdlGroup } from '../../core/sdl.ts';
+import { MAX_VERIFIED_BASE_PARAMETERS } from '../../core/verification-rate.ts';
 
 export interface Conditions {
   /** Maximum carbon intensity in gCO2e/kWh. */
@@ -66,18 +71,34 @@ export interface Progress {
 }
 export const BEGINNING: Progress = { done: 0, others: 0 };
 
-/** The requirements that follow from the run itself: memory for the model, and throughput to meet its deadline. */
-export function needsOf(
-  { model, energy, stop }: Job,
-  islands: number,
-  parameters: number,
-  { done, others }: Progress,
-  nowMs: number,
-) {
-  const bytes = (model.lora === undefined ? FULL_TRAINING_BYTES : ADAPTER_BYTES) * parameters;
+const gigabytes = (bytes: number): number => Math.ceil(bytes / 1e8) / 10;
+
+/** `acceleratorMemory` binds only offers with a GPU. A base that may be verified must fit without quantization. */
+function memoryOf(job: Job, parameters: number): { memoryGB: number } & Pick<OrderRequirements, 'acceleratorMemory'> {
+  const { lora, config, quantization } = job.model;
+  const memoryGB = gigabytes((lora === undefined ? FULL_TRAINING_BYTES : ADAPTER_BYTES) * parameters);
+  const isLargeBase = lora !== undefined && parameters > MAX_VERIFIED_BASE_PARAMETERS;
+  if (config === undefined || (!isLargeBase && pyTorchReason(job) === undefined)) return { memoryGB };
+  const model = modelOf(job, { kind: 'text', vocabularySize: 0 }) as LanguageConfig;
+  // Unless the run names a format, a CPU holds the base in int8, and a GPU in as little as nf4. RL learners do neither.
+  const sizeGB = (smallest: 'int8' | 'nf4'): number =>
+    gigabytes(
+      trainingBytes(model, quantization ?? (job.rl === undefined ? smallest : 'none'), job.dpo === undefined ? 1 : 2),
+    );
+  return {
+    memoryGB: lora === undefined ? memoryGB : sizeGB('int8'),
+    acceleratorMemory: [{ accelerator: ANY_ACCELERATOR, minGB: sizeGB('nf4') }],
+  };
+}
+
+/** The requirements that follow from the run itself: capabilities, memory, and throughput to meet its deadline. */
+export function needsOf(job: Job, islands: number, parameters: number, { done, others }: Progress, nowMs: number) {
+  const { energy, stop } = job;
+  const capabilities = requiredCapabilities(job);
   const leftS = energy.plan === undefined ? 0 : (Date.parse(energy.plan.deadline) - nowMs) / 1000;
   return {
-    memoryGB: Math.ceil(bytes / 1e8) / 10,
+    ...memoryOf(job, parameters),
+    ...(capabilities.length === 0 ? {} : { attributes: capabilityAttributes(capabilities) }),
     ...(leftS > 0 && stop.tokens !== undefined
       ? { tokensPerS: (stop.tokens * (1 - done)) / (islands + others) / leftS }
       : {}),
@@ -105,7 +126,15 @@ export function wantsFor(
   const needs = needsOf(job, islands, parameters, progress, Date.now());
   const wants = wantsOf(islands, parameters, withRunFileRequirements(job, options));
   // An SDL may request less memory than the model needs.
-  return { ...needs, ...wants, memoryGB: Math.max(needs.memoryGB, wants.memoryGB ?? 0) };
+  return {
+    ...needs,
+    ...wants,
+    memoryGB: Math.max(needs.memoryGB, wants.memoryGB ?? 0),
+    ...(needs.attributes && { attributes: { ...wants.attributes, ...needs.attributes } }),
+    ...(needs.acceleratorMemory && {
+      acceleratorMemory: [...needs.acceleratorMemory, ...(wants.acceleratorMemory ?? [])],
+    }),
+  };
 }
 
 /** Replaces an SDL's GPU models and memory by those of the options. `RTX 4090` and `rtx-4090` both mean `rtx4090`. */

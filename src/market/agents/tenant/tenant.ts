@@ -58,7 +58,9 @@ export class Tenant {
   constructor(options: TenantOptions) {
     this.#options = options;
     const parameters = options.wants.flopPerToken / flopPerTokenOf(1);
-    this.#monitor = new LeaseMonitor(Float32Array.BYTES_PER_ELEMENT * parameters);
+    // Every order for a large base or a PyTorch-only run states its GPU memory.
+    const startsPyTorch = options.wants.acceleratorMemory !== undefined;
+    this.#monitor = new LeaseMonitor(Float32Array.BYTES_PER_ELEMENT * parameters, startsPyTorch);
     this.#bids = new BidSelector(options, this.#monitor);
     this.#settlement = new Settlement(options);
   }

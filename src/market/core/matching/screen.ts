@@ -2,6 +2,7 @@ import { formatCredits } from '../ledger/money.ts';
 import type { Market, Offer } from '../model/state.ts';
 import {
   ANY_ACCELERATOR,
+  CAPABILITY_PREFIX,
   type OfferTerms,
   type OrderRequirements,
   overlap,
@@ -232,7 +233,9 @@ const DESCRIPTIONS: Readonly<Record<Condition, (wants: OrderRequirements) => str
   region: ({ regions }) => `the region ${regions?.join(' or ')}`,
   attributes: ({ attributes }) =>
     Object.entries(attributes ?? {})
-      .map(([name, value]) => `${name} ${value}`)
+      .map(([name, value]) =>
+        name.startsWith(CAPABILITY_PREFIX) ? `support for ${name.slice(CAPABILITY_PREFIX.length)}` : `${name} ${value}`,
+      )
       .join(', '),
   price: ({ maxPerMTokensMicro: tokens, maxPerHourMicro: hour }) =>
     [

@@ -20,7 +20,13 @@ const islands = z.int().min(1).max(100);
 /** Labels of a provider's machine, such as `region: de` or `gpu: rtx-4090`. */
 const attributes = z
   .record(word, word)
-  .refine((all) => Object.keys(all).length <= 32, 'At most 32 attributes are allowed.');
+  .refine((all) => Object.keys(all).length <= 48, 'At most 48 attributes are allowed, including capabilities.');
+
+export const CAPABILITY_PREFIX = 'capabilities/';
+
+/** Island capabilities as attributes, which markets of every version match. An older provider offers none. */
+export const capabilityAttributes = (names: readonly string[]): Record<string, string> =>
+  Object.fromEntries(names.map((name) => [`${CAPABILITY_PREFIX}${name}`, 'true']));
 
 export const hoursSchema = z
   .object({ fromS: time, untilS: time })

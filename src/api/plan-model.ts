@@ -1,0 +1,101 @@
+/** Sizes the model that `plan` is asked about. */
+import { existsSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { readSource } from '../config/source-file.ts';
+import { activeParameters, type BaseFormat, trainingBytes } from '../island/core/model-cost.ts';
+import { configReader } from '../ml/models/config-reader.ts';
+import { openWeights } from '../ml/models/hugging-face.ts';
+import {
+  isLanguage,
+  type LanguageConfig,
+  loraTargetsOf,
+  needsPyTorch,
+  parametersOf,
+  readModelConfig,
+  withContext,
+} from '../ml/models/model.ts';
+import { countParameters, trainable } from '../ml/tensor/parameters.ts';
+import type { ModelSize } from '../plan/index.ts';
+import { HelioError } from '../util/errors.ts';
+import { parseAmount } from '../util/format.ts';
+
+export interface ModelOptions {
+  /** The rank of a LoRA fine-tune. `quantization` implies one. */
+  readonly lora?: number;
+  readonly quantization?: BaseFormat;
+  readonly context?: number;
+}
+
+const FINE_TUNE = { rank: 8, context: 2_048, batch: 8 } as const;
+
+/** @param model text such as `107B`, a config.json, or a folder with one @throws HelioError HELIO-1006 */
+export function sizeOf(model: string, { lora, quantization, context }: ModelOptions): ModelSize {
+  const isLora = (lora ?? quantization) !== undefined;
+  if (!existsSync(model)) {
+    if (!(parseAmount(model) > 0))
+      throw new HelioError(
+        'HELIO-1006',
+        `${model} is neither a model size nor a file.`,
+        'Give a parameter count, such as 350M or 107B, or the path of a config.json.',
+      );
+    if (!isLora && context === undefined) return { parameters: parseAmount(model) };
+    throw new HelioError(
+      'HELIO-1006',
+      `--lora, --quantization and --context need the model's shapes, but ${model} is only a size.`,
+      'Give the path of its config.json.',
+    );
+  }
+  const read = configOf(model);
+  if (context !== undefined && context > read.contextLength)
+    throw new HelioError(
+      'HELIO-1006',
+      `--context is ${context}, but the model has only ${read.contextLength} positions.`,
+      'Use a shorter context.',
+    );
+  const config = withContext(read, context ?? Math.min(read.contextLength, isLora ? FINE_TUNE.context : Infinity));
+  const { layers, width, contextLength, vocabularySize } = config;
+  const [parameters, active] = [countParameters(parametersOf(config)), activeParameters(config)];
+  const size = {
+    parameters,
+    vocabularySize,
+    attention: { layers, width, context: contextLength },
+    ...(active < parameters ? { activeParameters: active } : {}),
+  };
+  if (!isLora) return size;
+  const rank = lora ?? FINE_TUNE.rank;
+  const adapted = { ...config, lora: { rank, alpha: rank, targets: loraTargetsOf(config) } };
+  const adapter = {
+    parameters: countParameters(trainable(parametersOf(adapted))),
+    // Without a named format, a GPU quantizes as far as it must.
+    deviceBytes: trainingBytes(adapted, quantization ?? 'nf4'),
+    batchTokens: FINE_TUNE.batch * contextLength,
+  };
+  return { ...size, adapter };
+}
+
+function configOf(model: string): LanguageConfig {
+  const file = statSync(model).isDirectory() ? path.join(model, 'config.json') : model;
+  const source = readSource(file, {
+    code: 'HELIO-1006',
+    what: "model's configuration",
+    where: 'Give a folder with a config.json, or a parameter count such as 350M or 107B.',
+  });
+  const config = readModelConfig(configReader(source, file));
+  if (!isLanguage(config))
+    throw new HelioError(
+      'HELIO-1006',
+      `${file} describes a model for tables or images, but \`plan\` has scaling laws only for language models.`,
+      'Measure it with `heliotrope train RUN.yaml --dry-run`, or for many islands with `heliotrope simulate RUN.yaml`.',
+    );
+  if (!needsPyTorch(config)) return config;
+  try {
+    return openWeights(path.dirname(file)).model as LanguageConfig;
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    throw new HelioError(
+      'HELIO-1006',
+      `The size of a ${config.modelType} model is known only from its weights. ${error.what}`,
+      'Give a folder that also has the safetensors files, or a parameter count such as 8B.',
+    );
+  }
+}

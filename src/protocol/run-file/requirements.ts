@@ -1,0 +1,56 @@
+/** What a run requires of its islands. Islands ignore job keys that they do not know, so the host must check. */
+import type { Capability } from '../versions.ts';
+import type { Job } from './run-file.ts';
+
+export interface Requirement {
+  readonly capability: Capability;
+  /** Completes the sentence "The run uses …". */
+  readonly feature: string;
+  /** Whether the embedded engine lacks the feature. */
+  readonly needsPyTorch: boolean;
+  readonly isUsedBy: (job: Job) => boolean;
+}
+
+export const REQUIREMENTS: readonly Requirement[] = [
+  {
+    capability: 'transformers',
+    feature: 'a model architecture from the transformers library',
+    needsPyTorch: true,
+    isUsedBy: ({ model }) => model.tensors !== undefined,
+  },
+  {
+    capability: 'nf4',
+    feature: 'a 4-bit base (model.quantization: nf4)',
+    needsPyTorch: true,
+    isUsedBy: ({ model }) => model.quantization === 'nf4',
+  },
+  {
+    capability: 'dpo',
+    feature: 'preference pairs (DPO)',
+    needsPyTorch: true,
+    isUsedBy: ({ dpo }) => dpo !== undefined,
+  },
+  {
+    capability: 'modules-to-save',
+    feature: 'fully trained modules beside LoRA (model.lora.modulesToSave)',
+    needsPyTorch: false,
+    isUsedBy: ({ model }) => model.lora?.modulesToSave !== undefined,
+  },
+];
+
+export const requirementsOf = (job: Job): readonly Requirement[] =>
+  REQUIREMENTS.filter(({ isUsedBy }) => isUsedBy(job));
+
+/** The capabilities without which an island would train the job wrongly. */
+export const requiredCapabilities = (job: Job): readonly Capability[] =>
+  requirementsOf(job).map(({ capability }) => capability);
+
+/** Why only the PyTorch engine can train a prepared job, as a clause; undefined if the embedded engine can too. */
+export function pyTorchReason(job: Job): string | undefined {
+  const requirement = requirementsOf(job).find(({ needsPyTorch }) => needsPyTorch);
+  return requirement && `the run uses ${requirement.feature}`;
+}
+
+/** Whether the host sends a base file: frozen weights, buffers, or the reference model of DPO. It may hold no tensor. */
+export const hasBaseFile = ({ model, dpo }: Job): boolean =>
+  model.lora !== undefined || model.tensors !== undefined || dpo !== undefined;

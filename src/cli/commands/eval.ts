@@ -1,7 +1,10 @@
+import { Option } from 'commander';
 import type { TaskOptions } from '../../data/tasks/read-task.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
 import { scoreText, taskSetupText } from '../../report/task-text.ts';
+import { type DeviceOption, INFERENCE_DEVICES } from '../../run/engine/open-inference.ts';
 import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../run/model/evaluate-model.ts';
+import type { PreferenceScores } from '../../run/model/evaluate-text.ts';
 import { evaluateTasks } from '../../run/tasks/evaluate-tasks.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer, percent } from '../../util/format.ts';
@@ -21,20 +24,35 @@ export function registerEval({ command, finish, context }: Registrar): void {
   )
     .option('--data <path>', "data to evaluate on instead of the run's held-out data; may be repeated", collect)
     .option('--tokens <n>', 'maximum tokens or examples to evaluate', whole(1, 1e9))
+    .option(
+      '--context <n>',
+      'with --data: maximum tokens per record (default 16384) or text window (1024)',
+      whole(1, 2 ** 24),
+    )
+    .option('--field <name>', 'with --data: the field or column that holds the text')
     .option('--task <file>', 'task to score: lm-eval YAML, JSON Lines or CSV; may be repeated', collect)
     .option('--limit <n>', 'score only the first n items of each task', whole(1, 1e8))
     .option('--fewshot <n>', "solved examples before each item; default: the task's", whole(0, 1_000))
     .option('--chat', "format a task's prompts with the model's chat template")
+    .addOption(
+      new Option('--device <name>', 'auto runs a large model on a GPU if PyTorch is installed').choices(
+        INFERENCE_DEVICES,
+      ),
+    )
     .action(async (run: string, options: EvalCommandOptions) => finish(await evaluate(run, options, context())));
 }
 
 export async function evaluate(run: string, options: EvalCommandOptions, context: CommandContext): Promise<number> {
   checkOptions(options);
   if (options.task !== undefined) return scoreTasks(run, options.task, options, context);
-  const result = await evaluateModel(context.runs, run, options, tell, exitOnSignals);
+  const progress = progressLines();
+  const result = await evaluateModel(context.runs, run, options, tell, exitOnSignals, (share) =>
+    progress('the text', share),
+  );
   if (context.json) printJson(result);
   else {
     print(summaryLine(result));
+    if (result.preferences !== undefined) print(preferenceLine(result.preferences));
     for (const { file, loss, accuracy, tokens } of result.files ?? [])
       print(
         `  ${file}: loss ${loss.toPrecision(4)}${accuracy === undefined ? '' : ` · ${(100 * accuracy).toFixed(2)} % accuracy`} · ${count(tokens, 'example')}`,
@@ -50,7 +68,7 @@ function exitOnSignals(): void {
 
 function checkOptions(options: EvalCommandOptions): void {
   const hasTask = options.task !== undefined;
-  const others = hasTask ? (['data', 'tokens'] as const) : (['limit', 'fewshot', 'chat'] as const);
+  const others = hasTask ? (['data', 'tokens', 'context', 'field'] as const) : (['limit', 'fewshot', 'chat'] as const);
   const given = others.find((name) => options[name] !== undefined);
   if (given === undefined) return;
   throw hasTask
@@ -60,22 +78,26 @@ function checkOptions(options: EvalCommandOptions): void {
 
 const PROGRESS_INTERVAL_MS = 15_000;
 
+function progressLines(): (subject: string, share: number) => void {
+  let shownMs = performance.now();
+  return (subject, share) => {
+    if (performance.now() - shownMs < PROGRESS_INTERVAL_MS) return;
+    shownMs = performance.now();
+    tell(`Scoring ${sanitized(subject)}: ${percent(share)}`);
+  };
+}
+
 async function scoreTasks(
   run: string,
   files: readonly string[],
-  options: TaskOptions,
+  options: TaskOptions & DeviceOption,
   context: CommandContext,
 ): Promise<number> {
   const tasks: TaskResult[] = [];
-  let shownMs = performance.now();
   const folder = await evaluateTasks(context.runs, run, files, options, {
     notify: (notice) => tell(sanitized(notice, 2_000)),
     onReady: exitOnSignals,
-    onProgress(task, share) {
-      if (performance.now() - shownMs < PROGRESS_INTERVAL_MS) return;
-      shownMs = performance.now();
-      tell(`Scoring ${sanitized(task)}: ${percent(share)}`);
-    },
+    onProgress: progressLines(),
     onResult(result) {
       tasks.push(result);
       if (!context.json) print(taskLine(result));
@@ -90,6 +112,15 @@ const taskLine = (result: TaskResult): string =>
     sanitized(result.task),
     ...result.metrics.map((score) => `${sanitized(score.metric)} ${scoreText(score)}`),
     taskSetupText({ ...result, items: result.items.length }),
+  ].join(' · ');
+
+const preferenceLine = ({ pairs, rankingAccuracy, dpoLoss, rewardAccuracy = 0 }: PreferenceScores): string =>
+  [
+    `${count(pairs, 'preference pair')} (the loss above is of the chosen answers)`,
+    `ranking accuracy ${(100 * rankingAccuracy).toFixed(2)} %`,
+    ...(dpoLoss === undefined
+      ? []
+      : [`DPO loss ${dpoLoss.toFixed(4)}`, `reward accuracy ${(100 * rewardAccuracy).toFixed(2)} %`]),
   ].join(' · ');
 
 function summaryLine({ loss, bitsPerCharacter, r2, accuracy = 0, tokens }: ModelEvaluation): string {

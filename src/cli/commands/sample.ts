@@ -1,18 +1,23 @@
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { storedJobOf } from '../../config/run-file.ts';
 import { quantizationFor } from '../../host/inference/quantization.ts';
-import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { Generator, generateText, promptIds, withContextFor } from '../../ml/inference/generate.ts';
+import { generateText, promptIds } from '../../ml/inference/generate.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
+import {
+  type DeviceOption,
+  INFERENCE_DEVICES,
+  openInference,
+  withFullContext,
+} from '../../run/engine/open-inference.ts';
 import { findModel } from '../../run/folder/find-model.ts';
-import { plain } from '../../util/terminal-text.ts';
+import { plain, sanitized } from '../../util/terminal-text.ts';
 import { number, whole } from '../common/arguments.ts';
 import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 
-export interface SampleCommandOptions {
+export interface SampleCommandOptions extends DeviceOption {
   /** Default: the run's `sample.prompt`. */
   readonly prompt?: string;
   readonly tokens: number;
@@ -37,6 +42,11 @@ export function registerSample({ command, finish, context }: Registrar): void {
     .option('--top-k <n>', 'sample from the n most likely tokens only', whole(1, 1_000_000))
     .option('--top-p <p>', 'sample from the smallest set of tokens with total probability p', number(0, 1))
     .option('--seed <n>', 'random seed', whole(0, 2 ** 32 - 1), 1)
+    .addOption(
+      new Option('--device <name>', 'auto runs a large model on a GPU if PyTorch is installed').choices(
+        INFERENCE_DEVICES,
+      ),
+    )
     .action(async (run: string, options: SampleCommandOptions, self: Command) =>
       finish(await sample(run, options, context(), (name) => self.getOptionValueSource(name) === 'cli')),
     );
@@ -60,36 +70,52 @@ export async function sample(
   context: CommandContext,
   isGiven: (option: string) => boolean = () => true,
 ): Promise<number> {
-  const { folder, model, parameters, tokenizer, close } = openLanguageModel(
-    context.runs,
-    await findModel(context.runs, run),
-  );
+  const {
+    folder,
+    model: trained,
+    parameters,
+    tokenizer,
+    notices,
+    close,
+  } = openLanguageModel(context.runs, await findModel(context.runs, run));
   const defaults = Object.entries(rlDefaultsOf(folder)).filter(([name]) => !isGiven(name));
   const options: SampleCommandOptions = { ...asked, ...Object.fromEntries(defaults) };
-  const quantization = quantizationFor(folder, model);
-  if (quantization === 'int8')
-    tell('Holding the weights in int8 to save memory; exports and `heliotrope eval` use float32.');
+  for (const notice of notices ?? []) tell(sanitized(notice, 2_000));
   const threads = availableParallelism();
   const prompt = options.prompt ?? promptOf(folder);
   const { length } = promptIds(tokenizer, { ...options, prompt });
+  const model = withFullContext(trained, length + options.tokens);
   if (length > model.contextLength)
     tell(
       `The prompt has ${length} tokens, and the model's context is ${model.contextLength} tokens: the beginning is ignored.`,
     );
-  const used = withContextFor(model, tokenizer, { ...options, prompt });
-  const generator = await Generator.create(nodeRuntime(), used, parameters, threads, quantization).finally(close);
+  const quantization = () => {
+    const chosen = quantizationFor(folder, model);
+    if (chosen === 'int8')
+      tell('Holding the weights in int8 to save memory; exports and `heliotrope eval` use float32.');
+    return chosen;
+  };
+  const engine = await openInference(model, parameters, {
+    purpose: 'text',
+    device: options.device,
+    quantization,
+    notify: tell,
+  }).finally(close);
   let text = options.chat === true ? '' : prompt;
   const write = (piece: string): void => {
     // Model output is untrusted and may contain terminal control characters.
     if (!context.json) process.stdout.write(plain(piece));
   };
   write(text);
-  for await (const piece of generateText(generator, tokenizer, { ...options, prompt, threads })) {
-    text += piece;
-    write(piece);
+  try {
+    for await (const piece of generateText(engine, tokenizer, { ...options, prompt, threads })) {
+      text += piece;
+      write(piece);
+    }
+  } finally {
+    await engine.release();
   }
   write('\n');
-  await generator.release();
   if (context.json) printJson({ run: folder, ...options, prompt, text });
   return 0;
 }

@@ -1,9 +1,9 @@
 import path from 'node:path';
 import { placeOfModel } from '../../config/hub/model.ts';
+import { openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
 import { tokenizerOf } from '../../island/node/data/preparation.ts';
-import { openWeights } from '../../ml/models/hugging-face.ts';
 import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { readModel } from '../../run/checkpoints/run-checkpoint.ts';
@@ -22,7 +22,7 @@ export interface OpenedWeights {
 
 /** A checkpoint keeps its adapters unmerged, so that a large base is neither rewritten nor held twice. */
 export async function openRunWeights(weights: Weights, scratch: string): Promise<OpenedWeights> {
-  if (weights.kind === 'final') return openWeights(weights.folder);
+  if (weights.kind === 'final') return openModel(weights.folder);
   if (weights.kind === 'base') return openBase(weights.folder, weights.run);
   const { prepared, close } = reopen(weights.run);
   try {
@@ -46,7 +46,7 @@ const blobsIn = (scratch: string): FileBlobs => new FileBlobs(path.join(scratch,
 
 function reopen(run: RunDescription): { readonly prepared: PreparedRun; close(): void } {
   const { job, dataFolder, preparation } = run;
-  const base = job.model.base === undefined ? undefined : openWeights(placeOfModel(job.model.base, dataFolder));
+  const base = job.model.base === undefined ? undefined : openModel(placeOfModel(job.model.base, dataFolder));
   const tokenizer = preparation.kind === 'text' ? tokenizerOf(preparation) : undefined;
   return { prepared: { ...run, tokenizer, base: base?.parameters }, close: () => base?.close() };
 }
@@ -54,14 +54,14 @@ function reopen(run: RunDescription): { readonly prepared: PreparedRun; close():
 /** The pretrained model, or the seeded initial weights of a model that was trained from scratch. */
 function openBase(folder: string, live: RunDescription | undefined): OpenedWeights {
   const job = live?.job ?? storedJobOf(folder);
-  if (job.model.base !== undefined) return openWeights(placeOfModel(job.model.base, live?.dataFolder ?? folder));
+  if (job.model.base !== undefined) return openModel(placeOfModel(job.model.base, live?.dataFolder ?? folder));
   const model = live?.model ?? savedConfig(folder);
   const initial = parametersOf(model).map((spec, i) => [spec.name, initializeParameter(spec, i, job.seed)] as const);
   return { model, parameters: new Map(initial), close: () => {} };
 }
 
 function savedConfig(folder: string): ModelConfig {
-  const { model, close } = openWeights(folder);
+  const { model, close } = openModel(folder);
   close();
   return model;
 }

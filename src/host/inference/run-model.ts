@@ -56,10 +56,12 @@ export const adapterFolder = (folder: string): string | undefined =>
 
 /** The export formats that apply to the final model. */
 export function formatsOf(source: RunSource): DownloadFormat[] {
+  // GGUF and ONNX files are written only for the embedded engine's families.
+  const isEmbedded = !isExternal(source.job) && source.job.model.tensors === undefined;
   return [
     'hf',
-    ...(isLanguageRun(source) ? (['gguf', 'gguf-q8_0'] as const) : []),
-    ...(isExternal(source.job) ? [] : (['onnx'] as const)),
+    ...(isEmbedded && isLanguageRun(source) ? (['gguf', 'gguf-q8_0'] as const) : []),
+    ...(isEmbedded ? (['onnx'] as const) : []),
     ...(adapterFolder(source.folder) === undefined ? [] : (['peft'] as const)),
   ];
 }

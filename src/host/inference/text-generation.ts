@@ -1,25 +1,23 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Tokenizer } from '../../data/tokenizer.ts';
-import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { type GenerateOptions, Generator, generateText, promptIds, weightBytes } from '../../ml/inference/generate.ts';
-import { type LanguageConfig, withContext } from '../../ml/models/model.ts';
+import { type GenerateOptions, generateText, promptIds, weightBytes } from '../../ml/inference/generate.ts';
+import type { InferenceEngine } from '../../ml/inference/inference-engine.ts';
+import type { LanguageConfig } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
-import { withTrainedContext } from '../../run/checkpoints/trained-model.ts';
+import { openInference, withFullContext } from '../../run/engine/open-inference.ts';
 import { openRunWeights } from './open-weights.ts';
 import { quantizationFor } from './quantization.ts';
 import type { Progress, Task, Weights } from './tasks.ts';
 
 interface Loaded {
   readonly weights: Weights;
-  readonly generator: Generator;
+  readonly engine: InferenceEngine;
   readonly tokenizer: Tokenizer;
-  /** The generator's context, and the one that the model was trained with. */
-  readonly context: number;
-  readonly maxContext: number;
+  readonly model: LanguageConfig;
 }
 
-/** Prefill costs a whole context, so a generator starts with a short one and is rebuilt when a chat outgrows it. */
-const MIN_CONTEXT = 256;
+/** Loading reports its status this often, so that the host does not take it for a stall. */
+const STATUS_INTERVAL_MS = 60_000;
 /** Above this many float32 bytes, the base and the trained model are not held in memory together. */
 const MAX_SHARED_BYTES = 2 ** 31;
 
@@ -41,44 +39,55 @@ export class TextGeneration {
     const prompt = generation.prompt ?? messages!.at(-1)!.content;
     const history = messages?.slice(0, -1);
     const options = { prompt, history, chat: messages !== undefined, tokens: maxTokens, temperature, seed, threads };
-    const { generator, tokenizer, maxContext } = await this.#load(weights, options);
+    const { engine, tokenizer, model } = await this.#load(weights, options, report);
     report({ kind: 'status', status: 'generating' });
     const { length } = promptIds(tokenizer, options);
-    if (length > maxContext)
+    if (length > model.contextLength)
       report({
         kind: 'notice',
-        notice: `The input has ${length} tokens, and the model's context is ${maxContext} tokens: the beginning is ignored.`,
+        notice: `The input has ${length} tokens, and the model's context is ${model.contextLength} tokens: the beginning is ignored.`,
       });
-    for await (const text of generateText(generator, tokenizer, options)) {
-      report({ kind: 'text', text });
-      // Lets the piece be sent, and a cancellation arrive.
-      await nextTurn();
-      if (signal.aborted) return;
+    try {
+      for await (const text of generateText(engine, tokenizer, options)) {
+        report({ kind: 'text', text });
+        // Lets the piece be sent, and a cancellation arrive.
+        await nextTurn();
+        if (signal.aborted) return;
+      }
+    } catch (error) {
+      // PyTorch exits after a failure, so the next request loads the model again.
+      await this.#keep((each) => each.engine !== engine);
+      throw error;
     }
   }
 
-  async #load(weights: Weights, options: GenerateOptions): Promise<Loaded> {
+  async #load(weights: Weights, options: GenerateOptions, report: (progress: Progress) => void): Promise<Loaded> {
     const { folder, key } = weights;
     const known = this.#loaded.find((each) => each.weights.key === key);
     const tokenizer = known?.tokenizer ?? loadFolderTokenizer(folder).tokenizer;
     const needed = promptIds(tokenizer, options).length + options.tokens;
-    if (known !== undefined && known.context >= Math.min(needed, known.maxContext)) return known;
+    if (known !== undefined && known.model.contextLength >= withFullContext(known.model, needed).contextLength)
+      return known;
     const opened = await openRunWeights(weights, this.#scratch);
     try {
-      const model = withTrainedContext(folder, opened.model as LanguageConfig);
+      const model = withFullContext(opened.model as LanguageConfig, needed);
       const isSmall = weightBytes(model, 'none') <= MAX_SHARED_BYTES;
       const isCounterpart = (other: Weights): boolean =>
         other.folder === folder && (other.kind === 'base') !== (weights.kind === 'base');
       await this.#keep((each) => isSmall && isCounterpart(each.weights));
-      const context = Math.min(model.contextLength, 2 ** Math.ceil(Math.log2(Math.max(MIN_CONTEXT, needed))));
-      const generator = await Generator.create(
-        nodeRuntime(),
-        withContext(model, context),
-        opened.parameters,
-        options.threads,
-        quantizationFor(folder, model),
-      );
-      const loaded = { weights, generator, tokenizer, context, maxContext: model.contextLength };
+      let reportedMs = performance.now();
+      const engine = await openInference(model, opened.parameters, {
+        purpose: 'text',
+        threads: options.threads,
+        quantization: () => quantizationFor(folder, model),
+        notify: (notice) => report({ kind: 'notice', notice }),
+        onLoading() {
+          if (performance.now() - reportedMs < STATUS_INTERVAL_MS) return;
+          reportedMs = performance.now();
+          report({ kind: 'status', status: 'loading' });
+        },
+      });
+      const loaded = { weights, engine, tokenizer, model };
       this.#loaded = [...this.#loaded, loaded];
       return loaded;
     } finally {
@@ -89,6 +98,6 @@ export class TextGeneration {
   async #keep(isKept: (loaded: Loaded) => boolean): Promise<void> {
     const dropped = this.#loaded.filter((each) => !isKept(each));
     this.#loaded = this.#loaded.filter(isKept);
-    for (const { generator } of dropped) await generator.release();
+    for (const { engine } of dropped) await engine.release();
   }
 }

@@ -14,10 +14,12 @@ import {
   type Session,
   type Tensor,
 } from '../engine/session.ts';
-import { forwardPass, fullAttention, type PassMode } from '../models/forward-pass.ts';
+import { forwardPass, type PassMode } from '../models/forward-pass.ts';
 import { keyValueWidth, type LanguageConfig, loraOf, outputsOf, parametersOf, withContext } from '../models/model.ts';
 import { declareParameters, isQuantized, type Quantization, quantizedFeeds } from '../models/quantization.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
+import { blockwiseAttention } from './blockwise-attention.ts';
+import type { InferenceEngine } from './inference-engine.ts';
 import { draw, type SamplingOptions } from './sampling.ts';
 
 export const cacheNames = (layer: number) => ({ key: `key:${layer}`, value: `value:${layer}` });
@@ -31,6 +33,7 @@ export const nextCache = (name: string): string => `next:${name}`;
  */
 export function prefillGraph(model: LanguageConfig, quantization: Quantization = 'none'): Graph {
   const graph = new Graph();
+  const attention = blockwiseAttention(graph, model.contextLength);
   let layer = 0;
   const mode: PassMode = {
     attend(g, q, k, v) {
@@ -38,7 +41,7 @@ export function prefillGraph(model: LanguageConfig, quantization: Quantization =
       const shape = [model.contextLength, keyValueWidth(model)];
       graph.output(nextCache(key), g.one('Reshape', [k], { shape }));
       graph.output(nextCache(value), g.one('Reshape', [v], { shape }));
-      return fullAttention(g, q, k, v);
+      return attention(g, q, k, v);
     },
     atPositions: (_, table) => table,
     dropout: (_, x) => x,
@@ -140,18 +143,38 @@ export interface GenerateOptions extends SamplingOptions {
 
 const MASKED = -1e9;
 
-/** Autoregressive generation with a KV cache, so that each token costs one position instead of the whole context. */
-export class Generator {
-  readonly #model: LanguageConfig;
-  #weights: Feeds;
-  readonly #prefill: Session;
-  readonly #decode: Session;
+/** The smallest graphs. Prefill computes all its positions, and decoding attends to its whole cache. */
+const MIN_POSITIONS = { prefill: 32, decoding: 256 } as const;
+/** A longer prefill frees its activations instead of keeping their memory for the next prompt. */
+const MAX_KEPT_POSITIONS = 512;
 
-  private constructor(model: LanguageConfig, weights: Feeds, prefill: Session, decode: Session) {
+/** The keys and values of every layer, each [size, key width]. */
+interface Cache {
+  readonly size: number;
+  readonly tensors: Record<string, Tensor>;
+}
+
+/** Autoregressive generation with a KV cache. Graphs and the cache grow with the text, up to the model's context. */
+export class Generator {
+  readonly #runtime: Runtime;
+  readonly #model: LanguageConfig;
+  readonly #threads: number;
+  readonly #quantization: Quantization;
+  readonly #sessions = new Map<string, Session>();
+  #weights: Feeds;
+
+  private constructor(
+    runtime: Runtime,
+    model: LanguageConfig,
+    weights: Feeds,
+    threads: number,
+    quantization: Quantization,
+  ) {
+    this.#runtime = runtime;
     this.#model = model;
     this.#weights = weights;
-    this.#prefill = prefill;
-    this.#decode = decode;
+    this.#threads = threads;
+    this.#quantization = quantization;
   }
 
   /** @param quantization int8 takes a quarter of the memory, and reads lazy parameters a few rows at a time */
@@ -163,9 +186,7 @@ export class Generator {
     quantization: Quantization = 'none',
   ): Promise<Generator> {
     const weights = weightFeeds(specsOf(model), parameters, quantization);
-    const prefill = await runtime.compile(prefillGraph(model, quantization), 'prefill', { threads });
-    const decode = await runtime.compile(decodeGraph(model, quantization), 'decoding', { threads });
-    return new Generator(model, weights, prefill, decode);
+    return new Generator(runtime, model, weights, threads, quantization);
   }
 
   /** Replaces the adapters of a LoRA model, and keeps its base. */
@@ -178,53 +199,82 @@ export class Generator {
     const { contextLength } = this.#model;
     const random = seededRandom(seed);
     let window = ids.slice(-contextLength);
-    let caches = await this.#fillCache(window.slice(0, -1));
+    let cache = await this.#prefill(window.slice(0, -1));
     for (;;) {
-      const logits = await this.#step(window.at(-1)!, window.length - 1, caches);
+      cache = await this.#resized(cache, this.#sizeFor('decoding', window.length));
+      const logits = await this.#step(window.at(-1)!, window.length - 1, cache);
       const next = draw(logits, options, random.uniform());
       yield next;
       window.push(next);
       if (window.length <= contextLength) continue;
       window = window.slice(-Math.max(1, Math.floor(contextLength / 2)));
-      caches = await this.#fillCache(window.slice(0, -1));
+      cache = await this.#prefill(window.slice(0, -1));
     }
   }
 
   async release(): Promise<void> {
     this.#weights = {};
-    await this.#prefill.release();
-    await this.#decode.release();
+    for (const session of this.#sessions.values()) await session.release();
+    this.#sessions.clear();
   }
 
-  /** Prefill: computes the KV cache of `ids`. */
-  async #fillCache(ids: readonly number[]): Promise<Record<string, Tensor>> {
-    const tokens = new BigInt64Array(this.#model.contextLength);
-    ids.forEach((id, place) => {
-      tokens[place] = BigInt(id);
-    });
-    const results = await this.#prefill.run({ ...this.#weights, tokens: intTensor(tokens, [1, tokens.length]) });
-    return Object.fromEntries(
-      Array.from({ length: this.#model.layers }, (_, layer) => Object.values(cacheNames(layer)))
-        .flat()
-        .map((name) => [name, results[nextCache(name)]!]),
-    );
+  /** A power of two or 1.5 times one, so that few graphs are compiled. */
+  #sizeFor(kind: keyof typeof MIN_POSITIONS, tokens: number): number {
+    const needed = Math.max(MIN_POSITIONS[kind], tokens);
+    const size = 2 ** Math.ceil(Math.log2(needed));
+    return Math.min(this.#model.contextLength, 0.75 * size >= needed ? 0.75 * size : size);
+  }
+
+  async #session(kind: keyof typeof MIN_POSITIONS, size: number): Promise<Session> {
+    const key = `${kind} ${size}`;
+    if (!this.#sessions.has(key)) {
+      const graph = (kind === 'prefill' ? prefillGraph : decodeGraph)(
+        withContext(this.#model, size),
+        this.#quantization,
+      );
+      const savesMemory = kind === 'prefill' && size > MAX_KEPT_POSITIONS;
+      this.#sessions.set(key, await this.#runtime.compile(graph, kind, { threads: this.#threads, savesMemory }));
+    }
+    return this.#sessions.get(key)!;
+  }
+
+  /** Computes the KV cache of `ids`. */
+  async #prefill(ids: readonly number[]): Promise<Cache> {
+    const size = this.#sizeFor('prefill', ids.length);
+    const tokens = new BigInt64Array(size);
+    tokens.set(ids.map(BigInt));
+    const session = await this.#session('prefill', size);
+    const results = await session.run({ ...this.#weights, tokens: intTensor(tokens, [1, size]) });
+    const names = Array.from({ length: this.#model.layers }, (_, layer) => Object.values(cacheNames(layer))).flat();
+    return { size, tensors: Object.fromEntries(names.map((name) => [name, results[nextCache(name)]!])) };
+  }
+
+  /** Grows the cache in place, one tensor at a time. */
+  async #resized({ size: before, tensors }: Cache, size: number): Promise<Cache> {
+    const width = keyValueWidth(this.#model);
+    for (const name of size === before ? [] : Object.keys(tensors)) {
+      const grown = new Float32Array(size * width);
+      grown.set(await fetchFloats(tensors[name]!));
+      tensors[name] = floatTensor(grown, [size, width]);
+    }
+    return { size, tensors };
   }
 
   /** Decodes one token: returns the next logits and updates the KV cache. */
-  async #step(id: number, position: number, caches: Record<string, Tensor>): Promise<Float32Array> {
-    const { contextLength } = this.#model;
-    const visible = new Float32Array(contextLength).fill(MASKED, position + 1);
-    const results = await this.#decode.run(
+  async #step(id: number, position: number, { size, tensors }: Cache): Promise<Float32Array> {
+    const visible = new Float32Array(size).fill(MASKED, position + 1);
+    const session = await this.#session('decoding', size);
+    const results = await session.run(
       {
         ...this.#weights,
-        ...caches,
+        ...tensors,
         tokens: intTensor(BigInt64Array.of(BigInt(id)), [1, 1]),
         position: intTensor(BigInt64Array.of(BigInt(position)), [1]),
-        visible: floatTensor(visible, [1, 1, contextLength]),
+        visible: floatTensor(visible, [1, 1, size]),
       },
-      Object.fromEntries(Object.entries(caches).map(([name, tensor]) => [nextCache(name), tensor])),
+      Object.fromEntries(Object.entries(tensors).map(([name, tensor]) => [nextCache(name), tensor])),
     );
-    for (const name of Object.keys(caches)) caches[name] = results[nextCache(name)]!;
+    for (const name of Object.keys(tensors)) tensors[name] = results[nextCache(name)]!;
     return fetchFloats(results.logits!);
   }
 }
@@ -234,7 +284,7 @@ export class Generator {
  * whole characters, and the pieces concatenate to the decoding of all tokens.
  */
 export async function* generateText(
-  generator: Generator,
+  generator: Pick<InferenceEngine, 'continue'>,
   tokenizer: Tokenizer,
   options: GenerateOptions,
 ): AsyncGenerator<string> {
@@ -283,6 +333,17 @@ export function promptIds(
 const knownTo = (tokenizer: Tokenizer): Uint8Array =>
   Uint8Array.from({ length: tokenizer.vocabularySize }, (_, id) => (tokenizer.tokenOf(id) === undefined ? 0 : 1));
 
+/** The prompt and its continuation, as reports show them. */
+export async function promptAndText(
+  generator: Pick<InferenceEngine, 'continue'>,
+  tokenizer: Tokenizer,
+  options: GenerateOptions,
+): Promise<string> {
+  let text = options.chat === true ? `${options.prompt}\n` : options.prompt;
+  for await (const piece of generateText(generator, tokenizer, options)) text += piece;
+  return text;
+}
+
 /** Continues a prompt. @returns prompt and continuation as text */
 export async function generate(
   runtime: Runtime,
@@ -304,18 +365,15 @@ export async function generateEach(
   options: GenerateOptions,
   quantization: Quantization = 'none',
 ): Promise<readonly string[]> {
-  const used = withContextFor(model, tokenizer, options);
   const texts: string[] = [];
   let generator: Generator | undefined;
   for (const parameters of versions) {
     if (generator !== undefined && loraOf(model) !== undefined) generator.loadAdapters(parameters);
     else {
       await generator?.release();
-      generator = await Generator.create(runtime, used, parameters, options.threads, quantization);
+      generator = await Generator.create(runtime, model, parameters, options.threads, quantization);
     }
-    let text = options.chat === true ? `${options.prompt}\n` : options.prompt;
-    for await (const piece of generateText(generator, tokenizer, options)) text += piece;
-    texts.push(text);
+    texts.push(await promptAndText(generator, tokenizer, options));
   }
   await generator?.release();
   return texts;

@@ -1,6 +1,6 @@
 import { constants, setPriority } from 'node:os';
-import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { type GenerateOptions, generate } from '../../ml/inference/generate.ts';
+import { type GenerateOptions, promptAndText } from '../../ml/inference/generate.ts';
+import { openInference, withFullContext } from '../engine/open-inference.ts';
 import { loadLanguageModel } from './trained-model.ts';
 
 /** Low-priority child process that prints a text sample from a model folder. `sampler.ts` starts it. */
@@ -9,5 +9,11 @@ setPriority(constants.priority.PRIORITY_BELOW_NORMAL);
 const [, , folder, options] = process.argv as unknown as [string, string, string, string];
 const given = JSON.parse(options) as Omit<GenerateOptions, 'threads'>;
 const { model, parameters, tokenizer } = loadLanguageModel(folder, folder);
-const text = await generate(nodeRuntime(), model, parameters, tokenizer, { ...given, threads: 1 });
+// The GPU is left to the islands.
+const engine = await openInference(withFullContext(model, model.contextLength), parameters, {
+  purpose: 'text',
+  device: 'cpu',
+  threads: 1,
+});
+const text = await promptAndText(engine, tokenizer, { ...given, threads: 1 }).finally(() => engine.release());
 process.stdout.write(JSON.stringify(text));

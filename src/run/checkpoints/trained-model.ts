@@ -1,7 +1,8 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
-import { type OpenedModel, openWeights, type SavedModel } from '../../ml/models/hugging-face.ts';
+import type { OpenedModel, SavedModel } from '../../ml/models/hugging-face.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig, withContext } from '../../ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
@@ -31,10 +32,16 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
   const folder = findRun(runs, run);
   requireWeights(folder);
   requireOwnModel(folder);
-  const { model, parameters, close } = openWeights(folder);
+  const opened = openModel(folder);
+  const { model, close } = opened;
   try {
     if (isLanguage(model))
-      return { folder, model: withTrainedContext(folder, model), parameters, close, ...loadFolderTokenizer(folder) };
+      return {
+        ...opened,
+        folder,
+        model: withTrainedContext(folder, model),
+        ...loadFolderTokenizer(tokenizerFolderOf(folder)),
+      };
     throw new HelioError(
       'HELIO-1006',
       `${folder} is a ${model.architecture}, which does not generate text.`,
@@ -49,7 +56,7 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
 /** Context length for a model that was not trained here. It is capped because every position costs compute. */
 const DEFAULT_CONTEXT = 1024;
 
-/** Limits a language model's context to its training length, which may be shorter than the base model's. */
+/** Limits a language model's context to its training length, for exports of a fixed length. See `withFullContext`. */
 export function withTrainedContext<M extends ModelConfig>(folder: string, model: M): M {
   if (!isLanguage(model)) return model;
   const file = path.join(folder, 'run.yaml');
@@ -61,8 +68,8 @@ const WEIGHTS = ['model.safetensors', 'model.safetensors.index.json'] as const;
 
 /** Whether a folder holds a model. A run's config.json is no proof: writing the weights after it may have failed. */
 export const hasModel = (folder: string): boolean =>
-  [...WEIGHTS, ...(existsSync(path.join(folder, 'run.yaml')) ? [] : ['config.json'])].some((name) =>
-    existsSync(path.join(folder, name)),
+  [...WEIGHTS, ...(existsSync(path.join(folder, 'run.yaml')) ? [] : ['config.json', 'adapter_config.json'])].some(
+    (name) => existsSync(path.join(folder, name)),
   );
 
 export function isExternalRun(folder: string): boolean {

@@ -2,52 +2,43 @@ import { existsSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
-import { parseRunFile, resolveJob, storedJobOf } from '../../config/run-file.ts';
+import { openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
+import { storedJobOf } from '../../config/run-file.ts';
 import type { Batch, BatchList } from '../../data/batches.ts';
-import { textOf } from '../../data/chat/conversation.ts';
 import { exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
 import { isClassOf } from '../../data/images/image-folder.ts';
 import { findClassRoot, isFolder } from '../../data/images/listing.ts';
-import { type Document, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
-import { tokenizePassages } from '../../data/text/tokenized-text.ts';
-import { targetsIn } from '../../data/token-stream.ts';
 import { namedData } from '../../island/core/data-access.ts';
 import { trainingOf } from '../../island/core/layout.ts';
 import { ownFiles, trustedFiles } from '../../island/node/data/data-files.ts';
 import { classesOf } from '../../island/node/data/image-data.ts';
-import { heldOutBatches } from '../../island/node/data/island-data.ts';
-import { checkText, openValidationText, textNotices } from '../../island/node/data/job-data.ts';
-import { type Preparation, readOptionsOf } from '../../island/node/data/preparation.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
 import { type ExampleSubset, openOwnExamples, openRunExamples } from '../../island/node/data/run-data.ts';
-import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { evaluateInStages } from '../../ml/inference/staged-forward.ts';
-import { openWeights } from '../../ml/models/hugging-face.ts';
-import { isLanguage, isRegression, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
+import type { SavedModel } from '../../ml/models/hugging-face.ts';
+import { isLanguage, isRegression, type LanguageConfig, modelForContext } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
-import { countParameters, type ParameterArrays } from '../../ml/tensor/parameters.ts';
-import { type Evaluation, Trainer } from '../../ml/training/trainer.ts';
+import { Trainer } from '../../ml/training/trainer.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { count } from '../../util/format.ts';
-import { scratchFolder } from '../../util/scratch-folder.ts';
+import { count, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { requireRunnableModel, withTrainedContext } from '../checkpoints/trained-model.ts';
+import { requireRunnableModel } from '../checkpoints/trained-model.ts';
+import { type DeviceOption, requireEngineFor, withFullContext } from '../engine/open-inference.ts';
 import { findModel } from '../folder/find-model.ts';
-import { storedReaderVersion } from '../prepare/prepare-run.ts';
 import { WITHHELD } from '../prepare/shared-job.ts';
+import { evaluateText, type PreferenceScores } from './evaluate-text.ts';
+import { type EvaluationText, heldOutText, type TextOptions, targetsOfText, textOfFiles } from './evaluation-text.ts';
 
-export interface EvalOptions {
+export interface EvalOptions extends TextOptions, DeviceOption {
   readonly data?: readonly string[];
-  readonly tokens?: number;
 }
 
-/** Evaluation batches and, for text, the ratio needed for bits per character. */
-interface HeldOut {
-  /** One part per file, so that each table is also scored separately. */
-  readonly parts: readonly { readonly file: string | undefined; readonly batches: BatchList }[];
-  readonly tokensPerCharacter: number | null;
+/** The examples of one file, which are also scored separately. */
+interface Part {
+  readonly file: string | undefined;
+  readonly batches: BatchList;
 }
 
 export interface ModelEvaluation {
@@ -60,6 +51,7 @@ export interface ModelEvaluation {
   readonly r2?: number;
   readonly accuracy?: number;
   readonly tokens: number;
+  readonly preferences?: PreferenceScores;
   readonly data: readonly string[] | string;
   /** The score of each file, if there are several. */
   readonly files?: readonly { file: string | undefined; loss: number; accuracy?: number; tokens: number }[];
@@ -74,23 +66,96 @@ export async function evaluateModel(
   options: EvalOptions,
   notify: Notify,
   onDataReady: () => void,
+  onProgress: (share: number) => void = () => {},
 ): Promise<ModelEvaluation> {
   const folder = await findModel(runs, run);
   requireRunnableModel(folder);
-  const { model: saved, parameters, close } = openWeights(folder);
-  const model = withTrainedContext(folder, saved);
-  const read = jobOf(folder, model, options.data);
-  const job = { ...read, evaluation: { ...read.evaluation, tokens: options.tokens ?? read.evaluation.tokens } };
-  if (options.data === undefined)
-    refuseRl(job, 'The held-out loss', "The run's summary.json has its held-out reward. Or pass --task or --data.");
-  if (options.data === undefined) requireDataHere(job, run);
-  const heldOut = isLanguage(model)
-    ? await heldOutText(job, folder, options.data, model.contextLength, notify)
-    : await heldOutExamples(job, folder, options.data, notify);
-  const { parts, tokensPerCharacter } = heldOut;
-  if (options.data === undefined && holdsOutOwn(job)) checkHostExamples(job, run, parts[0]!.batches, notify);
-  onDataReady();
-  const evaluator = await evaluatorOf(job, model, parameters);
+  const opened = openModel(folder);
+  try {
+    const { model } = opened;
+    const say: Notify = (notice) => notify(sanitized(notice, 2_000));
+    for (const notice of opened.notices ?? []) say(notice);
+    checkTextOptions(options, isLanguage(model));
+    const job = existsSync(path.join(folder, 'run.yaml')) ? storedJobOf(folder) : undefined;
+    if (job === undefined && !(isLanguage(model) && options.data !== undefined))
+      throw new HelioError(
+        'HELIO-1006',
+        `${folder} is not the folder of a run, so it has no held-out data.`,
+        'Pass the text to evaluate on: --data other.txt.',
+      );
+    if (options.data === undefined) {
+      refuseRl(job!, 'The held-out loss', "The run's summary.json has its held-out reward. Or pass --task or --data.");
+      requireDataHere(job!, run);
+    }
+    const isHostSample = options.data === undefined && holdsOutOwn(job!);
+    const data = options.data ?? 'held-out data of the run';
+    if (!isLanguage(model)) {
+      const parts = await heldOutExamples(job!, folder, options, notify);
+      if (isHostSample)
+        checkHostExamples(
+          job!,
+          run,
+          [...parts[0]!.batches].reduce((sum, batch) => sum + batch.count, 0),
+          notify,
+        );
+      onDataReady();
+      return { run: folder, ...(await evaluateExamples(job!, opened, parts)), data };
+    }
+    const text = await textFor(model, job, folder, options);
+    for (const notice of text.notices) say(notice);
+    if (isHostSample) checkHostExamples(job!, run, targetsOfText(text), notify);
+    onDataReady();
+    const { loss, ...counts } = await evaluateText(opened, text, job, folder, {
+      device: options.device,
+      notify: say,
+      onProgress,
+    });
+    const bitsPerCharacter = (loss / Math.LN2) * text.tokensPerCharacter;
+    return { run: folder, loss, perplexity: Math.exp(loss), bitsPerCharacter, ...counts, data };
+  } finally {
+    opened.close();
+  }
+}
+
+function checkTextOptions(options: EvalOptions, isText: boolean): void {
+  const given = (['context', 'field'] as const).find((name) => options[name] !== undefined);
+  if (given === undefined || (isText && options.data !== undefined)) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `--${given} applies only to text that is given with --data.`,
+    isText ? 'Add --data FILE, or remove it.' : 'Remove it.',
+  );
+}
+
+function textFor(
+  model: LanguageConfig,
+  job: Job | undefined,
+  folder: string,
+  options: EvalOptions,
+): Promise<EvaluationText> {
+  const { data, context = data === undefined ? job!.context : 1 } = options;
+  requireEngineFor(modelForContext(model, context));
+  const { tokenizer } = loadFolderTokenizer(tokenizerFolderOf(folder));
+  if (data === undefined) return heldOutText(job!, folder, tokenizer, options.tokens);
+  const positions = withFullContext(model).contextLength;
+  if (context > positions)
+    throw new HelioError(
+      'HELIO-1006',
+      `--context ${context} exceeds the model's context of ${positions} tokens.`,
+      `Pass at most ${positions}.`,
+    );
+  return textOfFiles(data, tokenizer, positions, options, job && 'field' in job.data ? job.data.field : undefined);
+}
+
+async function evaluateExamples(
+  job: Job,
+  { model, parameters }: SavedModel,
+  parts: readonly Part[],
+): Promise<Omit<ModelEvaluation, 'run' | 'data'>> {
+  const evaluator = await Trainer.create(
+    { ...trainingOf(job, model), precision: 'float32', runtime: nodeRuntime(), threads: availableParallelism() },
+    parameters,
+  );
   const files = [];
   let [lossSum, tokens, correct]: [number, number, number | undefined] = [0, 0, undefined];
   for (const { file, batches } of parts) {
@@ -106,42 +171,14 @@ export async function evaluateModel(
     });
   }
   await evaluator.release();
-  close();
   const loss = lossSum / tokens;
   const r2 = isRegression(model) ? 1 - loss / varianceOf(parts.flatMap(({ batches }) => [...batches])) : null;
   return {
-    run: folder,
     loss,
-    ...(tokensPerCharacter === null
-      ? {}
-      : { perplexity: Math.exp(loss), bitsPerCharacter: (loss / Math.LN2) * tokensPerCharacter }),
     ...(r2 === null ? {} : { r2 }),
     ...(correct === undefined ? {} : { accuracy: correct / tokens }),
     tokens,
-    data: options.data ?? 'held-out data of the run',
     ...(files.length === 1 ? {} : { files }),
-  };
-}
-
-/** A larger language model is evaluated a few layers at a time. */
-const MAX_RESIDENT_PARAMETERS = 100_000_000;
-
-async function evaluatorOf(
-  job: Job,
-  model: ModelConfig,
-  parameters: ParameterArrays,
-): Promise<{ evaluate(batches: BatchList): Promise<Evaluation>; release(): Promise<void> }> {
-  const options = {
-    ...trainingOf(job, model),
-    precision: 'float32' as const,
-    runtime: nodeRuntime(),
-    threads: availableParallelism(),
-  };
-  if (!isLanguage(model) || countParameters(parametersOf(model)) <= MAX_RESIDENT_PARAMETERS)
-    return Trainer.create(options, parameters);
-  return {
-    evaluate: (batches) => evaluateInStages(model, parameters, options.batchSize, batches, options),
-    release: async () => {},
   };
 }
 
@@ -159,8 +196,7 @@ function requireDataHere(job: Job, run: string): void {
 const MIN_HOST_EXAMPLES = 10;
 
 /** In a federation the held-out data are at the sites, and the host's own file may be synthetic. */
-function checkHostExamples(job: Job, run: string, batches: BatchList, notify: Notify): void {
-  const examples = [...batches].reduce((sum, batch) => sum + batch.count, 0);
+function checkHostExamples(job: Job, run: string, examples: number, notify: Notify): void {
   const source = `${count(examples, 'example')} held out from the host's ${namedData(job)
     .map((file) => path.basename(file))
     .join(', ')}`;
@@ -172,21 +208,6 @@ function checkHostExamples(job: Job, run: string, batches: BatchList, notify: No
       remedy,
     );
   notify(sanitized(`Evaluating on ${source}, not on the sites' data. ${remedy}`));
-}
-
-/** The run's job or, for a model without a run file, a minimal job that reads the given text. */
-function jobOf(folder: string, model: ModelConfig, data: readonly string[] | undefined): Job {
-  const file = path.join(folder, 'run.yaml');
-  if (existsSync(file)) return storedJobOf(folder);
-  if (isLanguage(model) && data !== undefined) {
-    const context = model.contextLength;
-    return resolveJob(parseRunFile(JSON.stringify({ data: { paths: data }, batch: 1, context }), file), 'eval');
-  }
-  throw new HelioError(
-    'HELIO-1006',
-    `${folder} is not the folder of a run, so it has no held-out data.`,
-    'Pass the text to evaluate on: --data other.txt.',
-  );
 }
 
 /** The variance of the targets, averaged over outputs: the mean squared error of always predicting the mean. */
@@ -206,44 +227,13 @@ function varianceOf(batches: readonly Batch[]): number {
   );
 }
 
-/** Text is tokenized into scratch files in the state folder, so that it is never fully in memory. */
-async function heldOutText(
-  job: Job,
-  folder: string,
-  data: readonly string[] | undefined,
-  context: number,
-  notify: Notify,
-): Promise<HeldOut> {
-  const { tokenizer } = loadFolderTokenizer(folder);
-  const reading = readOptionsOf(
-    data === undefined ? storedReaderVersion(folder).reader : TEXT_READER_VERSION,
-    tokenizer,
-  );
-  const passages = await openValidationText(job, folder, data, reading);
-  if (data !== undefined) for (const notice of textNotices(job, passages, reading)) notify(sanitized(notice));
-  let characters = 0;
-  const counted = function* (): Generator<Document> {
-    for (const document of passages.documents()) {
-      const { text, conversation } = document;
-      characters += (conversation === undefined ? text : textOf(conversation, 'targets')).length;
-      yield document;
-    }
-  };
-  const scratch = scratchFolder(stateFolder(process.env), 'eval');
-  const text = tokenizePassages(tokenizer, { ...passages, documents: counted }, { folder: scratch, key: 'eval' });
-  const asked = { ...job, context };
-  checkText(text.tokens.length, asked, 'The text');
-  const batches = heldOutBatches(asked, text, job.evaluation.tokens);
-  return { parts: [{ file: undefined, batches }], tokensPerCharacter: targetsIn(text.tokens) / characters };
-}
-
 /** The run's held-out examples, or all examples of other files. */
 async function heldOutExamples(
   job: Job,
   folder: string,
-  data: readonly string[] | undefined,
+  { data, tokens = job.evaluation.tokens }: EvalOptions,
   notify: Notify,
-): Promise<HeldOut> {
+): Promise<readonly Part[]> {
   // The saved model predicts in the targets' original units, so they are not scaled.
   const file = path.join(folder, 'preparation.json');
   if (!existsSync(file))
@@ -252,13 +242,16 @@ async function heldOutExamples(
     readonly kind: 'table';
   };
   const batch = job.batch / job.inner.microBatches;
-  const partOf = ({ set, rows }: ExampleSubset, file?: string) => ({
-    file,
-    batches: exampleEvaluationBatches(rowsOfSet(set), rows, batch, job.evaluation.tokens),
-  });
+  const partOf = ({ set, rows }: ExampleSubset, file?: string): Part => {
+    if (rows.length > tokens)
+      notify(
+        `Evaluating a sample: ${integer(tokens)} of ${count(rows.length, 'example')}. For all, pass --tokens ${rows.length}.`,
+      );
+    return { file, batches: exampleEvaluationBatches(rowsOfSet(set), rows, batch, tokens) };
+  };
   if (data === undefined) {
     const run = await openRunExamples(job, preparation, trustedFiles(job, folder));
-    return { parts: [partOf(run.heldOut())], tokensPerCharacter: null };
+    return [partOf(run.heldOut())];
   }
   const parts = [];
   for (const paths of partsOf(job, preparation, data, notify)) {
@@ -266,7 +259,7 @@ async function heldOutExamples(
     for (const notice of examples.notices ?? []) notify(notice);
     parts.push(partOf(examples, paths[0]));
   }
-  return { parts, tokensPerCharacter: null };
+  return parts;
 }
 
 /** Each table or image folder is scored separately. A folder with splits contributes its test split. */

@@ -1,9 +1,10 @@
 import { existsSync, realpathSync } from 'node:fs';
 import path from 'node:path';
-import { readTask, type TaskOptions } from '../../data/tasks/read-task.ts';
+import { loadTask, type TaskOptions } from '../../data/tasks/read-task.ts';
 import { taskError } from '../../data/tasks/task.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
 import { requireRunnableModel } from '../checkpoints/trained-model.ts';
+import type { DeviceOption } from '../engine/open-inference.ts';
 import { findModel } from '../folder/find-model.ts';
 import { TaskScorer } from './task-scorer.ts';
 
@@ -20,21 +21,27 @@ export async function evaluateTasks(
   runs: string,
   run: string,
   files: readonly string[],
-  options: TaskOptions,
+  options: TaskOptions & DeviceOption,
   listener: TaskListener,
 ): Promise<string> {
-  const tasks = files.map((file) => readTask(file, options, findData));
+  const tasks = await Promise.all(files.map((file) => loadTask(file, options, findData)));
   const folder = await findModel(runs, run);
   requireRunnableModel(folder);
-  const scorer = new TaskScorer(folder);
+  const scorer = new TaskScorer(folder, undefined, {
+    device: options.device,
+    notify: (notice) => listener.notify(notice),
+  });
   try {
     const encoded = tasks.map((task) => scorer.encode(task));
     for (const notice of encoded.flatMap(({ task, notices }) => [...task.notices, ...notices])) listener.notify(notice);
     listener.onReady();
-    for (const each of encoded)
-      listener.onResult(await scorer.score(each, (share) => listener.onProgress(each.task.name, share)));
+    for (const each of encoded) {
+      const result = await scorer.score(each, (share) => listener.onProgress(each.task.name, share));
+      for (const notice of result.notices ?? []) listener.notify(notice);
+      listener.onResult(result);
+    }
   } finally {
-    scorer.close();
+    await scorer.close();
   }
   return folder;
 }

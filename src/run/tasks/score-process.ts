@@ -2,7 +2,7 @@
 
 import { constants, getPriority, setPriority } from 'node:os';
 import { placeOfModel } from '../../config/hub/model.ts';
-import { readJobTask } from '../../config/job-tasks.ts';
+import { loadJobTask } from '../../config/job-tasks.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { ScoreMessage } from './score-run.ts';
 import { TaskScorer } from './task-scorer.ts';
@@ -11,26 +11,32 @@ const [, , folder, stage] = process.argv as unknown as [string, string, string, 
 const send = (message: ScoreMessage): Promise<unknown> => new Promise((resolve) => process.send!(message, resolve));
 const failure = (error: unknown) =>
   send({ kind: 'failure', what: error instanceof Error ? error.message : String(error) });
+const notify = (notice: string): void => void send({ kind: 'notice', notice });
 
 async function scoreAll(): Promise<void> {
   const { model, seed, tasks = [] } = storedJobOf(folder);
   // Adapters start at zero, so the initial model of a fine-tuning run is its base.
   const scorer =
     stage === 'before' && model.base !== undefined
-      ? new TaskScorer(placeOfModel(model.base, folder))
-      : new TaskScorer(folder, stage === 'before' ? seed : undefined);
+      ? new TaskScorer(placeOfModel(model.base, folder), undefined, { notify })
+      : new TaskScorer(folder, stage === 'before' ? seed : undefined, { notify });
   for (const [index, entry] of tasks.entries()) {
     try {
-      const task = scorer.encode(readJobTask(entry, folder));
-      const { items, ...result } = await scorer.score(task, (share) => {
+      const task = scorer.encode(await loadJobTask(entry, folder));
+      const {
+        items,
+        notices = [],
+        ...result
+      } = await scorer.score(task, (share) => {
         void send({ kind: 'progress', task: task.task.name, share });
       });
+      for (const notice of notices) notify(notice);
       await send({ kind: 'result', index, result: { ...result, items: items.length } });
     } catch (error) {
       await failure(error);
     }
   }
-  scorer.close();
+  await scorer.close();
 }
 
 // The channel closes when the host ends, and nobody would read the scores.

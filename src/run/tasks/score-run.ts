@@ -12,6 +12,7 @@ type Result = Omit<TaskResult, 'items'> & { readonly items: number };
 export type ScoreMessage =
   | { readonly kind: 'progress'; readonly task: string; readonly share: number }
   | { readonly kind: 'result'; readonly index: number; readonly result: Result }
+  | { readonly kind: 'notice'; readonly notice: string }
   | { readonly kind: 'failure'; readonly what: string };
 
 const PROCESS = new URL(`./score-process${import.meta.url.endsWith('.ts') ? '.ts' : '.js'}`, import.meta.url);
@@ -77,6 +78,7 @@ async function scoreStage(
     stall.refresh();
     if (message.kind === 'result') results.set(message.index, message.result);
     else if (message.kind === 'failure') warn(message.what);
+    else if (message.kind === 'notice') say(`Scoring ${stage} training: ${sanitized(message.notice, 2_000)}`);
     else if (performance.now() - shownMs >= PROGRESS_INTERVAL_MS) {
       shownMs = performance.now();
       say(`Scoring ${sanitized(message.task)} ${stage} training: ${percent(message.share)}.`);

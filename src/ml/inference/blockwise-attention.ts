@@ -1,0 +1,53 @@
+import type { Builder, Value } from '../engine/ir/ir.ts';
+import type { PassMode } from '../models/forward-pass.ts';
+
+/** Queries per block. Only one block's attention scores are in memory, and later keys are never multiplied. */
+const BLOCK_ROWS = 512;
+const HIDDEN = -1e9;
+
+/**
+ * Causal attention for inference on one row of `size` tokens. All layers share its masks.
+ *
+ * @param lastReaders float32 [size]: for each token, the index of the last token that may attend to it
+ */
+export function blockwiseAttention(graph: Builder, size: number, lastReaders?: Value): PassMode['attend'] {
+  const indices = graph.constant(
+    Float32Array.from({ length: size }, (_, i) => i),
+    [size],
+  );
+  const excess = (a: Value, b: Value): Value => graph.one('Relu', [graph.one('Sub', [a, b])]);
+  const masks: Value[] = [];
+  for (let begin = 0; begin < size; begin += BLOCK_ROWS) {
+    const end = Math.min(size, begin + BLOCK_ROWS);
+    const readers = graph.one('Reshape', [slice(graph, indices, 0, begin, end)], { shape: [end - begin, 1] });
+    // Zero where a query may attend to a key, and at least 1 elsewhere.
+    let distance = excess(slice(graph, indices, 0, 0, end), readers);
+    if (lastReaders !== undefined)
+      distance = graph.one('Add', [distance, excess(readers, slice(graph, lastReaders, 0, 0, end))]);
+    masks.push(graph.one('Mul', [distance, graph.scalar(HIDDEN)]));
+  }
+  return (g, q, k, v) => attend(g, q, k, v, masks);
+}
+
+const slice = (g: Builder, x: Value, axis: number, begin: number, end: number): Value =>
+  end - begin === x.shape[axis] ? x : g.one('Slice', [x], { axes: [axis], starts: [begin], ends: [end] });
+
+/** q is [1, size, heads, width], k and v [1, size, key heads, width], and each block's additive mask [rows, keys]. */
+function attend(g: Builder, q: Value, k: Value, v: Value, masks: readonly Value[]): Value {
+  const [, size, heads, width] = q.shape as readonly [number, number, number, number];
+  const keyHeads = k.shape[2]!;
+  const reshaped = (x: Value, ...shape: readonly number[]): Value => g.one('Reshape', [x], { shape });
+  const byHead = (x: Value, ...permutation: readonly number[]): Value =>
+    g.one('Transpose', [reshaped(x, ...x.shape.slice(-3))], { permutation });
+  const queries = byHead(g.one('Mul', [q, g.scalar(1 / Math.sqrt(width))]), 1, 0, 2);
+  const [keys, values] = [byHead(k, 1, 2, 0), byHead(v, 1, 0, 2)];
+  const blocks = masks.map((mask) => {
+    const [rows, end] = mask.shape as readonly [number, number];
+    const grouped = reshaped(slice(g, queries, 1, end - rows, end), keyHeads, (heads / keyHeads) * rows, width);
+    const scores = g.one('MatMul', [grouped, slice(g, keys, 2, 0, end)]);
+    const p = g.one('Softmax', [g.one('Add', [reshaped(scores, heads, rows, end), mask])]);
+    return reshaped(g.one('MatMul', [reshaped(p, ...scores.shape), slice(g, values, 1, 0, end)]), heads, rows, width);
+  });
+  const all = blocks.length === 1 ? blocks[0]! : g.one('Concat', blocks, { axis: 1 });
+  return reshaped(byHead(all, 1, 0, 2), size, heads * width);
+}

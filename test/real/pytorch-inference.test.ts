@@ -1,0 +1,114 @@
+import { execFileSync } from 'node:child_process';
+import { readFileSync, rmSync } from 'node:fs';
+import path from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { generateText } from '../../src/ml/inference/generate.ts';
+import { loadAdapter } from '../../src/ml/models/adapter.ts';
+import { type Placement, PyTorchInference } from '../../src/ml/pytorch/pytorch-inference.ts';
+import { joinArrays } from '../../src/ml/tensor/tensor-source.ts';
+import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
+import { withFullContext } from '../../src/run/engine/open-inference.ts';
+import { textOfFiles } from '../../src/run/model/evaluation-text.ts';
+import { run, scratch } from '../e2e/command.ts';
+import { PYTHON } from './pytorch.ts';
+
+/** Expected values come from transformers and PEFT, one record at a time: see inference_reference.py. */
+
+type Results = Readonly<Record<'chosen' | 'rejected' | 'choices', readonly number[]>> & { readonly text: string };
+
+describe.skipIf(PYTHON === undefined)('inference agrees with transformers', { timeout: 900_000 }, () => {
+  const folder = scratch();
+  let expected: {
+    readonly prompt: string;
+    readonly targets: number;
+    readonly models: Readonly<Record<string, Results>>;
+  };
+  beforeAll(() => {
+    execFileSync(PYTHON!, [path.join(import.meta.dirname, 'inference_reference.py'), folder], { stdio: 'pipe' });
+    expected = JSON.parse(readFileSync(path.join(folder, 'expected.json'), 'utf8'));
+  }, 900_000);
+  afterAll(() => rmSync(folder, { recursive: true }));
+
+  const lossOf = (sums: Iterable<number>): number => -[...sums].reduce((a, b) => a + b) / expected.targets;
+  async function json(...args: readonly string[]) {
+    const { status, stdout, stderr } = await run([...args, '--json'], folder, { HELIOTROPE_PYTHON: PYTHON });
+    expect(status, stderr).toBe(0);
+    return JSON.parse(stdout);
+  }
+
+  // The Llama runs in the embedded engine, and the Mistral's records exceed its sliding window.
+  it.each(['llama', 'mistral', 'gemma3_text', 'gemma3', 'adapter'])('in eval of %s', async (name) => {
+    const { chosen, rejected } = expected.models[name]!;
+    const rankingAccuracy = chosen.filter((sum, i) => sum > rejected[i]!).length / chosen.length;
+    expect(await json('eval', `./${name}`, '--data', 'pairs.jsonl')).toMatchObject({
+      loss: expect.closeTo(lossOf(chosen), 5),
+      tokens: expected.targets,
+      preferences: { pairs: chosen.length, rankingAccuracy },
+    });
+  });
+
+  it.each(['gemma3', 'qwen3_5_text'])('in sample of %s', async (name) => {
+    const { text } = await json(
+      'sample',
+      `./${name}`,
+      '--chat',
+      '--prompt',
+      expected.prompt,
+      '--tokens',
+      '12',
+      '--top-k',
+      '1',
+    );
+    expect(text.trim()).toBe(expected.models[name]!.text);
+  });
+
+  it('in a task', async () => {
+    const { tasks } = await json('eval', './qwen3_5_text', '--task', 'quiz.jsonl');
+    expect(tasks[0].items[0].logLikelihoods).toEqual(
+      expected.models.qwen3_5_text!.choices.map((sum) => expect.closeTo(sum, 4)),
+    );
+  });
+
+  it.each<[string, Placement['storage'], string, number]>([
+    ['qwen3_5_text', 'stored', 'adapter', 5],
+    ['llama', 'bfloat16', 'llama in bfloat16', 5],
+    ['llama', 'int8', 'llama', 2],
+    ['llama', 'nf4', 'llama', 1],
+  ])('in PyTorch for %s, with %s weights as the %s', async (name, storage, reference, digits) => {
+    const { tokenizer, ...base } = loadLanguageModel(folder, path.join(folder, name));
+    const used = reference === 'adapter' ? loadAdapter(path.join(folder, 'adapter'), base.model) : base;
+    const model = withFullContext(used.model);
+    const engine = await PyTorchInference.create(
+      { kind: 'pytorch', python: PYTHON!, device: 'cpu' },
+      {
+        model,
+        parameters: joinArrays(base.parameters, used.parameters),
+        threads: 1,
+        isExact: true,
+        storages: [storage],
+      },
+    );
+    try {
+      const { chosen, text } = expected.models[reference]!;
+      const records = await textOfFiles([path.join(folder, 'chats.jsonl')], tokenizer, model.contextLength, {});
+      const loss = lossOf(await engine.logLikelihoods([...records.items()].flat()));
+      expect(loss).toBeCloseTo(lossOf(chosen), digits);
+      if (digits < 5) return expect(loss).not.toBeCloseTo(lossOf(chosen), 5);
+      const options = { prompt: expected.prompt, chat: true, tokens: 12, temperature: 0, seed: 1, threads: 1 };
+      // The second text must not see the cache of the first.
+      for (const _ of [1, 2])
+        expect((await Array.fromAsync(generateText(engine, tokenizer, options))).join('').trim()).toBe(text);
+    } finally {
+      await engine.release();
+    }
+  });
+
+  it.each([
+    ['eval', '--data', 'chats.jsonl'],
+    ['eval', '--task', 'quiz.jsonl'],
+    ['sample', '--tokens', '1'],
+  ])('unless PyTorch is missing, which %s %s says', async (command, ...args) => {
+    const { stderr } = await run([command, './gemma3', ...args], folder, { HELIOTROPE_PYTHON: '' });
+    expect(stderr).toMatch(/runs only in PyTorch.*heliotrope pytorch install/s);
+  });
+});

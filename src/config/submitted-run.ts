@@ -5,8 +5,9 @@ import { namedData } from '../island/core/data-access.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { runsCode } from './checks/rl-checks.ts';
-import { fetchHubModel, hubModelOf, hubNameOf } from './hub/model.ts';
+import { hubModelOf, hubNameOf } from './hub/model.ts';
 import { movePaths } from './job-paths.ts';
+import { fetchModel } from './model-chain.ts';
 import { permittedFiles } from './permitted-files.ts';
 import { parseRunFile, resolveRunFile } from './run-file.ts';
 
@@ -21,7 +22,7 @@ export interface Submission {
 
 /**
  * Parses a submitted run file. The file is untrusted, so its data, base model, weights, tokenizer and tasks must all be
- * inside `roots`.
+ * inside `roots`. So must the base that an adapter names.
  * @throws HelioError HELIO-1001 if the file is invalid, HELIO-1007 if it names a path outside `roots`
  */
 export async function submittedJob({ file, name, from }: Submission, roots: readonly string[]): Promise<Job> {
@@ -50,7 +51,7 @@ export async function submittedJob({ file, name, from }: Submission, roots: read
       "Use a built-in reward: exact, numeric, regex or json. Or the host's operator runs `heliotrope serve RUN.yaml`.",
     );
   const { base } = parsed.model;
-  if (base !== undefined) await fetchHubModel(place(base));
+  if (base !== undefined) await fetchModel(place(base), '', (folder) => permittedFiles([folder], roots, false));
   const job = resolveRunFile(file, fileName, from ?? roots[0] ?? '/', { place });
   const texts = new Set('paths' in job.data ? job.data.paths : []);
   if (job.rl?.heldOut !== undefined) texts.add(job.rl.heldOut);

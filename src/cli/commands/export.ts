@@ -3,6 +3,7 @@ import path from 'node:path';
 import { Option } from 'commander';
 import { uploadTarget } from '../../config/hub/upload.ts';
 import { GGUF_TYPES } from '../../ml/gguf/gguf.ts';
+import { autoClassOf, type JsonObject } from '../../ml/models/text-config.ts';
 import { isExternalRun, whyPartial } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run/folder/find-model.ts';
 import { copyExternal, type ExportFormat, type ExportOptions, writeModel } from '../../run/model/export-model.ts';
@@ -68,7 +69,8 @@ export const displayPath = (out: string, named: string | undefined): string => n
 
 /** A one-line usage example for each format. */
 const USE: Readonly<Record<ExportFormat, (out: string) => string>> = {
-  transformers: (out) => `AutoModelForCausalLM.from_pretrained(${JSON.stringify(out)})`,
+  transformers: (out) =>
+    `${autoClassOf(readJson<JsonObject>(path.join(out, 'config.json')) ?? {})}.from_pretrained(${JSON.stringify(out)})`,
   onnx: (out) => `onnxruntime.InferenceSession(${JSON.stringify(out)})`,
   gguf: (out) => `llama-cli -m ${out}`,
   peft: (out) => `PeftModel.from_pretrained(base, ${JSON.stringify(out)})`,

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { constants, createReadStream, existsSync, linkSync, readFileSync, rmSync, statfsSync } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
 import path from 'node:path';
+import { ADAPTER_WEIGHTS, readAdapterConfig } from '../../ml/models/adapter-config.ts';
 import { configReader } from '../../ml/models/config-reader.ts';
 import { readModelConfig } from '../../ml/models/model.ts';
 import { weightFiles } from '../../ml/models/shards.ts';
@@ -37,7 +38,9 @@ export interface ModelSource {
  */
 export async function assemble(source: ModelSource, folder: string, isExternal: boolean): Promise<number> {
   const { name, files } = source;
-  if (!files.some((file) => file.path === SINGLE || file.path === INDEX))
+  const hasWeights = files.some((file) => file.path === SINGLE || file.path === INDEX);
+  const adapter = hasWeights || isExternal ? undefined : files.find((file) => file.path === ADAPTER_WEIGHTS);
+  if (!hasWeights && adapter === undefined)
     throw unusableModel(
       name,
       'has no model.safetensors',
@@ -47,12 +50,13 @@ export async function assemble(source: ModelSource, folder: string, isExternal: 
   const beside = files.filter((file) => METADATA_FILE.test(file.path));
   const reused = await gather(source, beside, folder);
   // Validate the config before downloading gigabytes of weights.
-  if (!isExternal) {
+  if (adapter !== undefined) readAdapterConfig(folder);
+  else if (!isExternal) {
     const config = path.join(folder, 'config.json');
     if (!existsSync(config)) throw unusableModel(name, 'has no config.json', 'Name a language model.');
     readModelConfig(configReader(readFileSync(config, 'utf8'), `${name}/config.json`));
   }
-  return reused + (await gather(source, weightsOf(source, folder), folder));
+  return reused + (await gather(source, adapter === undefined ? weightsOf(source, folder) : [adapter], folder));
 }
 
 /** Shards are named in many ways, so the index decides which files are weights. */

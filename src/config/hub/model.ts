@@ -28,8 +28,14 @@ export function placeOfModel(named: string, folder: string): string {
   // Always two levels, so that no model's folder is inside another's. No owner is called "-".
   const owned = parseHubName(name).repo.includes('/') ? name : `-/${name}`;
   const flat = owned.replace(/@.*/, (revision) => revision.replaceAll('/', '%2F'));
-  return path.join(stateFolder(process.env), 'models', flat);
+  return path.join(downloadFolder(), flat);
 }
+
+const downloadFolder = (): string => path.join(stateFolder(process.env), 'models');
+
+/** Whether a folder holds a model that came from the Hub. */
+export const isDownloadedModel = (folder: string): boolean =>
+  path.resolve(folder, '..', '..') === path.resolve(downloadFolder());
 
 export interface HubOptions extends Partial<Pick<DownloadOptions, 'say' | 'ca'>> {
   readonly environment?: NodeJS.ProcessEnv;
@@ -105,7 +111,9 @@ async function copyFromCache(place: string, model: HubModel, cache: HubCache, op
   const { isExternal = false } = options;
   const files = cache.snapshot();
   // `AutoModel` downloads no tokenizer, and an incomplete copy in our cache would never be completed.
-  if (files.length === 0 || !(isExternal || files.some((file) => file.path === 'tokenizer.json'))) return false;
+  // An adapter can use the tokenizer of its base.
+  const isUsable = files.some((file) => file.path === 'tokenizer.json' || file.path === 'adapter_config.json');
+  if (files.length === 0 || !(isExternal || isUsable)) return false;
   const source: ModelSource = {
     name: model.name,
     files,

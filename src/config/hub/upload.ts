@@ -1,6 +1,7 @@
 /** Uploads files to a model repository on the Hugging Face Hub, through the Hub's own client. */
-import { openAsBlob } from 'node:fs';
+
 import http from 'node:http';
+import { pathToFileURL } from 'node:url';
 import type { CommitOperation } from '@huggingface/hub';
 import { HelioError } from '../../util/errors.ts';
 import { isOffline, tokenOf } from './local-cache.ts';
@@ -74,7 +75,8 @@ export async function uploadToHub(target: UploadTarget, upload: Upload): Promise
   try {
     const operations: CommitOperation[] = [];
     for (const each of files) {
-      const content = 'text' in each ? new Blob([each.text]) : await openAsBlob(each.file);
+      // The client reads a `file:` URL itself. The size of Node's `openAsBlob` wraps at 4 GiB (nodejs/node#52585).
+      const content = 'text' in each ? new Blob([each.text]) : pathToFileURL(each.file);
       operations.push({ operation: 'addOrUpdate', path: each.name, content });
     }
     if (await hub.repoExists(at)) {

@@ -4,15 +4,19 @@ import { llamaHiddenWidth } from '../../ml/models/llama.ts';
 import {
   checkModel,
   headOf,
+  huggingFaceConfigOf,
   isLanguage,
   type LanguageConfig,
   loraTargetsOf,
   type ModelConfig,
+  needsPyTorch,
   parametersOf,
   readModelConfig,
   withContext,
 } from '../../ml/models/model.ts';
 import type { Quantization } from '../../ml/models/quantization.ts';
+import { safeConfig } from '../../ml/models/text-config.ts';
+import { readTransformersConfig } from '../../ml/models/transformers.ts';
 import { countParameters, elementsOf, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
 import { type InnerOptimizer, momentName } from '../../ml/training/optimizer.ts';
 import { type Schedule, summedFactors } from '../../ml/training/schedule.ts';
@@ -38,7 +42,7 @@ export function modelOf(job: Job, data: DataSizes): ModelConfig {
 }
 
 function languageModelOf({ model, context }: Job, vocabularySize: number): LanguageConfig {
-  const bare = model.config === undefined ? freshModelOf(model, context, vocabularySize) : baseModelOf(model.config);
+  const bare = model.config === undefined ? freshModelOf(model, context, vocabularySize) : baseModelOf(model);
   if (bare.vocabularySize < vocabularySize) {
     throw new HelioError(
       'HELIO-1002',
@@ -54,15 +58,25 @@ function languageModelOf({ model, context }: Job, vocabularySize: number): Langu
     );
   }
   const { lora } = model;
-  const adapter = lora === undefined ? {} : { lora: { ...lora, targets: lora.targets ?? loraTargetsOf(bare) } };
+  const adapter =
+    lora === undefined
+      ? {}
+      : { lora: { ...lora, targets: Array.isArray(lora.targets) ? lora.targets : loraTargetsOf(bare) } };
   return { ...withContext(bare, context), ...adapter };
 }
 
 /** The base model's configuration. Its vocabulary may be padded beyond the tokenizer's size. */
-function baseModelOf(config: Readonly<Record<string, unknown>>): LanguageConfig {
-  const model = readModelConfig(objectReader(config, 'model.config'));
+export function baseModelOf({ config = {}, tensors }: Job['model']): LanguageConfig {
+  const reader = objectReader(config, 'model.config');
+  const model = tensors === undefined ? readModelConfig(reader) : readTransformersConfig(reader, tensors);
   if (isLanguage(model)) return model;
   throw new HelioError('HELIO-1002', `model.config is a ${model.architecture}.`, 'Use a language model.');
+}
+
+/** The inverse of {@link baseModelOf}. Islands get no key that would make them import or download anything. */
+export function jobModelOf(model: LanguageConfig): Pick<Job['model'], 'config' | 'tensors'> {
+  const config = safeConfig(huggingFaceConfigOf(model)) as Job['model']['config'];
+  return needsPyTorch(model) ? { config, tensors: model.tensors as Job['model']['tensors'] } : { config };
 }
 
 function freshModelOf(model: Job['model'], contextLength: number, vocabularySize: number): LanguageConfig {
@@ -160,6 +174,8 @@ export function quantizationOf(
   island: { readonly device?: string; readonly checked?: boolean | undefined } = {},
 ): Quantization {
   if (frozen === 0 || island.device === 'webgpu' || island.checked === true) return 'none';
+  // Only PyTorch trains in four bits. Where the embedded engine samples from such a run, int8 is its smallest format.
+  if (model.quantization === 'nf4') return 'int8';
   return model.quantization ?? (frozen >= MIN_QUANTIZED_PARAMETERS ? 'int8' : 'none');
 }
 

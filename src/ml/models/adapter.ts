@@ -1,42 +1,135 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { writeFileAtomic } from '../../util/files.ts';
-import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
+import { type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
 import { openSafetensors, writeSafetensors } from '../tensor/safetensors-file.ts';
-import { LazyArrays, lazySources, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
+import { LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
+import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, PEFT_PREFIX as PREFIX } from './adapter-config.ts';
 import { unusableModel } from './config-reader.ts';
-import { type LoraConfig, loraName, loraTargets } from './lora.ts';
-import { isLanguage, type LanguageConfig, type ModelConfig, parametersOf } from './model.ts';
+import { type LoraConfig, loraName, loraTargets, moduleNameOf, moduleOf } from './lora.ts';
+import { type LowRankUpdate, rankOf, stackUpdates, withUpdate } from './low-rank.ts';
+import { isLanguage, type LanguageConfig, type ModelConfig, needsPyTorch, parametersOf } from './model.ts';
+import type { Origin } from './origin.ts';
+import { isWrapper } from './text-config.ts';
+import { HEAD, modelTypeOf, TOKEN_EMBEDDING } from './transformers.ts';
 
-/** LoRA adapters in the layout of PEFT: `adapter_config.json` and `adapter_model.safetensors`. */
+/** A run's LoRA adapters, in the layout of PEFT. `apply-adapter.ts` reads adapters from any source. */
 
-/** PEFT's two wrapper modules prefix every tensor name. */
-const PREFIX = 'base_model.model.';
-
-/** Saves a model's adapters. @param base the base model's folder or Hub name, for PEFT to load */
-export function saveAdapter(folder: string, model: LanguageConfig, parameters: ParameterArrays, base: string): void {
-  const { rank, alpha, targets } = model.lora!;
-  const adapters = parametersOf(model).filter((spec) => spec.frozen !== true);
+/**
+ * Saves a model's adapters. If the run's base was itself an adapter, the saved one is the exact sum of both, and names
+ * the model below them.
+ *
+ * @param base the base model's folder or Hub name, for PEFT to load
+ */
+export function saveAdapter(
+  folder: string,
+  model: LanguageConfig,
+  parameters: ParameterArrays,
+  base: string,
+  origin: Origin = {},
+): void {
+  const lora = model.lora!;
+  const specs = baseSpecsOf(model);
+  const { updates, whole } = changesOf(model, parameters, origin);
+  const ranks = [...updates.values()].map((each) => each.reduce((sum, update) => sum + rankOf(update), 0));
+  const rank = Math.max(lora.rank, ...ranks);
+  // A module cannot be both adapted and saved. PEFT loads the new weights of an adapted one into its `base_layer`.
+  const isAdapted = (name: string): boolean => updates.has(`${moduleOf(name)}.weight`);
+  const tensors = new Map(
+    [...whole].map(([name, tensor]) => [isAdapted(name) ? name.replace(/\w+$/, 'base_layer.$&') : name, tensor]),
+  );
+  for (const [name, each] of updates) {
+    const { a, b } = stackUpdates(each, rank, lora.alpha / lora.rank);
+    tensors.set(loraName(moduleOf(name), 'A'), a).set(loraName(moduleOf(name), 'B'), b);
+  }
+  const roots = rootsOf(model, origin);
+  const inBase = (name: string): readonly string[] => roots.map((root) => name.replace(/^model\./, root));
+  const modulesOf = (names: Iterable<string>): readonly string[] => [
+    ...new Set([...names].flatMap(inBase).map(moduleOf)),
+  ];
+  // A short name would also match a vision tower, fused experts, or layers that an earlier adapter left alone.
+  const isAmbiguous =
+    roots[0] !== 'model.' || origin.adapters !== undefined || specs.some(({ name }) => name.includes('.experts.'));
+  const adapted = new Set([...updates.keys()].map(moduleNameOf));
+  const saved = modulesOf([...whole.keys()].filter((name) => !isAdapted(name))).map((name) =>
+    name.replace(/^.*\.(embed_tokens|embed_in|wte)$/, '$1'),
+  );
   const config = {
     peft_type: 'LORA',
     task_type: 'CAUSAL_LM',
-    base_model_name_or_path: base,
+    ...baseReference(origin.adapters?.base ?? base),
     r: rank,
-    lora_alpha: alpha,
+    lora_alpha: lora.alpha * (rank / lora.rank),
     lora_dropout: 0,
-    target_modules: targets,
+    target_modules: isAmbiguous ? modulesOf(updates.keys()) : lora.targets.filter((name) => adapted.has(name)),
+    ...(saved.length > 0 && { modules_to_save: [...new Set(saved)] }),
     bias: 'none',
     // True if the base stores matrices as [in, out], like GPT-2.
-    fan_in_fan_out: parametersOf(model).some((spec) => isAdapted(spec, model) && spec.layout !== 'out-in'),
+    fan_in_fan_out: specs.some(({ name, layout }) => updates.has(name) && layout !== 'out-in'),
     inference_mode: true,
   };
-  const tensors = adapters.map(({ name, shape }) => [PREFIX + name, sourceOf(parameters, name, shape)] as const);
-  writeFileAtomic(path.join(folder, 'adapter_config.json'), `${JSON.stringify(config, null, 2)}\n`);
-  writeSafetensors(path.join(folder, 'adapter_model.safetensors'), new Map(tensors));
+  writeFileAtomic(path.join(folder, ADAPTER_CONFIG), `${JSON.stringify(config, null, 2)}\n`);
+  const named = [...tensors].flatMap(([name, tensor]) => inBase(name).map((each) => [PREFIX + each, tensor] as const));
+  writeSafetensors(path.join(folder, ADAPTER_WEIGHTS), new Map(named));
+}
+
+/** The config keys that name a base, given as a folder or as `OWNER/NAME[@REVISION]`. */
+export function baseReference(base: string): Readonly<Record<string, string>> {
+  const [name, revision] = path.isAbsolute(base) ? [base] : base.split('@');
+  return { base_model_name_or_path: name!, ...(revision !== undefined && { revision }) };
 }
 
 /**
- * Loads adapters for a base model.
+ * Where the text model lies in the loaded base. PEFT skips tensors under another prefix with only a warning, so a
+ * checkpoint that loads both with and without its wrapper gets each tensor under both names.
+ */
+function rootsOf(model: LanguageConfig, { layout }: Origin): readonly string[] {
+  if (!needsPyTorch(model) || layout === undefined || !isWrapper(layout.config)) return ['model.'];
+  return ['model.language_model.', ...(modelTypeOf(model).wrapperLoadsAsText === true ? ['model.'] : [])];
+}
+
+/** How the trained model differs from the model below all adapters: low-rank updates, and whole parameters. */
+function changesOf(model: LanguageConfig, parameters: ParameterArrays, { adapters }: Origin) {
+  const specs = baseSpecsOf(model);
+  const changed = specs.filter(({ name, frozen }) => frozen !== true || adapters?.changes.get(name) === 'replaced');
+  const modules = new Set(changed.map(({ name }) => moduleOf(name)));
+  const isTied = !specs.some(({ name }) => name === HEAD);
+  const updates = new Map<string, readonly LowRankUpdate[]>();
+  const whole = new Map<string, TensorSource>();
+  for (const spec of specs) {
+    const { name, shape } = spec;
+    const own = updateOf(spec, model.lora!, parameters);
+    const earlier = adapters?.changes.get(name) ?? [];
+    const isWhole = earlier === 'replaced' || modules.has(moduleOf(name));
+    const all = [...(isWhole ? [] : earlier), ...(own === undefined ? [] : [own])];
+    if (all.length > 0) updates.set(name, all);
+    if (isWhole) whole.set(name, sourceOf(parameters, name, shape));
+    // PEFT replaces each saved module by a copy, so a tied head needs its own.
+    if (isWhole && isTied && TOKEN_EMBEDDING.test(name)) whole.set(HEAD, whole.get(name)!);
+  }
+  return { updates, whole };
+}
+
+const baseSpecsOf = (model: LanguageConfig): readonly ParameterSpec[] =>
+  parametersOf(model).filter(({ name }) => !/\.lora_[AB]\./.test(name));
+
+function updateOf(
+  { name, shape, role, layout }: ParameterSpec,
+  lora: LoraConfig,
+  parameters: ParameterArrays,
+): LowRankUpdate | undefined {
+  const layer = moduleOf(name);
+  if (role !== 'matrix' || !loraTargets(lora, layer) || !parameters.has(loraName(layer, 'A'))) return undefined;
+  const [outputs, inputs] = (layout === 'out-in' ? shape : shape.toReversed()) as readonly [number, number];
+  return {
+    a: sourceOf(parameters, loraName(layer, 'A'), [lora.rank, inputs]),
+    b: sourceOf(parameters, loraName(layer, 'B'), [outputs, lora.rank]),
+    scale: lora.alpha / lora.rank,
+  };
+}
+
+/**
+ * Loads a plain LoRA adapter without merging it.
  *
  * @returns the model with its adapters, and the adapters' weights
  * @throws HelioError HELIO-3001 if files are missing or damaged, or do not match the base
@@ -51,7 +144,7 @@ export function loadAdapter(
   const opened = openSafetensors(file);
   try {
     const parameters = new Map<string, Float32Array>();
-    const wanted = parametersOf(model).filter((spec) => spec.frozen !== true);
+    const wanted = trainable(parametersOf(model));
     for (const { name, shape } of wanted) {
       const found = opened.shapes.get(PREFIX + name);
       if (found === undefined) throw unusableModel(file, `it has no ${PREFIX + name}`);
@@ -67,9 +160,6 @@ export function loadAdapter(
     opened.close();
   }
 }
-
-const isAdapted = ({ frozen, role, name }: ParameterSpec, { lora }: LanguageConfig): boolean =>
-  frozen === true && role === 'matrix' && loraTargets(lora!, name.replace(/\.weight$/, ''));
 
 function readLora(file: string): LoraConfig {
   let config: Readonly<Record<string, unknown>>;
@@ -100,56 +190,10 @@ function readLora(file: string): LoraConfig {
 export function mergeAdapters(model: ModelConfig, parameters: ParameterArrays): ParameterArrays {
   if (!isLanguage(model) || model.lora === undefined) return parameters;
   const { lora } = model;
-  const lazy = lazySources();
-  const merged = new Map<string, TensorSource>();
-  for (const { name, shape, layout, role, frozen } of parametersOf(model)) {
-    if (frozen !== true) continue;
-    const layer = name.replace(/\.weight$/, '');
-    const [a, b] = [parameters.get(loraName(layer, 'A')), parameters.get(loraName(layer, 'B'))];
-    const own = sourceOf(parameters, name, shape);
-    if (role !== 'matrix' || !loraTargets(lora, layer) || a === undefined || b === undefined) merged.set(name, own);
-    else
-      merged.set(
-        name,
-        lazy(shape, () => addProduct(own.read(0, elementsOf(own)), shape, layout === 'out-in', a, b, lora)),
-      );
-  }
-  return new LazyArrays(merged);
-}
-
-function addProduct(
-  weight: Float32Array,
-  shape: readonly number[],
-  outFirst: boolean,
-  a: Float32Array,
-  b: Float32Array,
-  { rank, alpha }: LoraConfig,
-): Float32Array {
-  const [outputs, inputs] = (outFirst ? shape : shape.toReversed()) as readonly [number, number];
-  // Both factors as [rank, …], padded with zeros to a multiple of four ranks.
-  const padded = 4 * Math.ceil(rank / 4);
-  const [ofInputs, ofOutputs] = [new Float64Array(padded * inputs), new Float64Array(padded * outputs)];
-  ofInputs.set(a);
-  for (let o = 0; o < outputs; o++)
-    for (let r = 0; r < rank; r++) ofOutputs[r * outputs + o] = (b[o * rank + r]! * alpha) / rank;
-  const [ofRows, ofColumns] = outFirst ? [ofOutputs, ofInputs] : [ofInputs, ofOutputs];
-  const [rows, columns] = shape as readonly [number, number];
-  const sum = weight.slice();
-  for (let row = 0; row < rows; row++) {
-    for (let r = 0; r < padded; r += 4) {
-      const factors = [r, r + 1, r + 2, r + 3].map((each) => ofRows[each * rows + row]!);
-      addFourRows(sum.subarray(row * columns, (row + 1) * columns), factors, ofColumns.subarray(r * columns));
-    }
-  }
-  return sum;
-}
-
-/** Adds multiples of the first four rows of `matrix` to `sum`, rounding after each. One pass is much faster than four. */
-function addFourRows(sum: Float32Array, factors: readonly number[], matrix: Float64Array): void {
-  const [f0, f1, f2, f3] = factors as readonly [number, number, number, number];
-  const n = sum.length;
-  for (let i = 0; i < n; i++) {
-    const two = Math.fround(Math.fround(sum[i]! + f0 * matrix[i]!) + f1 * matrix[n + i]!);
-    sum[i] = Math.fround(two + f2 * matrix[2 * n + i]!) + f3 * matrix[3 * n + i]!;
-  }
+  const merged = baseSpecsOf(model).map((spec) => {
+    const own = sourceOf(parameters, spec.name, spec.shape);
+    const update = updateOf(spec, lora, parameters);
+    return [spec.name, update === undefined ? own : withUpdate(own, spec.layout === 'out-in', update)] as const;
+  });
+  return new LazyArrays(new Map(merged));
 }

@@ -2,6 +2,9 @@ import { HelioError } from '../../util/errors.ts';
 
 /** Reads and validates the keys of a `config.json`, and tracks which were read. */
 export interface ConfigReader {
+  /** The file's name, for messages. */
+  readonly file: string;
+  readonly json: Readonly<Record<string, unknown>>;
   readonly modelType: string;
   value(key: string): unknown;
   wrong(key: string, wanted: string): HelioError;
@@ -24,6 +27,16 @@ export interface ConfigReader {
    * @throws HelioError HELIO-3001 for any other unread key, which might affect the output
    */
   rest(harmless: readonly string[]): Readonly<Record<string, unknown>>;
+}
+
+/** A setting that the embedded engine lacks, as opposed to a malformed one. `transformers` may support it. */
+export class UnsupportedSetting extends HelioError {
+  readonly setting: string;
+
+  constructor({ code, what, remedy }: HelioError, key: string, value: unknown) {
+    super(code, what, remedy);
+    this.setting = `${key} ${String(JSON.stringify(value)).slice(0, 80)}`;
+  }
 }
 
 const MAX_SIZE = 2 ** 31;
@@ -51,6 +64,8 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
   };
   const wrong = (key: string, wanted: string): HelioError =>
     unusableModel(file, `${key} is ${JSON.stringify(config[key]) ?? 'missing'}, but must be ${wanted}`);
+  const unsupported = (key: string, wanted: string): HelioError =>
+    new UnsupportedSetting(wrong(key, wanted), key, config[key]);
   const isSize = (found: unknown): found is number => Number.isSafeInteger(found) && Number(found) >= 1;
   const size = (key: string, max = MAX_SIZE): number => {
     const found = value(key);
@@ -59,6 +74,8 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
     return found;
   };
   return {
+    file,
+    json: config,
     modelType: String(value('model_type')),
     value,
     wrong,
@@ -81,14 +98,14 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
     },
     text(key, allowed) {
       const found = value(key);
-      if (typeof found !== 'string' || !allowed.includes(found)) throw wrong(key, allowed.join(' or '));
+      if (typeof found !== 'string' || !allowed.includes(found)) throw unsupported(key, allowed.join(' or '));
       return found;
     },
     expect(key, allowed) {
       const found = value(key);
       expected.add(key);
       if (found !== undefined && !allowed.includes(found))
-        throw wrong(key, allowed.map((v) => JSON.stringify(v)).join(' or '));
+        throw unsupported(key, allowed.map((v) => JSON.stringify(v)).join(' or '));
     },
     inside: (key) => objectReader(value(key) as Readonly<Record<string, unknown>>, `${file}, ${key},`),
     rest(harmless) {
@@ -96,7 +113,8 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
       for (const [key, found] of Object.entries(config)) {
         if (harmless.includes(key) || expected.has(key)) {
           if (!REGENERATED_KEYS.includes(key)) notes[key] = found;
-        } else if (!asked.has(key) && !key.startsWith('_') && found !== null) throw unknownKey(file, key, found);
+        } else if (!asked.has(key) && !key.startsWith('_') && found !== null)
+          throw new UnsupportedSetting(unknownKey(file, key, found), key, found);
       }
       return notes;
     },

@@ -6,5 +6,5 @@ import { mlp } from './mlp.ts';
 import { qwen2 } from './qwen2.ts';
 import { qwen3 } from './qwen3.ts';
 
-/** Model families by their name in run files and reports. To add one, add a file to this folder and a line here. */
+/** The embedded engine's model families by their name in run files and reports. */
 export const FAMILIES = { llama, gpt2, mistral, qwen2, qwen3, mlp, cnn } as const;

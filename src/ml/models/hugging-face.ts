@@ -1,30 +1,40 @@
+import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { writeFileAtomic } from '../../util/files.ts';
 import type { ParameterArrays, ParameterSpec } from '../tensor/parameters.ts';
 import { FLOAT_TYPES, type Safetensors } from '../tensor/safetensors.ts';
 import { openSafetensors } from '../tensor/safetensors-file.ts';
 import { LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
-import { configReader, unusableModel } from './config-reader.ts';
+import { haveEqualValues } from '../tensor/tensor-views.ts';
+import { readTextModel, storedConfig, storedTensors } from './checkpoint-layout.ts';
+import { type ConfigReader, configReader, unusableModel } from './config-reader.ts';
 import {
   huggingFaceConfigOf,
   isLanguage,
   type LanguageConfig,
   loraOf,
   type ModelConfig,
+  needsPyTorch,
   parametersOf,
   readModelConfig,
   type TokenIds,
 } from './model.ts';
 import { requireModelFolder } from './model-folder.ts';
+import { OpenedArrays, type Origin, originOf } from './origin.ts';
 import { readText, SHARD_BYTES, weightFiles, writeShards } from './shards.ts';
+import { HEAD } from './transformers.ts';
 
 export interface SavedModel {
   readonly model: ModelConfig;
   readonly parameters: ParameterArrays;
+  /** The origin of the base, if `parameters` were trained from it. */
+  readonly origin?: Origin;
 }
 
 export interface OpenedModel extends SavedModel {
   readonly parameters: LazyArrays;
+  /** Tensors and settings of the folder that have no effect. */
+  readonly notices?: readonly string[];
   close(): void;
 }
 
@@ -32,16 +42,22 @@ const json = (value: unknown): string => `${JSON.stringify(value, null, 2)}\n`;
 
 /**
  * Writes `config.json` and `model.safetensors`, or shards with an index above `shardBytes`. Each file is streamed and
- * replaced atomically. For a LoRA model, only the base weights are written.
+ * replaced atomically. For a LoRA model, only the base weights are written. A `transformers` model is saved in the
+ * layout of its base, so a multimodal checkpoint stays whole.
  *
  * @param tokenIds a language model's BOS and EOS ids
  */
 export function saveWeights(
   folder: string,
-  { model, parameters }: SavedModel,
+  { model, parameters, origin = originOf(parameters) }: SavedModel,
   tokenIds: TokenIds | undefined = undefined,
   shardBytes: number = SHARD_BYTES,
 ): void {
+  if (needsPyTorch(model) && origin.layout !== undefined) {
+    writeFileAtomic(path.join(folder, 'config.json'), json(storedConfig(origin.layout, model)));
+    for (const [name, bytes] of origin.companions ?? []) writeFileAtomic(path.join(folder, name), bytes);
+    return writeShards(folder, storedTensors(origin.layout, model, parameters), shardBytes);
+  }
   const specs = parametersOf(withoutLora(model));
   writeFileAtomic(path.join(folder, 'config.json'), json(huggingFaceConfigOf(model, tokenIds)));
   writeShards(folder, new Map(specs.map(({ name, shape }) => [name, sourceOf(parameters, name, shape)])), shardBytes);
@@ -66,18 +82,77 @@ export function loadWeights(folder: string): SavedModel {
 export function openWeights(folder: string): OpenedModel {
   requireModelFolder(folder);
   const configFile = path.join(folder, 'config.json');
-  const model = readModelConfig(configReader(readText(configFile), configFile));
+  const config = configReader(readText(configFile), configFile);
+  const model = readModelConfig(config);
   const opened: Safetensors[] = [];
   const close = (): void => {
     for (const file of opened) file.close();
   };
   try {
     for (const file of weightFiles(folder)) opened.push(openSafetensors(file));
-    return { model, parameters: new LazyArrays(collect(folder, parametersOf(model), opened)), close };
+    const stored = new Map(opened.flatMap((file) => [...file.tensors]));
+    const ignored = ignoredSettings(folder, config, model);
+    if (needsPyTorch(model)) {
+      const { model: text, sources, layout, notices } = readTextModel(folder, config, model, stored);
+      const parameters = new OpenedArrays(sources, { layout, companions: readCompanions(folder) });
+      return { model: text, parameters, notices: [...ignored, ...notices], close };
+    }
+    const sources = collect(folder, parametersOf(model), opened);
+    return {
+      model,
+      parameters: new LazyArrays(sources),
+      notices: [...ignored, ...ignoredHead(stored, sources)],
+      close,
+    };
   } catch (error) {
     close();
     throw error;
   }
+}
+
+/** Files that `AutoProcessor` and llama.cpp's converter need beside the tokenizer. */
+const COMPANIONS = [
+  'preprocessor_config.json',
+  'processor_config.json',
+  'video_preprocessor_config.json',
+  'tokenizer.model',
+];
+
+const readCompanions = (folder: string): ReadonlyMap<string, Uint8Array> =>
+  new Map(
+    COMPANIONS.filter((name) => existsSync(path.join(folder, name))).map((name) => [
+      name,
+      readFileSync(path.join(folder, name)),
+    ]),
+  );
+
+function ignoredSettings(folder: string, config: ConfigReader, model: ModelConfig): readonly string[] {
+  const notices: string[] = [];
+  const rope = 'ropeScaling' in model ? model.ropeScaling : undefined;
+  if (rope?.kind === 'yarn' && rope.ignoredFactor !== undefined)
+    notices.push("attn_factor in the model's config.json has no effect, as in transformers.");
+  if (config.json.auto_map)
+    notices.push(
+      `auto_map in the model's config.json names custom code, which is never run. The standard ${config.modelType} model is used.`,
+    );
+  if (existsSync(path.join(folder, 'adapter_config.json')))
+    notices.push(
+      "The model's folder also holds an adapter, which is not applied. To apply it, move it to a folder of its own.",
+    );
+  return notices;
+}
+
+function ignoredHead(
+  stored: ReadonlyMap<string, TensorSource>,
+  used: ReadonlyMap<string, TensorSource>,
+): readonly string[] {
+  const head = stored.get(HEAD);
+  const [embedding] = used.values();
+  if (head === undefined || used.has(HEAD) || (head.stored === undefined && haveEqualValues(head, embedding!)))
+    return [];
+  return [
+    `${HEAD} differs from the embedding, but is not used. To use it, set tie_word_embeddings to false in the model's config.json.`,
+  ];
 }
 
 /** Stored tensors to ignore: buffers in old checkpoints, and the copy of a tied embedding. */

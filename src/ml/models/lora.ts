@@ -11,12 +11,20 @@ export interface LoraConfig {
   readonly alpha: number;
   /** Module names to adapt, like PEFT's `target_modules`: `c_attn`, `q_proj` … */
   readonly targets: readonly string[];
+  /** Names of modules whose own parameters are trained in full, like PEFT's `modules_to_save`. */
+  readonly modulesToSave?: readonly string[] | undefined;
 }
+
+/** The module that owns a parameter: `model.norm` for `model.norm.weight`. */
+export const moduleOf = (parameter: string): string => parameter.slice(0, parameter.lastIndexOf('.'));
+
+/** The last component of {@link moduleOf}, by which run files name modules. */
+export const moduleNameOf = (parameter: string): string => parameter.split('.').at(-2) ?? '';
 
 export const loraTargets = ({ targets }: LoraConfig, layer: string): boolean =>
   targets.includes(layer.slice(layer.lastIndexOf('.') + 1));
 
-/** The base model's parameters, marked as frozen, followed by the LoRA adapters' parameters. */
+/** The base model's parameters, frozen except for `modulesToSave`, followed by the LoRA adapters' parameters. */
 export function withLora(base: readonly ParameterSpec[], lora: LoraConfig): readonly ParameterSpec[] {
   const adapters = base.flatMap((spec): readonly ParameterSpec[] => {
     const layer = spec.name.replace(/\.weight$/, '');
@@ -30,7 +38,8 @@ export function withLora(base: readonly ParameterSpec[], lora: LoraConfig): read
       { name: loraName(layer, 'B'), shape: [outputs!, lora.rank], initial: 'zeros', role: 'matrix', layout: 'out-in' },
     ];
   });
-  return [...base.map((spec) => ({ ...spec, frozen: true })), ...adapters];
+  const saved = new Set(lora.modulesToSave);
+  return [...base.map((spec) => (saved.has(moduleNameOf(spec.name)) ? spec : { ...spec, frozen: true })), ...adapters];
 }
 
 export const loraName = (layer: string, part: 'A' | 'B'): string => `${layer}.lora_${part}.weight`;

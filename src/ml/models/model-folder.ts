@@ -4,6 +4,15 @@ import { unusableModel } from './config-reader.ts';
 
 /** Detects common mistakes in a Hugging Face model folder, and says how to fix them. */
 
+/** Whether a folder holds a PEFT adapter and no full model. */
+export function isAdapterFolder(folder: string): boolean {
+  const has = (name: string): boolean => existsSync(path.join(folder, name));
+  return (
+    has('adapter_config.json') &&
+    !(has('config.json') && (has('model.safetensors') || has('model.safetensors.index.json')))
+  );
+}
+
 /** @throws HelioError HELIO-3001 if the folder is missing or holds a model in another format */
 export function requireModelFolder(folder: string): void {
   const has = (name: string): boolean => existsSync(path.join(folder, name));

@@ -1,14 +1,18 @@
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
-import type { ConfigReader } from './config-reader.ts';
+import { type ConfigReader, objectReader, UnsupportedSetting } from './config-reader.ts';
 import { FAMILIES } from './families.ts';
 import { type ExampleFamily, type GgufLayout, type LanguageFamily, positionsOf } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';
-import { type LoraConfig, withLora } from './lora.ts';
+import { type LoraConfig, moduleNameOf, withLora } from './lora.ts';
+import { MODEL_TYPES } from './model-types.ts';
+import { compactShapes } from './tensor-shapes.ts';
+import { requireCausalModel } from './text-config.ts';
+import { modelTypeOf, readTransformersConfig, type TransformersConfig, transformers } from './transformers.ts';
 
-/** The functions of this file dispatch to a config's family in `families.ts`. */
+/** The functions of this file dispatch to a config's family in `families.ts`, or to `transformers.ts`. */
 
-type AnyFamily = (typeof FAMILIES)[keyof typeof FAMILIES];
+type AnyFamily = (typeof FAMILIES)[keyof typeof FAMILIES] | typeof transformers;
 export type LanguageConfig = AnyFamily extends infer F ? (F extends LanguageFamily<infer C> ? C : never) : never;
 /** Configs of models for tables and images. */
 export type ExampleConfig = AnyFamily extends infer F ? (F extends ExampleFamily<infer C> ? C : never) : never;
@@ -17,12 +21,18 @@ export type ModelConfig = LanguageConfig | ExampleConfig;
 type MergedFamily = Omit<LanguageFamily<LanguageConfig>, 'kind'> &
   Omit<ExampleFamily<ModelConfig>, 'kind'> & { readonly kind: 'language' | 'examples' };
 /** The cast is safe because a config only reaches the family that its `architecture` names. */
-const familyOf = ({ architecture }: ModelConfig): MergedFamily => FAMILIES[architecture] as unknown as MergedFamily;
+const familyOf = ({ architecture }: ModelConfig): MergedFamily =>
+  (architecture === 'transformers' ? transformers : FAMILIES[architecture]) as unknown as MergedFamily;
+
+/** Whether only the PyTorch engine can compute the model. */
+export const needsPyTorch = (config: ModelConfig): config is TransformersConfig =>
+  config.architecture === 'transformers';
 
 export const isLanguage = (config: ModelConfig): config is LanguageConfig => familyOf(config).kind === 'language';
 
 /** Display name, as in "a Llama language model". */
-export const titleOf = (config: ModelConfig): string => familyOf(config).title;
+export const titleOf = (config: ModelConfig): string =>
+  needsPyTorch(config) ? `${modelTypeOf(config).title} ${transformers.title}` : familyOf(config).title;
 
 export const loraOf = (config: ModelConfig): LoraConfig | undefined => (isLanguage(config) ? config.lora : undefined);
 
@@ -54,7 +64,15 @@ export const isRegression = (config: ModelConfig): boolean =>
 
 export const keyValueWidth = (config: LanguageConfig): number => familyOf(config).keyValueWidth(config);
 
-export const loraTargetsOf = (config: LanguageConfig): readonly string[] => familyOf(config).loraTargets;
+/** Names of the linear layers that LoRA can adapt, like `all-linear` in PEFT. They are the default targets. */
+export function loraTargetsOf(config: LanguageConfig): readonly string[] {
+  if (!needsPyTorch(config)) return familyOf(config).loraTargets;
+  const { notLinear = [] } = modelTypeOf(config);
+  const matrices = transformers
+    .parameters(config)
+    .filter(({ role, name }) => role === 'matrix' && name.endsWith('.weight'));
+  return [...new Set(matrices.map(({ name }) => moduleNameOf(name)))].filter((name) => !notLinear.includes(name));
+}
 
 export const ggufLayoutOf = (config: LanguageConfig): GgufLayout => familyOf(config).gguf(config);
 
@@ -64,6 +82,22 @@ export const withContext = (config: LanguageConfig, contextLength: number): Lang
   ...(positionsOf(config) === contextLength ? {} : { positions: positionsOf(config) }),
 });
 
+/** The model for sequences of `context` tokens. Only `transformers` computes beyond a sliding attention window. */
+export function modelForContext(config: LanguageConfig, context: number): LanguageConfig {
+  const window = 'slidingWindow' in config ? config.slidingWindow : undefined;
+  if (window === undefined || context <= window) return config;
+  const tensors = compactShapes(
+    familyOf(config)
+      .parameters(config)
+      .map(({ name, shape }) => [name, shape] as const),
+  );
+  return {
+    ...readTransformersConfig(objectReader(huggingFaceConfigOf(config), 'config.json'), tensors),
+    ...(config.lora && { lora: config.lora }),
+    unsupported: `a context above sliding_window ${window}`,
+  };
+}
+
 /** BOS and EOS ids, under their `config.json` keys. */
 export interface TokenIds {
   readonly bos_token_id: number;
@@ -72,16 +106,28 @@ export interface TokenIds {
 
 /** Builds `config.json` for `transformers`. A base model's extra keys are kept; its BOS/EOS ids override `special`. */
 export function huggingFaceConfigOf(config: ModelConfig, special?: TokenIds): Readonly<Record<string, unknown>> {
+  if (needsPyTorch(config)) return { ...special, ...config.textConfig };
   const family = familyOf(config);
   const own = { model_type: family.modelType, ...family.huggingFaceConfig(config as never), torch_dtype: 'float32' };
   if (!isLanguage(config)) return own;
   return { ...own, ...special, ...config.notes };
 }
 
-/** @throws HelioError HELIO-3001 if the architecture or a key is unsupported */
+/**
+ * Reads a config as an embedded family if that engine supports all its settings, and otherwise as a `transformers`
+ * model, whose tensors `openWeights` adds.
+ *
+ * @throws HelioError HELIO-3001 if the config is malformed, or neither engine supports it
+ */
 export function readModelConfig(config: ConfigReader): ModelConfig {
   const families: readonly AnyFamily[] = Object.values(FAMILIES);
   const family = families.find(({ modelType }) => modelType === config.modelType);
-  if (family === undefined) throw config.wrong('model_type', families.map(({ modelType }) => modelType).join(', '));
-  return family.readConfig(config);
+  if (family?.kind !== 'examples') requireCausalModel(config);
+  if (family === undefined) return readTransformersConfig(config);
+  try {
+    return family.readConfig(config);
+  } catch (error) {
+    if (!(error instanceof UnsupportedSetting && MODEL_TYPES.has(config.modelType))) throw error;
+    return { ...readTransformersConfig(config), unsupported: error.setting };
+  }
 }

@@ -27,6 +27,8 @@ export const qwen2: LanguageFamily<Qwen2Config> = {
   modelType: 'qwen2',
   huggingFaceConfig: (config) => ({ architectures: ['Qwen2ForCausalLM'], ...decoderHuggingFaceConfig(config) }),
   readConfig(config) {
+    // Some text models inherited this key from Qwen2-VL. It is not saved again, because released islands reject it.
+    if (config.flag('use_mrope', false)) config.expect('use_mrope', [false]);
     const sizes = readDecoder(config, DEFAULTS);
     return {
       architecture: 'qwen2',

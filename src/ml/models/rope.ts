@@ -24,6 +24,8 @@ export type RopeScaling =
       readonly betaSlow: number;
       readonly truncate: boolean;
       readonly attentionFactor: number;
+      /** `attn_factor`, which `transformers` and this engine ignore. It is saved again for runtimes that read it. */
+      readonly ignoredFactor?: number;
       readonly originalContext: number;
     };
 
@@ -148,6 +150,7 @@ function readScaling(
     betaSlow: optional('beta_slow', BETA_SLOW),
     truncate: rope.flag('truncate', true),
     attentionFactor: optional('attention_factor', magnitude),
+    ...((rope.value('attn_factor') ?? null) === null ? {} : { ignoredFactor: required('attn_factor') }),
     originalContext,
   };
 }
@@ -177,6 +180,7 @@ function scalingConfig(s: RopeScaling): Readonly<Record<string, unknown>> {
         beta_slow: s.betaSlow,
         truncate: s.truncate,
         attention_factor: s.attentionFactor,
+        ...(s.ignoredFactor === undefined ? {} : { attn_factor: s.ignoredFactor }),
         original_max_position_embeddings: s.originalContext,
       };
   }

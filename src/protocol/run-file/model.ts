@@ -23,7 +23,7 @@ const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly strin
     'quantization',
   ],
   gpt2: ['layers', 'width', 'heads', 'base', 'lora', 'quantization'],
-  base: ['base', 'lora', 'quantization', 'config'],
+  base: ['base', 'lora', 'quantization', 'config', 'tensors'],
   mlp: ['hidden', 'task', 'personal'],
   cnn: ['stages', 'personal'],
   external: ['weights', 'unit', 'tokensPerStep'],
@@ -33,6 +33,8 @@ const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly strin
 /** A typical config.json has a few kilobytes. */
 const MAX_CONFIG_CHARS = 65_536;
 
+const moduleName = z.string().regex(/^[a-z0-9_]+$/, 'must be the last component of a module name, such as q_proj');
+
 const loraSchema = z.strictObject({
   rank: count(1_024).default(8).describe('Rank of each adapter matrix.'),
   alpha: positive
@@ -40,12 +42,17 @@ const loraSchema = z.strictObject({
     .default(16)
     .describe('LoRA scale: the output of each adapter is multiplied by alpha / rank.'),
   targets: z
-    .array(z.string().regex(/^[a-z0-9_]+$/))
-    .min(1)
+    .union([z.literal('all-linear'), z.array(moduleName).min(1).max(32)])
+    .optional()
+    .describe(
+      'Name suffixes of the modules to adapt, like target_modules in PEFT. A name that matches nothing is refused. Default: all-linear, every linear layer except the head.',
+    ),
+  modulesToSave: z
+    .array(moduleName)
     .max(32)
     .optional()
     .describe(
-      'Name suffixes of the modules to adapt, like target_modules in PEFT. Default: all attention and MLP matrices.',
+      'Modules to train in full beside the adapters, like modules_to_save in PEFT. New tokens need [embed_tokens, lm_head]. Tied weights stay tied.',
     ),
 });
 
@@ -101,14 +108,14 @@ export const modelSchema = z
       .min(1)
       .optional()
       .describe(
-        'Pretrained model to fine-tune: a Hugging Face Hub model (OWNER/NAME), a folder in that layout, or a run. Its dimensions and tokenizer are used.',
+        'Pretrained model to fine-tune: a Hugging Face Hub model (OWNER/NAME), a folder in that layout, a PEFT adapter, or a run. Its dimensions and tokenizer are used.',
       ),
     lora: loraSchema.optional().describe('Train low-rank adapters (LoRA) and keep the base model frozen.'),
     quantization: z
-      .enum(['int8', 'none'])
+      .enum(['int8', 'nf4', 'none'])
       .optional()
       .describe(
-        'With lora: int8 holds the frozen base in eight bits during training (QLoRA), which takes a quarter of the memory; none never does. Exports use the original base. WebGPU islands and islands whose work is verified do not quantize. Default: each island decides; on a CPU, the embedded engine uses int8 from 100 million parameters.',
+        'With lora: int8 holds the frozen base in eight bits during training (QLoRA), which takes a quarter of the memory; nf4 holds it in four bits, and needs the PyTorch engine; none never quantizes. Exports use the original base. WebGPU islands and islands whose work is verified do not quantize. Default: each island decides; on a CPU, the embedded engine uses int8 from 100 million parameters.',
       ),
     weights: z
       .string()
@@ -131,6 +138,11 @@ export const modelSchema = z
       .refine((config) => JSON.stringify(config).length <= MAX_CONFIG_CHARS, 'is too long')
       .optional()
       .describe("The base model's config.json. Filled in automatically, so that islands can build the model."),
+    tensors: z
+      .record(z.string().max(4_096), z.array(count(2 ** 31)).max(8))
+      .refine((tensors) => JSON.stringify(tensors).length <= MAX_CONFIG_CHARS, 'is too long')
+      .optional()
+      .describe('The tensor shapes of a base model that needs the PyTorch engine. Filled in automatically.'),
   })
   .prefault({})
   .superRefine((model, context) => {
@@ -149,10 +161,10 @@ export const modelSchema = z
       context.addIssue({ code: 'custom', path: ['config'], message: 'needs model.base, the model that it describes' });
     if (model.lora !== undefined && model.base === undefined)
       context.addIssue({ code: 'custom', path: ['lora'], message: 'needs model.base, the weights that are adapted' });
-    if (model.quantization === 'int8' && model.lora === undefined)
+    if ((model.quantization ?? 'none') !== 'none' && model.lora === undefined)
       context.addIssue({
         code: 'custom',
         path: ['quantization'],
-        message: 'int8 needs model.lora, which freezes the base',
+        message: `${model.quantization} needs model.lora, which freezes the base`,
       });
   });

@@ -1,11 +1,12 @@
 import path from 'node:path';
-import { nameOfModel } from '../../config/hub/model.ts';
+import { hubNameOf, placeOfModel } from '../../config/hub/model.ts';
 import { writeRunFile } from '../../config/run-file.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { mergeAdapters, saveAdapter } from '../../ml/models/adapter.ts';
 import { saveWeights, withoutLora } from '../../ml/models/hugging-face.ts';
 import { inOriginalUnits } from '../../ml/models/mlp.ts';
 import { isLanguage } from '../../ml/models/model.ts';
+import { originOf } from '../../ml/models/origin.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { writeFileAtomic } from '../../util/files.ts';
@@ -35,7 +36,14 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
 export function saveTrained(folder: string, prepared: PreparedRun, parameters: ParameterArrays): void {
   const { model, tokenizer, job, preparation } = prepared;
   if (model === null) return saveExternal(folder, prepared, parameters);
+  const origin = originOf(prepared.base);
+  // The adapter comes first: it is small, and the merged model may not fit on the disk.
+  if (isLanguage(model) && model.lora !== undefined) {
+    const base = hubNameOf(job.model.base!) ?? placeOfModel(job.model.base!, prepared.dataFolder);
+    saveAdapter(path.join(folder, 'adapter'), model, parameters, base, origin);
+  }
   const whole = {
+    origin,
     model: withoutLora(model),
     parameters:
       preparation.kind === 'table' && preparation.targetScaling !== undefined && model.architecture === 'mlp'
@@ -43,8 +51,6 @@ export function saveTrained(folder: string, prepared: PreparedRun, parameters: P
         : mergeAdapters(model, parameters),
   };
   saveWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer));
-  if (isLanguage(model) && model.lora !== undefined)
-    saveAdapter(path.join(folder, 'adapter'), model, parameters, nameOfModel(job.model.base ?? ''));
 }
 
 /**

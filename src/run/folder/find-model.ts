@@ -1,20 +1,27 @@
-import { fetchHubModel, hubNameOf, placeOfModel, resolveModelName } from '../../config/hub/model.ts';
+import path from 'node:path';
+import { hubNameOf, placeOfModel, resolveModelName } from '../../config/hub/model.ts';
+import { fetchModel } from '../../config/model-chain.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { findRun } from './run-folder.ts';
+import { findRun, isRunFolder } from './run-folder.ts';
 
 /** Resolves model names, downloading from the Hugging Face Hub if needed. */
 
 /** The folder of a model given as a run name, a path or a Hub name. */
 export async function findModel(runs: string, named: string): Promise<string> {
+  const model = locate(runs, named);
+  if (!isRunFolder(model)) await fetchModel(model, '');
+  return hubNameOf(model) === undefined ? model : placeOfModel(model, '');
+}
+
+function locate(runs: string, named: string): string {
   try {
     return findRun(runs, named);
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
     const model = resolveModelName(named, '');
     if (hubNameOf(model) === undefined) throw withHub(error);
-    await fetchHubModel(model);
-    return placeOfModel(model, '');
+    return model;
   }
 }
 
@@ -25,6 +32,6 @@ const withHub = ({ code, what, remedy }: HelioError): HelioError =>
 /** Like {@link readRunFile}, but first downloads the base model, on which some defaults depend. */
 export async function readRunFileAndBase(file: string, islands?: number): Promise<ReturnType<typeof readRunFile>> {
   const { base } = readRunFile(file).job.model;
-  if (base !== undefined) await fetchHubModel(base);
+  if (base !== undefined) await fetchModel(base, path.dirname(file));
   return readRunFile(file, islands);
 }

@@ -82,8 +82,8 @@ export function findRun(runs: string, run: string): string {
   const isUnlinked = run === 'latest' && lstatSync(candidates[0]!, { throwIfNoEntry: false }) === undefined;
   const latest = isUnlinked ? latestRun(runs) : undefined;
   if (latest !== undefined) candidates.push(path.join(runs, latest));
-  const found = candidates.find(
-    (folder) => existsSync(path.join(folder, 'run.yaml')) || existsSync(path.join(folder, 'config.json')),
+  const found = candidates.find((folder) =>
+    ['run.yaml', 'config.json', 'adapter_config.json'].some((name) => existsSync(path.join(folder, name))),
   );
   if (found !== undefined) return found;
   const known = listRuns(runs);

@@ -1,18 +1,23 @@
 import { copyFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { hubNameOf, placeOfModel } from '../../config/hub/model.ts';
+import { openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { encodeGguf, type GgufType } from '../../ml/gguf/gguf.ts';
 import { ggufDifferences } from '../../ml/gguf/gguf-tokenizer.ts';
-import { loadAdapter, saveAdapter } from '../../ml/models/adapter.ts';
-import { openWeights, saveWeights } from '../../ml/models/hugging-face.ts';
-import { isLanguage } from '../../ml/models/model.ts';
+import { baseReference } from '../../ml/models/adapter.ts';
+import { ADAPTER_CONFIG, ADAPTER_WEIGHTS } from '../../ml/models/adapter-config.ts';
+import { configReader } from '../../ml/models/config-reader.ts';
+import { saveWeights } from '../../ml/models/hugging-face.ts';
+import { isLanguage, needsPyTorch } from '../../ml/models/model.ts';
+import { isAdapterFolder } from '../../ml/models/model-folder.ts';
 import { saveOnnx } from '../../ml/models/onnx-file.ts';
+import { readText } from '../../ml/models/shards.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
-import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { openSafetensors, writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { outputsGraph } from '../../ml/training/training-graph.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder, writePiecesAtomic } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
 import {
   isExternalRun,
   openLanguageModel,
@@ -44,7 +49,7 @@ export function copyExternal(folder: string, out: string | undefined): string {
 
 function copyExternalAdapter(folder: string, out: string | undefined): string {
   requireWeights(folder);
-  const files = ['adapter_config.json', 'adapter_model.safetensors'];
+  const files = [ADAPTER_CONFIG, ADAPTER_WEIGHTS];
   if (!files.every((name) => existsSync(path.join(folder, name))))
     throw new HelioError(
       'HELIO-1006',
@@ -68,11 +73,11 @@ export function writeModel(
     case 'onnx':
       return writeOnnx(findRun(runs, run), out);
     case 'transformers':
-      return withOpened(runs, run, (trained) => writeTransformers(trained, out));
+      return withOpened(runs, run, (trained) => writeTransformers(trained, out, notify));
     case 'gguf':
       return withOpened(runs, run, (trained) => writeGguf(trained, type, out, notify));
     case 'peft':
-      return writePeft(findRun(runs, run), runs, out);
+      return writePeft(findRun(runs, run), out);
   }
 }
 
@@ -89,9 +94,15 @@ function withOpened(runs: string, run: string, work: (trained: TrainedLanguageMo
 function writeOnnx(folder: string, out: string | undefined): string {
   requireWeights(folder);
   requireOwnModel(folder);
-  const opened = openWeights(folder);
+  const opened = openModel(folder);
   try {
     const model = withTrainedContext(folder, opened.model);
+    if (needsPyTorch(model))
+      throw new HelioError(
+        'HELIO-1006',
+        `Heliotrope writes ONNX only for models that its embedded engine computes, and this ${model.modelType} model needs PyTorch.`,
+        'Export with --format transformers, and convert that folder with `optimum-cli export onnx` if Optimum supports the model.',
+      );
     const file = path.resolve(out ?? path.join(folder, 'model.onnx'));
     const names = isLanguage(model) ? ONNX_NAMES : undefined;
     saveOnnx(file, outputsGraph(model, 1, names), path.basename(folder), opened.parameters);
@@ -104,12 +115,21 @@ function writeOnnx(folder: string, out: string | undefined): string {
 /** The conventional input and output names of a language model. */
 const ONNX_NAMES = { input: 'input_ids', outputs: 'logits' };
 
-function writeTransformers(trained: TrainedLanguageModel, out: string | undefined): string {
+function writeTransformers(
+  trained: TrainedLanguageModel,
+  out: string | undefined,
+  notify: (notice: string) => void,
+): string {
   const folder = path.resolve(out ?? path.join(trained.folder, 'transformers'));
   saveWeights(folder, trained, tokenIdsOf(trained.tokenizer));
   saveTokenizer(folder, trained.model, trained);
+  if (needsPyTorch(trained.model))
+    notify(`for a GGUF file, run in a clone of llama.cpp: ${conversionCommand(folder, 'bf16')}`);
   return folder;
 }
+
+const conversionCommand = (folder: string, type: string): string =>
+  `python convert_hf_to_gguf.py "${folder}" --outtype ${type}`;
 
 function writeGguf(
   trained: TrainedLanguageModel,
@@ -120,13 +140,20 @@ function writeGguf(
   const { folder, model, parameters } = trained;
   const name = path.basename(folder);
   const file = path.resolve(out ?? path.join(folder, `${name}-${type}.gguf`));
-  writePiecesAtomic(file, encodeGguf(model, parameters, trained, name, type));
+  try {
+    writePiecesAtomic(file, encodeGguf(model, parameters, trained, name, type));
+  } catch (error) {
+    if (!(error instanceof HelioError) || error.code !== 'HELIO-1006') throw error;
+    const convert = `${conversionCommand(path.resolve(folder, 'transformers'), type)} --outfile "${file}"`;
+    const commands = `To use llama.cpp's converter, run \`heliotrope export "${folder}"\`, then in a clone of llama.cpp: \`${convert}\`.`;
+    throw new HelioError(error.code, error.what, needsPyTorch(model) ? commands : `${error.remedy} ${commands}`);
+  }
   for (const difference of ggufDifferences(trained)) notify(difference);
   return file;
 }
 
 /** Exports a run's LoRA adapters, with a reference to their base model. */
-function writePeft(folder: string, runs: string, out: string | undefined): string {
+function writePeft(folder: string, out: string | undefined): string {
   if (isExternalRun(folder)) return copyExternalAdapter(folder, out);
   const adapter = path.join(folder, 'adapter');
   if (!existsSync(path.join(adapter, 'adapter_config.json'))) {
@@ -136,12 +163,25 @@ function writePeft(folder: string, runs: string, out: string | undefined): strin
       'Export the whole model with --format transformers.',
     );
   }
-  const job = storedJobOf(folder);
-  const base = placeOfModel(job.model.base!, folder);
-  const { model, close } = openLanguageModel(runs, base);
-  close();
-  const loaded = loadAdapter(adapter, model);
+  const named = storedJobOf(folder).model.base!;
+  const base = placeOfModel(named, folder);
+  // The base may have moved with the run. If it is an adapter, the saved config names the model below it.
+  const reference = existsSync(base) && !isAdapterFolder(base) ? baseReference(hubNameOf(named) ?? base) : {};
+  const configFile = path.join(adapter, ADAPTER_CONFIG);
+  const { json } = configReader(readText(configFile), configFile);
   const target = path.resolve(out ?? adapter);
-  saveAdapter(target, loaded.model, loaded.parameters as ParameterArrays, hubNameOf(job.model.base!) ?? base);
+  const { tensors, close } = openSafetensors(path.join(adapter, ADAPTER_WEIGHTS));
+  try {
+    // Earlier releases also listed targets that were not trained.
+    const names = [...tensors.keys()];
+    const targets = [json.target_modules]
+      .flat()
+      .filter((each) => names.some((name) => name.includes(`.${String(each)}.lora_`)));
+    if (target !== path.resolve(adapter)) writeSafetensors(path.join(target, ADAPTER_WEIGHTS), tensors);
+    const config = { ...json, ...reference, target_modules: targets };
+    writeFileAtomic(path.join(target, ADAPTER_CONFIG), `${JSON.stringify(config, null, 2)}\n`);
+  } finally {
+    close();
+  }
   return target;
 }

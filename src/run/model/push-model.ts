@@ -68,16 +68,26 @@ const USAGE: Readonly<Record<Exclude<ExportFormat, 'transformers'>, (repo: strin
   onnx: (_, file) => `Load ${markdownCode(file)} with ONNX Runtime.`,
 };
 
+function adapterUsage(usage: string, repo: string): string {
+  const loader = /AutoModel\w*/.exec(usage)![0];
+  return `\`\`\`python\nfrom transformers import ${loader}\nmodel = ${loader}.from_pretrained("${repo}")  # needs peft\n\`\`\``;
+}
+
 /** The run's model card, adapted to the repository and format, and without paths of this machine. */
 function cardFor(folder: string, format: ExportFormat, repo: string, file: string): string | undefined {
   const source = path.join(folder, 'README.md');
   if (!existsSync(source)) return undefined;
   let card = readFileSync(source, 'utf8').replaceAll('from_pretrained(".")', `from_pretrained("${repo}")`);
+  // `AutoPeftModelForCausalLM` cannot load a base that needs another class, but that class loads adapters too.
   if (format !== 'transformers')
     card = card
       .replace(/^library_name: .*$/m, `library_name: ${format}`)
       .replace(/; they are merged into these weights and also saved separately in `adapter\/`/, '')
-      .replace(/```python\nfrom transformers .*?```/s, () => USAGE[format](repo, file));
+      .replace(/```python\nfrom transformers .*?```/s, (usage) =>
+        format === 'peft' && !usage.includes('AutoModelForCausalLM')
+          ? adapterUsage(usage, repo)
+          : USAGE[format](repo, file),
+      );
   if (!existsSync(path.join(folder, 'run.yaml'))) return card;
   const job = storedJobOf(folder);
   for (const place of [...namedData(job), job.model.base ?? ''])

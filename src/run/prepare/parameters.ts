@@ -2,6 +2,7 @@ import { parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safetensors-layout.ts';
 import { inStoredPrecision, joinArrays, LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
+import { hasBaseFile } from '../../protocol/run-file/requirements.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
 /** The initial parameters: random, unless the base or an external model has them. Created or read lazily. */
@@ -23,11 +24,13 @@ export function withTrained(prepared: PreparedRun, trained: ParameterArrays): Pa
 }
 
 /**
- * The frozen weights that adapters need, as a safetensors file for islands, or null if all weights are trained. The
- * bytes are read lazily from the base model's files. 16-bit tensors keep their type, which every released island reads.
+ * The frozen weights as a safetensors file for islands, or null if they expect none. DPO gets the whole base, which is
+ * its reference model. The bytes are read lazily from the base model's files. 16-bit tensors keep their type, which
+ * every released island reads.
  */
-export function frozenFile({ model, base }: PreparedRun): SafetensorsLayout | null {
-  const frozen = model === null ? [] : parametersOf(model).filter((spec) => spec.frozen === true);
-  if (frozen.length === 0 || base === undefined) return null;
+export function frozenFile({ model, base, job }: PreparedRun): SafetensorsLayout | null {
+  const specs = model === null ? [] : parametersOf(model);
+  const frozen = specs.filter((spec) => spec.frozen === true || (job.dpo !== undefined && base?.has(spec.name)));
+  if (!hasBaseFile(job) || base === undefined) return null;
   return layOutSafetensors(new Map(frozen.map(({ name }) => [name, inStoredPrecision(base.sources.get(name)!)])));
 }

@@ -1,6 +1,6 @@
 import { placeOfModel } from '../../config/hub/model.ts';
+import { openModel } from '../../config/model-chain.ts';
 import { tokenizerOf } from '../../island/node/data/preparation.ts';
-import { openWeights } from '../../ml/models/hugging-face.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Prepared } from './preparation-thread.ts';
@@ -16,7 +16,7 @@ export async function prepareInThread(job: Job, dataFolder: string): Promise<Bui
     return {
       ...prepared,
       tokenizer: preparation.kind === 'text' ? tokenizerOf(preparation) : undefined,
-      base: base === undefined ? undefined : openWeights(placeOfModel(base, dataFolder)).parameters,
+      base: base === undefined ? undefined : openModel(placeOfModel(base, dataFolder)).parameters,
     };
   } finally {
     await thread.end();

@@ -1,0 +1,173 @@
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import type { ParameterSpec } from '../tensor/parameters.ts';
+import { openSafetensors } from '../tensor/safetensors-file.ts';
+import type { TensorSource } from '../tensor/tensor-source.ts';
+import { haveEqualValues } from '../tensor/tensor-views.ts';
+import {
+  ADAPTER_WEIGHTS,
+  type AdapterConfig,
+  PEFT_PREFIX,
+  readAdapterConfig,
+  unusableAdapter,
+} from './adapter-config.ts';
+import { isSharedKeyValue } from './checkpoint-layout.ts';
+import { unusableModel } from './config-reader.ts';
+import type { OpenedModel } from './hugging-face.ts';
+import { type LowRankUpdate, withRowNorms, withUpdate } from './low-rank.ts';
+import { isLanguage, type LanguageConfig, needsPyTorch, parametersOf } from './model.ts';
+import { type Change, OpenedArrays, originOf } from './origin.ts';
+import { compactShapes, describeTensors } from './tensor-shapes.ts';
+import { HEAD, TOKEN_EMBEDDING } from './transformers.ts';
+
+/** Merges a PEFT adapter into an opened model, lazily. The result computes what `PeftModel` does. */
+
+/** The tensors that an adapter holds for one parameter. */
+interface Patch {
+  /** The module's name in the adapter. */
+  readonly module: string;
+  A?: TensorSource;
+  B?: TensorSource;
+  /** DoRA's row norms. */
+  magnitude_vector?: TensorSource;
+  /** A new value: of `modules_to_save`, a trained bias or a resized embedding. */
+  whole?: TensorSource;
+}
+
+const LORA_TENSOR = /^(.+)\.lora_(?:embedding_)?(A|B|magnitude_vector)(?:\.weight)?$/;
+const OUTSIDE_TEXT_MODEL = /(^|\.)(visual|(vision|audio)_\w+|embed_(vision|audio)|multi_modal_projector)\./;
+
+/**
+ * @param baseName Hub name or absolute folder of `base`
+ * @returns a model whose `close` also closes `base`
+ * @throws HelioError HELIO-3001 if the adapter is damaged or unsupported, or does not fit the base
+ */
+export function applyAdapter(folder: string, base: OpenedModel, baseName: string): OpenedModel {
+  const config = readAdapterConfig(folder);
+  const { model } = base;
+  if (!isLanguage(model)) throw unusableModel(folder, `its base ${baseName} is not a language model`);
+  if (!existsSync(path.join(folder, ADAPTER_WEIGHTS)))
+    throw unusableAdapter(folder, `it has no ${ADAPTER_WEIGHTS}, and pickled weights are not supported`);
+  const file = openSafetensors(path.join(folder, ADAPTER_WEIGHTS));
+  try {
+    const specs = new Map(parametersOf(model).map((spec) => [spec.name, spec]));
+    const embedding = [...specs.values()].find(({ name }) => TOKEN_EMBEDDING.test(name))!;
+    const sources = new Map(base.parameters.sources);
+    const wasTied = !sources.has(HEAD);
+    // PEFT adapts the two ends of a tied model separately.
+    if (wasTied) sources.set(HEAD, sources.get(embedding.name)!);
+    specs.set(HEAD, { ...embedding, name: HEAD });
+    const origin = originOf(base.parameters);
+    const changes = new Map<string, Change>(origin.adapters?.changes);
+    if (wasTied && changes.has(embedding.name)) changes.set(HEAD, 'replaced');
+    const { patches, skipped } = patchesOf(file.tensors, model, specs, folder);
+    for (const [name, patch] of patches) {
+      const { source, update } = patched(sources.get(name)!, specs.get(name)!, patch, config, folder);
+      const earlier = changes.get(name) ?? [];
+      sources.set(name, source);
+      changes.set(name, update === undefined || earlier === 'replaced' ? 'replaced' : [...earlier, update]);
+    }
+    const [table, head] = [sources.get(embedding.name)!, sources.get(HEAD)!];
+    const tied = wasTied && ((config.keepsTied && !patches.has(HEAD)) || haveEqualValues(table, head));
+    if (tied) sources.delete(HEAD);
+    else if (head.shape[0] !== table.shape[0])
+      throw unusableAdapter(folder, `its embedding has ${table.shape[0]} tokens, but the head has ${head.shape[0]}`);
+    const unused = `The adapter has ${describeTensors(skipped)} that the text model does not use. Exports leave them out.`;
+    return {
+      model: resized(model, sources, table.shape[0]!, tied),
+      parameters: new OpenedArrays(sources, {
+        ...origin,
+        adapters: { base: origin.adapters?.base ?? baseName, changes },
+      }),
+      notices: [...(base.notices ?? []), ...(skipped.length > 0 ? [unused] : [])],
+      close() {
+        file.close();
+        base.close();
+      },
+    };
+  } catch (error) {
+    file.close();
+    throw error;
+  }
+}
+
+/** Groups an adapter's tensors by the parameter of the text model that they change. */
+function patchesOf(
+  tensors: ReadonlyMap<string, TensorSource>,
+  model: LanguageConfig,
+  specs: ReadonlyMap<string, ParameterSpec>,
+  folder: string,
+) {
+  const patches = new Map<string, Patch>();
+  const skipped: string[] = [];
+  for (const [key, tensor] of tensors) {
+    const stored = key.replace(PEFT_PREFIX, '').replace(/\.(base_layer|modules_to_save)\./, '.');
+    const [, module = stored.replace(/\.\w+$/, ''), part = 'whole'] = LORA_TENSOR.exec(stored) ?? [];
+    const name = (part === 'whole' ? stored : `${module}.weight`)
+      .replace(/^(language_model\.lm_head|embed_out)\./, 'lm_head.')
+      .replace(/^(model\.language_model|language_model\.model)\./, 'model.');
+    if (specs.has(name) && tensor.stored === undefined)
+      patches.set(name, { ...patches.get(name), module, [part]: tensor });
+    else if (
+      name.includes('.original_module.') ||
+      OUTSIDE_TEXT_MODEL.test(name) ||
+      (needsPyTorch(model) && isSharedKeyValue(model, name))
+    )
+      skipped.push(stored);
+    else throw unusableAdapter(folder, `${key} matches no weight of its base`);
+  }
+  if (patches.size === 0)
+    throw unusableModel(
+      folder,
+      `${ADAPTER_WEIGHTS} has no tensor for the text model`,
+      'Save the adapter again, or name its base.',
+    );
+  return { patches, skipped };
+}
+
+/** @returns the new value, and `update` if a linear layer's low-rank update is the whole change */
+function patched(
+  before: TensorSource,
+  { name, shape, role, layout }: ParameterSpec,
+  { module, A: a, B: b, magnitude_vector: norms, whole }: Patch,
+  config: AdapterConfig,
+  folder: string,
+): { readonly source: TensorSource; readonly update?: LowRankUpdate } {
+  const shaped = (what: string, tensor: TensorSource | undefined, wanted: readonly number[]): TensorSource => {
+    if (tensor?.shape.join() === wanted.join()) return tensor;
+    throw unusableModel(
+      folder,
+      `${what} is ${tensor === undefined ? 'missing' : `[${tensor.shape.join(', ')}]`}, and the base needs [${wanted.join(', ')}]`,
+      'Check that base_model_name_or_path names the model that the adapter was trained on.',
+    );
+  };
+  const mayResize = name === HEAD || TOKEN_EMBEDDING.test(name);
+  const start = whole === undefined ? before : shaped(name, whole, mayResize ? [whole.shape[0]!, shape[1]!] : shape);
+  if (a === undefined && b === undefined && norms === undefined) return { source: start };
+  const outFirst = name === HEAD || (role === 'matrix' && layout === 'out-in');
+  if (shape.length !== 2 || (norms !== undefined && !outFirst))
+    throw unusableAdapter(folder, `it adapts ${module}, which is not an nn.Linear`);
+  const [outputs, inputs] = (outFirst ? start.shape : start.shape.toReversed()) as readonly [number, number];
+  const rank = a?.shape[0] || 1;
+  const update = {
+    a: shaped(`${module}.lora_A`, a, [rank, inputs]),
+    b: shaped(`${module}.lora_B`, b, [outputs, rank]),
+    scale: config.scaleOf(module, rank),
+  };
+  const source = withUpdate(start, outFirst, update);
+  if (norms !== undefined)
+    return { source: withRowNorms(source, shaped(`${module}.lora_magnitude_vector`, norms, [outputs])) };
+  return role === 'matrix' && whole === undefined ? { source, update } : { source };
+}
+
+function resized(
+  model: LanguageConfig,
+  sources: ReadonlyMap<string, TensorSource>,
+  vocabularySize: number,
+  tied: boolean,
+): LanguageConfig {
+  if (!needsPyTorch(model)) return { ...model, vocabularySize, tied };
+  const textConfig = { ...model.textConfig, vocab_size: vocabularySize, tie_word_embeddings: tied };
+  const tensors = compactShapes([...sources].map(([name, { shape }]) => [name, shape] as const));
+  return { ...model, vocabularySize, tied, textConfig, tensors };
+}

@@ -1,0 +1,137 @@
+import { existsSync, readFileSync } from 'node:fs';
+import path from 'node:path';
+import { placeOfModel } from '../../config/hub/model.ts';
+import { fetchModel, modelChain, openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
+import { jobModelOf } from '../../island/core/layout.ts';
+import type { Preparation } from '../../island/node/data/preparation.ts';
+import {
+  isLanguage,
+  type LanguageConfig,
+  type ModelConfig,
+  modelForContext,
+  needsPyTorch,
+} from '../../ml/models/model.ts';
+import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
+import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { resolveLora } from './lora-settings.ts';
+
+/** The model that `model.base` names, and the job with what islands need to build it. */
+export interface PreparedBase {
+  readonly job: Job;
+  readonly model: LanguageConfig;
+  /** The files stay open. */
+  readonly parameters: LazyArrays;
+  readonly preparation: Preparation;
+  readonly notices: readonly string[];
+}
+
+/**
+ * Downloads and opens the base model, if the job has one.
+ *
+ * @param isNew false for a resumed run, whose LoRA settings keep the meaning that they started with
+ * @throws HelioError HELIO-3001 if the model cannot be used, HELIO-1002 if the job contradicts it
+ */
+export async function prepareBase(job: Job, dataFolder: string, isNew: boolean): Promise<PreparedBase | undefined> {
+  const { base, lora: given, quantization } = job.model;
+  if (base === undefined) return undefined;
+  await fetchModel(base, dataFolder);
+  const folder = placeOfModel(base, dataFolder);
+  const opened = openModel(folder);
+  try {
+    const model = modelForContext(matchingModel(job, opened.model), job.context);
+    if (isNew) checkTokenizer(job);
+    const { lora, notices } = isNew && given !== undefined ? resolveLora(given, model) : { lora: given, notices: [] };
+    return {
+      job: {
+        ...job,
+        model: { architecture: 'base', base, lora, ...(quantization && { quantization }), ...jobModelOf(model) },
+      },
+      model,
+      parameters: opened.parameters,
+      preparation: basePreparation(folder),
+      notices: isNew ? [...engineNotices(model), ...(opened.notices ?? []), ...notices] : [],
+    };
+  } catch (error) {
+    opened.close();
+    throw error;
+  }
+}
+
+const engineNotices = (model: LanguageConfig): readonly string[] =>
+  needsPyTorch(model) && model.unsupported !== undefined
+    ? [
+        `The embedded engine does not support ${model.unsupported}, so islands need PyTorch and build the model with transformers.`,
+      ]
+    : [];
+
+/** An adapter's tokenizer comes without the generation settings, which list the stop tokens. */
+function basePreparation(folder: string): Preparation {
+  const preparation = folderPreparation(tokenizerFolderOf(folder));
+  const name = 'generation_config.json';
+  const file = path.join(modelChain(folder).at(-1)!, name);
+  if (preparation.kind !== 'text' || preparation.beside?.[name] !== undefined || !existsSync(file)) return preparation;
+  return { ...preparation, beside: { ...preparation.beside, [name]: readFileSync(file, 'utf8') } };
+}
+
+export function folderPreparation(folder: string): Preparation {
+  const { tokenizer, tokenizerJson, beside } = loadFolderTokenizer(folder);
+  return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...storedReaderVersion(folder) };
+}
+
+/** The text reader version that the run started with. Version 1 runs did not record it. */
+export function storedReaderVersion(folder: string): { readonly reader?: number } {
+  const file = path.join(folder, 'preparation.json');
+  if (!existsSync(file)) return {};
+  try {
+    const { reader } = JSON.parse(readFileSync(file, 'utf8')) as { readonly reader?: number };
+    return reader === undefined ? {} : { reader };
+  } catch (error) {
+    throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a backup.', { cause: error });
+  }
+}
+
+/** @throws HelioError HELIO-1002 if the job contradicts the base */
+function matchingModel(job: Job, base: ModelConfig): LanguageConfig {
+  if (!isLanguage(base)) {
+    throw new HelioError(
+      'HELIO-1002',
+      `model.base ${job.model.base} is a ${base.architecture}.`,
+      'Use a language model as the base.',
+    );
+  }
+  const {
+    architecture,
+    base: _base,
+    lora: _lora,
+    quantization: _quantization,
+    config: _config,
+    tensors: _tensors,
+    ...specified
+  } = job.model;
+  if (architecture === 'gpt2' && base.architecture !== 'gpt2')
+    throw contradictsBase(job, 'architecture', base.architecture);
+  const own = base as unknown as Readonly<Record<string, unknown>>;
+  for (const [key, wanted] of Object.entries(specified))
+    if (wanted !== undefined && wanted !== own[key]) throw contradictsBase(job, key, own[key]);
+  return base;
+}
+
+/** @throws HelioError HELIO-1002 if the job configures a tokenizer although the base model has its own */
+function checkTokenizer({ model, tokenizer }: Job): void {
+  const [key] = Object.keys(tokenizer);
+  if (key === undefined) return;
+  throw new HelioError(
+    'HELIO-1002',
+    `tokenizer.${key} is set, but the base model ${model.base} has its own tokenizer, which its weights depend on.`,
+    'Remove the tokenizer section.',
+  );
+}
+
+const contradictsBase = ({ model }: Job, key: string, own: unknown): HelioError =>
+  new HelioError(
+    'HELIO-1002',
+    `model.${key} is ${String(model[key as keyof typeof model])}, but the base model ${model.base} has ${String(own)}.`,
+    `Remove model.${key}.`,
+  );

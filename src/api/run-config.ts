@@ -59,6 +59,8 @@ export async function temporaryRunFile(config: object, islands: number | undefin
   // Only the caller's keys are written, so that defaults and warnings are those of the same run file.
   const entries = Object.entries(config).map(([key, given]) => {
     if (given === undefined || !KEYS_WITH_PATHS.has(key)) return [key, given];
+    if (key === 'data' && typeof given === 'string') return [key, portable.data.images ?? portable.data.paths[0]];
+    if (key === 'model' && typeof given === 'string') return [key, portable.model.base];
     if (!isMapping(given) || !isMapping(portable[key])) return [key, portable[key]];
     return [key, Object.fromEntries(Object.keys(given).map((name) => [name, portable[key][name]]))];
   });

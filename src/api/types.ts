@@ -162,6 +162,12 @@ export interface SimulateOptions extends TaskOptions {
 
 /** Options of `plan`. Values in `islands` take precedence over the options for all islands. */
 export interface PlanOptions extends TaskOptions {
+  /** Plans a LoRA fine-tune of this rank. Needs a config.json and `tokens`. */
+  readonly lora?: number;
+  /** Format of the frozen base. Implies `lora: 8`. Default: `nf4`. */
+  readonly quantization?: 'nf4' | 'int8' | 'none';
+  /** Sequence length. Default: the maximum of the model, with LoRA at most 2,048. */
+  readonly context?: number;
   /** Number of islands, groups of islands as in an islands file, or the path of such a file. */
   readonly islands: number | readonly DescribedIslands[] | string;
   /** Accelerator type. Default: `h100`. */

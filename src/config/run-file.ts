@@ -1,9 +1,7 @@
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { stringify } from 'yaml';
 import { parseYaml } from '../formats/yaml-document.ts';
-import { configReader } from '../ml/models/config-reader.ts';
-import { isLanguage, type LanguageConfig, readModelConfig } from '../ml/models/model.ts';
+import { isLanguage, type LanguageConfig } from '../ml/models/model.ts';
 import { AVERAGINGS } from '../outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
 import { STRATEGIES } from '../outer/strategies.ts';
@@ -20,6 +18,7 @@ import { explicitSettings, markProvisional } from './defaults/provisional.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
 import { placeOfModel, resolveModelName } from './hub/model.ts';
+import { readFolderConfig } from './model-chain.ts';
 import { readSource } from './source-file.ts';
 
 /**
@@ -228,8 +227,7 @@ const BASE_CONTEXT = 256;
 /** Returns undefined for an unreadable base model. The error is reported when the model is loaded. */
 function readBaseConfig(base: string, folder: string): Pick<LanguageConfig, 'contextLength' | 'width'> | undefined {
   try {
-    const file = path.join(placeOfModel(base, folder), 'config.json');
-    const model = readModelConfig(configReader(readFileSync(file, 'utf8'), file));
+    const model = readFolderConfig(placeOfModel(base, folder));
     return isLanguage(model) ? model : undefined;
   } catch {
     return undefined;

@@ -2,7 +2,7 @@ import path from 'node:path';
 import { hubNameOf, nameOfModel } from '../config/hub/model.ts';
 import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
 import { namedData } from '../island/core/data-access.ts';
-import { isLanguage, type ModelConfig, titleOf } from '../ml/models/model.ts';
+import { isLanguage, type ModelConfig, needsPyTorch, titleOf } from '../ml/models/model.ts';
 import { innerStepsAt } from '../outer/settings.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -17,8 +17,8 @@ import { rlResultOf } from './rl-text.ts';
 import type { Summary } from './summary.ts';
 import { scoreText, taskSetupText } from './task-text.ts';
 
-/** `README.md` of a model folder, with Hugging Face front matter. */
-export function modelCard(job: Job, model: ModelConfig | null, s: Summary): string {
+/** `README.md` of a model folder, with Hugging Face front matter. @param autoClass loads it in transformers */
+export function modelCard(job: Job, model: ModelConfig | null, s: Summary, autoClass = 'AutoModelForCausalLM'): string {
   const { unit, second } = qualityOf(s);
   const headline = headlineOf(s);
   const rl = s.rl && rlResultOf(s.rl, s.steps);
@@ -29,7 +29,7 @@ export function modelCard(job: Job, model: ModelConfig | null, s: Summary): stri
 ${base === undefined ? '' : `base_model: ${base}\n`}${model === null ? 'library_name: pytorch' : isLanguage(model) ? 'library_name: transformers\npipeline_tag: text-generation' : `pipeline_tag: ${TASKS[model.architecture]}`}
 tags:
 - heliotrope
-${model === null ? '' : `- ${model.architecture}\n`}- decentralized-training${rl === undefined ? '' : '\n- grpo'}${s.simulation === undefined ? '' : '\n- simulated-homes'}
+${model === null ? '' : `- ${needsPyTorch(model) ? model.modelType : model.architecture}\n`}- decentralized-training${rl === undefined ? '' : '\n- grpo'}${job.dpo === undefined ? '' : '\n- dpo'}${s.simulation === undefined ? '' : '\n- simulated-homes'}
 co2_eq_emissions:
   emissions: ${s.gCO2e.toPrecision(4)}
   source: ${json(`Heliotrope, ${s.energyMethod}; ${s.carbonMethod}`)}
@@ -53,7 +53,7 @@ ${
         .join('')
 }${carbonRate(s, unit)}- Data: ${dataOf(job)}.
 
-${model === null ? WITH_OWN_CODE : isLanguage(model) ? IN_TRANSFORMERS : IN_PYTORCH}
+${model === null ? WITH_OWN_CODE : isLanguage(model) ? inTransformers(autoClass) : IN_PYTORCH}
 `;
 }
 
@@ -79,9 +79,9 @@ Energy and emissions on this card are estimates for the computer that ran the tr
 
 const TASKS = { mlp: 'tabular-classification', cnn: 'image-classification' } as const;
 
-const IN_TRANSFORMERS = `\`\`\`python
-from transformers import AutoModelForCausalLM, AutoTokenizer
-model, tokenizer = AutoModelForCausalLM.from_pretrained("."), AutoTokenizer.from_pretrained(".")
+const inTransformers = (autoClass: string): string => `\`\`\`python
+from transformers import ${autoClass}, AutoTokenizer
+model, tokenizer = ${autoClass}.from_pretrained("."), AutoTokenizer.from_pretrained(".")
 \`\`\``;
 const IN_PYTORCH =
   "The weights use the names of a plain PyTorch module, shown in Heliotrope's examples/pytorch/load_model.py.\n`preparation.json` describes how to preprocess its inputs.";
@@ -93,7 +93,11 @@ from safetensors.torch import load_file
 model.load_state_dict(load_file("model.safetensors"), strict=False)  # tied weights are stored once; buffers may be absent
 \`\`\``;
 
-function sentence({ model: { base }, context, outer, inner }: Job, model: ModelConfig | null, s: Summary): string {
+function sentence(
+  { model: { base, lora }, context, outer, inner }: Job,
+  model: ModelConfig | null,
+  s: Summary,
+): string {
   const [first, last] = [outer.innerSteps, innerStepsAt(outer, s.steps)];
   const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}`;
   if (model === null)
@@ -103,9 +107,12 @@ function sentence({ model: { base }, context, outer, inner }: Job, model: ModelC
     : '';
   if (s.personal !== undefined)
     return `The shared layers of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}). **The last layer is untrained:** each island trained its own, kept it private, and has a complete model. The figures below are for those models.`;
+  const modules = lora?.modulesToSave?.length
+    ? ` and whole modules (${lora.modulesToSave.map(markdownCode).join(', ')})`
+    : '';
   const adapted =
-    s.trainedParameters < s.parameters
-      ? ` Only low-rank adapters of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(nameOfModel(base ?? ''))}; they are merged into these weights and also saved separately in \`adapter/\`.`
+    lora !== undefined
+      ? ` Only low-rank adapters${modules} of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(nameOfModel(base ?? ''))}; they are merged into these weights and also saved separately in \`adapter/\`.`
       : '';
   return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
 }

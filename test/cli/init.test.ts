@@ -108,6 +108,24 @@ describe('init on text', () => {
     expect([...(await openJobCorpus(job, files)).training.documents()][0]!.conversation).toBeDefined();
     expect(printed).toContain('downloads');
   });
+
+  const PROMPTS = `prompt,completion\n${Array.from({ length: 40 }, (_, i) => `Is ${i % 4} even?,${i % 2 ? 'no' : 'yes'}\n`).join('')}`;
+  it.each([
+    ['alpaca.jsonl', jsonLines((i) => ({ instruction: `Quote ${i}.`, input: '', output: passage(i) }))],
+    ['pairs.jsonl', jsonLines((i) => ({ prompt: `Quote ${i}.`, chosen: passage(i), rejected: 'No.' }))],
+    ['prompts.csv', PROMPTS],
+  ])('fine-tunes an instruction model on %s, and leaves the lengths to the data', async (name, content) => {
+    const folder = folderWith({ [name]: content });
+    const { job, names } = await initIn(folder);
+    expect([job.model.base, names]).toEqual([expect.stringContaining('Instruct'), [name]]);
+    expect(readFileSync(path.join(folder, 'run.yaml'), 'utf8')).not.toMatch(/^(context|stop|islands|batch):/m);
+  });
+
+  it('reads a table with such column names as a table if it holds counts, or with --target', async () => {
+    const usage = `messages,plan\n${Array.from({ length: 40 }, (_, i) => `${(7 * i) % 13},${'ab'[i % 2]}\n`).join('')}`;
+    expect((await initIn(folderWith({ 'usage.csv': usage }))).job.data).toHaveProperty('table');
+    expect((await initIn(folderWith({ 'a.csv': PROMPTS }), { target: 'completion' })).job.data).toHaveProperty('table');
+  });
 });
 
 describe('init on tables and images', () => {

@@ -1,5 +1,7 @@
 import path from 'node:path';
 import type { Ending, RunServer } from '../../coordinator/run-server.ts';
+import { originOf } from '../../ml/models/origin.ts';
+import { autoClassOf } from '../../ml/models/text-config.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type Answer, answerOf } from '../../privacy/federated-analytics/answer.ts';
 import { SITES } from '../../privacy/federated-analytics/measures.ts';
@@ -73,8 +75,9 @@ export async function conclude(
   };
   await closeStore();
   writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
+  const autoClass = autoClassOf(originOf(prepared.base).layout?.config ?? {});
   await tryOptionalOutput('the model card', say, () =>
-    writeFileAtomic(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary)),
+    writeFileAtomic(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary, autoClass)),
   );
   await tryOptionalOutput('the report', say, () => writeReport(folder));
   return summary;

@@ -1,25 +1,14 @@
-import { existsSync, readFileSync } from 'node:fs';
-import path from 'node:path';
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
 import { requireTrainableJob } from '../../config/checks/engine-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
 import { fetchHubDatasets } from '../../config/hub/dataset.ts';
-import { fetchHubModel, placeOfModel } from '../../config/hub/model.ts';
-import { checkTasks } from '../../config/job-tasks.ts';
+import { checkJobTasks } from '../../config/job-tasks.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../island/core/layout.ts';
 import { type Preparation, tokenizerOf } from '../../island/node/data/preparation.ts';
-import { type OpenedModel, openWeights } from '../../ml/models/hugging-face.ts';
-import {
-  huggingFaceConfigOf,
-  isLanguage,
-  type LanguageConfig,
-  type ModelConfig,
-  parametersOf,
-} from '../../ml/models/model.ts';
-import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
+import { isLanguage, type LanguageConfig, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
@@ -29,7 +18,10 @@ import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
+import { prepareBase } from './base-model.ts';
 import { lengthNotices, withRecordDefaults, withRunLength } from './data-defaults.ts';
+
+export { folderPreparation, storedReaderVersion } from './base-model.ts';
 
 /** Everything about a run that is fixed before the first island joins. */
 export interface PreparedRun {
@@ -78,38 +70,27 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   if (read.provisional === undefined) checkOuter(read);
   checkEnergyPlan(read);
   checkInner(read);
-  if (read.model.base !== undefined) await fetchHubModel(read.model.base);
-  const base = loadBase(read, dataFolder);
-  const unpinned = base === undefined ? read : withBaseSizes(read, base.model);
-  if (base !== undefined && isNew) checkTokenizer(read);
-  const { job: asked, notices: hubNotices } = await fetchData(unpinned);
+  const base = await prepareBase(read, dataFolder, isNew);
+  const { job: asked, notices: hubNotices } = await fetchData(base?.job ?? read);
   const preparation = given ?? base?.preparation;
-  const baseModel = base?.model as LanguageConfig | undefined;
   let sized = asked;
   const data = await prepareData(asked, dataFolder, preparation, isNew, (records) => {
-    if (isNew) sized = withRecordDefaults(asked, records, baseModel);
+    if (isNew) sized = withRecordDefaults(asked, records, base?.model);
     return sized;
   });
   const { prompt = data.opening, chat = data.isChat } = asked.sample;
-  const settled = withRunLength(sized, data, baseModel, isNew);
+  const settled = withRunLength(sized, data, base?.model, isNew);
   const job = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
   if (read.provisional !== undefined) checkOuter(job);
   requireTrainableJob(job);
   const model = modelOf(job, data.sizes);
   const specs = parametersOf(model);
-  if (trainable(specs).length === 0) {
-    throw new HelioError(
-      'HELIO-1002',
-      `model.lora.targets ${job.model.lora?.targets?.join(', ')} matches no layer of a ${job.model.architecture}.`,
-      'Omit it, or name layers such as c_attn (gpt2) or q_proj (llama).',
-    );
-  }
   const personal = personalOf(job, model);
   const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;
   // A task file that has changed or is gone must not keep a run from resuming.
   const taskNotices =
     isNew && tokenizer !== undefined
-      ? checkTasks(job, dataFolder, tokenizer, ((baseModel ?? model) as LanguageConfig).contextLength)
+      ? await checkJobTasks(job, dataFolder, tokenizer, ((base?.model ?? model) as LanguageConfig).contextLength)
       : [];
   return {
     job,
@@ -127,6 +108,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     records: data.records,
     readings: data.readings,
     notices: [
+      ...(base?.notices ?? []),
       ...(isNew ? [...hubNotices, ...lengthNotices(asked, job, data)] : []),
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
       ...data.notices,
@@ -158,69 +140,6 @@ function vocabularyNotices({ tokenizer }: Job, model: ModelConfig): readonly str
     ? []
     : [`The text supports a vocabulary of ${vocabularySize} tokens, fewer than the usual ${DEFAULT_VOCABULARY}.`];
 }
-
-/** Weights and tokenizer of `model.base`. */
-function loadBase({ model }: Job, folder: string): (OpenedModel & { readonly preparation: Preparation }) | undefined {
-  if (model.base === undefined) return undefined;
-  const place = placeOfModel(model.base, folder);
-  const saved = openWeights(place);
-  return { ...saved, preparation: folderPreparation(place) };
-}
-
-export function folderPreparation(folder: string): Preparation {
-  const { tokenizer, tokenizerJson, beside } = loadFolderTokenizer(folder);
-  return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...storedReaderVersion(folder) };
-}
-
-/** The text reader version that the run started with. Version 1 runs did not record it. */
-export function storedReaderVersion(folder: string): { readonly reader?: number } {
-  const file = path.join(folder, 'preparation.json');
-  if (!existsSync(file)) return {};
-  try {
-    const { reader } = JSON.parse(readFileSync(file, 'utf8')) as { readonly reader?: number };
-    return reader === undefined ? {} : { reader };
-  } catch (error) {
-    throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a backup.', { cause: error });
-  }
-}
-
-/** Gives the job the base model's config. @throws HelioError HELIO-1002 if the job contradicts it */
-function withBaseSizes(job: Job, base: ModelConfig): Job {
-  if (!isLanguage(base)) {
-    throw new HelioError(
-      'HELIO-1002',
-      `model.base ${job.model.base} is a ${base.architecture}.`,
-      'Use a language model as the base.',
-    );
-  }
-  const { architecture, base: place, lora, quantization, config: _, ...specified } = job.model;
-  if (architecture === 'gpt2' && base.architecture !== 'gpt2')
-    throw contradictsBase(job, 'architecture', base.architecture);
-  const own = base as unknown as Readonly<Record<string, unknown>>;
-  for (const [key, wanted] of Object.entries(specified))
-    if (wanted !== undefined && wanted !== own[key]) throw contradictsBase(job, key, own[key]);
-  // This config is sent to islands. Special tokens are the base model's, or unset.
-  const config = huggingFaceConfigOf(base) as NonNullable<Job['model']['config']>;
-  return { ...job, model: { architecture: 'base', base: place, lora, ...(quantization && { quantization }), config } };
-}
-
-/** @throws HelioError HELIO-1002 if the job configures a tokenizer although the base model has its own */
-function checkTokenizer({ model, tokenizer }: Job): void {
-  const [key] = Object.keys(tokenizer);
-  if (key === undefined) return;
-  throw new HelioError(
-    'HELIO-1002',
-    `tokenizer.${key} is set, but the base model ${model.base} has its own tokenizer, which its weights depend on.`,
-    'Remove the tokenizer section.',
-  );
-}
-
-const contradictsBase = ({ model }: Job, key: string, own: unknown): HelioError =>
-  new HelioError(
-    'HELIO-1002',
-    `model.${key} is ${String(model[key as keyof typeof model])}, but the base model ${model.base} has ${String(own)}.`,
-    `Remove model.${key}.`,
-  );
 
 /** @throws HelioError HELIO-1001 */
 function checkInner({ inner, batch }: Job): void {

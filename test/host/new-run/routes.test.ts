@@ -133,6 +133,13 @@ it('previews the columns of a table, the classes of images, and plain text for a
   expect(tokens.map((token) => token.text).join('')).toContain('The sun rises in the east');
 });
 
+it('drafts a fine-tune of three epochs, or of as many as the form asks for', async () => {
+  const settingsWith = async (more: object) => (await preview('chats [1] (ü).jsonl', { ...tiny(), ...more })).settings;
+  // 18 of the 20 conversations are trained on.
+  expect(await settingsWith({ batch: 2 })).toMatchObject({ islands: 1, steps: 27 });
+  expect(await settingsWith({ batch: 3, islands: 2, epochs: 5 })).toMatchObject({ steps: 15 });
+});
+
 it("answers bad data with the reader's message", async () => {
   await upload('late.jsonl', `${CONVERSATIONS}\n{"messages": [oops\n`);
   const late = await ask('POST /v1/previews', await submissionOf('late.jsonl', tiny()));

@@ -1,0 +1,164 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { afterAll, describe, expect, it } from 'vitest';
+import { parse, stringify } from 'yaml';
+import { loadRunConfig, temporaryRunFile } from '../../../src/api/run-config.ts';
+import { runOriginOf, SERVE_DEFAULTS } from '../../../src/api/serve.ts';
+import { usesIslandPerDevice } from '../../../src/config/defaults/fine-tune-defaults.ts';
+import { parseRunFile, readRunFile, resolveJob, resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
+import { submittedJob } from '../../../src/config/submitted-run.ts';
+import type { Job } from '../../../src/protocol/run-file/run-file.ts';
+import { type OpenedRun, openRun, type RunOrigin } from '../../../src/run/lifecycle/open-run.ts';
+import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
+import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
+import { folderWith, grayPng, pattern } from '../../fixtures/images/files.ts';
+import { writeTinyBase } from '../../host/new-run/fixtures.ts';
+
+const lines = (line: (i: number) => string): string => Array.from({ length: 80 }, (_, i) => `${line(i)}\n`).join('');
+const answer = (i: number): string => ' the sun'.repeat(i === 41 ? 150 : 2);
+/** Each data set has 80 records, of which 72 are trained on: nine batches of eight. */
+const folder = folderWith(mkdtempSync(path.join(tmpdir(), 'heliotrope-defaults-')), {
+  'a.jsonl': lines((i) => JSON.stringify({ prompt: `Day ${i}:`, completion: answer(i) })),
+  'texts.jsonl': lines((i) => JSON.stringify({ text: `Day ${i}:${' the sun'.repeat(20)}` })),
+  'pairs.jsonl': lines((i) => JSON.stringify({ prompt: `Day ${i}:`, chosen: ' sun', rejected: ' rain' })),
+  'a.csv': `x,y\n${lines((i) => `${(7 * i) % 13},${'ab'[i % 2]}`)}`,
+  ...Object.fromEntries(Array.from({ length: 80 }, (_, i) => [`pets/${i % 2}/${i}.png`, grayPng(pattern(i, 8))])),
+});
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+const base = writeTinyBase(path.join(folder, 'base'));
+const config = path.join(base, 'config.json');
+writeFileSync(config, JSON.stringify({ ...JSON.parse(readFileSync(config, 'utf8')), max_position_embeddings: 4096 }));
+
+const MINIMAL = { model: base, data: path.join(folder, 'a.jsonl') };
+const read = (more: object = {}): Job => resolveRunFile(stringify({ ...MINIMAL, ...more }), 'run.yaml', folder);
+const prepare = (more: object = {}) => prepareRun(read({ islands: 1, ...more }), folder);
+const jobOf = async (more?: object): Promise<Job> => (await prepare(more)).job;
+function saved(name: string, more: object = {}): string {
+  writeFileSync(path.join(folder, name), stringify({ ...MINIMAL, ...more }));
+  return path.join(folder, name);
+}
+
+describe('a run file with only model and data', () => {
+  it('trains LoRA for three epochs on whole records, and validates after each', async () => {
+    const { job, notices, tokenizer } = await prepare();
+    const longest = tokenizer!.encode(`Day 41:${answer(41)}`).length;
+    expect(longest).toBeGreaterThan(256);
+    expect(job.context).toBeGreaterThanOrEqual(longest);
+    expect(job.context).toBeLessThan(longest + 32);
+    expect(job).toMatchObject({ model: { lora: { rank: 8 } }, data: { packing: false }, stop: { steps: 27 } });
+    expect([job.inner.warmUpSteps, job.outer.innerSteps * job.evaluation.everyMerges]).toEqual([3, 9]);
+    expect(notices).toEqual([expect.stringContaining('27 steps (3 epochs)')]);
+    expect(JSON.stringify(sharedJob(job))).not.toMatch(/provisional|epochs|keepBest/);
+  });
+
+  it('gets the same settings as an API object, a loaded file, a submission and a rewritten file', async () => {
+    const job = await jobOf();
+    const file = { ...MINIMAL, islands: 1 };
+    for (const other of [
+      readRunFile(await temporaryRunFile(MINIMAL, 1)).job,
+      read(await loadRunConfig(saved('run.yaml', file))),
+      await submittedJob({ file: stringify(file), name: 'run' }, [folder]),
+      read(parse(writeRunFile(read(file)))),
+      { ...read(), islands: 1 },
+    ])
+      expect((await prepareRun(other, folder)).job).toEqual(job);
+  });
+
+  it('trains preference pairs with DPO at its customary rate', async () => {
+    const job = await jobOf({ data: 'pairs.jsonl' });
+    expect(job).toMatchObject({ dpo: { beta: 0.1 }, inner: { optimizer: 'adamw', rate: 5e-6 }, stop: { steps: 27 } });
+  });
+
+  it('leaves the islands to the devices, unless the file needs several', () => {
+    const others = [{ islands: 4 }, { model: {} }, { outer: { quorum: 3 } }, { outer: { secureAggregation: {} } }];
+    expect([{}, ...others].map((more) => usesIslandPerDevice(read(more)))).toEqual([true, false, false, false, false]);
+  });
+});
+
+describe('stop.epochs', () => {
+  it.each([
+    ['records', {}],
+    ['a new language model', { model: {}, data: { paths: 'texts.jsonl', packing: false } }],
+    ['a table', { model: {}, data: { table: 'a.csv', target: 'y', heldOut: 0.1 } }],
+    ['images', { model: {}, data: { images: 'pets' } }],
+    ['DP noise', { outer: { secureAggregation: {}, differentialPrivacy: { epsilon: 8, clip: 1 } } }],
+  ])('gives the job of as many steps, for %s', async (_, more) => {
+    const run = { ...more, islands: 3, batch: 4 };
+    expect(await jobOf({ ...run, stop: { epochs: 2.5 } })).toEqual(await jobOf({ ...run, stop: { steps: 15 } }));
+  });
+
+  it('ends the run with stop.steps, whichever comes first', async () => {
+    expect((await jobOf({ stop: { epochs: 1, steps: 400 } })).stop).toEqual({ steps: 9 });
+    const { job, notices } = await prepare({ stop: { epochs: 100, steps: 400 } });
+    expect([job.stop.steps, notices.at(-1)]).toEqual([400, expect.stringContaining('before stop.epochs 100')]);
+  });
+
+  it('is refused for private data, which keep a fixed default length', async () => {
+    const data = { paths: 'a.jsonl', private: true };
+    expect(() => read({ data, stop: { epochs: 1 } })).toThrow(/stop.epochs.*only the islands have/);
+    const { job, notices } = await prepare({ data });
+    expect([job.stop.steps, job.checkpoints.keepBest]).toEqual([400, undefined]);
+    expect(notices.join()).toContain('Set stop.steps');
+  });
+});
+
+describe('explicit settings', () => {
+  it('stay, also where they equal a former default, and many passes get a warning', async () => {
+    const explicit = {
+      context: 256,
+      stop: { steps: 400 },
+      inner: { warmUpSteps: 7 },
+      outer: { upCodec: 'int4', momentum: 0.5, innerSteps: 10 },
+      evaluation: { everyMerges: 2, tokens: 32_768 },
+      checkpoints: { keepBest: false },
+    };
+    const { job, notices } = await prepare(explicit);
+    expect(job).toMatchObject(explicit);
+    expect(notices.join()).toContain('44.4 passes');
+    expect((await jobOf({ context: 16, data: { paths: 'a.jsonl', packing: true } })).data).toHaveProperty(
+      'packing',
+      true,
+    );
+    expect((await jobOf({ model: { base } })).model.lora).toBeUndefined();
+    expect(writeRunFile(await jobOf({ stop: { minutes: 5 } }))).toContain('steps: endless');
+  });
+
+  it('read texts that exceed the context in windows', async () => {
+    expect((await jobOf({ data: 'texts.jsonl', context: 16 })).data).toHaveProperty('packing', true);
+  });
+});
+
+it.each([
+  [{ lora: {} }, {}, { optimizer: 'adamw', rate: 2e-4 }],
+  [{ lora: {} }, { rate: 0.003 }, { optimizer: 'muon', rate: 0.003 }],
+  [{ lora: { modulesToSave: ['lm_head'] } }, { optimizer: 'muon' }, { adamRate: 2e-4 }],
+  [{}, {}, { optimizer: 'adamw', rate: 2e-5 }],
+])('an 8 B base with %j and %j gets the rates of Unsloth and TRL', (model, inner, expected) => {
+  const file = parseRunFile(stringify({ ...MINIMAL, model: { base, ...model }, inner }), 'run.yaml');
+  expect(resolveJob(file, 'run', { baseWidth: 4096 }).inner).toMatchObject(expected);
+});
+
+it('a run that has begun keeps its settings', async () => {
+  const runs = path.join(folder, 'runs');
+  const stored = path.join(runs, 'begun/run.yaml');
+  const open = async (origin: RunOrigin = { kind: 'resume', folder: path.dirname(stored) }) => {
+    const { prepared, unlock } = (await openRun(origin, 1)) as OpenedRun;
+    unlock();
+    const { model: _, data: __, ...settings } = prepared.job;
+    return settings;
+  };
+  const begun = await open({ kind: 'file', file: saved('begun.yaml'), runs });
+  expect(await open()).toEqual(begun);
+
+  const notices: string[] = [];
+  const context = { runs, environment: {}, notify: (notice: string) => notices.push(notice) };
+  for (const more of [{}, { inner: { rate: 1 } }])
+    runOriginOf(saved('begun.yaml', more), { ...SERVE_DEFAULTS, continue: true }, context);
+  expect(notices).toEqual([expect.stringContaining('in inner;')]);
+
+  // A run of an earlier release has no checkpoints.keepBest.
+  writeFileSync(stored, readFileSync(stored, 'utf8').replace('keepBest: true', '').replace(' steps: 27', ' epochs: 5'));
+  expect(await open()).toEqual({ ...begun, stop: { steps: 45 }, checkpoints: { everyMerges: 5, keep: 2 } });
+  expect(readRunFile(stored).job.stop).toEqual({ steps: 45 });
+});

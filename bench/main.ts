@@ -22,6 +22,8 @@ import { rl } from './rl/index.ts';
 import { robust } from './robust.ts';
 import { sampling } from './sampling.ts';
 import { scale } from './scale/index.ts';
+import { sft } from './sft/index.ts';
+import { rates } from './sft/rates.ts';
 import { sizes } from './sizes/index.ts';
 import { torch } from './torch/index.ts';
 
@@ -62,10 +64,12 @@ const benches: Readonly<Record<string, () => Promise<boolean>>> = {
     values.rule === undefined
       ? quality({ ...common, only: values.only, row: values.row, oneSeed: values['one-seed'] })
       : compareRule(values.rule, values.json),
+  rates: () => rates({ ...common, row: values.row }),
   rl: () => rl({ ...common, only: values.only }),
   robust: () => robust(common),
   sampling: () => sampling(common),
   scale: () => scale(common),
+  sft: () => sft(common),
   sizes: () => sizes({ ...common, only: values.only }),
   torch: () => torch({ ...common, only: values.only }),
 };
@@ -81,7 +85,7 @@ Options:
                  one of peers, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.
-  --row PATTERN  quality: run only the rows whose name matches.
+  --row PATTERN  quality, rates: run only the rows whose name matches.
   --one-seed     quality: run only the first seed of each row.
   --rule NAME    quality: compare one averaging rule or outer optimizer with the default.`);
   process.exitCode = 2;

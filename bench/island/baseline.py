@@ -20,7 +20,9 @@ torch.manual_seed(1)
 transformers.logging.set_verbosity_error()
 transformers.logging.disable_progress_bar()
 
-model = transformers.AutoModelForCausalLM.from_pretrained(settings["base"], dtype=torch.float32)
+# A frozen base is held in bfloat16, which saves a cast per pass. Trained weights stay in float32, under autocast.
+dtype = torch.bfloat16 if precision == "bfloat16" and lora is not None else torch.float32
+model = transformers.AutoModelForCausalLM.from_pretrained(settings["base"], dtype=dtype)
 if lora is not None:
     targets = lora.get("targets", "all-linear")
     model = peft.get_peft_model(model, peft.LoraConfig(r=lora["rank"], lora_alpha=lora["alpha"], target_modules=targets))

@@ -2,16 +2,19 @@ import path from 'node:path';
 import { quantizationOf } from '../../src/island/core/layout.ts';
 import { describeEngine } from '../../src/report/engine-text.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
+import { fastestCpuPrecision } from '../cpu-precision.ts';
 import { type Figure, publish } from '../figures.ts';
 import { findPyTorch } from '../pytorch.ts';
 import { chosen } from '../sections.ts';
 import { hasGpu, runBaseline } from './baseline.ts';
 import type { Measurement } from './measurement.ts';
+import { compareQuantizations } from './quantization.ts';
 import { type IslandRun, runIsland } from './whole-island.ts';
 
 /**
  * `npm run bench island`: a whole island beside a plain transformers and PEFT loop, in turn, with the island's batch,
- * context, optimizer, adapters, threads, device and precision. Neither side validates or saves while it is timed.
+ * context, optimizer, adapters, threads and device. The loop uses the faster of float32 and bfloat16 on a CPU, and the
+ * island's precision on a GPU. Neither side validates or saves while it is timed.
  *
  * Settings are the defaults, except for the length of rounds. On a CPU they are at most the shortest default, so merges
  * weigh more than in a long run.
@@ -53,7 +56,7 @@ export async function island(options: {
   readonly only: readonly string[];
 }): Promise<boolean> {
   const startedAt = new Date();
-  const sections = chosen(SECTIONS, options.only);
+  const sections = chosen([...SECTIONS, { id: 'quantization' } as const], options.only);
   if (sections === undefined) return false;
   const python = findPyTorch();
   const gpu = python === undefined ? undefined : hasGpu(python);
@@ -65,7 +68,10 @@ export async function island(options: {
   }
   const length: Length = LENGTHS[options.short ? 'short' : gpu ? 'gpu' : 'cpu'];
   const figures: Figure[] = [];
-  for (const section of sections) figures.push(...(await compare(section, length, python, gpu)));
+  for (const section of sections) {
+    if (section.id === 'quantization') figures.push(...(await compareQuantizations(TEXT, python, options.short)));
+    else figures.push(...(await compare(section, length, python, gpu)));
+  }
   publish('island', startedAt, figures, options.json);
   return true;
 }
@@ -97,7 +103,10 @@ async function compare(
 
   console.error(`${id}: the PyTorch loop …`);
   const { batch, context, inner } = job;
-  const same = { batch, context, inner, lora: job.model.lora, onGpu, precision: engine.precision, threads };
+  const { precision, note } = onGpu
+    ? { precision: engine.precision, note: 'as the island' }
+    : fastestCpuPrecision(python, BASE);
+  const same = { batch, context, inner, lora: job.model.lora, onGpu, precision, threads };
   const theirs = await runBaseline(python, { base: BASE, text: TEXT, ...same, ...length.baseline });
   if (theirs.trained !== summary.trainedParameters)
     throw new Error(`The baseline trains ${theirs.trained} parameters, but the island ${summary.trainedParameters}.`);
@@ -108,7 +117,7 @@ async function compare(
   const setting = `${batch} × ${context} tokens, ${inner.optimizer}, ${threads} threads`;
   const figures = [
     ...figuresOf('', ours, `${describeEngine(engine)}${isQuantized ? ', int8 base' : ''}; ${setting}`),
-    ...figuresOf('pytorch.', theirs, theirs.versions),
+    ...figuresOf('pytorch.', theirs, `${theirs.versions}, ${precision} (${note})`),
     {
       ...figure('ratio-to-pytorch', ratio, '×', `whole rounds of ${innerSteps} steps`),
       ...{ target: `≥ ${target}`, met: ratio >= target },

@@ -15,8 +15,9 @@ export interface Ended {
 export function begin(
   args: readonly string[],
   folder: string,
+  variables: NodeJS.ProcessEnv = {},
 ): { readonly child: ChildProcess; readonly done: Promise<Ended> } {
-  const environment = { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home') };
+  const environment = { ...process.env, ...variables, HELIOTROPE_HOME: path.join(folder, 'home') };
   const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ENTRY, ...args], {
     cwd: folder,
     env: environment,
@@ -40,9 +41,10 @@ export function begin(
 export async function ask<T>(
   args: readonly string[],
   folder: string,
+  variables: NodeJS.ProcessEnv = {},
 ): Promise<{ readonly result: T; readonly wallS: number; readonly peaks: Peaks }> {
   const startMs = performance.now();
-  const { status, stdout, stderr, peaks } = await begin([...args, '--json'], folder).done;
+  const { status, stdout, stderr, peaks } = await begin([...args, '--json'], folder, variables).done;
   if (status !== 0) throw new Error(`${args.join(' ')} exited with ${status}:\n${stdout}${stderr}`);
   return { result: JSON.parse(stdout) as T, wallS: (performance.now() - startMs) / 1000, peaks };
 }

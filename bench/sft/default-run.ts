@@ -1,0 +1,38 @@
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { storedJobOf } from '../../src/config/run-file.ts';
+import type { LiveRecord } from '../../src/report/records.ts';
+import type { Summary } from '../../src/report/summary.ts';
+import { descendantsCpuS } from './cpu-time.ts';
+import { heliotrope } from './programs.ts';
+import type { Training, Validation } from './report.ts';
+
+const POLL_MS = 250;
+
+/** Runs `heliotrope train` on a two-line run file, and exports the result to `folder`/adapter. */
+export async function trainWithDefaults(base: string, data: string, folder: string): Promise<Training> {
+  writeFileSync(path.join(folder, 'sft.yaml'), `model: { base: ${base}, lora: {} }\ndata: ${JSON.stringify(data)}\n`);
+  const run = path.join(folder, 'runs/sft');
+  const startS = descendantsCpuS();
+  const curve: Validation[] = [];
+  const poll = (): void => {
+    for (const { runStep, loss, tokens } of validationsOf(run).slice(curve.length))
+      curve.push({ step: runStep, loss, tokens, cpuS: descendantsCpuS() - startS });
+  };
+  const timer = setInterval(poll, POLL_MS);
+  const summary = await heliotrope<Summary>(folder, 'train', 'sft.yaml', '--device', 'cpu').finally(() =>
+    clearInterval(timer),
+  );
+  poll();
+  const cpuS = descendantsCpuS() - startS;
+  await heliotrope(folder, 'export', run, '--format', 'peft', '--out', 'adapter');
+  const { optimizer, rate } = storedJobOf(run).inner;
+  return { curve, cpuS, trained: summary.trainedParameters, note: `${optimizer} at ${rate}` };
+}
+
+function validationsOf(run: string) {
+  const file = path.join(run, 'metrics.jsonl');
+  // The last line is empty or still being written.
+  const lines = existsSync(file) ? readFileSync(file, 'utf8').split('\n').slice(0, -1) : [];
+  return lines.map((line) => JSON.parse(line) as LiveRecord).filter((record) => record.kind === 'evaluation');
+}

@@ -36,6 +36,8 @@ export interface ServeOptions extends TlsOptions, SharedStores {
   readonly maxUp?: number;
   readonly jsonl?: boolean;
   readonly parent?: boolean;
+  /** Set by `train`, which starts all islands on this machine. */
+  readonly localIslands?: boolean;
 }
 
 /** Converts the options of `serve` to those that single-run and multi-run hosts have in common. */
@@ -51,6 +53,7 @@ export const hostOptions = (
   announced: options.announce ?? [],
   origins: options.allowOrigin ?? [],
   lan: options.lan,
+  hasLocalIslands: options.localIslands,
   tls: { ...options, tls: tlsChoice({ host, ...at }) },
   gatherS: options.wait,
   leaseS: options.lease,

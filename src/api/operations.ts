@@ -13,6 +13,7 @@ import { HelioError } from '../util/errors.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { HOST_AND_PORT, WEB_ORIGIN } from './address-patterns.ts';
 import type { OperationContext } from './context.ts';
+import { optionWarnings } from './ignored-options.ts';
 import type { OperationName } from './task.ts';
 import type * as api from './types.ts';
 
@@ -39,7 +40,7 @@ function parse<T>(schema: z.ZodType<T>, value: unknown, name: string): T {
   const { path: keys, message } = parsed.error.issues[0]!;
   const given = keys.reduce((parent, key) => Object(parent)[key], value);
   // Only scalars are quoted: the options as a whole may hold a database password.
-  const shown = typeof given === 'object' ? '' : ` (got ${JSON.stringify(given)})`;
+  const shown = typeof given === 'object' ? '' : ` (got ${typeof given === 'number' ? given : JSON.stringify(given)})`;
   throw new HelioError(
     'HELIO-1006',
     `${[name, ...keys].join('.')}: ${message}${shown}.`,
@@ -87,6 +88,7 @@ const planOptions = optionsOf<api.PlanOptions>({
   ...{ islands: z.any(), device: group.device, devices: group.devices, tokensPerS: group.tokensPerS },
   ...{ up: group.uplinkMbitPerS, down: group.downlinkMbitPerS, latency: group.roundTripMs, hours: group.hoursPerDay },
   ...{ carbon: group.gCO2ePerKWh, powerPrice: group.pricePerKWh, rent: group.rentPerHour },
+  ...{ lora: integer(1, 1_024), quantization: z.enum(['nf4', 'int8', 'none']), context: integer(1, 1e8) },
   ...{ hostLink: z.number().positive(), hostSpeed: number(0.01, 1e6), tokens: z.number().positive() },
   ...{ loss: number(0, 100), deadline: number(1, 3.2e9), for: z.enum(['time', 'cost', 'carbon']) },
 });
@@ -126,6 +128,7 @@ type Operation = (input: unknown, options: unknown, context: TaskContext) => Pro
 export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
   async train(input, given, context): Promise<api.RunResult | undefined> {
     const options = trainOptions(given);
+    for (const warning of optionWarnings('train', input, options)) context.notify(warning);
     const runs = path.resolve(options.runs ?? context.runs);
     const { checkLocalTraining, requireTrainable, trainRun } = await import('./train.ts');
     const homes =
@@ -147,6 +150,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
     const context = { ...task, runs: path.resolve(runs) };
     const { runOriginOf, SERVE_DEFAULTS, serveRun, storedResult } = await import('./serve.ts');
     const { file, ...resume } = await runSourceOf(input, chosen.islands);
+    for (const warning of optionWarnings('serve', file, { ...chosen, ...resume })) context.notify(warning);
     const options = { ...SERVE_DEFAULTS, ...chosen, ...resume };
     const source = runOriginOf(file, options, context);
     if (source === 'finished') return storedResult(file!, context.runs);
@@ -164,6 +168,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
 
   async join(input, given, context): Promise<api.JoinResult | undefined> {
     const [invitation, options] = [parse(text, input, 'invitation'), joinOptions(given)];
+    for (const warning of optionWarnings('join', invitation, options)) context.notify(warning);
     const { JOIN_DEFAULTS, joinRun } = await import('./join.ts');
     const notify = (message: string): void => context.notify(sanitized(message));
     const joined = await joinRun(

@@ -11,6 +11,7 @@ import { withCommandPrefix } from '../util/command-prefix.ts';
 import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { JSON_OPTION, withJson } from './common/arguments.ts';
 import { type Registrar, tell } from './common/context.ts';
+import { warnOfIgnoredOptions } from './common/option-warnings.ts';
 import { groupCommands } from './help-groups.ts';
 
 /** Options whose value is a file that is read. */
@@ -122,6 +123,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
       withJson(program.command(name).description(description), isJson).addHelpText('after', `\nExamples:\n${examples}`),
   };
   for (const register of commands) register(registrar);
+  warnOfIgnoredOptions(program);
   groupCommands(program);
   return program;
 }

@@ -150,10 +150,11 @@ export function describeFault({ key, issue }: Fault, value?: unknown): string {
   const name = key.join('.') || 'the file';
   if (issue.code === 'unrecognized_keys') return `unknown key ${name}`;
   if (isMissing(issue)) return `${name} is missing`;
-  const shown = value === undefined ? '' : ` is ${JSON.stringify(value)}`;
+  const shown = value === undefined ? '' : ` is ${typeof value === 'number' ? value : JSON.stringify(value)}`;
   const message = issue.message
     .replace(/^Invalid [a-z ]+[:.] [Ee]xpected/, 'expected')
     .replace(/^Too/, 'too')
+    .replace(/^expected number, received (NaN|-?Infinity|number)$/, 'it must be a finite number')
     .replace(/expected number to be ([<>]=?)/, (_, sign: keyof typeof BOUNDS) => `it must be ${BOUNDS[sign]} `);
   return `${name}${shown}: ${message}`;
 }

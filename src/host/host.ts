@@ -214,7 +214,11 @@ export class RunHost implements Runs {
     ...submission
   }: Submission & { readonly on?: Placement | undefined }): ReturnType<Runs['submit']> {
     if (on === undefined) return this.#runs.submit(submission);
-    const submitted = await this.#runs.submit(submission, (job) => this.#workspace.checkPlacement(job, on));
+    const submitted = await this.#runs.submit(
+      submission,
+      (job) => this.#workspace.checkPlacement(job, on),
+      on.kind === 'local' ? 'local' : undefined,
+    );
     this.#placements.place(this.#runs.hosted(submitted.run)!, on, this.#rentalMarket()?.url);
     return submitted;
   }

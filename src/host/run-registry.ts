@@ -16,6 +16,7 @@ import { type AwaitedRun, type OpenedRun, openRun } from '../run/lifecycle/open-
 import type { DescriptionAnswer } from '../run/model-upload/model-description.ts';
 import type { HostPort } from '../run/network/port.ts';
 import { Refused } from '../run/network/refused.ts';
+import { keyWarnings } from '../run/prepare/key-warnings.ts';
 import { EndedRuns } from '../run/views/ended-runs.ts';
 import { lineOf } from '../run/views/overview.ts';
 import { noSuchRunError, type RunSource, type Runs } from '../run/views/run-source.ts';
@@ -155,8 +156,9 @@ export class RunRegistry implements Runs {
    */
   async submit(
     submission: Submission,
-    check?: (job: Job) => Promise<void>,
-  ): Promise<{ readonly run: string; readonly invitation: string }> {
+    check?: (job: Job) => Promise<Job> | Promise<void>,
+    place?: 'local',
+  ): ReturnType<Runs['submit']> {
     const { dataRoots, runs, isLasting } = this.#options;
     if (!isLasting)
       throw new HelioError(
@@ -164,8 +166,8 @@ export class RunRegistry implements Runs {
         'This host serves a single run and does not accept submissions.',
         'Start a host that does: `heliotrope serve`, without a run file.',
       );
-    const job = await submittedJob(submission, dataRoots);
-    await check?.(job);
+    const read = await submittedJob(submission, dataRoots);
+    const job = (await check?.(read)) ?? read;
     while (this.#removals.has(job.name)) await this.#removals.get(job.name);
     const before = this.#runs.get(job.name);
     if (before !== undefined && before.stage.kind !== 'over')
@@ -191,7 +193,13 @@ export class RunRegistry implements Runs {
     await this.#currentRun.run(hosted, () => hosted.begin(async () => opened));
     await this.#publishRun(job.name);
     const { stage } = hosted;
-    return { run: job.name, invitation: invitationOf(stage) ?? '' };
+    const warnings = keyWarnings(submission.file, 'awaits' in opened ? { job } : opened.prepared, place);
+    for (const sentence of warnings) this.#options.emit(job.name, { kind: 'notice', sentence });
+    return {
+      run: job.name,
+      invitation: invitationOf(stage) ?? '',
+      ...(warnings.length > 0 && { warnings: [...warnings] }),
+    };
   }
 
   async list(): Promise<readonly RunLine[]> {

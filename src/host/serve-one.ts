@@ -7,6 +7,7 @@ import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
 import { openRun, type RunOrigin } from '../run/lifecycle/open-run.ts';
 import type { RunHandle } from '../run/lifecycle/run-handle.ts';
 import { requireFreePort } from '../run/network/port.ts';
+import { keyWarnings, runFileText } from '../run/prepare/key-warnings.ts';
 import { readJson } from '../util/files.ts';
 import { abbreviatedList, count, duration } from '../util/format.ts';
 import { RunHost, type RunHostOptions } from './host.ts';
@@ -15,6 +16,8 @@ export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' |
   /** The run file of a new run, or the folder of a run to resume. */
   readonly source: RunOrigin;
   readonly islands: number | undefined;
+  /** Whether `train` starts all islands on this machine. */
+  readonly hasLocalIslands?: boolean | undefined;
   readonly emit: (line: ServeLine) => void;
   /** When aborted, the run stops with a checkpoint and its islands exit. */
   readonly stop: AbortSignal;
@@ -67,12 +70,32 @@ async function serveFinished(folder: string, options: HostRunOptions): Promise<S
   }
 }
 
+/** Opens the run, and warns of the keys of a new run's file that have no effect. */
+async function openWithWarnings({
+  source,
+  islands,
+  hasLocalIslands,
+  emit,
+}: HostRunOptions): ReturnType<typeof openRun> {
+  // Read first: the file may be in the folder of an earlier run, which opening renames.
+  const text = source.kind === 'file' ? runFileText(source.file) : undefined;
+  const opened = await openRun(source, islands);
+  if (text === undefined) return opened;
+  if ('awaits' in opened) {
+    for (const sentence of keyWarnings(text, { job: opened.awaits })) emit({ kind: 'notice', sentence });
+    return opened;
+  }
+  const { prepared } = opened;
+  const warnings = keyWarnings(text, prepared, hasLocalIslands === true ? 'local' : undefined);
+  return { ...opened, prepared: { ...prepared, notices: [...prepared.notices, ...warnings] } };
+}
+
 async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefined> {
   const { source, stop, interrupt, handOver } = options;
   // Checked first: a process that already hosts the run also holds the port, and this error is more helpful.
   if (source.kind === 'resume') refuseIfHosted(source.folder);
   await requireFreePort(options);
-  const opened = await openRun(source, options.islands);
+  const opened = await openWithWarnings(options);
   let host: RunHost;
   try {
     host = await openHost(opened.folder, options);

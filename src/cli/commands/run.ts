@@ -66,13 +66,14 @@ export async function submit(
   const from = host === undefined ? { from: path.dirname(path.resolve(file)) } : {};
   tell('submitting the run; the host is reading the data and preparing the model');
   const sent = { file: text, name: called, ...from };
-  const done = await askHost<{ readonly run: string; readonly invitation: string }>(
-    host,
-    context,
-    'POST',
-    '/v1/runs',
-    sent,
-  );
+  const done = await askHost<{
+    readonly run: string;
+    readonly invitation: string;
+    readonly warnings?: readonly string[];
+  }>(host, context, 'POST', '/v1/runs', sent);
+  if (name !== undefined && done.run !== name)
+    tell('--name has no effect because the run file sets `name`. Remove one of them.');
+  for (const warning of done.warnings ?? []) tell(sanitized(warning, 2_000));
   if (context.json) printJson(done);
   else {
     print(`${done.run} is waiting for islands. To join:`);

@@ -87,6 +87,7 @@ export function registerServe({ command, finish, context }: Registrar): void {
     .addOption(new Option('--log <format>', 'write structured logs to stderr').choices(['json']))
     .option('--jsonl', 'print every event as a line of JSON on stdout')
     .option('--parent', 'stop when stdin is closed')
+    .addOption(new Option('--local-islands').hideHelp())
     .hook('preAction', (_, self) => configure(self, process.env))
     .action(async (file: string | undefined, options: ServeOptions) => finish(await serve(file, options, context())));
 }

@@ -21,8 +21,8 @@ export function configure(command: Command, environment: NodeJS.ProcessEnv): voi
     const variable = `HELIOTROPE_${option.name().replaceAll('-', '_').toUpperCase()}`;
     const fromEnvironment = environment[variable];
     const fromFile = settings[option.name()];
-    if (fromEnvironment !== undefined && fromEnvironment !== '') set(command, option, fromEnvironment, variable);
-    else if (fromFile !== undefined) set(command, option, fromFile, `${file}: ${option.name()}`);
+    if (fromEnvironment !== undefined && fromEnvironment !== '') set(command, option, fromEnvironment, variable, 'env');
+    else if (fromFile !== undefined) set(command, option, fromFile, `${file}: ${option.name()}`, 'config');
   }
 }
 
@@ -53,17 +53,17 @@ function readSettings(file: string, command: Command): Readonly<Record<string, u
   );
 }
 
-function set(command: Command, option: Option, given: unknown, place: string): void {
+function set(command: Command, option: Option, given: unknown, place: string, source: 'env' | 'config'): void {
   const values = Array.isArray(given) ? given : [given];
   try {
     let value: unknown;
     for (const each of values) value = parsed(option, each, value);
-    command.setOptionValueWithSource(option.attributeName(), value, 'config');
+    command.setOptionValueWithSource(option.attributeName(), value, source);
   } catch (error) {
     const why = error instanceof Error ? error.message : String(error);
     throw new HelioError(
       'HELIO-1006',
-      `${place} is ${JSON.stringify(given)}. ${why}`,
+      `${place} is ${typeof given === 'number' ? given : JSON.stringify(given)}. ${why}`,
       `This value sets --${option.name()}.`,
     );
   }

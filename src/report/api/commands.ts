@@ -42,4 +42,9 @@ export const submissionSchema = z.strictObject({
   /** If omitted, the run waits for invited islands. */
   on: placementSchema.optional(),
 });
-export const submittedSchema = z.object({ run: z.string(), invitation: z.string() });
+export const submittedSchema = z.object({
+  run: z.string(),
+  invitation: z.string(),
+  /** Present if keys of the run file have no effect. */
+  warnings: z.array(z.string()).optional(),
+});

@@ -11,7 +11,7 @@ export function noticesOf(
   { job, notices, fragments, trainedCount }: PreparedRun,
   upBitsPerS: number | null,
 ): readonly string[] {
-  if (isQuestion(job)) return questionNotices(job);
+  if (isQuestion(job)) return [...notices, ...questionNotices(job)];
   return [
     ...notices,
     ...outerNotices(job),

@@ -10,6 +10,7 @@ import type { CurvePoint, WorldOutcome } from '../../simulate/world/description.
 import { type LearningWorld, membersOf } from '../../simulate/world-file.ts';
 import { makeFolder } from '../../util/files.ts';
 import { savePreparation, saveTrained } from '../checkpoints/save-model.ts';
+import { keyWarnings } from '../prepare/key-warnings.ts';
 import { withTrained } from '../prepare/parameters.ts';
 import { openLearning } from './open-learning.ts';
 import { surroundingsOf } from './world-surroundings.ts';
@@ -35,10 +36,10 @@ export async function trainInWorld(
 ): Promise<WorldOutcome> {
   const { islands, ...around } = surroundingsOf(world);
   const names = world.islands.flatMap((group) => membersOf(group).map(({ name }) => name));
-  const { job: written, folder } = jobOf(world.train, file, names.length);
+  const { job: written, folder, source } = jobOf(world.train, file, names.length);
   const job = world.seed === 0 ? written : { ...written, seed: combineSeeds(world.seed, written.seed) };
   const { learning, run, prepared, close } = await openLearning(job, folder, names, world.dealing, LEASE_MS);
-  for (const notice of prepared.notices) notify(notice);
+  for (const notice of [...prepared.notices, ...keyWarnings(source, prepared, 'simulation')]) notify(notice);
   const { dealing } = world;
   if (dealing?.kind === 'by')
     notify(
@@ -62,13 +63,18 @@ export async function trainInWorld(
 }
 
 /** Resolves the world's `train` entry with its number of islands. Relative paths start at the file that has them. */
-function jobOf(train: LearningWorld['train'], file: string, islands: number): { job: Job; folder: string } {
+function jobOf(
+  train: LearningWorld['train'],
+  file: string,
+  islands: number,
+): { job: Job; folder: string; source: string } {
   const place = typeof train === 'string' ? path.resolve(path.dirname(file), train) : path.resolve(file);
   const folder = path.dirname(place);
   if (typeof train !== 'string')
     return {
       job: overlappingIfSet(resolveRunFile(JSON.stringify({ ...train, islands }), `${file}, train`, folder), train),
       folder,
+      source: JSON.stringify(train),
     };
   const source = readSource(place, {
     code: 'HELIO-1001',
@@ -78,7 +84,7 @@ function jobOf(train: LearningWorld['train'], file: string, islands: number): { 
   const job = resolveRunFile(source, place, folder);
   const own = parseDocument(source).toJS({ maxAliasCount: 50 }) as object;
   const resized = job.islands === islands ? job : resolveRunFile(JSON.stringify({ ...own, islands }), place, folder);
-  return { job: overlappingIfSet(resized, own), folder };
+  return { job: overlappingIfSet(resized, own), folder, source };
 }
 
 /** By default a simulation trains the same model as `heliotrope train`, whatever links it assumes. */

@@ -70,7 +70,10 @@ export type RunNow = Pick<
   | 'joinRequests'
   | 'invitation'
   | 'onlyHere'
->;
+> & {
+  /** With `checkpoints.keepBest`, the step of an ended run's model. */
+  readonly bestStep?: number | undefined;
+};
 
 export type IslandHome = Pick<IslandDetail, 'timeZone' | 'day' | 'forecast' | 'may' | 'mode'>;
 
@@ -82,7 +85,9 @@ export interface Runs {
   /** `latest` names the newest run. @throws HelioError if the run's folder cannot be read */
   find(run: string): Promise<RunSource | undefined>;
   /** Starts a run. @returns its name and an invitation @throws HelioError if invalid or no runs are accepted */
-  submit(submission: Submission): Promise<{ readonly run: string; readonly invitation: string }>;
+  submit(
+    submission: Submission,
+  ): Promise<{ readonly run: string; readonly invitation: string; readonly warnings?: string[] }>;
 }
 
 export const noSuchRunError = (run: string): HelioError =>

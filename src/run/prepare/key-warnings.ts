@@ -1,0 +1,22 @@
+import { ignoredKeyWarnings, type RunFacts } from '../../config/checks/ignored-keys.ts';
+import { readSource } from '../../config/source-file.ts';
+import { parametersOf } from '../../ml/models/model.ts';
+import { trainable } from '../../ml/tensor/parameters.ts';
+import type { BuiltinRun, PreparedRun } from './prepare-run.ts';
+
+/** A run as far as it is prepared. One that awaits its model has only a job. */
+type KnownRun = Pick<PreparedRun, 'job'> & Partial<Pick<PreparedRun, 'model'> & Pick<BuiltinRun, 'targets'>>;
+
+/** Warns of the keys in the run file's text, `source`, that have no effect on the run that was prepared from it. */
+export function keyWarnings(
+  source: string,
+  { job, model, targets }: KnownRun,
+  place?: RunFacts['place'],
+): readonly string[] {
+  const trainedRoles = model ? new Set(trainable(parametersOf(model)).map(({ role }) => role)) : undefined;
+  return ignoredKeyWarnings(source, job, { place, trainedRoles, targetsPerStep: targets?.perStep });
+}
+
+/** @throws HelioError HELIO-1001 if the file cannot be read */
+export const runFileText = (file: string): string =>
+  readSource(file, { code: 'HELIO-1001', what: 'run file', where: 'Check the file name.' });

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { z } from 'zod';
-import { ignoredKeyWarnings, KEY_RULES, type RunFacts } from '../../src/config/checks/ignored-keys.ts';
+import { ignoredKeyWarnings, KEY_RULES, type RunFacts } from '../../src/config/ignored-keys.ts';
 import { resolveRunFile, runFileSchema, writeRunFile } from '../../src/config/run-file.ts';
 import { learningRateSum, modelOf, trainingOf } from '../../src/island/core/layout.ts';
 import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';

@@ -1,4 +1,4 @@
-import { ignoredKeyWarnings, type RunFacts } from '../../config/checks/ignored-keys.ts';
+import { ignoredKeyWarnings, type RunFacts } from '../../config/ignored-keys.ts';
 import { readSource } from '../../config/source-file.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { trainable } from '../../ml/tensor/parameters.ts';

@@ -1,16 +1,16 @@
 /**
  * The run-file keys that have no effect in some runs. They cause warnings, because earlier releases accepted them.
- * Conflicts are errors, in the other files of this folder. A test requires that every key of the schema is classified.
+ * Conflicts are errors, in checks/. A test requires that every key of the schema is classified.
  */
-import { targetUpdates } from '../../outer/sampling.ts';
-import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../../outer/settings.ts';
-import { isEndless } from '../../protocol/run-file/endless.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { unitOf } from '../../protocol/run-file/job.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
-import { count, integer } from '../../util/format.ts';
-import { type NoEffectRule, noEffectWarnings } from '../../util/no-effect.ts';
-import { writtenKeys } from '../written-keys.ts';
+import { targetUpdates } from '../outer/sampling.ts';
+import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
+import { isEndless } from '../protocol/run-file/endless.ts';
+import { isExternal } from '../protocol/run-file/external.ts';
+import { unitOf } from '../protocol/run-file/job.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { count, integer } from '../util/format.ts';
+import { type NoEffectRule, noEffectWarnings } from '../util/no-effect.ts';
+import { writtenKeys } from './written-keys.ts';
 
 /** What is known about a run besides its settings. Rules that need a missing fact do not apply. */
 export interface RunFacts {
@@ -46,7 +46,7 @@ const BY_KIND: Rules = [
     why: 'in a federated query, whose masks and noise must be unpredictable',
   },
   {
-    names: ['inner', 'batch', 'context', 'tokenizer', 'sample', 'evaluation.tokens', 'dpo'],
+    names: ['inner', 'batch', 'context', 'tokenizer', 'sample', 'evaluation.tokens'],
     when: isExternal,
     why: 'with model.architecture external, where islands run their own training loops',
   },
@@ -70,12 +70,6 @@ const BY_KIND: Rules = [
     when: ({ model: { config }, written }) =>
       config !== undefined && config.model_type !== 'llama' && written.get('model.architecture') === 'llama',
     why: ({ model }) => `because model.base has the type ${model.config?.model_type}`,
-  },
-  {
-    names: ['dpo'],
-    when: ({ dpo }) => dpo === undefined,
-    why: 'because the data are not preference pairs',
-    or: 'use records with `chosen` and `rejected`',
   },
   ...(['dropout', 'labelSmoothing'] as const).map(
     (key): NoEffectRule<Run> => ({

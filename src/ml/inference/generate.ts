@@ -303,22 +303,6 @@ export async function* generateText(
   if (rest !== '') yield rest;
 }
 
-const MIN_CONTEXT = 64;
-
-/**
- * Shrinks the model's context to fit the prompt and its continuation, because prefill always costs a full context.
- * Sizes are powers of two, so most prompts compile to the same graph.
- */
-export function withContextFor(
-  model: LanguageConfig,
-  tokenizer: Tokenizer,
-  options: Pick<GenerateOptions, 'prompt' | 'chat' | 'history' | 'tokens'>,
-): LanguageConfig {
-  const needed = promptIds(tokenizer, options).length + options.tokens;
-  const room = 2 ** Math.ceil(Math.log2(Math.max(MIN_CONTEXT, needed)));
-  return room < model.contextLength ? withContext(model, room) : model;
-}
-
 /** Encodes a prompt with the tokenizer's prefix tokens. Returns at least one token. */
 export function promptIds(
   tokenizer: Tokenizer,

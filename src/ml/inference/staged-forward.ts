@@ -1,13 +1,9 @@
-import type { Batch } from '../../data/batches.ts';
 import { Graph } from '../engine/graph.ts';
 import type { Node, Value } from '../engine/ir/ir.ts';
 import { inputsOf, reachable } from '../engine/onnx.ts';
-import { type Feeds, fetchFloats, floatTensor, type Runtime, type Tensor } from '../engine/session.ts';
-import type { LanguageConfig } from '../models/model.ts';
+import { type Feeds, floatTensor, type Runtime, type Tensor } from '../engine/session.ts';
 import { elementsOf, type ParameterArrays } from '../tensor/parameters.ts';
 import { copyTensor, sourceOf } from '../tensor/tensor-source.ts';
-import { batchFeeds, type Evaluation } from '../training/trainer.ts';
-import { evaluationGraph } from '../training/training-graph.ts';
 
 /**
  * Runs a forward pass in float32 with only a few layers in memory. The graph is cut into stages; each stage's weights
@@ -22,26 +18,6 @@ export interface StagedOptions {
 }
 
 const MAX_BYTES = 2 ** 28;
-
-/** Like `Trainer.evaluate`, for a language model whose weights stay on disk. */
-export async function evaluateInStages(
-  model: LanguageConfig,
-  parameters: ParameterArrays,
-  batchSize: number,
-  batches: Iterable<Batch>,
-  options: StagedOptions,
-): Promise<Evaluation> {
-  let [lossSum, tokens] = [0, 0];
-  function* inputs(): Generator<Feeds> {
-    for (const batch of batches) {
-      tokens += batch.count;
-      yield batchFeeds(batch);
-    }
-  }
-  for await (const results of runInStages(evaluationGraph(model, batchSize), parameters, inputs(), options))
-    lossSum += (await fetchFloats(results.lossSum!))[0]!;
-  return { lossSum, tokens };
-}
 
 /** Yields the graph's outputs for each of `inputs`, in order. Graph inputs that `parameters` has are the weights. */
 export async function* runInStages(

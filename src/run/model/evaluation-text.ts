@@ -198,8 +198,15 @@ function tokenized(
       yield document;
     }
   }
-  const folder = scratchFolder(stateFolder(process.env), 'eval');
-  return { ...tokenizePassages(tokenizer, { ...passages, documents }, { folder, key: 'eval' }), characters };
+  let scratch: string | undefined;
+  const cache = {
+    key: 'eval',
+    get folder(): string {
+      scratch ??= scratchFolder(stateFolder(process.env), 'eval');
+      return scratch;
+    },
+  };
+  return { ...tokenizePassages(tokenizer, { ...passages, documents }, cache), characters };
 }
 
 function recordsOf({ tokens, documents }: TokenizedText, arePairs: boolean): readonly (readonly Span[])[] {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
+import { evaluateInStages } from '../../../deprecated/inference.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import type { Runtime } from '../../../src/ml/engine/session.ts';
-import { evaluateInStages } from '../../../src/ml/inference/staged-forward.ts';
 import { loadWeights } from '../../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, withContext } from '../../../src/ml/models/model.ts';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';

@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { encodeTask } from '../data/tasks/encode-task.ts';
-import { readTask } from '../data/tasks/read-task.ts';
+import { loadTask, readTask } from '../data/tasks/read-task.ts';
 import type { Task } from '../data/tasks/task.ts';
 import type { Tokenizer } from '../data/tokenizer.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -12,19 +12,43 @@ import { permittedFiles } from './permitted-files.ts';
  * @param folder base of the run file's relative paths
  * @throws HelioError HELIO-1013 if the task is invalid, HELIO-1007 if it names a file outside `dataRoots`
  */
-export function readJobTask({ file, dataRoots, ...options }: NonNullable<Job['tasks']>[number], folder: string): Task {
+export const loadJobTask = async (entry: Entry, folder: string): Promise<Task> => confined(loadTask, entry, folder);
+
+/** @deprecated Use {@link loadJobTask}, which also reads workbooks and Parquet. */
+export const readJobTask = (entry: Entry, folder: string): Task => confined(readTask, entry, folder);
+
+type Entry = NonNullable<Job['tasks']>[number];
+
+function confined<T>(
+  read: (...args: Parameters<typeof readTask>) => T,
+  { file, dataRoots, ...options }: Entry,
+  folder: string,
+): T {
   const permitted = (place: string): string => {
     if (dataRoots !== undefined) permittedFiles([place], dataRoots, false);
     return place;
   };
-  return readTask(permitted(path.resolve(folder, file)), options, (named, from) =>
+  return read(permitted(path.resolve(folder, file)), options, (named, from) =>
     permitted(path.resolve(path.dirname(from), named)),
   );
 }
 
-/** Checks that every item of the job's tasks can be scored. @returns notices @throws as {@link readJobTask} */
+/** Checks that every item of the job's tasks can be scored. @returns notices @throws as {@link loadJobTask} */
+export async function checkJobTasks(
+  job: Job,
+  folder: string,
+  tokenizer: Tokenizer,
+  maxLength: number,
+): Promise<readonly string[]> {
+  const tasks = await Promise.all((job.tasks ?? []).map((entry) => loadJobTask(entry, folder)));
+  return tasks.flatMap((task) => noticesOf(task, tokenizer, maxLength));
+}
+
+/** @deprecated Use {@link checkJobTasks}. */
 export const checkTasks = (job: Job, folder: string, tokenizer: Tokenizer, maxLength: number): readonly string[] =>
-  (job.tasks ?? []).flatMap((entry) => {
-    const task = readJobTask(entry, folder);
-    return [...task.notices, ...encodeTask(task, tokenizer, maxLength).notices];
-  });
+  (job.tasks ?? []).flatMap((entry) => noticesOf(readJobTask(entry, folder), tokenizer, maxLength));
+
+const noticesOf = (task: Task, tokenizer: Tokenizer, maxLength: number): readonly string[] => [
+  ...task.notices,
+  ...encodeTask(task, tokenizer, maxLength).notices,
+];

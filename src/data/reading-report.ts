@@ -20,13 +20,17 @@ export class ReadingReport {
       this.#unread.set(name, (this.#unread.get(name) ?? 0) + 1);
   }
 
-  notices(): readonly string[] {
+  unreadFields(): readonly string[] {
+    return [...this.#unread.keys()];
+  }
+
+  notices(unreadHeading = 'Fields that are not trained on'): readonly string[] {
     const unread = [...this.#unread].map(([name, count]) => `${shownName(name)} (${counted(count, 'record')})`);
     return [
       ...[...this.#findings].map(
         ([finding, { first, unit, count }]) => `${finding}: ${counted(count, unit)}, first in ${first}.`,
       ),
-      ...(unread.length === 0 ? [] : [`Fields that are not trained on: ${unread.join(', ')}.`]),
+      ...(unread.length === 0 ? [] : [`${unreadHeading}: ${unread.join(', ')}.`]),
     ];
   }
 }

@@ -1,3 +1,4 @@
+import { tryParseJson } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
 import { shownName } from './reading-report.ts';
 
@@ -47,14 +48,18 @@ export class RecordFields {
 
   /** Whether one of these fields exists, even if it is empty. */
   has(names: readonly string[]): boolean {
-    return names.some((name) => this.#byFolded.has(foldField(name)));
+    return names.some((name) => this.#byFolded.has(foldField(name)) || this.#nested(name) !== undefined);
   }
 
   /** The first non-empty field; the exact spelling wins. Throws HELIO-1003 if two other spellings have values. */
   peek(names: readonly string[]): Field | undefined {
     for (const name of names) {
       const filled = this.#byFolded.get(foldField(name))?.filter(({ value }) => !isEmpty(value));
-      if (filled === undefined) continue;
+      if (filled === undefined) {
+        const nested = this.#nested(name);
+        if (nested !== undefined) return nested;
+        continue;
+      }
       const exact = filled.find((field) => field.name === name);
       if (exact === undefined && filled.length > 1)
         throw new HelioError(
@@ -67,10 +72,20 @@ export class RecordFields {
     return undefined;
   }
 
+  /** The non-empty field at a path such as `reward_model.ground_truth`. */
+  #nested(path: string): Field | undefined {
+    const dot = path.indexOf('.');
+    const outer = dot === -1 ? undefined : this.peek([path.slice(0, dot)]);
+    const value = typeof outer?.value === 'string' ? tryParseJson(outer.value) : outer?.value;
+    if (typeof value !== 'object' || value === null) return undefined;
+    const inner = new RecordFields(value as JsonObject, this.#source).peek([path.slice(dot + 1)]);
+    return inner && { name: `${outer!.name}.${inner.name}`, value: inner.value };
+  }
+
   /** As {@link peek}, and the field counts as read. */
   take(names: readonly string[]): Field | undefined {
     const field = this.peek(names);
-    if (field !== undefined) this.#read.add(field.name);
+    if (field !== undefined) this.#read.add(field.name).add(field.name.split('.')[0]!);
     return field;
   }
 

@@ -22,17 +22,7 @@ import {
  */
 export async function parseWorkbook(bytes: Uint8Array, options: TableOptions, maxBytes: number): Promise<RawTable> {
   const { source, expected = [] } = options;
-  let sheets: readonly { readonly sheet: string; readonly data: readonly (readonly unknown[])[] }[];
-  try {
-    checkArchive(bytes, source, maxBytes);
-    sheets = await readWorkbook(new Uint8Array(withPercentSigns(bytes)).buffer, { parseNumber });
-  } catch (error) {
-    if (error instanceof HelioError) throw error;
-    throw unreadable(source, `the workbook is damaged (${(error as Error).message})`, 'Save it again, or as CSV.');
-  }
-  const filled = sheets
-    .map(({ sheet, data }) => ({ sheet, records: data.map((row, i) => ({ line: i + 1, cells: row.map(cellOf) })) }))
-    .filter(({ records }) => !records.every(isBlankRecord));
+  const filled = await readSheets(bytes, source, maxBytes);
   const chosen =
     filled.find(({ records }) => records.slice(0, SAMPLE_RECORDS).some((record) => hasNames(record, expected))) ??
     filled[0];
@@ -42,6 +32,27 @@ export async function parseWorkbook(bytes: Uint8Array, options: TableOptions, ma
     ...table,
     notices: [`Of ${filled.length} sheets, only ${quoted(chosen!.sheet)} is read.`, ...table.notices],
   };
+}
+
+/**
+ * The rows of every sheet that is not empty.
+ *
+ * @param trim whether to remove the spaces around each cell's text
+ * @throws HelioError as {@link parseWorkbook}
+ */
+export async function readSheets(bytes: Uint8Array, source: Source, maxBytes: number, trim = true) {
+  let sheets: readonly { readonly sheet: string; readonly data: readonly (readonly unknown[])[] }[];
+  try {
+    checkArchive(bytes, source, maxBytes);
+    sheets = await readWorkbook(new Uint8Array(withPercentSigns(bytes)).buffer, { parseNumber, trim });
+  } catch (error) {
+    if (error instanceof HelioError) throw error;
+    throw unreadable(source, `the workbook is damaged (${(error as Error).message})`, 'Save it again, or as CSV.');
+  }
+  const read = (value: unknown): Cell => (typeof value === 'string' && !trim ? value : cellOf(value));
+  return sheets
+    .map(({ sheet, data }) => ({ sheet, records: data.map((row, i) => ({ line: i + 1, cells: row.map(read) })) }))
+    .filter(({ records }) => !records.every(isBlankRecord));
 }
 
 function parseNumber(text: string): Cell {

@@ -1,13 +1,15 @@
 import { hash } from 'node:crypto';
-import { readFileSync, statSync } from 'node:fs';
-import { gunzipSync, zstdDecompressSync } from 'node:zlib';
-import type { Message } from '../data/chat/conversation.ts';
+import { referenceKind } from '../data/answers/numeric-answer.ts';
+import type { Conversation, Message } from '../data/chat/conversation.ts';
 import { asList, readMessage } from '../data/chat/read-messages.ts';
-import { parquetRows } from '../data/parquet.ts';
-import { readCsv } from '../data/tasks/task-records.ts';
-import { compressionOf } from '../data/text/corpus-files.ts';
-import { parseJsonRecord, splitJsonRecords } from '../formats/json-records.ts';
-import { decodeText } from '../formats/text-encoding.ts';
+import { type ReadingReport, shownName } from '../data/reading-report.ts';
+import { type Field, foldField, RecordFields } from '../data/record-fields.ts';
+import { CHOICES, isBeforeV4, REFERENCES } from '../data/text/field-names.ts';
+import { PROMPT_FIELDS, type Question, readQuestion } from '../data/text/questions.ts';
+import { readRecords, withNumbers } from '../data/text/record-files.ts';
+import { acceptedAnswersIn } from '../data/text/records.ts';
+import { withNestedValues } from '../data/text/table-cells.ts';
+import type { FileRecord } from '../data/text/table-records.ts';
 import type { RewardSettings, RlSettings } from '../protocol/run-file/rl.ts';
 import { HelioError } from '../util/errors.ts';
 import { answerProblem, needsAnswer } from './rewards.ts';
@@ -19,46 +21,69 @@ export interface Prompt {
   /** The file and line. */
   readonly where: string;
   readonly content: string | readonly Message[];
+  /** What the chat template receives besides the messages. */
+  readonly template?: Omit<Conversation, 'messages'>;
   readonly answer: string | null;
+  readonly alternatives?: readonly string[];
   readonly record: Fields;
 }
 
 type Fields = Readonly<Record<string, unknown>>;
 type Settings = Pick<RlSettings, 'promptField' | 'answerField'> & { readonly reward: RewardSettings };
 
-const PROMPT_FIELDS = ['prompt', 'question', 'problem', 'messages'];
-const ANSWER_FIELDS = ['answer', 'solution', 'target'];
-/** All prompts are held in memory. */
-const MAX_FILE_BYTES = 2 ** 28;
-const EXAMPLE = 'Write one JSON object per line, such as {"prompt": "2 + 3 =", "answer": "5"}, or use CSV or Parquet.';
+export interface PromptOptions {
+  /** The text reader's version. Default: the newest. */
+  readonly version?: number;
+  /** Whether text prompts are sent as user messages. */
+  readonly chat?: boolean;
+  readonly report?: ReadingReport;
+  readonly onNotice?: (sentence: string) => void;
+}
+
+/** The only fields that versions before 4 read. */
+const ORIGINAL_PROMPTS = ['prompt', 'question', 'problem', 'messages'];
+const ORIGINAL_ANSWERS = ['answer', 'solution', 'target'];
+const EXAMPLE =
+  'Write one JSON object per line, such as {"prompt": "2 + 3 =", "answer": "5"}, or use CSV, xlsx or Parquet.';
 
 const invalid = (what: string, remedy = EXAMPLE): HelioError => new HelioError('HELIO-1003', what, remedy);
 
 /** @throws HelioError HELIO-1003, with the file and line */
-export async function readPrompts(files: readonly string[], settings: Settings): Promise<readonly Prompt[]> {
+export async function readPrompts(
+  files: readonly string[],
+  settings: Settings,
+  options: PromptOptions = {},
+): Promise<readonly Prompt[]> {
+  const answers = namesOf(settings.answerField, REFERENCES);
+  const keys = answers.map((name) => foldField(name.split('.').at(-1)!));
+  // A numeric answer keeps its spelling, because a double cannot hold 2.0 or a long integer. An index stays a number.
+  function reviver(this: Fields, key: string, value: unknown, context?: { readonly source?: string }): unknown {
+    if (typeof value !== 'number' || !keys.includes(foldField(key))) return value;
+    const isOriginal = settings.answerField !== undefined || ORIGINAL_ANSWERS.includes(foldField(key));
+    const isIndex = settings.reward.kind === 'exact' && new RecordFields(this, '').has(CHOICES);
+    return context?.source === String(value) && (isIndex || !isOriginal) ? value : (context?.source ?? value);
+  }
   const prompts: Prompt[] = [];
   for (const file of files) {
-    const records = await recordsOf(file, settings);
+    const { records, delimiter, isTable = false, notices } = await readRecords(file, { reviver, keepsBigInts: true });
     if (records.length === 0) throw invalid(`${file} has no prompts.`);
-    for (const { where, fields } of records) prompts.push(promptOf(fields, where, settings));
+    for (const notice of notices) options.onNotice?.(notice);
+    const hasCommas = delimiter === ';' && settings.reward.kind === 'numeric';
+    for (const record of hasCommas ? withDecimalPoints(records, answers) : records)
+      prompts.push(promptOf(record, isTable, settings, options));
   }
   return prompts;
 }
 
 const namesOf = (chosen: string | undefined, usual: readonly string[]): readonly string[] =>
-  chosen === undefined ? usual : [chosen.toLowerCase()];
-
-interface FileRecord {
-  readonly where: string;
-  readonly fields: Fields;
-}
+  chosen === undefined ? usual : [chosen];
 
 /**
  * Excel separates with semicolons where the comma is the decimal mark, so 1,500 may mean 1.5. An answer such as 3,5
  * settles that for the whole file, and its answers are then rewritten with a decimal point.
  */
 function withDecimalPoints(records: readonly FileRecord[], answerNames: readonly string[]): readonly FileRecord[] {
-  const answerOf = ({ fields }: FileRecord): string => String(fieldOf(fields, answerNames) ?? '').trim();
+  const answerOf = (record: FileRecord): string => String(fieldOf(record, answerNames)?.value ?? '').trim();
   const isAmbiguous = (record: FileRecord): boolean => /^[-−]?[1-9]\d{0,2},\d{3}$/.test(answerOf(record));
   const withComma = records.filter((record) => /^[-−]?[\d.]+,\d+$/.test(answerOf(record)));
   if (withComma.length === 0) return records;
@@ -70,94 +95,72 @@ function withDecimalPoints(records: readonly FileRecord[], answerNames: readonly
   return records.map((record) => {
     const answer = answerOf(record);
     if (!/^[-−]?(\d+|[1-9]\d{0,2}(\.\d{3})+)(,\d+)?$/.test(answer)) return record;
-    const [name] = entryOf(record.fields, answerNames)!;
+    const { name } = fieldOf(record, answerNames)!;
     return { ...record, fields: { ...record.fields, [name]: answer.replaceAll('.', '').replace(',', '.') } };
   });
 }
 
-async function recordsOf(file: string, { answerField, reward }: Settings): Promise<readonly FileRecord[]> {
-  const answers = namesOf(answerField, ANSWER_FIELDS);
-  try {
-    if (/\.[ct]sv$/i.test(file)) {
-      const { delimiter, records } = readCsv(file) as { delimiter: string; records: readonly FileRecord[] };
-      return delimiter === ';' && reward.kind === 'numeric' ? withDecimalPoints(records, answers) : records;
-    }
-    if (compressionOf(file) === 'Parquet')
-      return (await parquetRows(file, MAX_FILE_BYTES)).map((fields, i) => ({ where: `${file}, row ${i + 1}`, fields }));
-    const source = { name: file, code: 'HELIO-1003' } as const;
-    const text = decodeText(bytesOf(file), source).text.replace(/\r\n?/g, '\n');
-    // A numeric answer keeps its spelling, because a double cannot hold 2.0 or a long integer.
-    const asWritten = (key: string, value: unknown, context?: { readonly source?: string }): unknown =>
-      typeof value === 'number' && answers.includes(key.toLowerCase()) ? (context?.source ?? value) : value;
-    return [...splitJsonRecords([text], source, true)].map(({ line, json }) => {
-      const where = `${file}:${line}`;
-      const fields = parseJsonRecord(json, { ...source, name: where }, asWritten);
-      if (typeof fields !== 'object' || fields === null || Array.isArray(fields))
-        throw invalid(`${where} is not a JSON object.`);
-      return { where, fields: fields as Fields };
-    });
-  } catch (error) {
-    if (error instanceof HelioError) throw invalid(error.what, error.remedy);
-    throw invalid(`${file} cannot be read: ${(error as Error).message}.`);
+const withoutBlanks = (record: Fields): Fields =>
+  Object.fromEntries(Object.entries(record).filter(([, value]) => typeof value !== 'string' || value.trim() !== ''));
+
+const fieldOf = ({ fields, where }: FileRecord, names: readonly string[]) =>
+  new RecordFields(withoutBlanks(fields), where).peek(names);
+
+function questionIn(
+  record: FileRecord,
+  isTable: boolean,
+  { promptField, answerField, reward }: Settings,
+  { version, chat = false, report }: PromptOptions,
+): Question {
+  const { fields, where } = record;
+  if (!isBeforeV4(version)) {
+    const options = { promptField, answerField, chat, report, listsChoices: reward.kind === 'exact' };
+    return readQuestion(withoutBlanks(isTable ? withNestedValues(fields, where) : withNumbers(fields)), where, options);
   }
+  const { name = '', value } = fieldOf(record, namesOf(promptField, ORIGINAL_PROMPTS)) ?? {};
+  const list = typeof value === 'string' && foldField(name) !== 'messages' ? undefined : asList(value, where);
+  const messages = list?.flatMap((each, i) => readMessage(each, { source: where, label: `message ${i + 1}`, report }));
+  const prompt = messages === undefined ? value?.toString() : { messages, isVerbatim: true };
+  return { prompt, answer: fieldOf(record, namesOf(answerField, ORIGINAL_ANSWERS)), unread: [] };
 }
 
-function bytesOf(file: string): Uint8Array {
-  if (statSync(file).size > MAX_FILE_BYTES) throw new Error(`it is larger than ${MAX_FILE_BYTES / 2 ** 20} MiB`);
-  const bytes = readFileSync(file);
-  const compression = compressionOf(file);
-  if (compression === undefined) return bytes;
-  return (compression === 'gzip' ? gunzipSync : zstdDecompressSync)(bytes, { maxOutputLength: MAX_FILE_BYTES });
-}
+const SHOWN_NAMES = 5;
 
-/** The first of these fields that is not empty. Names are compared without case. */
-function entryOf(record: Fields, names: readonly string[]): readonly [name: string, value: unknown] | undefined {
-  const isEmpty = (value: unknown): boolean =>
-    value == null || (typeof value === 'string' ? value.trim() === '' : Array.isArray(value) && value.length === 0);
-  const filled = Object.entries(record).filter(([, value]) => !isEmpty(value));
-  return names.map((name) => filled.find(([key]) => key.toLowerCase() === name)).find(Boolean);
-}
-
-const fieldOf = (record: Fields, names: readonly string[]): unknown => entryOf(record, names)?.[1];
-
-function promptOf(record: Fields, where: string, { promptField, answerField, reward }: Settings): Prompt {
+function promptOf(read: FileRecord, isTable: boolean, settings: Settings, options: PromptOptions): Prompt {
+  const { fields: record, where } = read;
+  const { promptField, answerField, reward } = settings;
   const lacks = (what: 'prompt' | 'answer', names: readonly string[]): HelioError =>
     invalid(
-      `${where} has no ${what}: ${names.map((name) => `"${name}"`).join(', ')} ${names.length === 1 ? 'is' : 'are'} missing or empty. Its fields are ${Object.keys(record).slice(0, 20).join(', ') || 'none'}.`,
+      `${where} has no ${what}: ${names.slice(0, SHOWN_NAMES).map(shownName).join(', ')} ${names.length === 1 ? 'is' : 'are'} missing or empty. Its fields are ${Object.keys(record).slice(0, 20).join(', ') || 'none'}.`,
       `Add the ${what}, remove the record, or name the field in rl.${what}Field.`,
     );
-  const [promptNames, answerNames] = [namesOf(promptField, PROMPT_FIELDS), namesOf(answerField, ANSWER_FIELDS)];
-  const [prompt, given] = [fieldOf(record, promptNames), fieldOf(record, answerNames)];
-  if (prompt === undefined) throw lacks('prompt', promptNames);
-  if (given === undefined && needsAnswer(reward)) throw lacks('answer', answerNames);
-  const isNested = typeof given === 'object';
-  const answer = given === undefined ? null : isNested ? JSON.stringify(given, withoutBigInts) : String(given);
-  const problem =
-    isNested && needsAnswer(reward) && reward.kind !== 'json'
-      ? 'it is a list or an object'
-      : answer && answerProblem(reward, answer);
-  if (problem)
-    throw invalid(
-      `The answer ${JSON.stringify(answer!.slice(0, 60))} at ${where} does not fit the ${reward.kind} reward: ${problem}.`,
-      'Correct the answer, or choose another rl.reward.',
-    );
-  const isEncodedList = prompt === fieldOf(record, ['messages']);
-  const content = typeof prompt === 'string' && !isEncodedList ? prompt : messagesOf(prompt, where);
-  return { where, content, answer, record };
+  const { prompt, answer: given, unread } = questionIn(read, isTable, settings, options);
+  if (!prompt) throw lacks('prompt', namesOf(promptField, PROMPT_FIELDS));
+  if (given === undefined && needsAnswer(reward)) throw lacks('answer', namesOf(answerField, REFERENCES));
+  for (const name of unread) options.report?.addUnreadField(name);
+  const [answer = null, ...alternatives] = given === undefined ? [] : answersIn(given, where, reward);
+  if (reward.kind === 'numeric' && referenceKind(answer!) === 'formula')
+    options.report?.add('Answers without a numeric value are compared as text', where);
+  const common = { where, answer, record, ...(alternatives.length === 0 ? {} : { alternatives }) };
+  if (typeof prompt === 'string') return { ...common, content: prompt };
+  const { messages, ...template } = prompt;
+  return { ...common, content: messages, template };
 }
 
-function messagesOf(prompt: unknown, source: string): readonly Message[] {
-  const list = asList(prompt, source);
-  if (list === undefined) throw invalid(`The prompt at ${source} is neither text nor a list of messages.`);
-  const messages = list.flatMap((message, i) =>
-    readMessage(message, { source, label: `message ${i + 1}`, report: undefined }),
-  );
-  if (messages.at(-1)?.role === 'assistant')
+function answersIn({ name, value }: Field, where: string, reward: RewardSettings): readonly string[] {
+  const needsText = needsAnswer(reward) && reward.kind !== 'json';
+  const listed = needsText ? acceptedAnswersIn(value) : undefined;
+  // Under another name, a list may be one answer with several parts.
+  const values = listed !== undefined && (listed.length === 1 || /answers$/i.test(name)) ? listed : [value];
+  return values.map((each) => {
+    const answer = typeof each === 'object' ? JSON.stringify(each, withoutBigInts) : String(each);
+    const problem = needsText && typeof each === 'object' ? 'it is a list or an object' : answerProblem(reward, answer);
+    if (problem === undefined) return answer;
     throw invalid(
-      `The prompt at ${source} ends with an assistant message, which islands would see.`,
-      'Move the answer to the field "answer".',
+      `The answer ${JSON.stringify(answer.slice(0, 60))} at ${where} does not fit the ${reward.kind} reward: ${problem}.`,
+      'Correct the answer, or choose another rl.reward. List alternatives in a field named "answers".',
     );
-  return messages;
+  });
 }
 
 export const textOf = ({ content }: Prompt): string =>

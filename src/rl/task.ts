@@ -1,11 +1,15 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import type { RlTask, TaskPrompt } from '../coordinator/server/rl-task.ts';
+import { decodeResponse, mentionsReasoning } from '../data/answers/reasoning.ts';
 import { trainBpe } from '../data/bpe-training.ts';
+import { promptRenderer } from '../data/chat/encode-chat.ts';
 import { chatStopIds, withStopTokens } from '../data/chat/stop-tokens.ts';
-import { chatTemplate } from '../data/chat/template.ts';
 import { permutation } from '../data/permutation.ts';
+import { ReadingReport } from '../data/reading-report.ts';
+import { TEXT_READER_VERSION } from '../data/text/corpus.ts';
 import { filesOf } from '../data/text/corpus-files.ts';
+import { isBeforeV4 } from '../data/text/field-names.ts';
 import type { Tokenizer } from '../data/tokenizer.ts';
 import { trustedFiles } from '../island/node/data/data-files.ts';
 import { type TextPreparation, tokenizerOf } from '../island/node/data/preparation.ts';
@@ -22,17 +26,33 @@ const SAMPLE_PROMPTS = 256;
 const NEW_VOCABULARY = 1_024;
 const TRIAL_PROMPTS = 3;
 const WRONG_COMPLETION = 'I do not know.';
+/** Reasoning seldom ends within fewer tokens. */
+const MIN_REASONING_TOKENS = 512;
+
+interface RlRun {
+  readonly job: Job;
+  readonly dataFolder: string;
+  readonly tokenizer?: Tokenizer | undefined;
+  readonly preparation?: { readonly kind: string; readonly reader?: number } | undefined;
+}
+
+/** Runs that began before version 4 recorded no version. */
+const readerOf = (preparation: RlRun['preparation']): number =>
+  preparation?.kind === 'text' ? (preparation.reader ?? 1) : TEXT_READER_VERSION;
 
 /** The job's prompts, split for training and validation. The job must have passed `checkRl`. */
-async function readSplit(job: Job, folder: string) {
+async function readSplit({ job, dataFolder: folder, tokenizer, preparation }: RlRun) {
   const rl = { ...job.rl!, reward: job.rl!.reward! };
   const { reward } = rl;
   const isMissing = reward.kind === 'function' && !existsSync(path.resolve(folder, reward.file));
   const problem = isMissing ? `${reward.file} does not exist` : settingsProblem(reward);
   if (problem !== undefined)
     throw new HelioError('HELIO-1001', `rl.reward is invalid: ${problem}.`, 'Correct it in the run file.');
-  const all = await readPrompts(trustedFiles(job, folder), rl);
-  const named = rl.heldOut === undefined ? undefined : await readPrompts(filesOf(rl.heldOut, folder), rl);
+  const [report, fileNotices] = [new ReadingReport(), new Set<string>()];
+  const onNotice = (sentence: string) => fileNotices.add(sentence);
+  const options = { version: readerOf(preparation), chat: usesChat(job, tokenizer), report, onNotice };
+  const all = await readPrompts(trustedFiles(job, folder), rl, options);
+  const named = rl.heldOut === undefined ? undefined : await readPrompts(filesOf(rl.heldOut, folder), rl, options);
   const heldOut = named?.slice(0, rl.heldOutPrompts) ?? chooseHeldOut(all, heldOutShare(job), rl.heldOutPrompts);
   const training = withoutHeldOut(all, named ?? heldOut);
   if (training.length === 0)
@@ -42,7 +62,10 @@ async function readSplit(job: Job, folder: string) {
       'Add prompts.',
     );
   const leaked = named === undefined ? 0 : all.length - training.length;
+  const isCustom = reward.kind === 'function' || reward.kind === 'command';
   const notices = [
+    ...fileNotices,
+    ...report.notices(isCustom ? 'Fields that only the reward receives' : 'Fields that are not used'),
     ...(leaked === 0 ? [] : [`Left out of training, because rl.heldOut has them too: ${count(leaked, 'prompt')}.`]),
     ...(named !== undefined && named.length > heldOut.length
       ? [`Only the first ${heldOut.length} of ${named.length} held-out prompts are used (rl.heldOutPrompts).`]
@@ -51,12 +74,13 @@ async function readSplit(job: Job, folder: string) {
   return { training, heldOut, notices };
 }
 
-const usesChat = ({ rl }: Job, tokenizer: Tokenizer): boolean => rl!.chat ?? tokenizer.chatTemplate !== undefined;
+const usesChat = ({ rl }: Job, tokenizer: Tokenizer | undefined): boolean =>
+  rl!.chat ?? tokenizer?.chatTemplate !== undefined;
 
 /** Tokenizes prompts as `transformers` does. The result is undefined if a completion would not fit the context. */
 function promptEncoder(job: Job, tokenizer: Tokenizer): (prompt: Prompt) => readonly number[] | undefined {
-  let template: ReturnType<typeof chatTemplate> | undefined;
-  const encode = ({ content, where }: Prompt): readonly number[] => {
+  const render = promptRenderer(tokenizer);
+  const encode = ({ content, template, where }: Prompt): readonly number[] => {
     if (typeof content === 'string' && !usesChat(job, tokenizer))
       return [...tokenizer.before, ...tokenizer.encode(content)];
     if (tokenizer.chatTemplate === undefined)
@@ -65,14 +89,8 @@ function promptEncoder(job: Job, tokenizer: Tokenizer): (prompt: Prompt) => read
         `The prompt at ${where} needs a chat template, and the tokenizer has none.`,
         'Use an instruction-tuned base model, or plain text prompts without rl.chat.',
       );
-    template ??= chatTemplate(tokenizer.chatTemplate, tokenizer.special);
     const messages = typeof content === 'string' ? [{ role: 'user', content }] : content;
-    try {
-      return tokenizer.encode(template.render({ messages }, messages, true).text);
-    } catch (error) {
-      const what = `The chat template cannot be applied to ${where}: ${(error as Error).message}.`;
-      throw new HelioError('HELIO-1003', what, 'Use the roles and the order that the template expects.');
-    }
+    return tokenizer.encode(render({ ...template, messages }, where));
   };
   return (prompt) => {
     const tokens = encode(prompt);
@@ -87,13 +105,15 @@ function promptEncoder(job: Job, tokenizer: Tokenizer): (prompt: Prompt) => read
  * @throws HelioError HELIO-1001 for an invalid reward, HELIO-1003 for unusable prompts
  */
 export async function preparePrompts(job: Job, folder: string, existing: TextPreparation | undefined, isNew: boolean) {
-  const { training, heldOut, notices } = await readSplit(job, folder);
+  const loaded = existing && tokenizerOf(existing);
+  const run = { job, dataFolder: folder, tokenizer: loaded, preparation: isNew ? undefined : existing };
+  const { training, heldOut, notices } = await readSplit(run);
   const size = ('path' in job.tokenizer ? undefined : job.tokenizer.vocabularySize) ?? NEW_VOCABULARY;
   const made: TextPreparation = existing ?? {
     kind: 'text',
     tokenizerJson: `${JSON.stringify(trainBpe(training.map(textOf), size, 'fewer'))}\n`,
   };
-  const tokenizer = tokenizerOf(made);
+  const tokenizer = loaded ?? tokenizerOf(made);
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const encode = promptEncoder(job, tokenizer);
   const order = permutation(training.length, job.seed);
@@ -111,9 +131,16 @@ export async function preparePrompts(job: Job, folder: string, existing: TextPre
     ...tooLong(sample, sample.length < training.length ? 'sampled' : 'training'),
     ...tooLong(heldOut, 'held-out'),
   ];
+  const mayReason =
+    usesChat(job, tokenizer) &&
+    mentionsReasoning(tokenizer.chatTemplate ?? '') &&
+    sample.some(({ template }) => template?.chat_template_kwargs?.enable_thinking !== false);
+  const tooShort = `If this model reasons before it answers, rl.maxTokens ${maxTokens} is too low: a completion that ends inside its reasoning has no answer.`;
+  const { reader: stored, ...preparation } = { ...made, ...beside };
+  const reader = isNew ? TEXT_READER_VERSION : stored;
   const perEpoch = training.length * groupSize * maxTokens;
   return {
-    preparation: { ...made, ...beside, endOfText: tokenizer.endOfText },
+    preparation: { ...preparation, endOfText: tokenizer.endOfText, ...(reader === undefined ? {} : { reader }) },
     sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize } as const,
     // Upper bounds, because completions may end early.
     training: perEpoch,
@@ -121,7 +148,7 @@ export async function preparePrompts(job: Job, folder: string, existing: TextPre
     targets: { perEpoch, perStep: job.batch * maxTokens },
     opening: textOf(heldOut[0]!).slice(0, 10_000) || '?',
     isChat: usesChat(job, tokenizer),
-    notices: [...notices, ...skipped],
+    notices: [...notices, ...skipped, ...(mayReason && maxTokens < MIN_REASONING_TOKENS ? [tooShort] : [])],
   };
 }
 
@@ -131,13 +158,13 @@ export async function preparePrompts(job: Job, folder: string, existing: TextPre
  *
  * @throws HelioError HELIO-1014 if every trial fails
  */
-export async function withCheckedReward<
-  Run extends { readonly job: Job; readonly dataFolder: string; readonly notices: readonly string[] },
->(run: Run): Promise<Run> {
+export async function withCheckedReward<Run extends RlRun & { readonly notices: readonly string[] }>(
+  run: Run,
+): Promise<Run> {
   const { job, dataFolder } = run;
   const reward = job.rl?.reward;
   if (reward?.kind !== 'function' && reward?.kind !== 'command') return run;
-  const prompts = (await readSplit(job, dataFolder)).training.slice(0, TRIAL_PROMPTS);
+  const prompts = (await readSplit(run)).training.slice(0, TRIAL_PROMPTS);
   const scorer = new Scorer(reward, dataFolder);
   /** The first error, or undefined as soon as one prompt is scored. */
   const failureWith = async (completionOf: (prompt: Prompt) => string): Promise<HelioError | undefined> => {
@@ -166,8 +193,9 @@ export async function withCheckedReward<
   }
 }
 
-function rewardInputOf(prompt: Prompt, completion: string): RewardInput {
-  return { prompt: textOf(prompt), completion, answer: prompt.answer, record: prompt.record };
+function rewardInputOf(prompt: Prompt, completion: string, response: string | null = completion): RewardInput {
+  const { answer, alternatives, record } = prompt;
+  return { prompt: textOf(prompt), completion, response, answer, record, ...(alternatives && { alternatives }) };
 }
 
 export interface OpenRlTask extends RlTask {
@@ -178,25 +206,21 @@ export interface OpenRlTask extends RlTask {
  * Opens the prompts and the reward of a prepared run; undefined if it is not reinforcement learning.
  * @param say reports a prompt that is skipped because of an error
  */
-export async function openRlTask(
-  {
-    job,
-    dataFolder,
-    tokenizer,
-  }: { readonly job: Job; readonly dataFolder: string; readonly tokenizer: Tokenizer | undefined },
-  say: (sentence: string) => void,
-): Promise<OpenRlTask | undefined> {
+export async function openRlTask(run: RlRun, say: (sentence: string) => void): Promise<OpenRlTask | undefined> {
+  const { job, dataFolder, tokenizer, preparation } = run;
   if (job.rl === undefined || tokenizer === undefined) return undefined;
-  const { training, heldOut } = await readSplit(job, dataFolder);
-  const scorer = new Scorer(job.rl.reward!, dataFolder);
+  const { training, heldOut } = await readSplit(run);
+  const reward = { ...job.rl.reward!, isBeforeV4: isBeforeV4(readerOf(preparation)) };
+  const scorer = new Scorer(reward, dataFolder);
   const encode = promptEncoder(job, tokenizer);
   const stopTokens = chatStopIds(tokenizer);
   // A model's embedding may have more rows than the tokenizer has tokens.
-  const decode = (tokens: readonly number[]): string =>
-    tokenizer.decode(tokens.filter((id) => !stopTokens.includes(id) && tokenizer.tokenOf(id) !== undefined));
+  const isText = (id: number): boolean => !stopTokens.includes(id) && tokenizer.tokenOf(id) !== undefined;
+  const decode = (tokens: readonly number[]): string => tokenizer.decode(tokens.filter(isText));
   const forCoordinator = (prompt: Prompt): TaskPrompt | undefined => {
     const [tokens, text] = [encode(prompt), textOf(prompt)];
-    const inputOf = (completion: readonly number[]) => rewardInputOf(prompt, decode(completion));
+    const inputOf = (completion: readonly number[]) =>
+      rewardInputOf(prompt, decode(completion), decodeResponse(tokenizer, tokens!, completion.filter(isText)) ?? null);
     return tokens && { text, tokens, score: (completions) => scorer.score(completions.map(inputOf), prompt.where) };
   };
   return {

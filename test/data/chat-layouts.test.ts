@@ -212,7 +212,7 @@ describe('a conversation is refused with its line', () => {
     ['training on the user', chat(user('Hi', { train: true }), assistant('Ho')), /train on the role "user"/],
     ['a message without content', chat({ role: 'user', body: 'Hi' }, assistant('Ho')), /message 1 has no "content"/],
     ['two system prompts', { ...chat(said('system', 'A'), assistant('Ho')), system: 'B' }, /"system" differs/],
-    ['a preference pair', { ...hello, chosen: hello.messages, rejected: hello.messages }, /data\.field: chosen/],
+    ['half a preference pair', { ...hello, chosen: hello.messages }, /without "rejected"/],
   ])('for %s', (_, record, message, template) => {
     expect(() => trained(record, template)).toThrow(message);
     expect(() => trained(record, template)).toThrow('a:1');

@@ -28,6 +28,8 @@ interface Case {
   readonly content: string;
   readonly encoding?: BufferEncoding;
   readonly field?: string;
+  /** Set for what only an earlier reader refuses. The Python island refuses it in every version. */
+  readonly version?: number;
   readonly documents?: readonly object[];
   readonly notices?: readonly string[];
   readonly error?: string;
@@ -36,8 +38,12 @@ const CASES = JSON.parse(readFileSync(path.join(root, 'test/fixtures/text-cases.
 
 describe('text files', () => {
   const options = { addedTokens: { begin: '<s>', end: '</s>' } };
-  const open = ({ name, content, encoding, field }: Case) =>
-    openWhole([write(name, Buffer.from(content, encoding))], field, options);
+  const open = ({ name, content, encoding, field, version }: Case) =>
+    openWhole(
+      [write(name, Buffer.from(content, encoding))],
+      field,
+      version === undefined ? options : { ...options, version },
+    );
 
   it.each(CASES.filter(({ error }) => error === undefined))('are read with $title', (each) => {
     const passages = open(each);

@@ -66,10 +66,7 @@ test.each([
   ['{"text": "a", "answer": 1}', /has no prompt.*Its fields are text, answer/],
   ['{"prompt": "a", "answer": "3,5"}', /"3,5" at .*bad\.jsonl:1.*not a number/],
   ['{"prompt": "a", "answer": [1, 2]}', /list or an object/],
-  [
-    '{"messages": [{"role": "user", "content": "a"}, {"role": "assistant", "content": "1"}], "answer": 1}',
-    /ends with an assistant/,
-  ],
+  ['{"messages": [{"role": "assistant", "content": "1"}], "answer": 1}', /no message of a user/],
   ['', /no prompts|empty/],
 ])('refuses the prompts %j', async (content, what) => {
   const read = readPrompts([write('bad.jsonl', content)], NUMERIC);
@@ -114,6 +111,19 @@ test.each([
   const trained = new Set(Array.from({ length: 80 }, (_, i) => task.trainingPrompt(i)!.text.trim()));
   expect([trained.size, task.heldOut.length]).toEqual([18, 2]);
   expect(task.heldOut.filter(({ text }) => trained.has(text.trim()))).toEqual([]);
+});
+
+test('a run that began before reader 4 keeps its prompts and its reward', async () => {
+  write('begun.jsonl', lines(PROMPTS.map(({ prompt }) => ({ system: 'Count.', prompt, answer: 7 }))));
+  const run = await prepareRun(jobOf({ data: 'begun.jsonl' }), folder);
+  const read = async (preparation: { readonly kind: string }) => {
+    const task = (await openRlTask({ ...run, preparation }, () => {}))!;
+    const { text, score } = task.heldOut[0]!;
+    const rewards = await score([run.tokenizer!.encode('\\boxed{18} in 7 days')]).finally(() => task.close());
+    return [text.replace(/ \d+$/, ''), rewards];
+  };
+  expect(await read(run.preparation)).toEqual(['Count.\n\nitem', [0]]);
+  expect(await read({ kind: 'text' })).toEqual(['item', [1]]);
 });
 
 test('the preview of a new run shows prompts, and no answers', async () => {

@@ -51,8 +51,13 @@ def test_a_run_keeps_its_reader_version(tmp_path: Path) -> None:
     assert tokens("a.txt", b"one\r\ntwo") != clean
     assert tokens("a.txt", b'{"text": "one\\ntwo"}', reader=3) == clean
     assert tokens("a.txt", b'{"text": "one\\ntwo"}', reader=2) != clean
-    with pytest.raises(HelioError, match="version 4 of the text reader"):
-        tokens("a.txt", b"one", reader=4)
+    with pytest.raises(HelioError, match="version 5 of the text reader"):
+        tokens("a.txt", b"one", reader=5)
+    solved = b'{"question": "a", "solution": "b", "answer": "c"}'
+    assert tokens("a.jsonl", solved, reader=4) == tokens("a.jsonl", b'{"prompt": "a", "completion": "b"}')
+    assert tokens("a.jsonl", solved, reader=3) == tokens("a.jsonl", b'{"prompt": "a", "completion": "c"}')
+    with pytest.raises(HelioError, match="cannot read the format"):
+        tokens("a.csv", b"prompt,completion\na,b", reader=4)
 
 
 @pytest.mark.parametrize(

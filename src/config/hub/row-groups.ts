@@ -1,6 +1,7 @@
 import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, parquetSchema } from 'hyparquet';
 import { checkRowGroup, rowGroupLines } from '../../data/parquet.ts';
 import { shownName } from '../../data/reading-report.ts';
+import { fieldsNamed, MESSAGES, namesOf, TEXT } from '../../data/text/field-names.ts';
 import { columnsToRead } from '../../data/text/records.ts';
 import { cacheKeyOf } from '../../island/node/data/hub-dataset-files.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -19,6 +20,8 @@ export interface RemoteRowGroup {
   /** The row group's share of the file's size, estimated from the row counts. */
   readonly parquetBytes: number;
   readonly columns: readonly string[];
+  /** The file's other columns, which are not downloaded. */
+  readonly unreadColumns?: readonly string[];
   /** Whether no row group follows. */
   readonly isLast: boolean;
   /** Fetches the text columns, and returns the rows as lines of JSON. */
@@ -67,6 +70,13 @@ function shuffled<T>(items: readonly T[], identify: (item: T) => readonly unknow
   return keyed.sort((a, b) => (a.key < b.key ? -1 : 1)).map(({ item }) => item);
 }
 
+/** Stored positions depend on the length of lines, so a data set that text reader 3 could read keeps its columns. */
+function hubColumnsOf(all: readonly string[], field: string | undefined): readonly string[] {
+  const [fields, { prompts, completions }] = [fieldsNamed(all), namesOf(3)];
+  const hadLayout = fields.has([...TEXT, ...MESSAGES]) || (fields.has(prompts) && fields.has(completions));
+  return columnsToRead(all, field, field !== undefined || hadLayout ? 3 : undefined);
+}
+
 async function rowGroupsOf(file: DatasetFile, field: string | undefined, read: ReadRange) {
   const footer: AsyncBuffer = {
     byteLength: file.size,
@@ -77,19 +87,21 @@ async function rowGroupsOf(file: DatasetFile, field: string | undefined, read: R
   };
   const metadata = await parquetMetadataAsync(footer, { initialFetchSize: FOOTER_GUESS_BYTES });
   const all = parquetSchema(metadata).children.map(({ element }) => element.name);
-  const columns = columnsToRead(all, field);
+  const columns = hubColumnsOf(all, field);
   if (columns.length === 0)
     throw new HelioError(
       'HELIO-1003',
       `The data set's file ${shownPath(file)} has no ${field === undefined ? 'text column' : `column ${shownName(field)}`}; it has ${all.slice(0, 20).map(shownName).join(', ')}.`,
       'Set data.field to the text column.',
     );
+  const unreadColumns = all.filter((name) => !columns.includes(name));
   const groups = metadata.row_groups.map((group, index) => ({
     file,
     index,
     rows: Number(group.num_rows),
     parquetBytes: (file.size * Number(group.num_rows)) / Number(metadata.num_rows),
     columns,
+    unreadColumns,
     lines: () =>
       explained(file, async () => {
         checkRowGroup(metadata, index, columns);

@@ -20,6 +20,8 @@ export interface Conversation {
   readonly chat_template_kwargs?: Readonly<Record<string, unknown>>;
   /** Set by version 1 of the reader: the template gets the messages unchecked, and every answer is trained on. */
   readonly isVerbatim?: boolean;
+  /** Set by versions 2 and 3 of the reader, which keep their tokens and masks; see `encode-chat.ts`. */
+  readonly isBeforeV4?: boolean;
 }
 
 export const MAX_MESSAGES = 1_000;

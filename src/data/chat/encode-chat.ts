@@ -1,4 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
+import { beforeReasoning } from '../answers/reasoning.ts';
 import { isMasked, MASKED } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import { ASSISTANT, type Conversation, isTrained, type Message } from './conversation.ts';
@@ -28,7 +29,7 @@ export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
     let documents: readonly Rendered[];
     try {
       const conversation = given.isVerbatim === true ? given : adapt(given);
-      documents = template.marks ? [markedTurnsOf(template, conversation)] : turnsOf(template, conversation);
+      documents = template.marks ? [markedTurnsOf(template, conversation)] : turnsOf(template, conversation, tokenizer);
     } catch (error) {
       if (error instanceof OmissionError) throw refused(source, error.message, error, OMISSION_REMEDY);
       throw refused(source, error instanceof Error ? error.message : String(error), error);
@@ -41,20 +42,53 @@ export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
   };
 }
 
+/**
+ * Renders prompts for generation, as RL, tasks and chat need them. A last message of the assistant is continued.
+ *
+ * @returns a function that throws HELIO-1004 without a chat template, and HELIO-1003 if the template rejects the
+ * conversation or omits a part of it
+ */
+export function promptRenderer(
+  tokenizer: Tokenizer,
+): (conversation: Conversation, source: string, remedy?: string) => string {
+  let template: ChatTemplate | undefined;
+  let adapt: ReturnType<typeof templateFitter> | undefined;
+  return (given, source, remedy) => {
+    template ??= chatTemplate(requireTemplate(tokenizer, source), tokenizer.special);
+    adapt ??= templateFitter({
+      ...template,
+      render: (chat, turns) => template!.render(chat, turns, turns.at(-1)!.role !== ASSISTANT),
+    });
+    // A template may drop the reasoning of turns that are not trained on.
+    const messages = given.messages.map((message) => (isTrained(message) ? { ...message, weight: 0 } : message));
+    try {
+      const conversation = given.isVerbatim === true ? given : adapt({ ...given, messages });
+      const last = messages.at(-1)!;
+      const { text } = template.render(conversation, conversation.messages, last.role !== ASSISTANT);
+      return last.role === ASSISTANT ? withOpenTurn(text, String(last.content)) : text;
+    } catch (error) {
+      const what = error instanceof Error ? error.message : String(error);
+      throw refused(source, what, error, error instanceof OmissionError ? OMISSION_REMEDY : remedy);
+    }
+  };
+}
+
+/** Cuts off the text that closes the last turn. */
+function withOpenTurn(text: string, content: string): string {
+  const at = text.lastIndexOf(content.trim());
+  if (at === -1) throw new Error("it omits the beginning of the assistant's turn");
+  return text.slice(0, at) + [content.trimStart(), content.trim()].find((each) => text.startsWith(each, at));
+}
+
 /** The token ids of `history`, a user message and the generation prompt. Throws HELIO-1004 without a chat template. */
 export function questionOf(tokenizer: Tokenizer, content: string, history: readonly Message[] = []): readonly number[] {
-  const template = chatTemplate(requireTemplate(tokenizer, CHAT_PROMPT), tokenizer.special);
-  const messages = [...history, { role: 'user', content }];
-  try {
-    return tokenizer.encode(template.render({ messages }, messages, true).text);
-  } catch (error) {
-    throw refused(
-      history.length === 0 ? 'a single user message' : 'this conversation',
-      error instanceof Error ? error.message : String(error),
-      error,
-      history.length === 0 ? 'Run the command without --chat.' : 'Use the roles and the order that it expects.',
-    );
-  }
+  requireTemplate(tokenizer, CHAT_PROMPT);
+  const text = promptRenderer(tokenizer)(
+    { messages: [...history, { role: 'user', content }] },
+    history.length === 0 ? 'a single user message' : 'this conversation',
+    history.length === 0 ? 'Run the command without --chat.' : 'Use the roles and the order that it expects.',
+  );
+  return tokenizer.encode(text);
 }
 
 /** The token that ends the assistant's turn, often not end-of-text. Undefined if a turn ends with ordinary text. */
@@ -66,9 +100,18 @@ export function turnEndOf(tokenizer: Tokenizer): number | undefined {
   const answerIds = chatEncoder(tokenizer)({ messages, isVerbatim: true }, CHAT_PROMPT)[0]!.filter(
     (id) => !isMasked(id),
   );
-  const last = answerIds.findLast((id) => tokenizer.isSpecial(id) || tokenizer.decode([id]).trim() !== '');
-  return last !== undefined && tokenizer.isSpecial(last) ? last : undefined;
+  const [last, previous] = lastMarks(tokenizer, answerIds);
+  // Phi appends the end of text after the last turn's own end.
+  return last === tokenizer.endOfTextId ? (previous ?? last) : last;
 }
+
+/** The last two tokens that are not whitespace, from the end; undefined for each that is not a special token. */
+const lastMarks = (tokenizer: Tokenizer, ids: readonly number[]): readonly (number | undefined)[] =>
+  ids
+    .filter((id) => tokenizer.isSpecial(id) || tokenizer.decode([id]).trim() !== '')
+    .slice(-2)
+    .map((id) => (tokenizer.isSpecial(id) ? id : undefined))
+    .reverse();
 
 const CHAT_PROMPT = 'The --chat prompt';
 
@@ -107,16 +150,20 @@ function markedTurnsOf(template: ChatTemplate, conversation: Conversation): Rend
 }
 
 /** For templates without generation tags: an assistant turn is the text that follows its generation prompt. */
-function turnsOf(template: ChatTemplate, conversation: Conversation): readonly Rendered[] {
+function turnsOf(template: ChatTemplate, conversation: Conversation, tokenizer: Tokenizer): readonly Rendered[] {
+  const isOriginal = conversation.isVerbatim === true || conversation.isBeforeV4 === true;
   const { messages } = conversation;
   const render = (markSpan: number, prompt: boolean): string =>
     template.render(conversation, messages.slice(0, markSpan), prompt).text;
   const whole = render(messages.length, false);
   const turns = messages.flatMap((message, i): readonly Rendered[] => {
     if (!isTarget(message, conversation)) return [];
-    const text = render(i + 1, false);
-    const before = [true, false].map((prompt) => (i === 0 && !prompt ? '' : render(i, prompt)));
-    const prompt = before.find((each) => text.startsWith(each));
+    const closed = render(i + 1, false);
+    const text = isOriginal || whole.startsWith(closed) ? closed : withoutFinalEnd(closed, whole, tokenizer);
+    const [prompted, earlier] = [render(i, true), i === 0 ? '' : render(i, false)];
+    // A generation prompt may go on with reasoning markers that this turn lacks. Its header is masked all the same.
+    const header = prompted.slice(0, earlier.length) + beforeReasoning(prompted.slice(earlier.length));
+    const prompt = [prompted, ...(isOriginal ? [] : [header]), earlier].find((each) => text.startsWith(each));
     if (prompt === undefined)
       throw new Error(`the text rendered up to message ${i + 1} does not begin with the text of the earlier messages`);
     return [{ text, spans: [{ begin: prompt.length, end: text.length }] }];
@@ -124,6 +171,18 @@ function turnsOf(template: ChatTemplate, conversation: Conversation): readonly R
   return turns.every(({ text }) => whole.startsWith(text))
     ? [{ text: whole, spans: turns.flatMap(({ spans }) => spans) }]
     : turns;
+}
+
+/** Caches {@link turnEndOf}, which compiles the template. */
+const TURN_ENDS = new WeakMap<Tokenizer, string>();
+
+/** Removes an end of text that follows the turn's own end, so that Phi's turns stay in one document. */
+function withoutFinalEnd(text: string, whole: string, tokenizer: Tokenizer): string {
+  if (!text.endsWith(tokenizer.endOfText)) return text;
+  const turnEnd = TURN_ENDS.get(tokenizer) ?? tokenizer.tokenOf(turnEndOf(tokenizer) ?? tokenizer.endOfTextId)!;
+  TURN_ENDS.set(tokenizer, turnEnd);
+  const open = text.slice(0, -tokenizer.endOfText.length);
+  return whole.startsWith(open) && open.trimEnd().endsWith(turnEnd) ? open : text;
 }
 
 /** Tokenizes a conversation. A token counts in the loss if it overlaps a span (`char_to_token` in `transformers`). */

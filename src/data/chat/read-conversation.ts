@@ -10,8 +10,11 @@ const TOOLS = ['tools', 'functions'];
 /** Template arguments that data sets also store as top-level fields. */
 const ARGUMENTS = ['documents', 'enable_thinking', 'reasoning_effort'];
 
+/** The fields of a record that change a prompt. */
+export const PROMPT_CHAT_FIELDS = [...SYSTEM, ...TOOLS, ...ARGUMENTS, 'history', 'chat_template_kwargs'];
+
 /** The fields of a record that {@link readConversation} reads. */
-export const CHAT_FIELDS = [...SYSTEM, ...TOOLS, ...ARGUMENTS, ...REASONING_FIELDS, 'history', 'chat_template_kwargs'];
+export const CHAT_FIELDS = [...PROMPT_CHAT_FIELDS, ...REASONING_FIELDS];
 
 /**
  * @param prompt messages that are only context, even the assistant's (TRL's prompt-completion format)
@@ -37,7 +40,8 @@ export function readConversation(
     ...read(turns),
   ];
   addSystemPrompt(messages, fields, source);
-  addReasoning(messages, fields, source);
+  // In a prompt, the reasoning would reveal the answer.
+  if (turns.length > 0) addReasoning(messages, fields, source);
   const [tools, variables] = [toolsOf(fields, source), argumentsOf(fields, source)];
   return {
     messages: messages.map((message) => withoutForeignArguments(message, tools, source, report)),

@@ -38,6 +38,9 @@ const RESERVED = ['messages', 'tools', 'add_generation_prompt'];
 /** The library's `strftime_now` can be overridden only from inside the template. */
 const CLOCK = '{% set strftime_now = heliotrope_date %}\n';
 const MARKING = `{% macro heliotrope_marks() %}${BEGIN}{{ caller() }}${END}{% endmacro %}\n`;
+/** The library's `string` filter prints JavaScript's literals. Qwen3.5 and LFM2 write tool arguments with it. */
+const PYTHON_STRING = `{% macro heliotrope_string(value) %}{% if value is boolean %}{{ 'True' if value else 'False' }}\
+{% elif value is none %}None{% else %}{{ value | string }}{% endif %}{% endmacro %}\n`;
 
 /**
  * Compiles a Jinja chat template with @huggingface/jinja.
@@ -50,15 +53,20 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
   const marked = source.replace(GENERATION, (_, left: string, end: string | undefined, right: string) =>
     end === undefined ? `{%${left} call heliotrope_marks() ${right}%}` : `{%${left} endcall ${right}%}`,
   );
-  const template = parse(CLOCK + (tags.length === 0 ? source : MARKING + marked));
+  const body = CLOCK + (tags.length === 0 ? source : MARKING + marked);
+  const template = parse(PYTHON_STRING + body);
+  usePythonStrings(template.parsed.body.slice(1));
+  let original: Template | undefined;
   const tokens = Object.fromEntries(Object.entries(special).map(([role, token]) => [`${role}_token`, token]));
   const names = new Set(source.match(/\w+/g));
   return {
     marks: tags.length > 0,
     takes: (name) => names.has(name) && !RESERVED.includes(name) && !Object.hasOwn(tokens, name),
-    render: ({ tools, chat_template_kwargs: variables }, messages, addGenerationPrompt) => {
+    render: ({ tools, chat_template_kwargs: variables, isVerbatim, isBeforeV4 }, messages, addGenerationPrompt) => {
+      const isOriginal = isVerbatim === true || isBeforeV4 === true;
+      if (isOriginal) original ??= parse(body);
       const text = withTimeout(() =>
-        template.render({
+        (isOriginal ? original! : template).render({
           ...tokens,
           heliotrope_date: fixedDate,
           messages,
@@ -86,6 +94,15 @@ function parse(source: string): Template {
       { cause: error },
     );
   }
+}
+
+/** Rewrites each `x | string` in a syntax tree as a call of {@link PYTHON_STRING}. */
+function usePythonStrings(node: unknown): void {
+  if (typeof node !== 'object' || node === null) return;
+  for (const child of node instanceof Map ? node.values() : Object.values(node)) usePythonStrings(child);
+  const { type, filter, operand } = node as { type?: string; filter?: { value?: string }; operand?: unknown };
+  if (type === 'FilterExpression' && filter?.value === 'string')
+    Object.assign(node, { type: 'CallExpression', callee: { ...filter, value: 'heliotrope_string' }, args: [operand] });
 }
 
 /** A fixed date, so that a resumed run reads the same text: the one that Llama's templates use without a clock. */

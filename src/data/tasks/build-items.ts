@@ -133,6 +133,9 @@ function turnsOf(question: string, prefix: string, answer: string, format: Promp
   return content === '' ? [user] : [user, { role: 'assistant', content, delimiter: answer === '' ? '' : afterAnswer }];
 }
 
+const inConversation = ({ conversation }: TaskRecord, turns: readonly Turn[]): readonly Turn[] =>
+  conversation === undefined ? turns : turns.with(0, { ...turns[0]!, conversation });
+
 /** Builds the items of one task. Call it for the records in order, because the examples come from one random stream. */
 export class ItemBuilder {
   readonly #reader: RecordReader;
@@ -176,7 +179,10 @@ export class ItemBuilder {
 
   #question(record: TaskRecord): readonly Turn[] {
     const reader = this.#reader;
-    return turnsOf(reader.text('doc_to_text', record), reader.text('gen_prefix', record), '', reader.format);
+    return inConversation(
+      record,
+      turnsOf(reader.text('doc_to_text', record), reader.text('gen_prefix', record), '', reader.format),
+    );
   }
 
   /** The description and the solved examples. */
@@ -194,7 +200,10 @@ export class ItemBuilder {
     const reader = this.#exampleReader;
     const contexts = reader.variesContext(example) ? reader.choices(example) : undefined;
     const question = contexts?.[reader.gold(example, contexts)[0]!] ?? reader.text('doc_to_text', example);
-    const turns = turnsOf(question, reader.text('gen_prefix', example), reader.targets(example)[0]!, reader.format);
+    const turns = inConversation(
+      example,
+      turnsOf(question, reader.text('gen_prefix', example), reader.targets(example)[0]!, reader.format),
+    );
     this.#solved.set(example, turns);
     return turns;
   }

@@ -1,11 +1,15 @@
 /** Tokenizes a task's items as lm-eval's Hugging Face backend does, and checks that they fit the model. */
 
 import { quoted } from '../../formats/problems.ts';
-import { chatTemplate } from '../chat/template.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { Conversation } from '../chat/conversation.ts';
+import { promptRenderer } from '../chat/encode-chat.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import { strip } from './python-text.ts';
 import { DEFAULT_MAX_TOKENS } from './read-task.ts';
 import { type ChoiceTask, type GenerationTask, messageOf, type Task, type Turn, taskError } from './task.ts';
+
+const MAX_SOLUTION_TOKENS = 1_024;
 
 /** Token ids, of which the last `scored` are the continuation. At least one token precedes them. */
 export interface Continuation {
@@ -20,6 +24,8 @@ export type EncodedTask = { readonly notices: readonly string[] } & (
       readonly task: GenerationTask;
       readonly items: readonly (readonly number[])[];
       readonly maxTokens: number;
+      /** The model's maximum positions, up to which reasoning may go beyond a default `maxTokens`. */
+      readonly maxLength?: number;
     }
 );
 
@@ -65,7 +71,10 @@ export function encodeTask(task: Task, tokenizer: Tokenizer, maxLength: number):
     });
     return { kind: 'choice', task, items, notices: allNotices() };
   }
-  const maxTokens = task.maxTokens?.count ?? Math.min(DEFAULT_MAX_TOKENS, Math.floor(maxLength / 2));
+  const usual = task.compares === 'solution' || task.chat ? MAX_SOLUTION_TOKENS : DEFAULT_MAX_TOKENS;
+  // A longer limit must not truncate the prompts of a short context.
+  const wanted = Math.max(DEFAULT_MAX_TOKENS, Math.min(usual, Math.floor(maxLength / 4)));
+  const maxTokens = task.maxTokens?.count ?? Math.min(wanted, Math.floor(maxLength / 2));
   if (maxTokens >= maxLength)
     throw taskError(
       task.maxTokens?.where ?? task.name,
@@ -77,7 +86,7 @@ export function encodeTask(task: Task, tokenizer: Tokenizer, maxLength: number):
     if (ids.length === 0) throw taskError(where, 'the prompt is empty', 'Correct or remove the record.');
     return lastOf(ids, maxLength - maxTokens, where);
   });
-  return { kind: 'generation', task, items, maxTokens, notices: allNotices() };
+  return { kind: 'generation', task, items, maxTokens, maxLength, notices: allNotices() };
 }
 
 /** The choices of an item usually share their prompt. */
@@ -119,25 +128,28 @@ type Render = (prompt: readonly Turn[], where: string) => string;
 
 const plainText: Render = (prompt) => prompt.map(({ content, delimiter }) => content + delimiter).join('');
 
-/** Each few-shot example is a turn of its own, as by default in lm-eval. */
-function chatRenderer({ name }: Task, { chatTemplate: source, special }: Tokenizer, notices: Set<string>): Render {
-  if (source === undefined)
-    throw taskError(name, 'the model has no chat template', 'Score the task without the chat option.');
-  const template = chatTemplate(source, special);
+/** Each few-shot example is a turn of its own, as by default in lm-eval. Only the item's own system prompt is kept. */
+function conversationOf(prompt: readonly Turn[]): Conversation {
+  const own = prompt.at(-1)!.conversation;
+  const turns = prompt.flatMap(({ role, content, conversation }) => {
+    if (conversation === undefined) return [{ role, content }];
+    const { messages } = conversation;
+    return messages.with(-1, { ...messages.at(-1)!, content }).slice(messages[0]!.role === 'system' ? 1 : 0);
+  });
+  return { ...own, messages: own?.messages[0]?.role === 'system' ? [own.messages[0], ...turns] : turns };
+}
+
+function chatRenderer({ name }: Task, tokenizer: Tokenizer, notices: Set<string>): Render {
+  if (tokenizer.chatTemplate === undefined)
+    throw taskError(name, 'the model has no chat template', 'Score text prompts, without the chat option.');
+  const renderPrompt = promptRenderer(tokenizer);
   const render: Render = (prompt, where) => {
-    const messages = prompt.map(({ role, content }) => ({ role, content }));
-    const last = messages.at(-1)!;
     try {
-      const { text } = template.render({ messages }, messages, last.role === 'user');
-      if (last.role === 'user') return text;
-      // The model continues the assistant's turn, so the text that closes the turn is cut off.
-      const kept = [last.content.trimStart(), last.content.trim()];
-      const at = text.lastIndexOf(kept[1]!);
-      if (at === -1) throw new Error('it omits gen_prefix');
-      return text.slice(0, at) + kept.find((each) => text.startsWith(each, at));
+      return renderPrompt(conversationOf(prompt), where, 'Correct the messages, or omit the chat option.');
     } catch (error) {
+      if (!(error instanceof HelioError) || error.code !== 'HELIO-1003') throw error;
       if (prompt[0]!.role !== 'system')
-        throw taskError(where, `the chat template cannot be applied: ${messageOf(error)}`, 'Omit the chat option.');
+        throw taskError(where, `the chat template cannot be applied: ${messageOf(error.cause)}`, error.remedy);
       notices.add(`${name}: the chat template rejects a system message, so the description is omitted.`);
       return render(prompt.slice(1), where);
     }

@@ -1,5 +1,13 @@
-/** Recognizes a task in JSON Lines or CSV records without a YAML file, and expresses it as an lm-eval task. */
+/** Recognizes a task in records without a YAML file, and expresses it as an lm-eval task. */
 
+import { HelioError } from '../../util/errors.ts';
+import { markedAnswer } from '../answers/final-answer.ts';
+import { responseOf } from '../answers/reasoning.ts';
+import { foldField, isEmpty } from '../record-fields.ts';
+import { CHOICE_KEYS, CHOICES, CHOSEN, columnOf, REFERENCES } from '../text/field-names.ts';
+import { type Choices, CONVENTIONS, choiceColumns, choicesIn } from '../text/multiple-choice.ts';
+import { PROMPT_FIELDS, type QuestionOptions, readQuestion } from '../text/questions.ts';
+import { acceptedAnswersIn } from '../text/records.ts';
 import { parseList, pythonString } from './python-text.ts';
 import { type TaskRecord, taskError } from './task.ts';
 import type { TaskConfig } from './task-config.ts';
@@ -7,12 +15,9 @@ import type { TaskConfig } from './task-config.ts';
 /** Field names, in lower case and in order of preference. */
 const QUESTION = ['question'];
 const PASSAGE = ['passage', 'context'];
-const PROMPT = ['prompt', 'query', 'ctx', 'context', 'input', 'goal', 'text'];
-const CHOICES = ['choices', 'options', 'endings'];
-const CHOICE_COLUMN = /^(?:\(?[a-j][).]?|(?:choice|option|answer|ending|sol)[ _-]?(?:[a-j]|\d+))$/i;
-/** Beside one of these, a list named `answers` holds the choices. */
-const CHOICE_KEY = ['answerkey', 'label', 'gold'];
-const ANSWER = ['answer', 'answerkey', 'answers', 'label', 'gold', 'target', 'completion', 'output', 'response'];
+/** Prompts only in a record without any other. */
+const BARE_PROMPT = ['context', 'text'];
+const ANSWER = [...new Set(['answer', 'answerkey', 'answers', ...CHOICE_KEYS, 'target', ...REFERENCES])];
 
 export interface PlainTask {
   readonly config: TaskConfig;
@@ -22,42 +27,47 @@ export interface PlainTask {
   readonly notice: string;
   /** Other interpretations that fit every record and would give another score. */
   readonly ambiguities: readonly string[];
+  /** Whether the answers are worked solutions that mark their result. */
+  readonly hasSolutions: boolean;
 }
 
-export function plainTask(file: string, records: readonly TaskRecord[]): PlainTask {
-  const names = Object.keys(records[0]!.fields);
+/** @param chat whether prompts will be formatted with a chat template */
+export function plainTask(file: string, given: readonly TaskRecord[], chat = false): PlainTask {
+  const names = Object.keys(given[0]!.fields);
   const named = (wanted: readonly string[]): string | undefined =>
-    wanted.flatMap((each) => names.filter((name) => name.toLowerCase() === each))[0];
-  const required = (what: string, wanted: readonly string[]): string => {
-    const name = named(wanted);
-    if (name !== undefined) return name;
-    throw taskError(
-      records[0]!.where,
-      `no field holds the ${what}; the fields are ${names.slice(0, 20).join(', ')}`,
-      `Name it one of ${wanted.join(', ')}, or describe the task in a YAML file (docs/guides/tasks.md).`,
-    );
-  };
-  const prompt = required('prompt', [...QUESTION, ...PROMPT]);
+    wanted.flatMap((each) => names.filter((name) => foldField(name) === foldField(each)))[0];
   const listed = named(['answers']);
-  const hasAnswerList = listed !== undefined && named(CHOICE_KEY) !== undefined && isList(records[0]!.fields[listed]);
+  // Beside a field that names the correct one, a list named `answers` holds the choices.
+  const hasAnswerList = listed !== undefined && named(CHOICE_KEYS) !== undefined && isList(given[0]!.fields[listed]);
   const list = named(CHOICES) ?? (hasAnswerList ? listed : undefined);
-  const answer = required('answer', hasAnswerList ? CHOICE_KEY : ANSWER);
-  const isQuestion = named(QUESTION) !== undefined;
-  const passage = isQuestion ? named(PASSAGE) : undefined;
-  const promptOf = (record: TaskRecord): string => {
-    const text = textOf(record, prompt);
-    const lead = passage === undefined || isBlank(record.fields[passage]) ? '' : `${textOf(record, passage)}\n`;
-    return isQuestion ? `${lead}Question: ${text}\nAnswer:` : text;
+  const sources = list === undefined ? choiceColumns(names) : [list];
+  const question = named(QUESTION);
+  const layout = {
+    chat,
+    question,
+    passage: question && named(PASSAGE),
+    promptField: question ?? (named([...PROMPT_FIELDS, ...CHOSEN]) === undefined ? named(BARE_PROMPT) : undefined),
+    answerField: named(hasAnswerList ? CHOICE_KEYS : ANSWER),
   };
-  const columns = names.filter((name) => CHOICE_COLUMN.test(name));
-  const sources = list !== undefined ? [list] : columns.length > 1 ? columns.toSorted(inNaturalOrder) : [];
+  const items = given.map((record) => itemOf(record, layout));
+  const answer = items[0]!.answer.name;
+  const records = given.map(({ where, fields }, i) => ({
+    where,
+    fields: { ...fields, [answer]: items[i]!.answer.value },
+  }));
   const {
     config,
     fields,
     reading,
     alternatives = [],
+    hasSolutions = false,
   } = sources.length > 0 ? asChoices(records, sources, answer) : asGeneration(records, answer);
-  const ignored = names.filter((name) => ![prompt, passage, answer, ...sources].includes(name));
+  const unread = new Set(items.flatMap((item) => item.unread));
+  const others = names.filter((name) => name !== columnOf(answer) && !sources.includes(name));
+  const isUsed = (name: string): boolean =>
+    name === layout.passage || (!unread.has(name) && given.some(({ fields }) => !isEmpty(fields[name])));
+  const ignored = others.filter((name) => !isUsed(name));
+  const hasChats = items.some(({ conversation }) => conversation !== undefined);
   return {
     config: {
       dataset_path: 'json',
@@ -65,11 +75,16 @@ export function plainTask(file: string, records: readonly TaskRecord[]): PlainTa
       doc_to_text: 'prompt',
       doc_to_target: 'target',
       // A second space before the answer would lower every likelihood.
-      target_delimiter: records.every((record) => /\s$/.test(promptOf(record))) ? '' : ' ',
+      target_delimiter: items.every(({ prompt }) => /\s$/.test(prompt)) ? '' : ' ',
       ...config,
     },
-    records: records.map((record, i) => ({ where: record.where, fields: { prompt: promptOf(record), ...fields[i] } })),
-    notice: `${file}: the prompt is from ${passage === undefined ? '' : `${passage} and `}${prompt}; ${reading}${ignored.length === 0 ? '' : `; not used: ${ignored.slice(0, 20).join(', ')}`}.`,
+    records: items.map(({ prompt, conversation }, i) => ({
+      where: given[i]!.where,
+      fields: { prompt, ...fields[i] },
+      ...(conversation && { conversation }),
+    })),
+    hasSolutions,
+    notice: `${file}: the prompt is from ${others.filter(isUsed).join(' and ') || answer}${hasChats ? ', in the chat template' : ''}; ${reading}${ignored.length === 0 ? '' : `; not used: ${ignored.slice(0, 20).join(', ')}`}.`,
     ambiguities: alternatives.map(
       (other) =>
         `${file}: ${answer} could also be ${other}, which would change the score. If it is, give letters instead.`,
@@ -77,14 +92,54 @@ export function plainTask(file: string, records: readonly TaskRecord[]): PlainTa
   };
 }
 
+interface Layout extends QuestionOptions {
+  readonly question: string | undefined;
+  readonly passage: string | undefined;
+}
+
+function itemOf(record: TaskRecord, layout: Layout) {
+  const { where, fields } = record;
+  const lacks = (what: string, wanted: readonly string[]): HelioError => {
+    const name = Object.keys(fields).find((each) => wanted.includes(each.toLowerCase()));
+    if (name !== undefined)
+      return taskError(
+        where,
+        `${name} is ${fields[name] === null ? 'missing' : 'empty'}`,
+        'Correct or remove the record.',
+      );
+    return taskError(
+      where,
+      `no field holds the ${what}; the fields are ${Object.keys(fields).slice(0, 20).join(', ')}`,
+      `Name it one of ${wanted.join(', ')}, or describe the task in a YAML file (docs/guides/tasks.md).`,
+    );
+  };
+  const { question, passage } = layout;
+  const lead = passage === undefined || isBlank(fields[passage]) ? '' : `${textOf(record, passage)}\n`;
+  const isText = question !== undefined && !Array.isArray(fields[question]);
+  const worded = isText ? { [question]: `${lead}Question: ${textOf(record, question)}\nAnswer:` } : {};
+  const { prompt, answer, unread } = asTaskError(() => readQuestion({ ...fields, ...worded }, where, layout));
+  if (prompt === undefined || isBlank(prompt)) throw lacks('prompt', [...PROMPT_FIELDS, ...BARE_PROMPT]);
+  if (answer === undefined) throw lacks('answer', ANSWER);
+  if (typeof prompt === 'string') return { prompt, answer, unread };
+  return { prompt: String(prompt.messages.at(-1)!.content), conversation: prompt, answer, unread };
+}
+
+function asTaskError<T>(read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    throw error instanceof HelioError ? new HelioError('HELIO-1013', error.what, error.remedy) : error;
+  }
+}
+
 interface Interpretation {
+  readonly hasSolutions?: boolean;
   readonly config: Partial<TaskConfig> & Pick<TaskConfig, 'output_type'>;
   readonly fields: readonly object[];
   readonly reading: string;
   readonly alternatives?: readonly string[];
 }
 
-const inNaturalOrder = (a: string, b: string): number => a.localeCompare(b, 'en', { numeric: true });
 const isBlank = (value: unknown): boolean => value === null || (typeof value === 'string' && value.trim() === '');
 const isList = (value: unknown): boolean => Array.isArray(typeof value === 'string' ? parseList(value) : value);
 
@@ -96,26 +151,27 @@ function textOf({ where, fields }: TaskRecord, name: string, value: unknown = fi
 
 function asGeneration(records: readonly TaskRecord[], answer: string): Interpretation {
   const targets = records.map((record) =>
-    [record.fields[answer]].flat().map((each) => textOf(record, answer, each).trim()),
+    (acceptedAnswersIn(record.fields[answer]) ?? [record.fields[answer]]).map((each) => {
+      const text = textOf(record, answer, each);
+      return (responseOf(text) ?? text).trim();
+    }),
   );
+  const hasSolutions = targets.filter(([text]) => markedAnswer(text!)).length >= targets.length / 2;
   // Stop at the first line break or blank line, unless an answer contains one.
   const until = ['\n', '\n\n'].filter((stop) => !targets.flat().some((text) => text.includes(stop))).slice(0, 1);
   const trimmed = { function: 'remove_whitespace', regex_pattern: '', group_select: 0, fallback: '' } as const;
   return {
     config: {
       output_type: 'generate_until',
-      generation_kwargs: { until },
+      generation_kwargs: { until: hasSolutions ? ['\nQuestion:', '\nProblem:'] : until },
       filter_list: [{ name: 'none', filter: [trimmed] }],
     },
     fields: targets.map((target) => ({ target })),
-    reading: `the generated text must equal ${answer}`,
+    hasSolutions,
+    reading: hasSolutions
+      ? `the final answer must equal the one that ${answer} marks`
+      : `the generated text must equal ${answer}`,
   };
-}
-
-interface Choices {
-  readonly texts: readonly string[];
-  /** The data's own names for the choices, such as A to D. */
-  readonly labels: readonly string[];
 }
 
 function choicesOf(record: TaskRecord, sources: readonly string[]): Choices {
@@ -126,32 +182,15 @@ function choicesOf(record: TaskRecord, sources: readonly string[]): Choices {
   }
   const name = sources[0]!;
   const given = record.fields[name];
-  const value = typeof given === 'string' ? parseList(given) : given;
-  if (typeof value !== 'object' || value === null)
+  const found = choicesIn(given, record.where);
+  if (found === undefined)
     throw taskError(
       record.where,
       `${name} is ${given === null ? 'missing' : 'not a list'}`,
       'Write the choices as ["first", "second"].',
     );
-  const texts = (list: readonly unknown[]): readonly string[] => list.map((each) => textOf(record, name, each));
-  if (Array.isArray(value)) return { texts: texts(value), labels: [] };
-  const { text, label } = value as { readonly text?: unknown; readonly label?: unknown };
-  // The layout of ARC and CommonsenseQA.
-  if (Array.isArray(text)) return { texts: texts(text), labels: Array.isArray(label) ? label.map(String) : [] };
-  return { texts: texts(Object.values(value)), labels: Object.keys(value) };
+  return { texts: found.values.map((each) => textOf(record, name, each)), labels: found.labels };
 }
-
-// pandas writes 1.0 for an integer in a column with gaps.
-const indexFrom = (first: number) => (answer: string) => (/^\d+(\.0+)?$/.test(answer) ? Number(answer) - first : -1);
-
-/** Ways to name the correct choice. One of them must fit the whole file. */
-const CONVENTIONS: Readonly<Record<string, (answer: string, choices: Choices) => number>> = {
-  'the label of a choice': (answer, { labels }) => labels.indexOf(answer),
-  'the text of a choice': (answer, { texts }) => texts.findIndex((text) => text.trim() === answer),
-  'an index from 0': indexFrom(0),
-  'an index from 1': indexFrom(1),
-  'a letter': (answer) => (/^[a-z]$/i.test(answer) ? answer.toLowerCase().charCodeAt(0) - 97 : -1),
-};
 
 function asChoices(records: readonly TaskRecord[], sources: readonly string[], answer: string): Interpretation {
   const choices = records.map((record) => choicesOf(record, sources));

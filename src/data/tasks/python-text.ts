@@ -1,5 +1,7 @@
 /** Python's rules for text, on which task files rely: whitespace, `str()`, list literals and regular expressions. */
 
+import { unescapePython } from '../text/table-cells.ts';
+
 /** The characters of `str.isspace`, as the body of a character class. */
 const SPACE = '\\t-\\r\\x1c-\\x20\\x85\\xa0\\u1680\\u2000-\\u200a\\u2028\\u2029\\u202f\\u205f\\u3000';
 const ONE_SPACE = new RegExp(`[${SPACE}]`);
@@ -40,7 +42,6 @@ function repr(value: unknown): string {
 }
 
 const ELEMENT = /\s*(?:'((?:[^'\\\n]|\\.)*)'|"((?:[^"\\\n]|\\.)*)"|(-?\d+))\s*(?:,|$)/gsy;
-const UNESCAPED: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', '\\': '\\', "'": "'", '"': '"' };
 
 /** `ast.literal_eval` for a flat list of strings and integers. Undefined for any other text. */
 export function parseList(text: string): readonly (string | number)[] | undefined {
@@ -48,13 +49,8 @@ export function parseList(text: string): readonly (string | number)[] | undefine
   if (body === undefined) return undefined;
   const elements = [...body.matchAll(ELEMENT)];
   if (elements.reduce((sum, [whole]) => sum + whole.length, 0) < body.length) return undefined;
-  return elements.map(
-    ([, single, double, integer]) =>
-      (single ?? double)?.replace(
-        /\\(x[\da-fA-F]{2}|u[\da-fA-F]{4}|U00(?:0[\da-fA-F]|10)[\da-fA-F]{4}|.)/gs,
-        (whole, code: string) =>
-          code.length > 1 ? String.fromCodePoint(Number.parseInt(code.slice(1), 16)) : (UNESCAPED[code] ?? whole),
-      ) ?? Number(integer),
+  return elements.map(([, single, double, integer]) =>
+    integer === undefined ? unescapePython(single ?? double!) : Number(integer),
   );
 }
 

@@ -1,12 +1,17 @@
 import path from 'node:path';
 import { HelioError } from '../../util/errors.ts';
+import { mentionsReasoning } from '../answers/reasoning.ts';
 import { withTimeout } from '../chat/template.ts';
+import { kindOf } from '../text/corpus-files.ts';
+import { isBinaryRecordFile } from '../text/record-files.ts';
+import { withNestedValues } from '../text/table-cells.ts';
+import type { FileRecords } from '../text/table-records.ts';
 import { filtersOf, normalizerOf } from './answer-filters.ts';
 import { type Examples, ItemBuilder } from './build-items.ts';
 import { plainTask } from './plain-layout.ts';
-import { type ChoiceTask, messageOf, type Task, type TaskRecord, taskError } from './task.ts';
+import { type ChoiceTask, type GenerationTask, messageOf, type Task, type TaskRecord, taskError } from './task.ts';
 import { type FindFile, type LocatedConfig, readTaskConfig } from './task-config.ts';
-import { readCsvRecords, readJsonRecords, readTaskText } from './task-records.ts';
+import { loadTaskRecords, readJsonRecords, readTaskRecords, readTaskText } from './task-records.ts';
 
 export interface TaskOptions {
   /** Use only the first items. */
@@ -27,9 +32,25 @@ const besideTask: FindFile = (named, from) => path.resolve(path.dirname(from), n
  * @throws HelioError HELIO-1013 with file and line
  */
 export function readTask(file: string, options: TaskOptions = {}, find: FindFile = besideTask): Task {
-  const source = /\.ya?ml$/i.test(file) ? yamlSource(file, options, find) : plainSource(file, options);
-  const { config, locate, examples, notices } = source;
-  const { chat = false } = options;
+  if (/\.ya?ml$/i.test(file)) return buildTask(file, yamlSource(file, options, find), options);
+  if (kindOf(file) !== 'lines' && !/^\s*[[{]/.test(readTaskText(file)))
+    throw taskError(
+      file,
+      'the format is not recognized',
+      'Use a .yaml, .jsonl, .json, .csv, .tsv, .xlsx or .parquet file.',
+    );
+  return buildTask(file, plainSource(file, readTaskRecords(file), options), options);
+}
+
+/** As {@link readTask}, and also reads workbooks and Parquet. */
+export async function loadTask(file: string, options: TaskOptions = {}, find: FindFile = besideTask): Promise<Task> {
+  if (!isBinaryRecordFile(file)) return readTask(file, options, find);
+  return buildTask(file, plainSource(file, await loadTaskRecords(file), options), options);
+}
+
+function buildTask(file: string, source: Source, options: TaskOptions): Task {
+  const { config, locate, examples, notices, compares } = source;
+  const chat = options.chat === true || source.records.some(({ conversation }) => conversation !== undefined);
   const builder = new ItemBuilder(source, examples);
   const itemsOf = <T>(build: (record: TaskRecord) => T): readonly T[] =>
     source.records.slice(0, options.limit).map((record) => {
@@ -55,6 +76,7 @@ export function readTask(file: string, options: TaskOptions = {}, find: FindFile
     kind: 'generation',
     until: until.filter((stop) => stop !== ''),
     maxTokens: source.isPlain ? undefined : { count, where: locate('generation_kwargs', 'max_gen_toks') },
+    compares,
     filters: filtersOf(source),
     normalize: normalizerOf(source),
     items: itemsOf((record) => builder.generationItem(record)),
@@ -63,19 +85,31 @@ export function readTask(file: string, options: TaskOptions = {}, find: FindFile
 
 interface Source extends LocatedConfig {
   readonly isPlain: boolean;
+  readonly compares: NonNullable<GenerationTask['compares']>;
   readonly records: readonly TaskRecord[];
   readonly examples: Examples;
   readonly notices: readonly string[];
 }
 
-function plainSource(file: string, { fewshot = 0 }: TaskOptions): Source {
-  const isCsv = /\.[ct]sv(\.gz)?$/i.test(file);
-  if (!isCsv && !/\.(jsonl?|ndjson)(\.gz)?$/i.test(file) && !/^\s*[[{]/.test(readTaskText(file)))
-    throw taskError(file, 'the format is not recognized', 'Use a .yaml, .jsonl, .json, .csv or .tsv file.');
-  const read = isCsv ? readCsvRecords(file).map(withoutPadding) : readJsonRecords(file);
-  const { config, records, notice, ambiguities } = plainTask(file, read);
+function plainSource(file: string, read: FileRecords, { fewshot = 0, chat = false }: TaskOptions): Source {
+  const given =
+    read.isTable === true
+      ? read.records
+          .map(withoutPadding)
+          .map(({ where, fields }) => ({ where, fields: withNestedValues(fields, where) }))
+      : read.records;
+  const { config, records, notice, ambiguities, hasSolutions } = plainTask(file, given, chat);
   const examples = { count: fewshot, pool: records, excludesItem: true };
-  return { config, locate: () => file, isPlain: true, records, examples, notices: [notice, ...ambiguities] };
+  const notices = [notice, ...ambiguities, ...read.notices];
+  return {
+    config,
+    locate: () => file,
+    isPlain: true,
+    compares: hasSolutions ? 'solution' : 'marked',
+    records,
+    examples,
+    notices,
+  };
 }
 
 /** Spaces around a cell are invisible in a spreadsheet, but would change its tokens. */
@@ -118,7 +152,13 @@ function yamlSource(file: string, { fewshot }: TaskOptions, find: FindFile): Sou
   const pool =
     samples?.map((fields, i) => ({ fields, where: locate('fewshot_config', 'samples', i) })) ??
     (count === 0 || split === scored ? records : read(split));
-  return { ...located, isPlain: false, records, examples: { count, pool, excludesItem }, notices };
+  // A task that names the markers of reasoning handles them itself.
+  const compares = mentionsReasoning(
+    JSON.stringify([config.filter_list, config.generation_kwargs, config.metric_list]).replaceAll('\\', ''),
+  )
+    ? 'text'
+    : 'response';
+  return { ...located, isPlain: false, compares, records, examples: { count, pool, excludesItem }, notices };
 }
 
 /** lm-eval takes an unknown field name, or one in single braces, as constant text, which gives a meaningless score. */

@@ -4,6 +4,7 @@
  */
 
 import { HelioError } from '../../util/errors.ts';
+import type { Conversation } from '../chat/conversation.ts';
 
 export type Task = ChoiceTask | GenerationTask;
 
@@ -31,6 +32,11 @@ export interface GenerationTask extends TaskBase {
   readonly filters: readonly { readonly name: string; apply(text: string): string }[];
   /** Applied to both the answer and the target before they are compared. */
   readonly normalize: (text: string) => string;
+  /**
+   * What is compared. `text`: the generated text. `response`: the text after the reasoning. `marked`: also an answer
+   * that the response marks. `solution`: only the final answers, because the targets are worked solutions.
+   */
+  readonly compares?: 'text' | 'response' | 'marked' | 'solution';
   readonly items: readonly GenerationItem[];
 }
 
@@ -39,6 +45,8 @@ export interface Turn {
   readonly role: 'system' | 'user' | 'assistant';
   readonly content: string;
   readonly delimiter: string;
+  /** The record's own conversation, of which this turn is the last message. */
+  readonly conversation?: Conversation;
 }
 
 export interface ChoiceItem {
@@ -64,6 +72,7 @@ export interface GenerationItem {
 export interface TaskRecord {
   readonly where: string;
   readonly fields: Readonly<Record<string, unknown>>;
+  readonly conversation?: Conversation;
 }
 
 /** @param where a file, with a line if there is one */

@@ -7,6 +7,9 @@ import { isObject } from '../record-fields.ts';
  * `split` or `index` orientation. Such a file is one record to the parser, so the limits of a record apply to all of it.
  */
 
+/** A file of conversations that are bare lists of messages, rather than one array of records. */
+export const MESSAGE_LIST = /^\s*\[\s*\{[^{}[]*?"(role|from)"\s*:\s*"(system|user|human)"/i;
+
 const COLUMNS_START = /^\s*\{\s*(?:"\d+"\s*:\s*\{|"[^"]*"\s*:\s*(?:\{\s*"\d+"\s*:|\[\s*[^\s{\]]))/;
 
 /** @param start the first text of a file */

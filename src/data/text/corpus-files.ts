@@ -10,9 +10,12 @@ export const GLOB = /[*?[{]/;
 /** A file holds either one document, or one record per line. */
 export type CorpusKind = 'text' | 'lines';
 
+/** Whether a file is CSV, TSV or a workbook, by its extension. */
+export const isTableFile = (file: string): boolean => /\.[ct]sv(\.(gz|zst))?$|\.xlsx$/i.test(file);
+
 /** By extension. `.json` holds records, in an array or one per line; an unknown extension means plain text. */
 export const kindOf = (file: string): CorpusKind =>
-  /\.(jsonl|ndjson|json)(\.(gz|zst))?$|\.parquet$/i.test(file) ? 'lines' : 'text';
+  /\.(jsonl|ndjson|json)(\.(gz|zst))?$|\.parquet$/i.test(file) || isTableFile(file) ? 'lines' : 'text';
 
 export type CorpusCompression = 'gzip' | 'Zstandard' | 'Parquet';
 

@@ -1,23 +1,23 @@
 import { HelioError } from '../../util/errors.ts';
 import { heldOutOfFirst, isHeldOut } from '../examples.ts';
 import { ReadingReport } from '../reading-report.ts';
-import { type CorpusKind, kindOf } from './corpus-files.ts';
+import { type CorpusKind, isTableFile, kindOf } from './corpus-files.ts';
 import { beginsWithRecords, type NormalizedFile, normalizeFile } from './normalize-file.ts';
 import { COMMENTS_SKIPPED, type Document, documentOf, type RecordOptions } from './records.ts';
 import { documentOfV1 } from './records-v1.ts';
+import { notText } from './table-corpus.ts';
 import { countLines, cutAt, lineStart, readPieces, sizeOf, type TextFile } from './text-file.ts';
 
 export type { Document } from './records.ts';
 
 /**
  * The version of the text reader that new runs use. It changes when the same file would give other tokens.
- * Version 3 recognizes JSON Lines by content in a file that is named like plain text.
+ * Version 3 recognizes JSON Lines by content in a file that is named like plain text. Version 4 adds preference pairs
+ * and the layouts of RL and tasks, and masks the header of every assistant turn.
  */
-export const TEXT_READER_VERSION = 3;
+export const TEXT_READER_VERSION = 4;
 
 export interface ReadOptions extends Omit<RecordOptions, 'report'> {
-  /** The text reader's version. A run keeps the one that it began with. Default: {@link TEXT_READER_VERSION}. */
-  readonly version?: number;
   /** Where converted copies of files are cached. Default: a temporary folder. */
   readonly folder?: string;
 }
@@ -127,26 +127,35 @@ export function readingNotices(
     if (changedLineEnds > 0) report.add('CRLF and CR line ends are read as LF', name, 'line', changedLineEnds);
     if (comments > 0) report.add(COMMENTS_SKIPPED, name, 'line', comments);
   }
-  const parts = files.filter(({ kind }) => kind === 'lines').map((file) => wholePart(file, field, options));
-  for (const _ of readParts(parts, false, 0, SURVEYED_BYTES, report));
-  const isPartial = parts.reduce((sum, { file }) => sum + file.bytes, 0) > SURVEYED_BYTES;
+  for (const _ of surveyedRecords(files, field, options, report));
+  const isPartial = files.reduce((sum, { kind, bytes }) => sum + (kind === 'lines' ? bytes : 0), 0) > SURVEYED_BYTES;
   const partial = `Records were checked and counted in the first ${SURVEYED_BYTES / 2 ** 20} MiB. The same rules apply to the rest.`;
-  return [...report.notices(), ...(isPartial ? [partial] : [])];
+  return [
+    ...new Set(files.flatMap(({ notices = [] }) => notices)),
+    ...report.notices(),
+    ...(isPartial ? [partial] : []),
+  ];
 }
 
-const TABLE = /\.(csv|tsv)(\.(gz|zst))?$/i;
+/** The records that are checked before a run starts. */
+export function surveyedRecords(
+  files: readonly CorpusFile[],
+  field: string | undefined,
+  options: ReadOptions,
+  report?: ReadingReport,
+): Generator<Document> {
+  const parts = files.filter(({ kind }) => kind === 'lines').map((file) => wholePart(file, field, options));
+  return readParts(parts, false, 0, SURVEYED_BYTES, report);
+}
 
 function inspect(place: string | TextFile, field: string | undefined, options: ReadOptions): CorpusFile {
   const { version = TEXT_READER_VERSION, folder } = options;
-  const given = typeof place === 'string' ? { file: place, name: place } : place;
-  if (TABLE.test(given.name))
-    throw new HelioError(
-      'HELIO-1003',
-      `The corpus file ${given.name} is a table, not text.`,
-      'To predict a column, use data: { table: FILE, target: COLUMN }. To train on it as text, rename it to .txt, or convert its rows to JSON Lines.',
-    );
-  const kind = kindOf(given.file) === 'lines' || (version >= 3 && beginsWithRecords(given, field)) ? 'lines' : 'text';
-  const text = version === 1 ? given : normalizeFile(given, folder, kind === 'lines');
+  const given: TextFile = typeof place === 'string' ? { file: place, name: place } : place;
+  // `unpackFiles` converts the tables that hold text.
+  if (isTableFile(given.file)) throw notText(given.name);
+  const kind =
+    kindOf(given.file) === 'lines' || (version >= 3 && beginsWithRecords(given, field, version)) ? 'lines' : 'text';
+  const text = version === 1 || given.hasPlaces === true ? given : normalizeFile(given, folder, kind === 'lines');
   const bytes = sizeOf(text);
   return { ...text, bytes, kind, documents: kind === 'lines' ? countLines(text, bytes).filled : 0 };
 }

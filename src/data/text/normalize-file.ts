@@ -27,11 +27,13 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { foldField, isObject } from '../record-fields.ts';
-import { columnRecords, mayHoldColumns } from './column-json.ts';
+import { columnRecords, MESSAGE_LIST, mayHoldColumns } from './column-json.ts';
 import { kindOf } from './corpus-files.ts';
 import { layoutOfColumns } from './records.ts';
 import { readBytes, type TextFile } from './text-file.ts';
 import { prepareCache, touchCached } from './unpack.ts';
+
+export { MESSAGE_LIST };
 
 /**
  * The corpus reader seeks by byte offset, so it needs UTF-8 with LF line ends and one JSON record per line. Any other
@@ -40,8 +42,6 @@ import { prepareCache, touchCached } from './unpack.ts';
  */
 
 export interface NormalizedFile extends TextFile {
-  /** Whether each line of the copy begins with its line number in the original file and a tab. */
-  readonly hasPlaces?: boolean;
   /** Whether the user's file is not Unicode, so that Windows-1252 is a guess. */
   readonly isWindows1252?: boolean;
   /** How many CRLF or CR line ends of a text became LF. */
@@ -51,7 +51,7 @@ export interface NormalizedFile extends TextFile {
 }
 
 /** Metadata that is cached next to the copy. */
-interface Conversion extends Omit<NormalizedFile, keyof TextFile> {
+interface Conversion extends Omit<NormalizedFile, 'file' | 'name'> {
   readonly isCopied: boolean;
 }
 
@@ -112,7 +112,7 @@ function cached(text: TextFile, copy: string, meta: string): NormalizedFile | un
   const { isCopied, ...found } = JSON.parse(readFileSync(meta, 'utf8')) as Conversion;
   if (isCopied && !existsSync(copy)) return undefined;
   for (const file of isCopied ? [meta, copy] : [meta]) touchCached(file);
-  return isCopied ? { ...found, file: copy, name: text.name } : text;
+  return isCopied ? { ...text, ...found, file: copy } : text;
 }
 
 const preparedCaches = new Set<string>();
@@ -128,14 +128,11 @@ function temporaryFolder(): string {
 
 const hasByteOrderMark = (head: Uint8Array): boolean => head[0] === 0xef && head[1] === 0xbb && head[2] === 0xbf;
 
-/** A file of conversations that are bare lists of messages, rather than one array of records. */
-export const MESSAGE_LIST = /^\s*\[\s*\{[^{}[]*?"(role|from)"\s*:\s*"(system|user|human)"/i;
-
 /** Lines that {@link beginsWithRecords} checks. The Python island has the same rule. */
 const SAMPLE_LINES = 3;
 
 /** Whether the first lines of a file are JSON objects with a known layout, or with the field that the run names. */
-export function beginsWithRecords(text: TextFile, field: string | undefined): boolean {
+export function beginsWithRecords(text: TextFile, field: string | undefined, version?: number): boolean {
   if (!readBytes(text, 0, 64).includes(0x7b)) return false;
   const source: Source = { name: text.name, code: 'HELIO-1003' };
   const head = readBytes(text, 0, CHUNK_BYTES);
@@ -150,7 +147,9 @@ export function beginsWithRecords(text: TextFile, field: string | undefined): bo
     const record = line.trimStart()[0] === '{' ? parseJsonRecord(line, source) : undefined;
     if (!isObject(record)) return false;
     const names = Object.keys(record);
-    return field === undefined ? layoutOfColumns(names) !== undefined : names.map(foldField).includes(foldField(field));
+    return field === undefined
+      ? layoutOfColumns(names, version) !== undefined
+      : names.map(foldField).includes(foldField(field));
   };
   return sample.length > 0 && sample.every(isRecord);
 }

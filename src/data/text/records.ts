@@ -1,10 +1,34 @@
+import { isDeepStrictEqual } from 'node:util';
 import { COMMENT, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
 import { ASSISTANT, type Conversation, isTrained, textOf } from '../chat/conversation.ts';
-import { CHAT_FIELDS, readConversation } from '../chat/read-conversation.ts';
+import { readConversation } from '../chat/read-conversation.ts';
 import { asList, REASONING_FIELDS } from '../chat/read-messages.ts';
-import { type ReadingReport, shownName } from '../reading-report.ts';
+import { ReadingReport, shownName } from '../reading-report.ts';
 import { type Field, foldField, isObject, type JsonObject, RecordFields } from '../record-fields.ts';
+import {
+  CHOICE_KEYS,
+  CHOICES,
+  CHOSEN,
+  CLASSIFICATION_REMEDY,
+  INSTRUCTIONS,
+  isBeforeV4,
+  isClassification,
+  MASKS,
+  MEDIA,
+  MESSAGES,
+  NAMES,
+  namesOf,
+  REJECTED,
+  SYSTEM_PROMPTS,
+  TEXT,
+  VERDICTS,
+  WEIGHTS,
+} from './field-names.ts';
+import { hasChoices, takeChoices } from './multiple-choice.ts';
+import { isAnswerAt, isPreferencePair, sharedMessages, sharedText, withoutInputWrapper } from './preference-pairs.ts';
+
+export { columnsToRead, fieldsOf, layoutOfColumns } from './record-columns.ts';
 
 /**
  * Turns one record (a JSON object or a Parquet row) into a document. No I/O. The layouts are those of TRL, OpenAI,
@@ -21,9 +45,13 @@ export interface Document {
   readonly conversation?: Conversation;
   /** Whether the next piece of text continues the same document. */
   readonly continues?: boolean;
+  /** In a preference pair, the same prompt with the rejected answer. The document itself has the chosen one. */
+  readonly rejected?: Document;
 }
 
 export interface RecordOptions {
+  /** The text reader's version. A run keeps the one that it began with. Default: the newest. */
+  readonly version?: number;
   /** Whether the tokenizer has a chat template. Instructions and questions then become conversations. */
   readonly hasChatTemplate?: boolean;
   /** Special tokens that the tokenizer puts around each document. A text that spells them out gets them only once. */
@@ -32,47 +60,7 @@ export interface RecordOptions {
   readonly report?: ReadingReport;
 }
 
-const TEXT = ['text'];
-const MESSAGES = ['messages', 'conversations', 'conversation', 'contents'];
-const INSTRUCTIONS = ['instruction', 'question', 'query'];
-const PROMPTS = ['prompt', ...INSTRUCTIONS, 'input'];
-const COMPLETIONS = ['completion', 'response', 'output', 'answer'];
-const CONTEXTS = ['input', 'context'];
-const PREFERENCES = ['rejected', 'rejected_response', 'non_preferred_output', 'chosen'];
-const VERDICTS = ['label', 'kto_tag'];
-const WEIGHTS = ['weight', 'sample_weight', 'loss_weight'];
-const MASKS = ['loss_mask', 'completion_mask', 'assistant_masks', 'train_on_turns'];
-const MEDIA = ['image', 'images', 'audio', 'audios', 'video', 'videos'];
-const CHOICES = ['choices', 'options'];
-
 export const COMMENTS_SKIPPED = 'Comments and code fences are skipped';
-
-/** The record layout that these field or column names indicate; undefined for a table. */
-export function layoutOfColumns(columns: readonly string[]): 'text' | 'conversations' | undefined {
-  const fields = new RecordFields(Object.fromEntries(columns.map((name) => [name, null])), '');
-  if (fields.has(TEXT)) return 'text';
-  if (fields.has(MESSAGES)) return 'conversations';
-  // "input" and "output" alone are as likely the columns of a table.
-  return fields.has(['prompt', ...INSTRUCTIONS]) && fields.has(COMPLETIONS) ? 'text' : undefined;
-}
-
-/** The fields of a record that version 1 of the reader uses. */
-export const fieldsOf = (field: string | undefined): readonly string[] =>
-  field === undefined ? ['text', 'prompt', 'completion', 'messages', 'tools'] : [field, 'tools'];
-
-/** The columns of a Parquet file that {@link documentOfRecord} needs to see; none if no column holds text. */
-export function columnsToRead(columns: readonly string[], field: string | undefined): readonly string[] {
-  const among = (names: readonly string[]): readonly string[] => {
-    const folded = new Set(names.map(foldField));
-    return columns.filter((column) => folded.has(foldField(column)));
-  };
-  const main = field === undefined ? [...TEXT, ...MESSAGES, ...COMPLETIONS, ...PREFERENCES] : [field];
-  if (among(main).length === 0) return [];
-  // Skip media columns for plain-text records: the text does not need them, and they can be most of the file.
-  const isPlain = among([...MESSAGES, ...COMPLETIONS]).length === 0;
-  const others = [...PROMPTS, ...CONTEXTS, ...CHAT_FIELDS, ...VERDICTS, ...WEIGHTS, ...MASKS, ...CHOICES];
-  return among([...main, ...others, ...(isPlain ? [] : MEDIA)]);
-}
 
 /**
  * The document of one line of JSON Lines. A line may also be a bare string, or a bare list of messages.
@@ -104,19 +92,23 @@ export function documentOf(
         : 'Each record has to be one JSON object.',
     );
   const numbers = Object.keys(value).filter((name) => typeof value[name] === 'number' && isTextField(name, field));
-  if (numbers.length === 0) return documentOfRecord(value, source, field, options);
+  // Beside a list of choices, a number is an index.
+  const isIndex = (): boolean =>
+    field === undefined && !isBeforeV4(options.version) && new RecordFields(value, source).peek(CHOICES) !== undefined;
+  if (numbers.length === 0 || isIndex()) return documentOfRecord(value, source, field, options);
   // A number is trained on as it is written: 1.50 keeps its zero, and a long integer its digits.
   const spelled = parseJsonRecord(json, where, (_, each, context?: { source?: string }) => context?.source ?? each);
   const texts = numbers.map((name) => [name, (spelled as JsonObject)[name]]);
   return documentOfRecord({ ...value, ...Object.fromEntries(texts) }, source, field, options);
 }
 
-const TEXT_FIELDS = new Set([...TEXT, ...PROMPTS, ...COMPLETIONS, ...CONTEXTS]);
+const TEXT_FIELDS = new Set([...TEXT, ...Object.values(NAMES).flat()].map(foldField));
 const isTextField = (name: string, field: string | undefined): boolean =>
   field === undefined ? TEXT_FIELDS.has(foldField(name)) : foldField(name) === foldField(field);
 
 /**
- * The document of one record: the field that the run names, or text, or messages, or a prompt and its completion.
+ * The document of one record: the field that the run names, or text, or messages, or a prompt and its completion,
+ * or a preference pair.
  *
  * @example documentOfRecord({ instruction: 'Add.', input: '1 2', output: '3' }, 'a.parquet:1', undefined)
  * @returns undefined for a record with nothing to learn, which `options.report` counts
@@ -128,9 +120,9 @@ export function documentOfRecord(
   field: string | undefined,
   options: RecordOptions = {},
 ): Document | undefined {
-  const reading = { ...options, fields: new RecordFields(record, source), source };
-  const { fields, report } = reading;
-  if (field === undefined) refusePreferences(reading);
+  const fields = new RecordFields(isBeforeV4(options.version) ? record : withoutInputWrapper(record), source);
+  const reading = { ...options, ...namesOf(options.version), fields, source };
+  const { report } = reading;
   const document = field === undefined ? readAnyLayout(reading, record) : readNamedField(reading, record, field);
   if (document === undefined) return undefined;
   const isPlain = document.prompt === undefined && document.conversation === undefined;
@@ -141,7 +133,7 @@ export function documentOfRecord(
   return document.conversation === undefined ? withoutAddedTokens(document, reading) : document;
 }
 
-interface Reading extends RecordOptions {
+interface Reading extends RecordOptions, Readonly<typeof NAMES> {
   readonly fields: RecordFields;
   readonly source: string;
 }
@@ -163,15 +155,21 @@ function readNamedField(reading: Reading, record: JsonObject, name: string): Doc
   if (!Array.isArray(field.value)) return { source, text: textIn(field, reading) };
   // In a preference pair, "chosen" may hold only the assistant's answer, without the prompt.
   const isAnswer = field.value.every((message) => isObject(message) && message.role === ASSISTANT);
-  const prompt = isAnswer ? fields.take(PROMPTS) : undefined;
+  const prompt = isAnswer ? fields.take(reading.prompts) : undefined;
   return chatOf(reading, prompt === undefined ? [] : turnsIn(prompt, 'user', reading), field.value);
 }
 
 function readAnyLayout(reading: Reading, record: JsonObject): Document | undefined {
-  const { fields, source, report } = reading;
+  const { fields, source, report, prompts, version } = reading;
+  if (isBeforeV4(version)) refusePreferences(reading);
+  else if (isPreferencePair(fields)) return readPreferences(reading);
   const text = fields.take(TEXT);
+  const isQuiz = text === undefined && !isBeforeV4(version) && hasChoices(fields);
+  const completions = isQuiz ? ['answer', ...reading.completions, ...CHOICE_KEYS] : reading.completions;
   if (text !== undefined) {
-    const other = fields.peek([...MESSAGES, ...COMPLETIONS]);
+    if (isClassification(fields))
+      report?.add('Labels are not learned (a text classifier needs your own loop, see docs/guides/pytorch.md)', source);
+    const other = fields.peek([...MESSAGES, ...completions]);
     if (other !== undefined)
       report?.add(`All of "text" is trained on, and ${shownName(other.name)} beside it is not read`, source);
     return Array.isArray(text.value) && isObject(text.value[0])
@@ -183,38 +181,39 @@ function readAnyLayout(reading: Reading, record: JsonObject): Document | undefin
     const list = asList(messages.value, source);
     if (list === undefined)
       throw refusal(reading, `has a ${shownName(messages.name)} that is not a list`, 'Give a list of messages.');
-    return chatOf(reading, [], list, fields.peek(COMPLETIONS));
+    return chatOf(reading, [], list, fields.peek(completions));
   }
-  const hasPair = fields.has(PROMPTS) && fields.has(COMPLETIONS);
-  if (hasPair && fields.peek(COMPLETIONS) !== undefined) return readPair(reading);
-  if (hasPair && fields.peek(PROMPTS) !== undefined) return leftOut(reading, 'the completion is empty');
+  const hasPair = fields.has(prompts) && fields.has(completions);
+  if (hasPair && fields.peek(completions) !== undefined) return readPair(reading, fields.take(completions)!, isQuiz);
+  if (hasPair && fields.peek(prompts) !== undefined) return leftOut(reading, 'the completion is empty');
   if (record.text === '') return { source, text: '' };
   if (hasPair || fields.has([...TEXT, ...MESSAGES])) return leftOut(reading, 'there is no text');
+  if (fields.has(CHOSEN) && fields.has(REJECTED) && fields.peek(CHOSEN) === undefined)
+    return leftOut(reading, 'there is no text');
   throw noText(
     reading,
     record,
     '"text" that is a string, nor a "prompt" with its "completion", nor an "instruction" with its "output", nor "messages"',
-    'Give each record one of these, or set data.field to the text field.',
+    `Give each record one of these, or set data.field to the text field.${isClassification(fields) ? ` ${CLASSIFICATION_REMEDY}` : ''}`,
   );
 }
 
 /** A prompt and its completion: strings, lists of messages, or an Alpaca instruction with its input. */
-function readPair(reading: Reading): Document | undefined {
+function readPair(reading: Reading, given: Field, isQuiz = false): Document | undefined {
   const { fields, source, report, hasChatTemplate } = reading;
-  const completion = fields.take(COMPLETIONS)!;
-  const prompt = fields.take(PROMPTS);
+  const completion = isBeforeV4(reading.version) ? given : firstAnswerIn(given, reading);
+  const prompt = fields.take(reading.prompts);
   if (Array.isArray(prompt?.value) || Array.isArray(completion.value)) {
     const before = prompt === undefined ? [] : turnsIn(prompt, 'user', reading);
     return chatOf(reading, before, turnsIn(completion, ASSISTANT, reading));
   }
-  // Build the prompt from the instruction, followed by its input or context fields.
-  const more = CONTEXTS.flatMap((name) => fields.take([name]) ?? []).filter(({ name }) => name !== prompt?.name);
-  const parts = prompt === undefined ? more : [prompt, ...more];
-  const question = parts.map((part) => textIn(part, reading)).join('\n\n');
-  const text = textIn(completion, reading);
+  const parts = promptParts(fields, prompt, reading.contexts);
+  const choices = isQuiz ? takeChoices(fields, completion, source, report) : undefined;
+  const joined = (): string => parts.map((part) => textIn(part, reading)).join('\n\n') + (choices?.lines ?? '');
+  const text = choices?.letter ?? textIn(completion, reading);
   const isInstruction = prompt !== undefined && INSTRUCTIONS.includes(foldField(prompt.name));
   const needsChat = fields.peek(['history', 'tools', 'functions', 'chat_template_kwargs', ...REASONING_FIELDS]);
-  const system = fields.peek(['system', 'system_prompt']);
+  const system = fields.peek(SYSTEM_PROMPTS);
   const isChat = needsChat !== undefined || (hasChatTemplate === true && (isInstruction || system !== undefined));
   if (!isChat && system !== undefined) parts.unshift(fields.take([system.name])!);
   const names = parts.map(({ name }) => shownName(name)).join(' + ');
@@ -223,8 +222,87 @@ function readPair(reading: Reading): Document | undefined {
       `${names || 'Nothing'} is read as ${isChat ? "the user's message" : 'the prompt'}, and ${shownName(completion.name)} as ${isChat ? "the assistant's" : 'its completion'}`,
       source,
     );
-  if (!isChat) return { source, prompt: parts.map((part) => textIn(part, reading)).join('\n\n'), text };
-  return chatOf(reading, [{ role: 'user', content: question }], [{ role: ASSISTANT, content: text }]);
+  if (!isChat) return { source, prompt: joined() + (choices === undefined ? '' : '\n'), text };
+  return chatOf(reading, [{ role: 'user', content: joined() }], [{ role: ASSISTANT, content: text }]);
+}
+
+/** The fields of which a prompt consists: the instruction, followed by its input or context. */
+export function promptParts(fields: RecordFields, prompt: Field | undefined, contexts: readonly string[]): Field[] {
+  const more = contexts.flatMap((name) => fields.take([name]) ?? []).filter(({ name }) => name !== prompt?.name);
+  return prompt === undefined ? more : [prompt, ...more];
+}
+
+/** A list of accepted answers, also as SQuAD nests it; undefined for any other value. */
+export function acceptedAnswersIn(value: unknown): readonly unknown[] | undefined {
+  const list = isObject(value) ? value.text : value;
+  return Array.isArray(list) && list.length > 0 && list.every((each) => typeof each !== 'object') ? list : undefined;
+}
+
+function firstAnswerIn(field: Field, { report, source }: Reading): Field {
+  const answers = /answer|target|truth/i.test(field.name) ? acceptedAnswersIn(field.value) : undefined;
+  if (answers === undefined) return field;
+  if (answers.length > 1) report?.add(`Only the first entry of ${shownName(field.name)} is trained on`, source);
+  return { ...field, value: answers[0] };
+}
+
+/** A preference pair: texts or messages, with the prompt in a field of its own or repeated in both sides. */
+function readPreferences(reading: Reading): Document | undefined {
+  const { fields } = reading;
+  if (!fields.has(CHOSEN) || !fields.has(REJECTED))
+    throw refusal(
+      reading,
+      `is a preference pair without ${fields.has(CHOSEN) ? '"rejected"' : '"chosen"'}`,
+      'Give both answers. To fine-tune on one, rename it to "completion", or set data.field if it holds messages.',
+    );
+  const [better, worse] = [fields.take(CHOSEN), fields.take(REJECTED)];
+  if (better === undefined || worse === undefined) return leftOut(reading, 'one answer of the pair is empty');
+  const chosen = readSide(reading, better, worse);
+  // The second side has the same findings, which are counted once.
+  const quiet = { ...reading, report: new ReadingReport() };
+  const rejected = readSide(quiet, worse, better);
+  if (chosen === undefined) return undefined;
+  if (rejected === undefined) return leftOut(reading, 'one answer of the pair is empty');
+  if (isDeepStrictEqual(chosen, rejected)) return leftOut(reading, 'both answers of the pair are the same');
+  return { ...chosen, rejected: rejected.conversation === undefined ? withoutAddedTokens(rejected, quiet) : rejected };
+}
+
+function readSide(reading: Reading, side: Field, other: Field): Document | undefined {
+  const { fields, source, prompts } = reading;
+  const prompt = fields.peek([...prompts, ...MESSAGES]);
+  const isHistory = prompt !== undefined && fields.peek(prompts) === undefined;
+  if (!isHistory && [side, other, prompt].every((field) => typeof field?.value !== 'object')) {
+    if (prompt !== undefined) return withTrainedTail(readPair(reading, side), 1);
+    const shared = sharedText(textIn(side, reading), textIn(other, reading));
+    return { source, prompt: shared, text: textIn(side, reading).slice(shared.length) };
+  }
+  const listIn = (field: Field) => (isObject(field.value) ? [field.value] : turnsIn(field, ASSISTANT, reading));
+  const turns = listIn(side);
+  // UltraFeedback has a "prompt", and repeats it in both sides.
+  const isImplicit = prompt === undefined || !isAnswerAt(turns, 0, source);
+  const shared = isImplicit ? sharedMessages(turns, listIn(other), source) : 0;
+  if (isImplicit && (shared === 0 || !isAnswerAt(turns, shared, source)))
+    throw refusal(
+      reading,
+      'is a preference pair whose sides do not share a prompt',
+      'Give both sides the same messages before the answer, or put those in "prompt".',
+    );
+  const explicit = (field: Field): readonly unknown[] => {
+    const list = isHistory ? asList(field.value, source) : field.value;
+    if (Array.isArray(list)) return list;
+    const parts = promptParts(fields, field, reading.contexts).map((part) => textIn(part, reading));
+    return [{ role: 'user', content: parts.join('\n\n') }];
+  };
+  const before = isImplicit ? turns.slice(0, shared) : explicit(fields.take([prompt.name])!);
+  return withTrainedTail(chatOf(reading, before, turns.slice(shared)), turns.length - shared);
+}
+
+/** Only the last `count` messages stay in the loss, because a pair's `history` is part of its prompt. */
+function withTrainedTail(document: Document | undefined, count: number): Document | undefined {
+  if (document?.conversation === undefined) return document;
+  const messages = document.conversation.messages.map((message, i, { length }) =>
+    i < length - count && isTrained(message) ? { ...message, weight: 0 } : message,
+  );
+  return { ...document, conversation: { ...document.conversation, messages } };
 }
 
 const turnsIn = (field: Field, role: string, reading: Reading): readonly unknown[] =>
@@ -238,7 +316,8 @@ function chatOf(
   answer?: Field,
 ): Document | undefined {
   const { fields, source, report } = reading;
-  const conversation = readConversation(prompt, turns, fields, source, report);
+  const read = readConversation(prompt, turns, fields, source, report);
+  const conversation = isBeforeV4(reading.version) ? { ...read, isBeforeV4: true } : read;
   if (answer !== undefined && conversation.messages.at(-1)?.role !== ASSISTANT)
     return chatOf(reading, [...prompt, ...turns], turnsIn(fields.take([answer.name])!, ASSISTANT, reading));
   if (conversation.messages.some(isTrained)) return { source, text: textOf(conversation), conversation };
@@ -269,11 +348,11 @@ function noText(reading: Reading, record: JsonObject, wanted: string, remedy: st
 }
 
 function refusePreferences(reading: Reading): void {
-  const field = reading.fields.peek(PREFERENCES);
+  const field = reading.fields.peek([...REJECTED, 'chosen']);
   if (field === undefined || typeof field.value === 'boolean' || typeof field.value === 'number') return;
   throw refusal(
     reading,
-    `is a preference pair (it has ${shownName(field.name)}), and Heliotrope does not train on preferences`,
+    `is a preference pair (it has ${shownName(field.name)}), and this run does not train on preferences`,
     'To fine-tune on the preferred answers only: if "chosen" holds messages, set data.field: chosen. If it holds a string, rename it to "completion" and remove "rejected".',
   );
 }
@@ -285,8 +364,16 @@ function refuseUnsupported(reading: Reading): void {
   };
   const { fields } = reading;
   refuse(fields.peek(MEDIA), 'and a language model reads only text', 'Remove these records, or the field.');
-  refuse(fields.peek(CHOICES), 'which the prompt would lack', 'Write them into the prompt, and remove the field.');
-  const verdict = fields.peek(VERDICTS);
+  const unread = (names: readonly string[]): Field | undefined => {
+    const field = fields.peek(names);
+    return field !== undefined && fields.unread().includes(field) ? field : undefined;
+  };
+  refuse(
+    unread(['choices', 'options']),
+    'which the prompt would lack',
+    'Write them into the prompt, and remove the field.',
+  );
+  const verdict = unread(VERDICTS);
   if (verdict?.value === false)
     refuse(verdict, 'which is false and marks an answer to avoid', 'Keep only the records where it is true.');
   // 0 may also be a class number, so it is not refused.

@@ -7,6 +7,10 @@ export interface TextFile {
   readonly file: string;
   /** The name for messages: the user's original file, if this one is a decompressed or converted copy. */
   readonly name: string;
+  /** Whether each line of the copy begins with its line number in the original file and a tab. */
+  readonly hasPlaces?: boolean;
+  /** What the copy leaves out of the original file, as sentences. */
+  readonly notices?: readonly string[];
 }
 
 const PIECE_BYTES = 2 ** 20;

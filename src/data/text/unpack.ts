@@ -1,14 +1,10 @@
 import { createHash, randomUUID } from 'node:crypto';
 import {
   chmodSync,
-  closeSync,
   createReadStream,
   existsSync,
-  fstatSync,
-  openSync,
   type ReadStream,
   readdirSync,
-  readSync,
   realpathSync,
   rmSync,
   statfsSync,
@@ -22,10 +18,14 @@ import { createGunzip, createZstdDecompress } from 'node:zlib';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
-import { parquetLines } from '../parquet.ts';
-import { type CorpusCompression, compressionOf, kindOf } from './corpus-files.ts';
+import { parquetLines, parquetShape } from '../parquet.ts';
+import { shownName } from '../reading-report.ts';
+import { type CorpusCompression, compressionOf, isTableFile, kindOf } from './corpus-files.ts';
+import { isBeforeV4 } from './field-names.ts';
 import { columnsToRead, fieldsOf } from './records.ts';
+import { notText, tableLines } from './table-corpus.ts';
 import type { TextFile } from './text-file.ts';
+import { zstandardFrames } from './zstandard-frames.ts';
 
 /**
  * Compressed corpora (.gz, .zst, .parquet) are decompressed once, as a stream, into plain files, because shards and
@@ -33,17 +33,9 @@ import type { TextFile } from './text-file.ts';
  * are deleted.
  */
 
-// A Zstandard file may consist of several frames (from pzstd, or `cat a.zst b.zst`). Node's decompressor silently stops
-// after the first, so the frames are found from their frame and block headers (RFC 8878, section 3.1) and
-// decompressed separately.
-
-const MAGIC = 0xfd2fb528;
-/** Frames with the magic numbers 0x184d2a50 to 0x184d2a5f hold no data. */
-const SKIPPABLE = 0x184d2a5;
-
 /** @throws Error if the file is not Zstandard, or is truncated */
 export async function* unpackZstandard(file: string): AsyncGenerator<Uint8Array> {
-  for (const { begin, end } of framesOf(file)) {
+  for (const { begin, end } of zstandardFrames(file)) {
     yield* unpackedBy(createReadStream(file, { start: begin, end: end - 1 }), createZstdDecompress());
   }
 }
@@ -52,55 +44,6 @@ export async function* unpackZstandard(file: string): AsyncGenerator<Uint8Array>
 export function unpackedBy(input: ReadStream, decompressor: Duplex): AsyncIterable<Uint8Array> {
   pipeline(input, decompressor, () => {});
   return decompressor;
-}
-
-interface Frame {
-  readonly begin: number;
-  readonly end: number;
-}
-
-function* framesOf(file: string): Generator<Frame> {
-  const descriptor = openSync(file, 'r');
-  try {
-    const { size } = fstatSync(descriptor);
-    const bytes = (at: number, count: number): number => {
-      if (at + count > size) throw new Error('it is truncated');
-      const buffer = Buffer.alloc(count);
-      readSync(descriptor, buffer, 0, count, at);
-      return buffer.readUIntLE(0, count);
-    };
-    for (let begin = 0; begin < size; ) {
-      const magic = bytes(begin, 4);
-      if (magic >>> 4 === SKIPPABLE) {
-        begin += 8 + bytes(begin + 4, 4);
-        continue;
-      }
-      if (magic !== MAGIC) throw new Error(`no frame begins at byte ${begin}`);
-      const end = frameEnd(begin, bytes);
-      if (end > size) throw new Error('it is truncated');
-      yield { begin, end };
-      begin = end;
-    }
-  } finally {
-    closeSync(descriptor);
-  }
-}
-
-function frameEnd(begin: number, bytes: (at: number, count: number) => number): number {
-  const flags = bytes(begin + 4, 1);
-  const isSingleSegment = (flags & 0x20) !== 0;
-  const dictionaryBytes = [0, 1, 2, 4][flags & 3]!;
-  const contentBytes = [isSingleSegment ? 1 : 0, 2, 4, 8][flags >> 6]!;
-  const checksumBytes = (flags & 4) === 0 ? 0 : 4;
-  let at = begin + 5 + (isSingleSegment ? 0 : 1) + dictionaryBytes + contentBytes;
-  for (;;) {
-    const header = bytes(at, 3);
-    const [isLast, kind, size] = [(header & 1) === 1, (header >> 1) & 3, header >> 3];
-    if (kind === 3) throw new Error(`the block at byte ${at} has an unknown type`);
-    // An RLE block stores one byte; its size field is the repeat count.
-    at += 3 + (kind === 1 ? 1 : size);
-    if (isLast) return at + checksumBytes;
-  }
 }
 
 export interface UnpackOptions {
@@ -122,23 +65,51 @@ const DISK_SHARE = 0.9;
 const RETENTION_MS = 30 * 86_400_000;
 
 /**
- * Returns seekable files, decompressing those that need it.
+ * Returns seekable files, decompressing or converting those that need it.
  *
  * @throws HelioError HELIO-1003 if a file is damaged or exceeds the ratio limit; HELIO-3002 if disk space is
  * insufficient
  */
 export async function unpackFiles(files: readonly string[], options: UnpackOptions): Promise<readonly TextFile[]> {
   const texts: TextFile[] = [];
-  for (const file of files)
-    texts.push({ file: compressionOf(file) === undefined ? file : await unpackFile(file, options), name: file });
+  for (const file of files) texts.push(await unpackFile(file, options));
   return texts;
 }
 
-async function unpackFile(file: string, options: UnpackOptions): Promise<string> {
+async function unpackFile(file: string, options: UnpackOptions): Promise<TextFile> {
+  const { field, version } = options;
+  if (isTableFile(file)) {
+    if (version === 1) throw notText(file);
+    const { lines, notices } = await tableLines(file, field);
+    const copy = await cachedCopy(file, 'a table', 'rows', () => inPieces(lines), options);
+    return { file: copy, name: file, hasPlaces: true, notices };
+  }
+  const packing = compressionOf(file);
+  if (packing === undefined) return { file, name: file };
+  const copy = (selection: unknown) =>
+    cachedCopy(file, packing, selection, () => piecesOf(file, packing, options), options);
+  if (packing !== 'Parquet') return { file: await copy(null), name: file };
+  if (version === 1) return { file: await copy(fieldsOf(field)), name: file };
+  const copied = await copy({ field: field ?? null, ...(isBeforeV4(version) ? {} : { version: 4 }) });
+  const { columns } = await parquetShape(file);
+  const read = columnsToRead(columns, field, version);
+  const unread = columns.filter((column) => !read.includes(column)).slice(0, SHOWN_COLUMNS);
+  const notice = `Columns that are not trained on: ${unread.map(shownName).join(', ')}.`;
+  return { file: copied, name: file, ...(unread.length === 0 ? {} : { notices: [notice] }) };
+}
+
+const SHOWN_COLUMNS = 40;
+
+/** @param selection what, besides the file, determines the copy's content */
+async function cachedCopy(
+  file: string,
+  packing: string,
+  selection: unknown,
+  pieces: () => AsyncIterable<Uint8Array>,
+  options: UnpackOptions,
+): Promise<string> {
   const { size, mtimeMs } = requireFile(file);
-  const packing = compressionOf(file)!;
-  const columns = options.version === 1 ? fieldsOf(options.field) : { field: options.field ?? null };
-  const key = [realpathSync(file), size, mtimeMs, packing === 'Parquet' ? columns : null];
+  const key = [realpathSync(file), size, mtimeMs, selection];
   const name = createHash('sha256').update(JSON.stringify(key)).digest('hex').slice(0, 32);
   const target = path.join(options.folder, `${name}${kindOf(file) === 'lines' ? '.jsonl' : '.txt'}`);
   if (existsSync(target)) {
@@ -150,10 +121,7 @@ async function unpackFile(file: string, options: UnpackOptions): Promise<string>
     prepareCache(options.folder);
     const maxBytes = Math.max(MIN_LIMIT_BYTES, size * (options.mostTimes ?? MAX_RATIO));
     const { bavail, bsize } = statfsSync(options.folder);
-    await write(
-      temporary,
-      withSizeLimit(piecesOf(file, packing, options), file, maxBytes, DISK_SHARE * bavail * bsize),
-    );
+    await write(temporary, withSizeLimit(pieces(), file, maxBytes, DISK_SHARE * bavail * bsize));
     renamePath(temporary, target);
     return target;
   } catch (error) {
@@ -184,7 +152,7 @@ function piecesOf(
       return unpackZstandard(file);
     case 'Parquet':
       return inPieces(
-        parquetLines(file, fieldsOf(field), version === 1 ? undefined : (all) => columnsToRead(all, field)),
+        parquetLines(file, fieldsOf(field), version === 1 ? undefined : (all) => columnsToRead(all, field, version)),
       );
   }
 }
@@ -227,7 +195,7 @@ async function* withSizeLimit(
 const PIECE_BYTES = 2 ** 18;
 
 /** Batches short lines into larger writes. */
-async function* inPieces(lines: AsyncIterable<string>): AsyncGenerator<Uint8Array> {
+async function* inPieces(lines: AsyncIterable<string> | Iterable<string>): AsyncGenerator<Uint8Array> {
   let [waiting, length]: [string[], number] = [[], 0];
   for await (const line of lines) {
     waiting.push(line);

@@ -17,12 +17,12 @@ const extract = pattern
 
 const rewardKinds = z.discriminatedUnion('kind', [
   z.strictObject({
-    kind: z.literal('exact').describe('1 if the trimmed completion equals the answer.'),
+    kind: z.literal('exact').describe('1 if the response, or its marked answer, equals the answer.'),
     extract,
     ignoreCase: z.boolean().default(false).describe('Ignore upper and lower case.'),
   }),
   z.strictObject({
-    kind: z.literal('numeric').describe('1 if the last number in the completion equals the answer.'),
+    kind: z.literal('numeric').describe('1 if the marked value, or else the last number, equals the answer.'),
     extract,
     tolerance: z.number().min(0).default(0).describe('Allowed absolute difference.'),
   }),
@@ -56,8 +56,10 @@ const rewardSchema = z.union([
 
 export const rlSchema = z.strictObject({
   reward: rewardSchema.optional().describe('How the host scores a completion. Required, and never sent to islands.'),
-  promptField: field.optional().describe('Field with the prompt. Default: prompt, question, problem or messages.'),
-  answerField: field.optional().describe('Field with the answer. Default: answer, solution or target.'),
+  promptField: field.optional().describe('Field with the prompt. Default: that of any record layout.'),
+  answerField: field
+    .optional()
+    .describe('Field with the answer; dots select a nested one. Default: that of any record layout.'),
   chat: z.boolean().optional().describe('Send text prompts as user messages. Default: true with a chat template.'),
   heldOut: z.string().min(1).optional().describe('A file of held-out prompts. Default: `data.heldOut` of the prompts.'),
   groupSize: z

@@ -30,10 +30,10 @@ _TEXTS = re.compile(r"^(?!(.*/)?\.).*\.((txt|md|jsonl|ndjson|parquet)|(txt|md|js
 # Read only if the folder has no other text, because otherwise these are usually metadata.
 _PLAIN_JSON = re.compile(r"^(?!(.*/)?\.).*\.json$")
 _LINES = re.compile(r"\.(jsonl|ndjson|json)(\.gz)?$", re.IGNORECASE)
-_UNSUPPORTED = re.compile(r"\.(zst|parquet)$", re.IGNORECASE)
+_UNSUPPORTED = re.compile(r"\.(zst|parquet|xlsx|[ct]sv(\.gz)?)$", re.IGNORECASE)
 
 # Latest version of the text reader. A run keeps the version that it started with.
-_READER_VERSION = 3
+_READER_VERSION = 4
 
 # Long texts are tokenized in pieces of about this many characters.
 _PIECE = 16_384
@@ -101,12 +101,12 @@ def read_documents(file: Path, options: RecordOptions, reader: int = _READER_VER
         options.report.add("Text that is not UTF-8 is read as Windows-1252", str(file), "file")
     text, changed = re.subn(r"\r\n?", "\n", text)
     named = _LINES.search(file.name)
-    if named or (reader >= 3 and begins_with_records(text, options.text_field)):
+    if named or (reader >= 3 and begins_with_records(text, options.text_field, reader)):
         if not named:
             options.report.add("Read as JSON Lines, by content rather than by name", str(file), "file")
         skipped = partial(options.report.add, "Comments and code fences are skipped", str(file), "line")
         records = json_records(text, str(file), skipped)
-        documents = (document_of(record, source, options) for source, record in records)
+        documents = (document_of(record, source, options, reader) for source, record in records)
         yield from (document for document in documents if document is not None)
     elif text:
         if changed:

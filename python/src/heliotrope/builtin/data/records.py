@@ -14,10 +14,7 @@ from heliotrope.builtin.data.text_files import Number
 from heliotrope.errors import HelioError
 
 _MESSAGES = ("messages", "conversations", "conversation", "contents")
-_INSTRUCTIONS = ("instruction", "question", "query")
-_PROMPTS = ("prompt", *_INSTRUCTIONS, "input")
-_COMPLETIONS = ("completion", "response", "output", "answer")
-_CONTEXTS = ("input", "context")
+_INSTRUCTIONS = ("instruction", "question", "query", "problem")
 _SYSTEM = ("system", "system_prompt")
 _CHAT_ONLY = (
     "history",
@@ -32,7 +29,35 @@ _PREFERENCES = ("rejected", "rejected_response", "non_preferred_output", "chosen
 _WEIGHTS = ("weight", "sample_weight", "loss_weight")
 _MASKS = ("loss_mask", "completion_mask", "assistant_masks", "train_on_turns")
 _NOT_IN_PROMPT = ("image", "images", "audio", "audios", "video", "videos", "choices", "options")
+_CHOICE_COLUMN = re.compile(
+    r"\(?[a-j][).]?|(choice|option|answer|ending|sol)[ _-]?([a-j]|\d+)", re.IGNORECASE
+)
+_NODE_REMEDY = "Join with the Node island: heliotrope join LINK --data."
 _MAX_FINDINGS = 40
+
+
+@dataclass(frozen=True)
+class _Names:
+    """Field names in order of preference, as in `src/data/text/field-names.ts`."""
+
+    prompts: tuple[str, ...]
+    contexts: tuple[str, ...]
+    completions: tuple[str, ...]
+
+
+_NAMES_V3 = _Names(
+    ("prompt", "instruction", "question", "query", "input"),
+    ("input", "context"),
+    ("completion", "response", "output", "answer"),
+)
+_NAMES = _Names(
+    ("prompt", *_INSTRUCTIONS, "input", "ctx", "goal"),
+    ("input", "context", "passage"),
+    (
+        *("completion", "response", "output", "solution", "answer", "target"),
+        *("ground_truth", "reward_model", "final_answer", "answers"),
+    ),
+)
 
 
 @dataclass(frozen=True)
@@ -115,11 +140,11 @@ class _Record:
     def conversation(self) -> HelioError:
         return self.refusal(
             "is a conversation, and PyTorch islands have no templates for these",
-            "Join with the Node island: heliotrope join LINK --data.",
+            _NODE_REMEDY,
         )
 
 
-def begins_with_records(text: str, text_field: str | None) -> bool:
+def begins_with_records(text: str, text_field: str | None, reader: int = 4) -> bool:
     """Whether the first three lines are JSON objects with a known layout, or with the run's text field."""
 
     def is_record(line: str) -> bool:
@@ -132,14 +157,19 @@ def begins_with_records(text: str, text_field: str | None) -> bool:
         record = _Record(value, "")
         if text_field is not None:
             return record.has([text_field])
-        is_pair = record.has(("prompt", *_INSTRUCTIONS)) and record.has(_COMPLETIONS)
+        names = _NAMES if reader >= 4 else _NAMES_V3
+        has_choices = record.has(names.prompts) and record.has(("choices", "options", "endings"))
+        if reader >= 4 and (has_choices or record.has(_PREFERENCES)):
+            return True
+        prompts = [name for name in names.prompts if name in ("prompt", *_INSTRUCTIONS)]
+        is_pair = record.has(prompts) and record.has(names.completions)
         return is_pair or record.has(("text", *_MESSAGES))
 
     lines = [match[0] for match in islice(re.finditer(r"\S.*", text), 3)]
     return bool(lines) and all(map(is_record, lines))
 
 
-def document_of(value: Any, source: str, options: RecordOptions) -> Document | None:
+def document_of(value: Any, source: str, options: RecordOptions, reader: int = 4) -> Document | None:
     """Convert a record to a document. Returns None, and counts it in the report, if it has no trainable text.
 
     :raises HelioError: HELIO-1003 for an unknown layout, or a field that training cannot honor
@@ -148,7 +178,8 @@ def document_of(value: Any, source: str, options: RecordOptions) -> Document | N
     if not isinstance(value, dict):
         value = {"text" if isinstance(value, str) else "messages": value}
     record = _Record(value, source)
-    document = _any_layout(record, options) if named is None else _named_field(record, named)
+    names = _NAMES if reader >= 4 else _NAMES_V3
+    document = _any_layout(record, options, names) if named is None else _named_field(record, named)
     if isinstance(document, Document) and named is None and not _has_weight(record):
         document = "the weight is 0"
     if isinstance(document, str):
@@ -167,13 +198,13 @@ def _named_field(record: _Record, name: str) -> Document | str:
     return Document("") if record.values.get(name) == "" else f'"{name}" is empty'
 
 
-def _any_layout(record: _Record, options: RecordOptions) -> Document | str:
+def _any_layout(record: _Record, options: RecordOptions, names: _Names) -> Document | str:
     """Detect the record's layout. A string result is the reason for skipping the record."""
     preference = record.peek(_PREFERENCES)
     if preference and not isinstance(record.values[preference], bool | Number):
         raise record.refusal(
-            f'is a preference pair (it has "{preference}"), and Heliotrope does not train on preferences',
-            'Rename the preferred answer to "completion", and remove the rejected one.',
+            f'is a preference pair (it has "{preference}"), which this island cannot read',
+            _NODE_REMEDY,
         )
     if record.values.get("role") in ("system", "user") and record.peek(["content"]):
         raise record.conversation()
@@ -181,10 +212,15 @@ def _any_layout(record: _Record, options: RecordOptions) -> Document | str:
         return Document(record.take(text))
     if record.peek(_MESSAGES):
         raise record.conversation()
-    has_pair = record.has(_PROMPTS) and record.has(_COMPLETIONS)
-    if has_pair and (completion := record.peek(_COMPLETIONS)):
-        return _pair(record, completion, options)
-    if has_pair and record.peek(_PROMPTS):
+    has_choices = record.peek(["endings"]) or sum(map(bool, map(_CHOICE_COLUMN.fullmatch, record.unread))) > 1
+    if names is _NAMES and has_choices:
+        raise record.refusal("has choices, which this island cannot read", _NODE_REMEDY)
+    has_pair = record.has(names.prompts) and record.has(names.completions)
+    if has_pair and (completion := record.peek(names.completions)):
+        if _folded(completion) == "rewardmodel":
+            raise record.refusal("has a nested answer, which this island cannot read", _NODE_REMEDY)
+        return _pair(record, completion, options, names)
+    if has_pair and record.peek(names.prompts):
         return "the completion is empty"
     if record.values.get("text") == "":
         return Document("")
@@ -196,8 +232,8 @@ def _any_layout(record: _Record, options: RecordOptions) -> Document | str:
     )
 
 
-def _pair(record: _Record, completion: str, options: RecordOptions) -> Document:
-    prompt, system = record.peek(_PROMPTS), record.peek(_SYSTEM)
+def _pair(record: _Record, completion: str, options: RecordOptions, known: _Names) -> Document:
+    prompt, system = record.peek(known.prompts), record.peek(_SYSTEM)
     is_instruction = prompt is not None and _folded(prompt) in _INSTRUCTIONS
     if record.peek(_CHAT_ONLY) or (options.has_chat_template and (is_instruction or system)):
         raise record.conversation()
@@ -211,7 +247,9 @@ def _pair(record: _Record, completion: str, options: RecordOptions) -> Document:
             f'has "{verdict}", which is false and marks an answer to avoid',
             "Keep only the records where it is true.",
         )
-    found = (system, prompt, *(record.peek([name]) for name in _CONTEXTS))
+    if verdict and isinstance(record.values[verdict], Number) and float(record.values[verdict]) == 0:
+        options.report.add("Trained on as a good answer, although its label is 0", record.source)
+    found = (system, prompt, *(record.peek([name]) for name in known.contexts))
     names = list(dict.fromkeys(name for name in found if name))
     if names not in ([], ["prompt"]) or completion != "completion":
         shown = " + ".join(f'"{name}"' for name in names) or "Nothing"

@@ -1,0 +1,129 @@
+import { readFileSync, statSync } from 'node:fs';
+import { gunzipSync, zstdDecompressSync } from 'node:zlib';
+import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
+import type { Source } from '../../formats/problems.ts';
+import { binaryFormatOf, decodeText } from '../../formats/text-encoding.ts';
+import { HelioError } from '../../util/errors.ts';
+import { parquetRows } from '../parquet.ts';
+import { isObject, type JsonObject } from '../record-fields.ts';
+import { columnRecords, MESSAGE_LIST } from './column-json.ts';
+import { compressionOf, isTableFile } from './corpus-files.ts';
+import { fieldsNamed, isClassification, TEXT } from './field-names.ts';
+import { layoutOfColumns } from './records.ts';
+import { csvRecords, type FileRecords, workbookRecords } from './table-records.ts';
+import { zstandardFrames } from './zstandard-frames.ts';
+
+/**
+ * Reads a whole file of records into memory: JSON, CSV, a workbook or Parquet, also compressed. RL and tasks read every
+ * format here. Training reads tables here, and streams the other formats through the same parsers.
+ */
+
+const MAX_FILE_BYTES = 2 ** 28;
+
+export interface RecordFileOptions {
+  /** Whether Parquet's 64-bit integers stay `bigint`. */
+  readonly keepsBigInts?: boolean;
+  /** The code of every error. Default: HELIO-1003. */
+  readonly code?: Source['code'];
+  /** A `JSON.parse` reviver, for numbers that must keep their spelling. */
+  readonly reviver?: Parameters<typeof parseJsonRecord>[2];
+}
+
+/** Whether only {@link readRecords} can read the file, because its library is asynchronous. */
+export const isBinaryRecordFile = (file: string): boolean => /\.(xlsx|parquet)$/i.test(file);
+
+/** @throws HelioError with the file and line */
+export async function readRecords(file: string, options: RecordFileOptions = {}): Promise<FileRecords> {
+  const source = { name: file, code: options.code ?? 'HELIO-1003' };
+  try {
+    if (compressionOf(file) === 'Parquet') {
+      const rows = await parquetRows(file, MAX_FILE_BYTES);
+      return {
+        records: rows.map((row, i) => ({
+          where: `${file}, row ${i + 1}`,
+          fields: options.keepsBigInts ? row : withNumbers(row),
+        })),
+        notices: [],
+      };
+    }
+    const bytes = readUnpacked(file);
+    if (binaryFormatOf(bytes) === 'ZIP') return await workbookRecords(bytes, source, MAX_FILE_BYTES);
+    return parseRecords(bytes, file, options);
+  } catch (error) {
+    if (error instanceof HelioError) throw error;
+    throw new HelioError(
+      source.code,
+      `${file} cannot be read: ${(error as Error).message}.`,
+      `Name a JSON Lines, CSV, xlsx or Parquet file of at most ${MAX_FILE_BYTES / 2 ** 20} MiB. For training, JSON Lines and Parquet may be larger.`,
+      { cause: error },
+    );
+  }
+}
+
+/** A Parquet row with the values that it has in JSON. An integer that a double cannot hold becomes text. */
+export const withNumbers = (row: JsonObject): JsonObject =>
+  JSON.parse(
+    JSON.stringify(row, (_, value) =>
+      typeof value !== 'bigint' ? value : Number.isSafeInteger(Number(value)) ? Number(value) : String(value),
+    ),
+  );
+
+/** A file's decompressed bytes. @throws Error if it is unreadable or too large */
+export function readUnpacked(file: string): Uint8Array {
+  const stats = statSync(file);
+  if (!stats.isFile()) throw new Error('it is not a file');
+  if (stats.size > MAX_FILE_BYTES) throw new Error(`it is larger than ${MAX_FILE_BYTES / 2 ** 20} MiB`);
+  const bytes = readFileSync(file);
+  if (compressionOf(file) === 'gzip') return gunzipSync(bytes, { maxOutputLength: MAX_FILE_BYTES });
+  if (compressionOf(file) !== 'Zstandard') return bytes;
+  let left = MAX_FILE_BYTES;
+  const pieces = [...zstandardFrames(file)].map(({ begin, end }) => {
+    const piece = zstdDecompressSync(bytes.subarray(begin, end), { maxOutputLength: left });
+    left -= piece.length;
+    return piece;
+  });
+  return Buffer.concat(pieces);
+}
+
+/** The records of a CSV or JSON file. @throws HelioError with the file and line */
+export function parseRecords(
+  bytes: Uint8Array,
+  file: string,
+  { code = 'HELIO-1003', reviver }: RecordFileOptions,
+): FileRecords {
+  const source = { name: file, code };
+  const { text, encoding } = decodeText(bytes, source);
+  const notices = encoding === 'windows-1252' ? [`${file} is not UTF-8, and is read as Windows-1252.`] : [];
+  if (isTableFile(file)) {
+    const table = csvRecords(text, source);
+    return { ...table, notices: [...notices, ...table.notices] };
+  }
+  const split = splitJsonRecords([text.replace(/\r\n?/g, '\n')], source, !MESSAGE_LIST.test(text));
+  const records = [...columnRecords(split, source)].map(({ line, json }) => {
+    const where = `${file}:${line}`;
+    const value = parseJsonRecord(json, { name: where, code }, reviver);
+    if (isObject(value)) return { where, fields: value };
+    if (Array.isArray(value) && isObject(value[0])) return { where, fields: { messages: value } };
+    throw new HelioError(code, `${where}: the record is not a valid JSON object.`, 'Write one JSON object per line.');
+  });
+  return { records, notices };
+}
+
+/**
+ * What a CSV file or workbook holds: records for a language model (`text`, `conversations`), or texts with their
+ * classes. Undefined for any other table, and for a file that cannot be read.
+ */
+export async function textLayoutOfTable(
+  file: string,
+): Promise<'text' | 'conversations' | 'classification' | undefined> {
+  let columns: readonly string[];
+  try {
+    columns = Object.keys((await readRecords(file)).records[0]?.fields ?? {});
+  } catch (error) {
+    if (error instanceof HelioError) return undefined;
+    throw error;
+  }
+  const fields = fieldsNamed(columns);
+  const layout = layoutOfColumns(columns);
+  return isClassification(fields) && (layout === undefined || fields.has(TEXT)) ? 'classification' : layout;
+}

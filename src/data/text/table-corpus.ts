@@ -1,0 +1,39 @@
+import { HelioError } from '../../util/errors.ts';
+import { CLASSIFICATION_REMEDY, columnOf, fieldsNamed, isClassification, NAMES, TEXT } from './field-names.ts';
+import { readRecords } from './record-files.ts';
+import { layoutOfColumns } from './records.ts';
+import { withLabelFlags, withNestedValues } from './table-cells.ts';
+
+/** Converts a CSV file or a workbook into the JSON Lines that the corpus reader seeks in. */
+
+export const notText = (file: string): HelioError =>
+  new HelioError(
+    'HELIO-1003',
+    `The corpus file ${file} is a table, not text.`,
+    'To predict a column, use data: { table: FILE, target: COLUMN }. To train a language model, name the columns "prompt" and "completion", or set data.field to the text column.',
+  );
+
+/**
+ * @returns lines that each begin with the row's line number and a tab
+ * @throws HelioError HELIO-1003 if the columns have no known layout
+ */
+export async function tableLines(file: string, field: string | undefined) {
+  const { records, notices } = await readRecords(file);
+  const columns = Object.keys(records[0]?.fields ?? {});
+  const fields = fieldsNamed(columns);
+  const isKnown =
+    layoutOfColumns(columns) !== undefined ||
+    (fields.has(NAMES.prompts) && fields.has(NAMES.completions.map(columnOf)));
+  if (field === undefined && isClassification(fields) && (!isKnown || fields.has(TEXT)))
+    throw new HelioError(
+      'HELIO-1003',
+      `The corpus file ${file} holds texts with labels, and the built-in models do not classify text.`,
+      `${CLASSIFICATION_REMEDY} To train on the texts alone, set data.field.`,
+    );
+  if (field === undefined && !isKnown && records.length > 0) throw notText(file);
+  const lines = records.map(
+    ({ where, fields }) =>
+      `${where.slice(file.length + 1)}\t${JSON.stringify(withLabelFlags(withNestedValues(fields, where)))}\n`,
+  );
+  return { lines, notices };
+}

@@ -1,0 +1,124 @@
+import { parse } from 'csv-parse/sync';
+import type { Source } from '../../formats/problems.ts';
+import { HelioError } from '../../util/errors.ts';
+import { count } from '../../util/format.ts';
+import type { JsonObject } from '../record-fields.ts';
+import { CHOSEN, fieldsNamed, MESSAGES, NAMES, TEXT } from './field-names.ts';
+
+/**
+ * The rows of a CSV file or a workbook as records. Unlike the reader of numeric tables in `formats/`, it keeps every
+ * cell as written and drops no row as a total or a note: a space changes the tokens, and a dropped item a score.
+ */
+
+export interface FileRecord {
+  /** The file, and the record's first line or its row. */
+  readonly where: string;
+  readonly fields: JsonObject;
+}
+
+export interface FileRecords {
+  readonly records: readonly FileRecord[];
+  /** Set for CSV and workbooks, where every value is text. */
+  readonly isTable?: boolean;
+  readonly delimiter?: string;
+  /** What was skipped or guessed, as sentences. */
+  readonly notices: readonly string[];
+}
+
+interface Row {
+  readonly line: number;
+  readonly cells: readonly string[];
+}
+
+const DELIMITERS = [',', '\t', ';', '|'];
+const KNOWN_COLUMNS = [...TEXT, ...MESSAGES, ...NAMES.prompts, ...NAMES.completions, ...CHOSEN];
+/** The header may follow this many lines of titles. */
+const MAX_TITLE_LINES = 20;
+const CSV_REMEDY = 'Give every row as many cells as the header, and quote cells that contain the separator.';
+
+const invalid = ({ name, code }: Source, line: number, what: string, remedy: string): HelioError =>
+  new HelioError(code, `${name}:${line}: ${what}.`, remedy);
+const isFilled = (cell: string): boolean => cell.trim() !== '';
+const hasKnownColumn = (cells: readonly string[]): boolean => fieldsNamed(cells).has(KNOWN_COLUMNS);
+
+/** CSV with a header row, separated by commas, tabs, semicolons or bars. @throws HelioError with the source's code */
+export function csvRecords(content: string, source: Source): FileRecords {
+  // Excel reads a first line such as `sep=;`, so some programs write one.
+  const text = content.replace(/\r\n?/g, '\n').replace(/^"?sep=[,;\t|]"?(?=\n)/i, '');
+  const top = text.trimStart().split('\n', MAX_TITLE_LINES);
+  const header = top.find((line) => hasKnownColumn(line.split(/[,\t;|"]/))) ?? top[0]!;
+  const delimiter = DELIMITERS.toSorted((a, b) => header.split(b).length - header.split(a).length)[0]!;
+  let parsed: readonly { readonly record: readonly string[]; readonly info: { readonly lines: number } }[];
+  try {
+    parsed = parse(text, {
+      delimiter,
+      info: true,
+      relax_quotes: true,
+      relax_column_count: true,
+      skip_empty_lines: true,
+    }) as never;
+  } catch (error) {
+    throw invalid(source, (error as { lines?: number }).lines ?? 1, (error as Error).message, CSV_REMEDY);
+  }
+  // The parser counts up to the last line of a row.
+  const rows = parsed.map(({ record, info }) => ({
+    line: info.lines - record.join('').split('\n').length + 1,
+    cells: record,
+  }));
+  return { ...recordsOfRows(rows, source), delimiter };
+}
+
+/** Reads the first sheet that has a known column, or else the first that is not empty. */
+export async function workbookRecords(bytes: Uint8Array, source: Source, maxBytes: number): Promise<FileRecords> {
+  const { readSheets } = await import('../../formats/workbook.ts');
+  // Excel shows 15 digits, so that a formula's 0.1 + 0.2 is 0.3.
+  const textOf = (cell: string | number): string =>
+    typeof cell === 'number'
+      ? String(Number.isInteger(cell) ? cell : Number(cell.toPrecision(15)))
+      : cell.replace(/(?:\r|_x000D_)\n?/g, '\n');
+  const sheets = (await readSheets(bytes, source, maxBytes, false)).map(({ sheet, records }) => ({
+    sheet,
+    rows: records.map(({ line, cells }) => ({ line, cells: cells.map(textOf) })),
+  }));
+  const chosen =
+    sheets.find(({ rows }) => rows.slice(0, MAX_TITLE_LINES).some(({ cells }) => hasKnownColumn(cells))) ?? sheets[0];
+  const table = recordsOfRows(chosen?.rows ?? [], source);
+  if (sheets.length <= 1) return table;
+  const notice = `${source.name}: of ${sheets.length} sheets, only ${JSON.stringify(chosen!.sheet)} is read.`;
+  return { ...table, notices: [notice, ...table.notices] };
+}
+
+function recordsOfRows(all: readonly Row[], source: Source): FileRecords {
+  // Spreadsheets write cleared rows as separators alone.
+  const rows = all.filter(({ cells }) => cells.some(isFilled));
+  const start = headerIndex(rows.slice(0, MAX_TITLE_LINES));
+  const names = rows[start]?.cells.map((name) => name.trim()) ?? [];
+  const repeated = names.find((name, i) => name !== '' && names.indexOf(name) < i);
+  if (repeated !== undefined)
+    throw invalid(source, rows[start]!.line, `two columns are named ${repeated}`, 'Rename one.');
+  const width = names.findLastIndex(isFilled) + 1;
+  const records = rows.slice(start + 1).map(({ line, cells }) => {
+    if (cells.length < width || cells.slice(names.length).some(isFilled))
+      throw invalid(
+        source,
+        line,
+        `the row has ${count(cells.length, 'cell')}, but the header has ${names.length}`,
+        CSV_REMEDY,
+      );
+    return {
+      where: `${source.name}:${line}`,
+      fields: Object.fromEntries(names.map((name, i) => [name, cells[i] ?? ''])),
+    };
+  });
+  const notices = start === 0 ? [] : [`${source.name}: skipped ${count(start, 'line')} above the header.`];
+  return { records, isTable: true, notices };
+}
+
+/** A first row that is as wide as the one with known names is the header, whatever its names are. */
+function headerIndex(top: readonly Row[]): number {
+  const widthAt = (index: number): number => top[index]!.cells.filter(isFilled).length;
+  return Math.max(
+    0,
+    top.findIndex(({ cells }, i) => hasKnownColumn(cells) && (i === 0 || widthAt(i) > widthAt(0))),
+  );
+}

@@ -71,8 +71,8 @@ describe('run file', () => {
       resolveJob(parseRunFile(`data: a\nmodel: { base: b${model} }`, 'f'), 'f', { baseWidth: width }).inner;
     expect(innerOf('')).toMatchObject({ optimizer: 'adamw', rate: 0.0005 });
     expect(innerOf('', 576)).toMatchObject({ optimizer: 'adamw', rate: 0.00011 });
-    expect(innerOf('', 4096)).toMatchObject({ optimizer: 'adamw', rate: 0.000016 });
-    expect(innerOf(', lora: { rank: 4 }', 4096)).toMatchObject({ optimizer: 'muon', rate: 0.005 });
+    expect(innerOf('', 4096)).toMatchObject({ optimizer: 'adamw', rate: 0.00002 });
+    expect(innerOf(', lora: { rank: 4 }', 4096)).toMatchObject({ optimizer: 'adamw', rate: 0.0002 });
   });
 
   it('lets the file override the strategy defaults', () => {

@@ -183,7 +183,12 @@ describe('init writes nothing', () => {
     ['in an empty folder', {}, {}, /has no training data\./],
     ['for pictures', { 'cat.jpg': 'x' }, {}, /cat\.jpg" is a picture/],
     ['for settings', { 'a.json': JSON.stringify({ about: passage(0), n: 1 }, null, 2) }, {}, /has no field with text/],
-    ['for preference pairs', { 'a.json': '[{"chosen": "a", "rejected": "b"}]' }, {}, /is a preference pair/],
+    [
+      'for a broken instruction',
+      { 'a.jsonl': `${jsonLines((i) => ({ prompt: `${i}?`, completion: 'Yes.' }))}{"prompt": oops}\n` },
+      {},
+      /a\.jsonl:21/,
+    ],
     ['for a damaged archive', { 'a.txt.gz': 'no gzip' }, {}, /cannot be read/],
     ['for images without labels', { 'a.idx': idx([4, 2, 2], () => 1) }, {}, /no IDX file has as many labels/],
     ['for too little text', { 'a.txt': 'Hello.' }, {}, /tokens/],

@@ -116,7 +116,10 @@ it('groups identical machines', () => {
 
 it('escapes user text in the body and the front matter', () => {
   const location = 'a\n---\ntags: [x]\u0085\u007f';
-  const job = { ...jobOf({ base: 'b`ase' }), data: { table: ['a`<b>.csv', 'c\n# d.csv'], heldOut: 0.2 } } as Job;
+  const job = {
+    ...jobOf({ base: 'b`ase', lora: {} }),
+    data: { table: ['a`<b>.csv', 'c\n# d.csv'], heldOut: 0.2 },
+  } as Job;
   const card = modelCard(job, MODEL, { ...SUMMARY, name: '_a_', location, trainedParameters: 8 });
   expect(card).toContain('- Data: ``a`<b>.csv``, `c # d.csv`; 20 % held out.');
   expect(card).toContain('on the base ``b`ase``;');

@@ -4,6 +4,9 @@ import { Option } from 'commander';
 import { type DataSet, type FoundData, findData } from '../../config/draft/find-data.ts';
 import { draftRunFile, needsBase, quoted } from '../../config/draft/run-file-text.ts';
 import { resolveRunFile } from '../../config/run-file.ts';
+import { TEXT_READER_VERSION } from '../../data/text/corpus.ts';
+import { openJobCorpus } from '../../island/node/data/job-data.ts';
+import { readOptionsOf } from '../../island/node/data/preparation.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
@@ -97,7 +100,15 @@ async function checkedDraft(set: DataSet, others: readonly DataSet[], file: stri
   try {
     const draft = await draftRunFile(set, file, name, target);
     const job = resolveRunFile(draft.text, file, path.dirname(file));
-    // Checking a fine-tune would download the base model.
+    // A full check of a fine-tune would download the base model, so its records are only read.
+    if (set.hasPrompts === true && set.bytes <= MAX_CHECKED_TEXT_BYTES) {
+      const { training, validation } = await openJobCorpus(
+        job,
+        set.files,
+        readOptionsOf(TEXT_READER_VERSION, undefined),
+      );
+      for (const part of [training, validation]) Array.from(part.documents());
+    }
     const isCheckable = !needsBase(set) && (set.kind !== 'text' || set.bytes <= MAX_CHECKED_TEXT_BYTES);
     const isImageFolder = set.kind === 'images' && set.files.length === 1;
     if (!isCheckable || (isImageFolder && set.bytes > MAX_CHECKED_IMAGE_BYTES)) return draft;

@@ -295,7 +295,10 @@ async function openParts(
     unit: unitOf(prepared.job),
     parameters: prepared.parameterCount,
     keptAs: opened.keptAs ?? null,
-    notices: noticesOf(prepared, options.up?.share.bitsPerS ?? null),
+    notices: [
+      ...(prepared.chosen === undefined ? [] : [prepared.chosen]),
+      ...noticesOf(prepared, options.up?.share.bitsPerS ?? null),
+    ],
   });
   return {
     opened,

@@ -23,7 +23,7 @@ const MAX_STREAMED_STEPS = 10_000;
 const MANY_EPOCHS = 4;
 /** Training between two validations covers this many times the validated data, or one epoch if that is less. */
 const TRAINED_PER_VALIDATED = 9;
-const MAX_VALIDATIONS = 100;
+const ENOUGH_VALIDATIONS = 100;
 /** The host of a federation sees only a sample of the records, so it leaves room for longer ones. */
 const MIN_PRIVATE_CONTEXT = 1_024;
 
@@ -106,7 +106,9 @@ function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile
   if (isFixed || isEndless(steps) || job.outer.pull === 'due') return file;
   const epoch = stepsPerEpoch(job, data);
   const validated = job.evaluation.tokens / (job.context * job.batch * job.islands);
-  const interval = Math.ceil(Math.max(steps / MAX_VALIDATIONS, Math.min(epoch, TRAINED_PER_VALIDATED * validated)));
+  // Many epochs of a few steps each need not all be validated.
+  const minInterval = Math.min(steps / ENOUGH_VALIDATIONS, job.outer.innerSteps);
+  const interval = Math.ceil(Math.max(minInterval, Math.min(epoch, TRAINED_PER_VALIDATED * validated)));
   const mayShorten = strategy === 'auto' && Object.keys(outer).length === 0;
   const innerSteps = Math.min(job.outer.innerSteps, mayShorten ? Math.max(interval, Math.ceil(epoch)) : Infinity);
   const everyMerges = Math.max(1, Math.floor(interval / innerSteps));
@@ -115,30 +117,37 @@ function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile
 
 const OPTIMIZER_NAMES = { muon: 'Muon', adamw: 'AdamW', sgd: 'SGD' } as const;
 
-/** Tells the user what was chosen for a new run. @param asked the job before its data were read */
-export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly string[] {
-  if (!isFineTune(job) && asked.stop.epochs === undefined) return [];
-  const { steps, tokens = Infinity } = job.stop;
-  const epochs = Math.min(steps / stepsPerEpoch(job, data), tokens / data.targets.perEpoch);
-  const isKnown = !job.data.private && !isEndless(steps);
+const epochsOf = (job: Job, data: Amounts): number =>
+  Math.min(job.stop.steps / stepsPerEpoch(job, data), (job.stop.tokens ?? Infinity) / data.targets.perEpoch);
+
+/** One line with the settings that may have been chosen from the data. */
+export function describeSettings(job: Job, data: Amounts): string {
+  const { steps } = job.stop;
+  const epochs = steps / stepsPerEpoch(job, data);
   const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
   const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
   const settings = [
     ...(isFineTune(job) ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : 'all weights'] : []),
     ...(job.dpo === undefined ? [] : [`DPO with β ${job.dpo.beta}`]),
-    ...(isEndless(steps) ? [] : [`${count(steps, 'step')}${isKnown ? ` (${passes})` : ''}`]),
+    ...(isEndless(steps) ? [] : [`${count(steps, 'step')}${job.data.private ? '' : ` (${passes})`}`]),
     `batch ${job.batch}`,
     ...('packing' in job.data ? [`context ${integer(job.context)}`] : []),
     `${OPTIMIZER_NAMES[job.inner.optimizer]} at a learning rate of ${job.inner.rate}`,
   ];
-  const notices = [`Settings: ${settings.join(', ')}.`];
+  return `Settings: ${settings.join(', ')}.`;
+}
+
+/** Warnings about the length of a new run. @param asked the job before its data were read */
+export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly string[] {
+  const epochs = epochsOf(job, data);
+  const notices: string[] = [];
   if (epochs + 1e-3 < (asked.stop.epochs ?? 0))
     notices.push(`stop.steps or stop.tokens ends the run before stop.epochs ${asked.stop.epochs}.`);
-  if (isKnown && isStreamed(job))
-    notices.push('The size of an epoch is estimated from the first part of the streamed data set.');
+  if (isStreamed(job)) notices.push('The size of an epoch is estimated from the first part of the streamed data set.');
   if (job.data.private && hasDefaultLength(asked))
     notices.push("The host cannot count the sites' private records, so the length is a default. Set stop.steps.");
-  const isOverlong = !job.data.private && (isKnown || tokens < Infinity) && epochs > MANY_EPOCHS;
+  const isBounded = !isEndless(job.stop.steps) || job.stop.tokens !== undefined;
+  const isOverlong = !job.data.private && isBounded && epochs > MANY_EPOCHS;
   if (isOverlong && !hasDefaultLength(asked) && asked.stop.epochs === undefined)
     notices.push(
       `The run makes ${epochs.toFixed(1)} passes over the data: expect overfitting. \`stop: { epochs: ${DEFAULT_EPOCHS} }\` is usual for fine-tuning.`,

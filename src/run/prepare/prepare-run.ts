@@ -19,7 +19,7 @@ import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { prepareBase } from './base-model.ts';
-import { lengthNotices, withRecordDefaults, withRunLength } from './data-defaults.ts';
+import { describeSettings, lengthNotices, withRecordDefaults, withRunLength } from './data-defaults.ts';
 
 export { folderPreparation, storedReaderVersion } from './base-model.ts';
 
@@ -43,6 +43,8 @@ export interface PreparedRun {
   /** Training and held-out tokens (or examples). For a long text, estimated from a sample. */
   readonly trainingTokens: number;
   readonly heldOutTokens: number;
+  /** For a new run whose settings follow from its data: a line that names them. */
+  readonly chosen?: string;
   /** Notices about defaults that the user may not expect. */
   readonly notices: readonly string[];
 }
@@ -92,6 +94,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     isNew && tokenizer !== undefined
       ? await checkJobTasks(job, dataFolder, tokenizer, ((base?.model ?? model) as LanguageConfig).contextLength)
       : [];
+  const isChosen = isNew && read.provisional !== undefined;
   return {
     job,
     dataFolder,
@@ -107,9 +110,11 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     targets: data.targets,
     records: data.records,
     readings: data.readings,
+    ...(isChosen && { chosen: describeSettings(job, data) }),
     notices: [
       ...(base?.notices ?? []),
-      ...(isNew ? [...hubNotices, ...lengthNotices(asked, job, data)] : []),
+      ...(isNew ? hubNotices : []),
+      ...(isChosen ? lengthNotices(asked, job, data) : []),
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
       ...data.notices,
       ...taskNotices,

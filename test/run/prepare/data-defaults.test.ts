@@ -41,14 +41,14 @@ function saved(name: string, more: object = {}): string {
 
 describe('a run file with only model and data', () => {
   it('trains LoRA for three epochs on whole records, and validates after each', async () => {
-    const { job, notices, tokenizer } = await prepare();
+    const { job, notices, chosen, tokenizer } = await prepare();
     const longest = tokenizer!.encode(`Day 41:${answer(41)}`).length;
     expect(longest).toBeGreaterThan(256);
     expect(job.context).toBeGreaterThanOrEqual(longest);
     expect(job.context).toBeLessThan(longest + 32);
     expect(job).toMatchObject({ model: { lora: { rank: 8 } }, data: { packing: false }, stop: { steps: 27 } });
     expect([job.inner.warmUpSteps, job.outer.innerSteps * job.evaluation.everyMerges]).toEqual([3, 9]);
-    expect(notices).toEqual([expect.stringContaining('27 steps (3 epochs)')]);
+    expect([chosen, notices]).toEqual([expect.stringContaining('27 steps (3 epochs)'), []]);
     expect(JSON.stringify(sharedJob(job))).not.toMatch(/provisional|epochs|keepBest/);
   });
 

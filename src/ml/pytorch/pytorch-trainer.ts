@@ -219,7 +219,7 @@ export class PyTorchTrainer implements TrainingEngine {
         for await (const batch of batches) {
           const { header, payload } = await this.#withBatches({ op: 'evaluate' }, [batch]);
           lossSum += new Float64Array(payload.buffer)[0]!;
-          tokens += batch.count;
+          tokens += batch.pairs ?? batch.count;
           if (typeof header.correct === 'number') correct = (correct ?? 0) + header.correct;
         }
         return correct === undefined ? { lossSum, tokens } : { lossSum, tokens, correct };
@@ -282,7 +282,8 @@ export class PyTorchTrainer implements TrainingEngine {
       offset += byteLength;
     }
     const types = [input, targets].map((array) => (array instanceof Float32Array ? 'float32' : 'int64'));
-    return this.#channel.request({ ...header, batch: { rowShape: shape.slice(1), types, partBytes } }, payload);
+    const pairs = batches[0]!.pairs && batches.reduce((sum, batch) => sum + batch.pairs!, 0);
+    return this.#channel.request({ ...header, batch: { rowShape: shape.slice(1), types, partBytes, pairs } }, payload);
   }
 
   /** Sources that read Python's current values. */

@@ -171,6 +171,15 @@ def free_bytes(device: torch.device) -> int:
         return int(_properties(device).total_memory - module.memory_reserved(device))
 
 
+def total_bytes(device: torch.device) -> int:
+    """Memory that this process could allocate on the device if no other program ran."""
+    if device.type == "cpu":
+        return _platform.host_memory().limit_bytes
+    if device.type == "mps":
+        return torch.mps.recommended_max_memory()
+    return int(_properties(device).total_memory)
+
+
 def release_cache(device: torch.device) -> None:
     """Return the allocator's unused blocks to the driver."""
     if device.type != "cpu":

@@ -39,7 +39,7 @@ class DropoutMasks:
         if seed != self._seed:
             self._seed, self._first = seed, -1
 
-    def of(self, step: int, rows: slice, device: torch.device) -> Dropout | None:
+    def of(self, step: int, rows: slice | NDArray[np.intp], device: torch.device) -> Dropout | None:
         """The masks for `rows` of the step's full batch; None if dropout is off."""
         if self._rate == 0:
             return None

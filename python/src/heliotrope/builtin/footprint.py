@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from torch import nn
@@ -12,8 +13,36 @@ from heliotrope import _platform
 from heliotrope.builtin.models.cnn import Cnn
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import Dense, kinds_of
-from heliotrope.builtin.plan import Activations
+from heliotrope.builtin.models.nf4 import has_nf4
+from heliotrope.builtin.plan import Activations, Workload
+from heliotrope.builtin.weights import frozen_bytes
 from heliotrope.errors import HelioError
+
+
+def has_records(job: Mapping[str, Any]) -> bool:
+    """Whether each row of a batch is one record, instead of a window of a long text."""
+    return job.get("data", {}).get("packing") is False
+
+
+def workload_of(
+    model: nn.Module, job: Mapping[str, Any], example: tuple[int, ...], base: Path | None, *, ranks: int
+) -> Workload:
+    # DPO's reference model shares the frozen weights, and has its own 16-bit copy of the trained ones.
+    trained = sum(
+        p.numel() for name, p in model.named_parameters() if p.requires_grad and ".lora_" not in name
+    )
+    reference_bytes = 2 * trained if "dpo" in job else 0
+    return Workload(
+        is_text=not example,
+        ranks=ranks,
+        parameters=sum(p.numel() for p in model.parameters()),
+        state_bytes=state_bytes(model, job) + reference_bytes,
+        base_bytes=frozen_bytes(model, None if reference_bytes else base, quantized=False),
+        quantized_base_bytes=frozen_bytes(model, base, quantized=True),
+        activations=activations_of(model, job, example),
+        four_bit_base_bytes=frozen_bytes(model, base, quantized=True, four_bit=True) if has_nf4() else 0,
+        compiles=isinstance(model, LanguageModel) and model.compiles and not has_records(job),
+    )
 
 
 def state_bytes(model: nn.Module, job: Mapping[str, Any]) -> int:
@@ -33,12 +62,13 @@ def state_bytes(model: nn.Module, job: Mapping[str, Any]) -> int:
 
 def activations_of(model: nn.Module, job: Mapping[str, Any], example: tuple[int, ...]) -> Activations:
     if isinstance(model, LanguageModel):
-        width, row_bytes = model.head.width, 4 * job["context"]
+        # DPO keeps both records of a pair.
+        width, row_bytes = model.head.width, 4 * job["context"] * (2 if "dpo" in job else 1)
         masks = 2 * width if job["inner"]["dropout"] > 0 else 0
         # Logits, their log-softmax and its gradient. Chunks of logits do not grow with the micro-batch.
         logits = 0 if model.chunks_logits else 3 * model.head.rows
         return Activations(
-            layers=len(model.blocks),
+            layers=model.layer_count,
             layer_bytes=row_bytes * (model.saved_per_token + masks),
             input_bytes=row_bytes * width,
             other_bytes=row_bytes * (4 * width + logits),

@@ -24,15 +24,17 @@ from heliotrope import _platform
 from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.dropout import DropoutMasks
-from heliotrope.builtin.footprint import activations_of, require_host_memory, state_bytes
+from heliotrope.builtin.footprint import has_records, require_host_memory, workload_of
 from heliotrope.builtin.models.families import build_model
+from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import kinds_of
 from heliotrope.builtin.optimizers import build_optimizers, state_keys
 from heliotrope.builtin.passes import Passes
-from heliotrope.builtin.plan import Plan, Workload, back_off, choose_plan, common_plan
+from heliotrope.builtin.plan import Plan, back_off, choose_plan, common_plan
+from heliotrope.builtin.preference import PreferencePasses, load_reference
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.schedule import schedule_factor
-from heliotrope.builtin.weights import frozen_bytes, materialize
+from heliotrope.builtin.weights import materialize
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
 
@@ -48,7 +50,7 @@ _STATE_NAMES = {"exp_avg": "mean", "exp_avg_sq": "square", "momentum": "momentum
 
 @dataclass(frozen=True)
 class StepResult:
-    # Mean loss before the update: nats per token or example, or squared error for regression.
+    # Mean loss before the update: nats per token, example or pair, or squared error for regression.
     loss: float
     # Global gradient norm before clipping.
     grad_norm: float
@@ -102,20 +104,14 @@ class Learner:
         self._is_text = not data.example
         with torch.device("meta"):
             self.model = build_model(job, data.vocabulary, list(data.example), data.outputs)
-        workload = Workload(
-            is_text=self._is_text,
-            ranks=self.ranks.count,
-            parameters=sum(p.numel() for p in self.model.parameters()),
-            state_bytes=state_bytes(self.model, job),
-            base_bytes=frozen_bytes(self.model, base, quantized=False),
-            quantized_base_bytes=frozen_bytes(self.model, base, quantized=True),
-            activations=activations_of(self.model, job, data.example),
-        )
+        workload = workload_of(self.model, job, data.example, base, ranks=self.ranks.count)
         self._layers = workload.activations.layers
         free_bytes = devices.free_bytes(device) if memory_bytes is None else memory_bytes
         own = choose_plan(job, workload, device, free_bytes, exact=exact, compile=compile)
         self.plan = common_plan(self.ranks.gather(own))
-        self._resident_bytes = workload.resident_bytes(quantized=self.plan.quantized)
+        self._resident_bytes = workload.resident_bytes(
+            quantized=self.plan.quantized, four_bit=self.plan.four_bit
+        )
         self.ranks.together(lambda: self._allocate(base))
 
         # Position in the learning rate schedule and the data, including skipped steps.
@@ -133,7 +129,6 @@ class Learner:
         self._masks = DropoutMasks(
             seed, inner["dropout"], inner["microBatches"], shape, self.model.dropout_widths
         )
-        self._passes = Passes(self.model, device, self.ranks, inner["labelSmoothing"])
 
     def step(self, batch: Batch) -> StepResult:
         """Take one optimizer step. Every rank passes the whole batch.
@@ -142,14 +137,15 @@ class Learner:
             the smallest plan runs out of memory
         """
         tokens = int(batch.weights.sum(dtype="float64"))
+        terms = max(1, self._passes.count(batch))
 
         def accumulate(plan: Plan) -> Tensor:
-            loss_weight = self._loss_scale / max(1, tokens)
+            loss_weight = self._loss_scale / terms
             return self._passes.accumulate(batch, plan, self._masks, self.steps, loss_weight)
 
         loss_sum, gradient_norm = self.differentiate(accumulate, ())
         # Read both values at once, because each read synchronizes with the device.
-        loss, norm = torch.stack([loss_sum / max(1, tokens), gradient_norm]).tolist()
+        loss, norm = torch.stack([loss_sum / terms, gradient_norm]).tolist()
         return self.update(loss, norm / self._loss_scale, tokens)
 
     def differentiate(self, work: Callable[[Plan], Tensor], shape: tuple[int, ...]) -> tuple[Tensor, Tensor]:
@@ -180,11 +176,11 @@ class Learner:
         sums = torch.zeros(2, device=self._device)
         tokens = 0
         for batch in batches:
-            tokens += int(batch.weights.sum(dtype="float64"))
+            tokens += self._passes.count(batch)
             sums += self.sum_over_ranks(partial(self._passes.measure, batch), (2,))
         loss_sum, correct = sums.tolist()
         is_classifier = not self._is_text and self._job["model"].get("task") != "regression"
-        return Evaluation(loss_sum, tokens, round(correct) if is_classifier else None)
+        return Evaluation(loss_sum, tokens, round(correct) if is_classifier or "dpo" in self._job else None)
 
     @torch.no_grad()
     def anchor(self, taken: Mapping[str, Tensor]) -> None:
@@ -232,7 +228,8 @@ class Learner:
                 # Memory matters more than speed here, and heap fragmentation would undo the saving.
                 _platform.return_freed_memory()
         with self._explaining_memory():
-            materialize(self.model, device, base, quantized=self.plan.quantized)
+            materialize(self.model, device, base, quantized=self.plan.quantized, four_bit=self.plan.four_bit)
+            self._passes = self._new_passes(base)
             # The exchanged parameters, by manifest name. The run's values are loaded into them later.
             self.parameters = {name: p for name, p in self.model.named_parameters() if p.requires_grad}
             # One flat gradient buffer, so that a step needs one norm and one all-reduce.
@@ -252,6 +249,14 @@ class Learner:
             self.anchors = zeros() if outer["proximal"] else {}
             # SCAFFOLD adds these to the clipped gradients (Karimireddy et al., arXiv 1910.06378).
             self.corrections = zeros() if outer["strategy"] == "scaffold" else {}
+
+    def _new_passes(self, base: Path | None) -> Passes:
+        job, model, device = self._job, self.model, self._device
+        if "dpo" not in job:
+            return Passes(model, device, self.ranks, job["inner"]["labelSmoothing"], records=has_records(job))
+        assert isinstance(model, LanguageModel)
+        reference = load_reference(job, model, device, base)
+        return PreferencePasses(model, reference, device, self.ranks, job["dpo"]["beta"])
 
     def _new_moments(self) -> Iterator[tuple[str, Tensor]]:
         names = {parameter: name for name, parameter in self.parameters.items()}
@@ -294,7 +299,7 @@ class Learner:
                 return work(plan), plan
             except Exception as error:
                 if devices.is_out_of_memory(error):
-                    plan = back_off(plan, self._layers)
+                    plan = back_off(plan, self._layers, on_cpu=self._device.type == "cpu")
                 elif plan.compiled:
                     # An error that the compiler did not cause is raised again by the next attempt.
                     reason = (str(error).strip() or type(error).__name__).splitlines()[0][:200]

@@ -54,7 +54,10 @@ def chunked_cross_entropy(
     for begin in range(0, len(hidden), chunk_tokens):
         chunk = slice(begin, begin + chunk_tokens)
         x, target, weight = hidden[chunk].to(dtype), targets[chunk, None], weights[chunk, None]
-        logits = (F.linear(x, table) if table is not None else head.logits(x)).float()
+        logits = (head.capped(F.linear(x, table)) if table is not None else head.logits(x)).float()
+        cap = head.logit_cap
+        # The derivative of soft-capping, 1 − tanh².
+        slope = None if cap is None or gradient_scale is None else (logits / cap).square_().neg_().add_(1)
         logits -= logits.amax(1, keepdim=True)
         expected = logits.gather(1, target)
         if smoothing > 0:
@@ -67,9 +70,11 @@ def chunked_cross_entropy(
             logits.scatter_add_(1, target, (smoothing - 1) * weight)
             if smoothing > 0:
                 logits -= weight * (smoothing / head.rows)
+            if slope is not None:
+                logits *= slope
             hidden_gradient[chunk] = _propagate(logits.to(dtype), x, head, table)
         # Free this chunk before the next is allocated.
-        del logits
+        del logits, slope
     return loss, hidden_gradient
 
 

@@ -2,32 +2,45 @@
 
 from __future__ import annotations
 
-import math
+from contextlib import AbstractContextManager, nullcontext
 
 import numpy as np
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch, Numbers
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.losses import chunked_cross_entropy, loss_of
-from heliotrope.builtin.models.families import Model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.plan import Plan
 from heliotrope.builtin.ranks import Ranks
 
 # Rows are shortened in multiples of this many tokens, so that the allocator sees few distinct sizes.
 _LENGTH_STEP = 32
+# Padding that a record may get to join a micro-batch. It costs about as much as one more pass would.
+_CPU_PADDING_TOKENS, _GPU_PADDING_TOKENS = 32, 256
 
 
 class Passes:
-    """Runs a model on this rank's rows of a batch. Uses no collectives, so one rank can retry alone."""
+    """Runs a model on this rank's rows of a batch. Uses no collectives, so one rank can retry alone.
 
-    def __init__(self, model: Model, device: torch.device, ranks: Ranks, smoothing: float) -> None:
+    :param records: each row is one record, followed by padding
+    """
+
+    def __init__(
+        self, model: nn.Module, device: torch.device, ranks: Ranks, smoothing: float, *, records: bool = False
+    ) -> None:
         self._model, self._device, self._ranks, self._smoothing = model, device, ranks, smoothing
-        self._chunked = model if isinstance(model, LanguageModel) and model.chunks_logits else None
-        self._compiled_model: Model | None = None
+        self._records = records
+        self._chunked = (
+            model if isinstance(model, LanguageModel) and (records or model.chunks_logits) else None
+        )
+        self._compiled_model: nn.Module | None = None
+
+    def count(self, batch: Batch) -> int:
+        """The number of terms in the batch's summed loss."""
+        return int(batch.weights.sum(dtype="float64"))
 
     def accumulate(
         self, batch: Batch, plan: Plan, masks: DropoutMasks, step: int, loss_weight: float
@@ -37,7 +50,7 @@ class Passes:
         half = devices.HALF_TYPES.get(plan.precision)
         autocast = torch.autocast(self._device.type, half, enabled=half is not None)
         loss_sum = torch.zeros((), device=self._device)
-        with devices.tf32(plan.precision == "tf32"):
+        with devices.tf32(plan.precision == "tf32"), self._offloading(plan):
             for rows in self._micro_batches(batch, plan):
                 dropout = masks.of(step, rows, self._device)
                 if self._chunked is None:
@@ -60,7 +73,9 @@ class Passes:
                         smoothing=self._smoothing,
                         gradient_scale=loss_weight,
                     )
-                    torch.autograd.backward(hidden, gradient)
+                    # False if only the head is trained.
+                    if hidden.requires_grad:
+                        torch.autograd.backward(hidden, gradient)
                 else:
                     continue
                 loss_sum += loss.detach()
@@ -86,34 +101,55 @@ class Passes:
                     sums[0] += chunked_cross_entropy(hidden, head, targets, weights, dtype=torch.float32)[0]
         return sums
 
-    def _prepare(self, plan: Plan) -> Model:
+    def _prepare(self, plan: Plan) -> nn.Module:
         """Apply the plan's checkpointing and compilation, and return the model to call."""
         if isinstance(self._model, LanguageModel):
-            self._model.blocks.configure(plan.checkpointed_layers, compiled=plan.compiled)
+            self._model.configure(plan.checkpointed_layers, compiled=plan.compiled)
         elif plan.compiled:
             if self._compiled_model is None:
                 self._compiled_model = torch.compile(self._model)  # type: ignore[assignment]
             return self._compiled_model  # type: ignore[return-value]
         return self._model
 
-    def _micro_batches(self, batch: Batch, plan: Plan) -> list[slice]:
+    def _offloading(self, plan: Plan) -> AbstractContextManager[None]:
+        return torch.autograd.graph.save_on_cpu() if plan.offloaded else nullcontext()
+
+    def _micro_batches(self, batch: Batch, plan: Plan) -> list[slice] | list[Numbers]:
         """Each of n ranks takes every n-th row."""
         ranks = self._ranks
+        if self._records and not plan.compiled:
+            return self._by_length(batch, plan)
         span = ranks.count * plan.micro_rows
         return [slice(at, at + span, ranks.count) for at in range(ranks.index, len(batch.inputs), span)]
 
-    def _tensors(self, batch: Batch, rows: slice) -> list[Tensor]:
+    def _by_length(self, batch: Batch, plan: Plan) -> list[Numbers]:
+        """Groups records of similar length, up to the tokens of `plan.micro_rows` full rows."""
+        lengths = _lengths_of(batch.weights)
+        max_tokens = plan.micro_rows * batch.weights.shape[1]
+        max_padding = _CPU_PADDING_TOKENS if self._device.type == "cpu" else _GPU_PADDING_TOKENS
+        groups: list[list[int]] = []
+        longest = 0
+        order = [row for row in np.argsort(-lengths, kind="stable") if batch.weights[row].any()]
+        for row in order[self._ranks.index :: self._ranks.count]:
+            if (
+                not groups
+                or longest - lengths[row] > max_padding
+                or (len(groups[-1]) + 1) * longest > max_tokens
+            ):
+                groups.append([])
+                longest = lengths[row]
+            groups[-1].append(row)
+        return [np.array(group) for group in groups]
+
+    def _tensors(self, batch: Batch, rows: slice | Numbers) -> list[Tensor]:
         return self._on_device(batch.inputs[rows], batch.targets[rows], batch.weights[rows])
 
-    def _targets(self, batch: Batch, rows: slice, *, trim: bool) -> list[Tensor]:
+    def _targets(self, batch: Batch, rows: slice | Numbers, *, trim: bool) -> list[Tensor]:
         """The input tokens; and the flat position, token id and weight of each target.
 
         :param trim: drop the padding after the last target, which causal attention never reads
         """
-        weights = batch.weights[rows]
-        length = weights.shape[1]
-        if trim:
-            length = _LENGTH_STEP * math.ceil((np.flatnonzero(weights.any(0))[-1] + 1) / _LENGTH_STEP)
+        length = _lengths_of(batch.weights[rows]).max() if trim else batch.weights.shape[1]
         inputs, targets, weights = (
             each[rows, :length] for each in (batch.inputs, batch.targets, batch.weights)
         )
@@ -122,3 +158,11 @@ class Passes:
 
     def _on_device(self, *arrays: Numbers) -> list[Tensor]:
         return [torch.from_numpy(array).to(self._device) for array in arrays]
+
+
+def _lengths_of(weights: Numbers) -> Numbers:
+    """Each row's tokens up to its last target, rounded up to a positive multiple of the length step."""
+    context = weights.shape[1]
+    last = ((weights != 0) * np.arange(context)).max(1)
+    lengths: Numbers = np.minimum(context, (last // _LENGTH_STEP + 1) * _LENGTH_STEP)
+    return lengths

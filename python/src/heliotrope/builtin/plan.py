@@ -41,8 +41,11 @@ class Plan:
     # Transformer blocks whose activations are recomputed in the backward pass.
     checkpointed_layers: int
     compiled: bool = False
-    # Whether the frozen base is held in int8.
+    # Whether the frozen base is held in int8 or, with `four_bit`, in NF4.
     quantized: bool = False
+    four_bit: bool = False
+    # Whether the inputs of checkpointed blocks wait in the host's memory instead of the GPU's.
+    offloaded: bool = False
 
     @property
     def recompute(self) -> bool:
@@ -52,11 +55,13 @@ class Plan:
         """For example: `bfloat16, micro-batches of 4 rows, activation checkpointing in 6 layers`."""
         parts = [
             "TF32" if self.precision == "tf32" else self.precision,
-            *(["int8 base"] if self.quantized else []),
+            *(["nf4 base" if self.four_bit else "int8 base"] if self.quantized else []),
             f"micro-batches of {_count(self.micro_rows, 'row')}",
         ]
         if self.recompute:
             parts.append(f"activation checkpointing in {_count(self.checkpointed_layers, 'layer')}")
+        if self.offloaded:
+            parts.append("activation offloading")
         return ", ".join([*parts, "compiled"] if self.compiled else parts)
 
 
@@ -74,7 +79,8 @@ class Activations:
     def bytes_of(self, plan: Plan) -> int:
         # The backward pass holds one more block: the recomputed one, or the gradients of a kept one.
         kept = self.layers - plan.checkpointed_layers + 1
-        row_bytes = kept * self.layer_bytes + plan.checkpointed_layers * self.input_bytes + self.other_bytes
+        inputs = 0 if plan.offloaded else plan.checkpointed_layers
+        row_bytes = kept * self.layer_bytes + inputs * self.input_bytes + self.other_bytes
         return plan.micro_rows * row_bytes
 
 
@@ -92,8 +98,14 @@ class Workload:
     base_bytes: int
     quantized_base_bytes: int
     activations: Activations
+    # The frozen base in NF4; 0 if this Python cannot hold it that way.
+    four_bit_base_bytes: int = 0
+    # False for a model that cannot be compiled, and for records, whose every length would be compiled.
+    compiles: bool = True
 
-    def resident_bytes(self, *, quantized: bool) -> int:
+    def resident_bytes(self, *, quantized: bool, four_bit: bool = False) -> int:
+        if four_bit:
+            return self.state_bytes + self.four_bit_base_bytes
         return self.state_bytes + (self.quantized_base_bytes if quantized else self.base_bytes)
 
 
@@ -108,7 +120,10 @@ def choose_plan(
 ) -> Plan:
     """The fastest plan that is expected to fit in `free_bytes`, of which nothing is allocated yet."""
     on_cpu, inner = device.type == "cpu", job["inner"]
-    quantized = not exact and _quantizes(job, workload, free_bytes, on_cpu=on_cpu)
+    four_bit = _needs_four_bits(job, workload, free_bytes, may_choose=not (exact or on_cpu))
+    quantized = four_bit or (not exact and _quantizes(job, workload, free_bytes, on_cpu=on_cpu))
+    if compile is None and not workload.compiles:
+        compile = False
     if compile is None:
         pays = workload.parameters >= _LARGE_MODEL_PARAMETERS and job["stop"]["steps"] >= _COMPILED_RUN_STEPS
         # The compiler may save a dequantized matrix for the backward pass.
@@ -121,14 +136,26 @@ def choose_plan(
         checkpointed_layers=workload.activations.layers if inner["recompute"] else 0,
         compiled=compile,
         quantized=quantized,
+        four_bit=four_bit,
     )
-    fixed_bytes = workload.resident_bytes(quantized=quantized) + (_CPU_RESERVE_BYTES if on_cpu else 0)
+    fixed_bytes = workload.resident_bytes(quantized=quantized, four_bit=four_bit)
+    fixed_bytes += _CPU_RESERVE_BYTES if on_cpu else 0
     budget_bytes = int(_FREE_SHARE * (free_bytes - fixed_bytes))
     saves_memory = "quantization" in job["model"] or workload.parameters >= _HUGE_BASE_PARAMETERS
     if on_cpu and quantized and saves_memory:
         # Activations would otherwise take back the memory that quantization saves.
         budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES)
     return fit(largest, workload.activations, max(_MIN_BUDGET_BYTES, budget_bytes), on_cpu=on_cpu)
+
+
+def min_bytes(job: Mapping[str, Any], workload: Workload, device: torch.device) -> int:
+    """A lower bound on the device memory of the smallest plan."""
+    # An RL learner computes exactly, so only the run file can quantize its base.
+    plan = choose_plan(job, workload, device, 0, exact="rl" in job, compile=False)
+    activation_bytes = workload.activations.bytes_of(plan) // (
+        2 if plan.precision in devices.HALF_TYPES else 1
+    )
+    return workload.resident_bytes(quantized=plan.quantized, four_bit=plan.four_bit) + activation_bytes
 
 
 def _precision(job: Mapping[str, Any], workload: Workload, device: torch.device) -> Precision:
@@ -156,10 +183,23 @@ def _quantizes(job: Mapping[str, Any], workload: Workload, free_bytes: int, *, o
     return on_cpu or workload.resident_bytes(quantized=False) > _FREE_SHARE * free_bytes
 
 
+def _needs_four_bits(
+    job: Mapping[str, Any], workload: Workload, free_bytes: int, *, may_choose: bool
+) -> bool:
+    """Follow `model.quantization`. Without it, NF4 is for a base that would hardly fit even in int8."""
+    if "quantization" in job["model"]:
+        return bool(job["model"]["quantization"] == "nf4")
+    is_possible = (
+        workload.four_bit_base_bytes > 0 and workload.quantized_base_bytes >= _QUANTIZED_BASE_PARAMETERS
+    )
+    return may_choose and is_possible and workload.resident_bytes(quantized=True) > _FREE_SHARE * free_bytes
+
+
 def fit(plan: Plan, activations: Activations, budget_bytes: int, *, on_cpu: bool) -> Plan:
     """Shrink `plan` until its activations fit, or as far as possible.
 
     Micro-batches shrink first, which adds no arithmetic. Then as few layers as needed are checkpointed.
+    Last, a GPU offloads their inputs.
     """
     rows_budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES) if on_cpu else budget_bytes
     max_rows = max(1, rows_budget_bytes // activations.bytes_of(replace(plan, micro_rows=1)))
@@ -167,10 +207,12 @@ def fit(plan: Plan, activations: Activations, budget_bytes: int, *, on_cpu: bool
     plan = replace(plan, micro_rows=math.ceil(plan.micro_rows / math.ceil(plan.micro_rows / max_rows)))
     while activations.bytes_of(plan) > budget_bytes and plan.checkpointed_layers < activations.layers:
         plan = replace(plan, checkpointed_layers=plan.checkpointed_layers + 1)
-    return plan
+    return replace(
+        plan, offloaded=not on_cpu and plan.recompute and activations.bytes_of(plan) > budget_bytes
+    )
 
 
-def back_off(plan: Plan, layers: int) -> Plan | None:
+def back_off(plan: Plan, layers: int, *, on_cpu: bool = True) -> Plan | None:
     """The plan to try after `plan` ran out of memory; None if there is no smaller one."""
     if plan.micro_rows > 1:
         return replace(plan, micro_rows=math.ceil(plan.micro_rows / 2))
@@ -178,7 +220,7 @@ def back_off(plan: Plan, layers: int) -> Plan | None:
         return replace(
             plan, checkpointed_layers=min(layers, plan.checkpointed_layers + math.ceil(layers / 2))
         )
-    return None
+    return None if on_cpu or plan.offloaded else replace(plan, offloaded=True)
 
 
 def common_plan(plans: list[Plan]) -> Plan:
@@ -190,6 +232,8 @@ def common_plan(plans: list[Plan]) -> Plan:
         checkpointed_layers=max(plan.checkpointed_layers for plan in plans),
         compiled=all(plan.compiled for plan in plans),
         quantized=any(plan.quantized for plan in plans),
+        four_bit=any(plan.four_bit for plan in plans),
+        offloaded=any(plan.offloaded for plan in plans),
     )
 
 

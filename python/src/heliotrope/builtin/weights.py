@@ -11,12 +11,15 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from io import BufferedReader
 from pathlib import Path
+from typing import Any, Literal, Protocol
 
 import torch
 from torch import Tensor, nn
 
+from heliotrope.builtin.models.experts import FrozenExperts, holds_experts
 from heliotrope.builtin.models.frozen import FrozenMatrix, quantize
 from heliotrope.builtin.models.layers import Dense, Embedding
+from heliotrope.builtin.models.nf4 import NF4_BYTES_PER_WEIGHT, Nf4Matrix, quantize_nf4
 from heliotrope.errors import HelioError, explain_os_error
 
 _TYPES = {"F32": torch.float32, "F16": torch.float16, "BF16": torch.bfloat16}
@@ -25,20 +28,41 @@ _MAX_HEADER_BYTES = 100_000_000
 _PIECE_WEIGHTS = 2**20
 
 
-def frozen_bytes(model: nn.Module, base: Path | None, *, quantized: bool) -> int:
-    """About the memory that `materialize` needs for the frozen weights."""
-    if quantized:
-        return sum(p.numel() for p in model.parameters() if not p.requires_grad)
-    return base.stat().st_size if base is not None and base.exists() else 0
+class Openable(Protocol):
+    """A path, or another source of a file's bytes."""
+
+    def open(self, mode: Literal["rb"], /) -> BufferedReader: ...
 
 
-def materialize(model: nn.Module, device: torch.device, base: Path | None, *, quantized: bool) -> None:
+def frozen_bytes(model: nn.Module, base: Path | None, *, quantized: bool, four_bit: bool = False) -> int:
+    """About the memory that `materialize` needs for the frozen weights. Without `base`, they have 16 bits."""
+    count = sum(p.numel() for p in model.parameters() if not p.requires_grad)
+    if not quantized:
+        return base.stat().st_size if base is not None and base.exists() else 2 * count
+    tables = [module.weight for module in model.modules() if isinstance(module, Embedding)]
+    in_int8 = sum(p.numel() for p in tables if not p.requires_grad) if four_bit else count
+    return in_int8 + int(NF4_BYTES_PER_WEIGHT * (count - in_int8))
+
+
+def materialize(
+    model: nn.Module,
+    device: torch.device,
+    base: Openable | None,
+    *,
+    quantized: bool,
+    four_bit: bool = False,
+    shared_with: nn.Module | None = None,
+) -> None:
     """Give trainable parameters zeros and frozen ones the values in `base`.
 
     :param quantized: hold the frozen matrices in int8
+    :param four_bit: with `quantized`, use NF4 for all but the embeddings and the head
+    :param shared_with: a materialized model of the same base, whose frozen matrices are used, not copied
     :raises HelioError: HELIO-4004 if `base` lacks a frozen tensor or is damaged
     """
     frozen = {name for name, p in model.named_parameters() if not p.requires_grad}
+    shared: dict[str, Any] = {} if shared_with is None else dict(shared_with.named_modules())
+    bits = (4 if four_bit else 8) if quantized else None
     try:
         with ExitStack() as files:
             file = _BaseFile(files.enter_context(base.open("rb"))) if frozen and base is not None else None
@@ -51,10 +75,21 @@ def materialize(model: nn.Module, device: torch.device, base: Path | None, *, qu
                         setattr(module, attribute, nn.Parameter(torch.zeros(meta.shape, device=device)))
                     elif isinstance(module, Dense | Embedding) and attribute == "weight":
                         del module.weight
-                        pieces = file.pieces(name, meta.shape)
-                        module.frozen = _matrix(
-                            pieces, meta.shape, module.kind.inputs_first, device, quantized
+                        module.frozen = getattr(shared.get(path), "frozen", None) or _matrix(
+                            file.pieces(name, meta.shape),
+                            meta.shape,
+                            module.kind.inputs_first,
+                            device,
+                            8 if quantized and isinstance(module, Embedding) else bits,
                         )
+                    elif holds_experts(name, meta):
+                        delattr(module, attribute)
+                        matrices = (
+                            _matrix(iter([expert]), expert.shape, False, device, bits)
+                            for piece in file.pieces(name, meta.shape)
+                            for expert in piece
+                        )
+                        setattr(module, attribute, shared.get(name) or FrozenExperts(matrices))
                     else:
                         values = torch.cat(list(file.pieces(name, meta.shape))).to(device, torch.float32)
                         setattr(module, attribute, nn.Parameter(values, requires_grad=False))
@@ -65,21 +100,22 @@ def materialize(model: nn.Module, device: torch.device, base: Path | None, *, qu
 
 
 def _matrix(
-    pieces: Iterator[Tensor], shape: torch.Size, inputs_first: bool, device: torch.device, quantized: bool
+    pieces: Iterator[Tensor], shape: torch.Size, inputs_first: bool, device: torch.device, bits: int | None
 ) -> FrozenMatrix:
+    """:param bits: 4, 8, or None for the stored precision"""
     if inputs_first:
         # Only GPT-2 stores [inputs, outputs], and its matrices are small.
         whole = torch.cat(list(pieces)).T
-        return FrozenMatrix(*(each.to(device) for each in (quantize(whole) if quantized else [whole])))
+        pieces, shape = iter([whole]), whole.shape
     held: list[Tensor] = []
     begin = 0
     for piece in pieces:
-        parts = quantize(piece) if quantized else [piece]
+        parts = quantize_nf4(piece.to(device)) if bits == 4 else quantize(piece) if bits == 8 else [piece]
         held = held or [torch.empty(shape[0], p.shape[1], dtype=p.dtype, device=device) for p in parts]
         for whole, part in zip(held, parts, strict=True):
             whole[begin : begin + len(piece)] = part
         begin += len(piece)
-    return FrozenMatrix(*held)
+    return Nf4Matrix(held[0], held[1], shape[1]) if bits == 4 else FrozenMatrix(*held)
 
 
 class _BaseFile:

@@ -173,7 +173,9 @@ def _batch_of(layout: Mapping[str, Any], payload: bytearray) -> Batch:
     inputs, targets, weights = (part.copy().view(kind) for part, kind in zip(parts, types, strict=True))
     inputs = inputs.reshape(-1, *layout["rowShape"])
     if inputs.dtype == np.int64:
-        return Batch(inputs, targets.reshape(inputs.shape), weights.reshape(inputs.shape))
+        return Batch(
+            inputs, targets.reshape(inputs.shape), weights.reshape(inputs.shape), layout.get("pairs")
+        )
     return Batch(inputs, targets if targets.dtype == np.int64 else targets.reshape(len(inputs), -1), weights)
 
 
@@ -181,7 +183,6 @@ def _describe(device: torch.device) -> tuple[str, int | None]:
     """The device's name and memory in bytes."""
     if device.type == "cpu":
         return "CPU", None
-    if device.type == "mps":
-        return "Apple GPU", torch.mps.recommended_max_memory()
-    properties = getattr(torch, device.type).get_device_properties(device)
-    return properties.name, properties.total_memory
+    is_apple = device.type == "mps"
+    name = "Apple GPU" if is_apple else getattr(torch, device.type).get_device_properties(device).name
+    return name, devices.total_bytes(device)

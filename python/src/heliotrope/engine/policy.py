@@ -53,7 +53,7 @@ class _PolicyBatch:
 
     def run(self, plan: Plan, *, trains: bool) -> Tensor:
         """This rank's scores, with zeros for the other ranks' sequences."""
-        self._model.blocks.configure(plan.checkpointed_layers, compiled=False)
+        self._model.configure(plan.checkpointed_layers, compiled=False)
         scores = torch.zeros(self.count, 2, device=self._device)
         chunk_tokens = max(1, chunk_logits(self._device) // self._model.head.rows)
         with devices.tf32(False):
@@ -64,7 +64,7 @@ class _PolicyBatch:
                 leaf = hidden.detach().requires_grad_(trains)
                 for begin in range(0, len(indices), chunk_tokens):
                     chunk = slice(begin, begin + chunk_tokens)
-                    logits = self._model.head.logits(leaf[chunk] / self._request["temperature"])
+                    logits = self._model.head.logits(leaf[chunk]) / self._request["temperature"]
                     every = logits.log_softmax(1)
                     log_probs = every.gather(1, targets[chunk, None])[:, 0]
                     scores[indices[chunk]] = torch.stack([log_probs.detach(), every.detach().amax(1)], 1)

@@ -4,23 +4,29 @@ from __future__ import annotations
 
 import sys
 import traceback
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn, Protocol
 
 from heliotrope.engine.channel import Channel, Header
 from heliotrope.errors import HelioError
 
-if TYPE_CHECKING:
-    from heliotrope.engine.generation import GenerationEngine
-    from heliotrope.engine.operations import Engine
+
+class _Engine(Protocol):
+    def run(self, request: Header, payload: bytearray) -> tuple[Header, bytes | memoryview]: ...
+
+    def free_cache(self) -> None: ...
 
 
 def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
-    engine: Engine | GenerationEngine | None = None
+    engine: _Engine | None = None
     while True:
         request, payload = channel.receive(on_pause=engine.free_cache if engine else lambda: None)
         try:
+            if request["op"] == "check":
+                _check(request)
+                channel.send({"isReply": True}, b"")
+                continue
             if engine is None:
-                engine = _create(request, is_distributed=is_distributed)
+                engine = _create(request, channel, is_distributed=is_distributed)
             reply, data = engine.run(request, payload)
         except Exception as error:
             traceback.print_exc()
@@ -29,11 +35,22 @@ def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
         channel.send({**reply, "isReply": True}, data)
 
 
-def _create(request: Header, *, is_distributed: bool) -> Engine | GenerationEngine:
+def _check(request: Header) -> None:
+    from heliotrope.builtin.devices import select_device
+    from heliotrope.builtin.preflight import check_job
+
+    check_job(request["job"], select_device(request["device"]))
+
+
+def _create(request: Header, channel: Channel, *, is_distributed: bool) -> _Engine:
     # Imported here, so that a missing or broken PyTorch is reported like any other error.
     from heliotrope.engine.generation import GenerationEngine
     from heliotrope.engine.operations import Engine
 
+    if request.get("infers"):
+        from heliotrope.engine.inference import InferenceEngine
+
+        return InferenceEngine(request, channel)
     if request.get("generates"):
         return GenerationEngine(request)
     return Engine(request, is_distributed=is_distributed)

@@ -9,23 +9,24 @@ from heliotrope.builtin.models.base_config import BaseConfig
 from heliotrope.builtin.models.cnn import Cnn
 from heliotrope.builtin.models.decoder import Decoder
 from heliotrope.builtin.models.gpt2 import GPT2_HARMLESS, Gpt2, fresh_gpt2, read_gpt2
-from heliotrope.builtin.models.layers import add_lora
+from heliotrope.builtin.models.layers import add_lora, unfreeze
 from heliotrope.builtin.models.llama import fresh_llama, read_llama
 from heliotrope.builtin.models.mistral import read_mistral
 from heliotrope.builtin.models.mlp import Mlp
 from heliotrope.builtin.models.qwen2 import read_qwen2
 from heliotrope.builtin.models.qwen3 import read_qwen3
+from heliotrope.builtin.models.transformers_model import TransformersModel
 from heliotrope.errors import HelioError
 
 # Llama-style families, by `model_type` in config.json.
 _DECODERS = {"llama": read_llama, "mistral": read_mistral, "qwen2": read_qwen2, "qwen3": read_qwen3}
 
 
-Model = Decoder | Gpt2 | Mlp | Cnn
+Model = Decoder | Gpt2 | TransformersModel | Mlp | Cnn
 
 
 def build_model(job: Mapping[str, Any], vocabulary: int, shape: list[int], outputs: int) -> Model:
-    """Build the job's model, whose parameters are loaded later. With LoRA, only the adapters are trainable.
+    """Build the job's model, whose parameters are loaded later. LoRA freezes the base.
 
     :param vocabulary: the tokenizer's vocabulary size (text only)
     :param shape: shape of one example (tables and images only)
@@ -39,7 +40,14 @@ def build_model(job: Mapping[str, Any], vocabulary: int, shape: list[int], outpu
         case "cnn":
             return Cnn(shape[0], model.get("stages", [32, 64]), outputs)
         case _:
-            return _language_model(model, job["context"], vocabulary, job["inner"]["recompute"])
+            # The host lists the tensors of a base that only `transformers` implements.
+            built = (
+                TransformersModel(model, job["context"])
+                if "tensors" in model
+                else _language_model(model, job["context"], vocabulary, job["inner"]["recompute"])
+            )
+            unfreeze(built, (model.get("lora") or {}).get("modulesToSave", ()))
+            return built
 
 
 def _language_model(
@@ -55,7 +63,7 @@ def _language_model(
     else:
         raise _unknown(model["architecture"])
     if (lora := model.get("lora")) is not None:
-        add_lora(built, lora.get("targets") or built.lora_targets, lora["rank"], lora["alpha"])
+        add_lora(built, lora.get("targets", built.lora_targets), lora["rank"], lora["alpha"])
     return built
 
 

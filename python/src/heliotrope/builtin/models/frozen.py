@@ -38,16 +38,17 @@ class FrozenMatrix(nn.Module):
         super().__init__()
         self.register_buffer("values", values, persistent=False)
         self.register_buffer("scales", scales, persistent=False)
+        self.inputs = values.shape[1]
 
     def lookup(self, rows: Tensor | slice, dtype: torch.dtype = torch.float32) -> Tensor:
         values = self.values[rows].to(dtype)
         return values if self.scales is None else values.mul_(self.scales[rows])
 
-    def linear(self, x: Tensor, bias: Tensor | None = None) -> Tensor:
-        """x · Wᵀ + bias, in the autocast type if there is one. The bias gets no gradient."""
+    def linear(self, x: Tensor, bias: Tensor | None = None, *, transposed: bool = False) -> Tensor:
+        """x · Wᵀ + bias, or x · W if `transposed`, in the autocast type. The bias gets no gradient."""
         if torch.is_autocast_enabled(x.device.type):
             x = x.to(torch.get_autocast_dtype(x.device.type))
-        return _Linear.apply(x, bias, self)  # type: ignore[no-any-return]
+        return _Linear.apply(x, bias, self, transposed)  # type: ignore[no-any-return]
 
     def propagate(self, x: Tensor, bias: Tensor | None) -> Tensor:
         blocks = self._blocks(x.dtype)
@@ -69,7 +70,7 @@ class FrozenMatrix(nn.Module):
         return total.to(gradient.dtype)
 
     def _blocks(self, dtype: torch.dtype) -> list[slice]:
-        outputs, inputs = self.values.shape
+        outputs, inputs = len(self.values), self.inputs
         weights = _CPU_BLOCK_WEIGHTS if self.values.is_cpu else _GPU_BLOCK_WEIGHTS
         rows = outputs if self.values.dtype == dtype else max(1, weights // inputs)
         return [slice(begin, begin + rows) for begin in range(0, outputs, rows)]
@@ -79,10 +80,12 @@ class _Linear(torch.autograd.Function):
     """Saves no tensor: the input's gradient needs only the matrix."""
 
     @staticmethod
-    def forward(ctx: Any, x: Tensor, bias: Tensor | None, matrix: FrozenMatrix) -> Tensor:
-        ctx.matrix = matrix
-        return matrix.propagate(x, bias)
+    def forward(ctx: Any, x: Tensor, bias: Tensor | None, matrix: FrozenMatrix, transposed: bool) -> Tensor:
+        ctx.matrix, ctx.transposed = matrix, transposed
+        return matrix.backpropagate(x) if transposed else matrix.propagate(x, bias)
 
     @staticmethod
-    def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None, None]:
-        return ctx.matrix.backpropagate(gradient), None, None
+    def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None, None, None]:
+        matrix = ctx.matrix
+        of_x = matrix.propagate(gradient, None) if ctx.transposed else matrix.backpropagate(gradient)
+        return of_x, None, None, None

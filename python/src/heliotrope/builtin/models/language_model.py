@@ -48,10 +48,20 @@ def _call(block: nn.Module, *arguments: Tensor | Dropout | KvCache | None) -> Te
 class LanguageModel(nn.Module):
     # Floats per token that a block keeps for the backward pass, without LoRA and dropout.
     saved_per_token: int
+    # Whether `configure` can compile the blocks.
+    compiles = True
 
     @property
     def blocks(self) -> Blocks:
         raise NotImplementedError
+
+    @property
+    def layer_count(self) -> int:
+        return len(self.blocks)
+
+    def configure(self, checkpointed: int, *, compiled: bool) -> None:
+        """See `Blocks.configure`."""
+        self.blocks.configure(checkpointed, compiled=compiled)
 
     @property
     def head(self) -> Embedding:

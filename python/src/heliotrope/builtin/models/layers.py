@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, cast
+from typing import Literal, NamedTuple
 
 import torch
 import torch.nn.functional as F  # noqa: N812
@@ -22,7 +22,7 @@ class ParameterKind:
     """What the optimizer needs to know about a parameter."""
 
     # embedding: token or position embeddings and the output head. matrix: hidden layers. kernel:
-    # convolutions. vector: biases and norms.
+    # convolutions and stacked experts. vector: biases and norms.
     role: Role
     # The weight is stored as [inputs, outputs], as in GPT-2, instead of [outputs, inputs].
     inputs_first: bool = False
@@ -66,18 +66,23 @@ class Dense(nn.Module):
 
 
 class Embedding(nn.Module):
-    """An embedding table, or the output head of a language model."""
+    """An embedding table, or the output head of a language model. `scale` multiplies looked-up rows."""
 
     kind = ParameterKind("embedding")
 
-    def __init__(self, rows: int, width: int) -> None:
+    def __init__(self, rows: int, width: int, scale: float = 1) -> None:
         super().__init__()
-        self.rows, self.width = rows, width
+        self.rows, self.width, self.scale = rows, width, scale
+        # Soft-capping (Gemma 2, arXiv 2408.00118): logits become cap · tanh(logits / cap).
+        self.logit_cap: float | None = None
         self.weight = nn.Parameter(torch.zeros(rows, width))
         # Replaces `weight` once a frozen base is loaded.
         self.frozen: FrozenMatrix | None = None
 
     def forward(self, ids: Tensor) -> Tensor:
+        return self._lookup(ids) if self.scale == 1 else self._lookup(ids) * self.scale
+
+    def _lookup(self, ids: Tensor) -> Tensor:
         if self.frozen is not None:
             return self.frozen.lookup(ids)
         # A dense gradient is a temporary of the table's size. A sparse one is added to `grad` in place.
@@ -89,7 +94,11 @@ class Embedding(nn.Module):
         return self.weight[:count] if self.frozen is None else self.frozen.lookup(slice(count))
 
     def logits(self, x: Tensor) -> Tensor:
-        return F.linear(x, self.weight) if self.frozen is None else self.frozen.linear(x)
+        return self.capped(F.linear(x, self.weight) if self.frozen is None else self.frozen.linear(x))
+
+    def capped(self, logits: Tensor) -> Tensor:
+        cap = self.logit_cap
+        return logits if cap is None else cap * (logits.float() / cap).tanh_()
 
 
 class RmsNorm(nn.Module):
@@ -162,8 +171,12 @@ def kinds_of(model: nn.Module) -> dict[str, ParameterKind]:
     kinds: dict[str, ParameterKind] = {}
     for path, module in model.named_modules():
         for name, parameter in module.named_parameters(path, recurse=False):
-            by_shape = {1: ParameterKind("vector"), 4: ParameterKind("kernel")}.get(parameter.ndim)
-            kinds[name] = by_shape or cast(ParameterKind, module.kind)
+            if parameter.ndim < 2 or name.endswith("bias"):
+                kinds[name] = ParameterKind("vector")
+            elif parameter.ndim > 2:
+                kinds[name] = ParameterKind("kernel")
+            else:
+                kinds[name] = getattr(module, "kind", ParameterKind("matrix"))
     return kinds
 
 
@@ -176,3 +189,10 @@ def add_lora(model: nn.Module, targets: Sequence[str], rank: int, alpha: float) 
     for name, layer in list(model.named_modules()):
         if isinstance(layer, Dense) and name.rpartition(".")[2] in targets:
             layer.adapt(rank, alpha)
+
+
+def unfreeze(model: nn.Module, modules: Sequence[str]) -> None:
+    """Train the parameters of the modules with these last name components, like PEFT's `modules_to_save`."""
+    for name, parameter in model.named_parameters():
+        if name.split(".")[-2] in modules:
+            parameter.requires_grad_(True)

@@ -80,6 +80,8 @@ def _yarn(
     plain: NDArray[np.float64], config: BaseConfig, context: int, positions: int, log_theta: float
 ) -> Rope:
     """YaRN (Peng et al., arXiv 2309.00071)."""
+    # Some published configs have this key, which `transformers` ignores.
+    config.take("attn_factor")
     pairs = len(plain)
     factor = config.take("factor", positions / context)
 

@@ -1,0 +1,32 @@
+"""Imports the optional libraries, so that none of them can download code."""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from typing import Any
+
+from heliotrope.errors import HelioError
+
+
+def load_library(name: str, purpose: str) -> Any:
+    """Import a module. `purpose` completes "which is needed for".
+
+    :raises HelioError: HELIO-4006 if it is missing or broken
+    """
+    # With the `kernels` package, transformers and bitsandbytes fetch compiled code from the Hub, the latter
+    # on import. None in `sys.modules` makes a package count as missing.
+    sys.modules.setdefault("kernels", None)  # type: ignore[arg-type]
+    try:
+        return importlib.import_module(name)
+    except (ImportError, OSError, RuntimeError) as error:
+        package = name.partition(".")[0]
+        raise HelioError(
+            "HELIO-4006",
+            f"Python cannot load {package}, which is needed for {purpose}: {summary_of(error)}.",
+            f"Run `heliotrope pytorch install`. For your own Python: `pip install {package}`.",
+        ) from error
+
+
+def summary_of(error: Exception) -> str:
+    return (" ".join(str(error).split()) or type(error).__name__)[:300].rstrip(".")

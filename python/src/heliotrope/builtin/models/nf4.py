@@ -1,0 +1,53 @@
+"""Frozen matrices in 4-bit NormalFloat (QLoRA, arXiv 2305.14314), encoded and decoded by bitsandbytes."""
+
+from __future__ import annotations
+
+import importlib.util
+from functools import cache
+from typing import Any
+
+import torch
+import torch.nn.functional as F  # noqa: N812
+from torch import Tensor
+
+from heliotrope.builtin.models.frozen import FrozenMatrix
+from heliotrope.builtin.models.libraries import load_library
+
+# Weights that share one float32 scale.
+_BLOCK = 64
+NF4_BYTES_PER_WEIGHT = 0.5 + 4 / _BLOCK
+
+
+def has_nf4() -> bool:
+    return importlib.util.find_spec("bitsandbytes") is not None
+
+
+@cache
+def nf4_library() -> Any:
+    """:raises HelioError: HELIO-4006 if bitsandbytes is missing"""
+    return load_library("bitsandbytes.functional", "a 4-bit base (model.quantization: nf4)")
+
+
+def quantize_nf4(rows: Tensor) -> tuple[Tensor, Tensor]:
+    """Packed values [rows, columns / 2] and scales [rows, blocks]. Rows are padded to whole blocks."""
+    padded = F.pad(rows.float(), (0, -rows.shape[1] % _BLOCK)).contiguous()
+    packed, state = nf4_library().quantize_4bit(padded, blocksize=_BLOCK, quant_type="nf4")
+    return packed.view(len(rows), -1), state.absmax.view(len(rows), -1)
+
+
+class Nf4Matrix(FrozenMatrix):
+    """The result of `quantize_nf4`, for a matrix with `inputs` columns."""
+
+    def __init__(self, values: Tensor, scales: Tensor, inputs: int) -> None:
+        super().__init__(values, scales)
+        self.inputs = inputs
+
+    def lookup(self, rows: Tensor | slice, dtype: torch.dtype = torch.float32) -> Tensor:
+        assert self.scales is not None
+        library, packed = nf4_library(), self.values[rows]
+        shape = torch.Size((len(packed), 2 * packed.shape[1]))
+        state = library.QuantState(
+            self.scales[rows].flatten(), shape, blocksize=_BLOCK, quant_type="nf4", dtype=dtype
+        )
+        values: Tensor = library.dequantize_4bit(packed.view(-1, 1), state)
+        return values[:, : self.inputs]

@@ -1,0 +1,278 @@
+"""Bases from `transformers`. The references are unmodified `transformers`, bitsandbytes and TRL."""
+
+# ruff: noqa: E402
+import copy
+import json
+import os
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+transformers = pytest.importorskip("transformers", reason="transformers is not installed")
+import torch
+from torch.func import functional_call
+
+from heliotrope.builtin import devices
+from heliotrope.builtin.footprint import activations_of, workload_of
+from heliotrope.builtin.models.families import build_model
+from heliotrope.builtin.models.nf4 import nf4_library
+from heliotrope.builtin.models.safe_config import model_types, safe_config
+from heliotrope.builtin.plan import choose_plan
+from heliotrope.builtin.preflight import check_job
+from heliotrope.engine.decoding import GroupedBatch
+from heliotrope.errors import HelioError
+from tests.builtin.tiny_bases import CPU, LORA, RECORDS, all_linear, batch_of, job_of, learner_of, tiny_model
+
+
+def merged(model, trained):
+    """The trained tensors, with W + (alpha / rank) · B · A in place of the adapters."""
+    weights = {name: value for name, value in trained.items() if ".lora_" not in name}
+    for name in trained:
+        if ".lora_A" in name:
+            own, product = name.replace(".lora_A", ""), trained[name.replace("_A", "_B")] @ trained[name]
+            weights[own] = model.get_parameter(own) + LORA["alpha"] / LORA["rank"] * product
+    return weights
+
+
+def assert_same_gradient(learner, expected):
+    got = torch.cat([p.grad.flatten() for p in learner.parameters.values()])
+    right = torch.cat([each.flatten() for each in expected])
+    assert (got - right).norm() < 2e-4 * right.norm()
+
+
+def assert_trains_like(learner, model):
+    """Compares a step with the loss of `transformers` on one record at a time."""
+    trained = {name: p.detach().clone().requires_grad_() for name, p in learner.parameters.items()}
+    weights, loss = merged(model, trained), 0
+    count = sum(len(ids) - prompt for ids, prompt in RECORDS)
+    for ids, prompt in RECORDS:
+        labels = torch.tensor([[-100] * prompt + ids[prompt:].tolist()])
+        output = functional_call(model, weights, torch.tensor(ids)[None], {"labels": labels})
+        loss += output.loss * (len(ids) - prompt) / count
+    assert learner.evaluate([batch_of()]).loss_sum / count == pytest.approx(loss.item(), abs=1e-5)
+    assert learner.step(batch_of()).loss == pytest.approx(loss.item(), abs=1e-5)
+    assert_same_gradient(learner, torch.autograd.grad(loss, list(trained.values())))
+
+
+@pytest.mark.parametrize("model_type", model_types())
+def test_all_weights(model_type, tmp_path):
+    model = tiny_model(model_type)
+    learner = learner_of(job_of(model), model, tmp_path)
+    assert learner.parameters.keys() == dict(model.named_parameters()).keys()
+    assert_trains_like(learner, model)
+
+
+@pytest.mark.parametrize("model_type", model_types())
+def test_lora_with_activation_checkpointing(model_type, tmp_path):
+    model = tiny_model(model_type)
+    job = job_of(model, lora=all_linear(model))
+    job["inner"]["recompute"] = True
+    learner = learner_of(job, model, tmp_path)
+    assert len(learner.parameters) == 2 * sum(type(m) is torch.nn.Linear for m in model.base_model.modules())
+    assert_trains_like(learner, model)
+
+
+@pytest.mark.parametrize("model_type", model_types())
+def test_cached_decoding_while_rows_come_and_go(model_type, tmp_path):
+    model = tiny_model(model_type)
+    ours = learner_of(job_of(model), model, tmp_path).model
+    batch, long, short = GroupedBatch(ours, CPU), list(range(3, 20)), [7, 8]
+    with torch.no_grad():
+        batch.add(long, 3)
+        batch.extend([4, 5, 6])
+        batch.add(short, 1)
+        batch.remove(0)
+        got = ours.head.logits(batch.extend([9, 10, 11]))
+        rows = [[*short, 9], [*long, 5, 10], [*long, 6, 11]]
+        right = torch.cat([model(torch.tensor([row])).logits[:, -1] for row in rows])
+    torch.testing.assert_close(got, right, atol=1e-4, rtol=0)
+
+
+@pytest.mark.parametrize(
+    ("model_type", "modules"), [("gemma3_text", ["embed_tokens"]), ("phi3", ["embed_tokens", "lm_head"])]
+)
+def test_embeddings_and_head_beside_lora(model_type, modules, tmp_path):
+    model = tiny_model(model_type)
+    learner = learner_of(job_of(model, lora=all_linear(model) | {"modulesToSave": modules}), model, tmp_path)
+    assert [name.split(".")[-2] for name in learner.parameters if ".lora_" not in name] == modules
+    assert_trains_like(learner, model)
+
+
+@pytest.mark.parametrize("model_type", ["gemma4_text", "gpt_oss", "qwen3_5_moe_text", "lfm2"])
+def test_bfloat16_and_dropout(model_type, tmp_path):
+    model = tiny_model(model_type)
+
+    def step(**inner):
+        job = job_of(model, lora=all_linear(model))
+        job["inner"] |= inner
+        return learner_of(job, model, tmp_path).step(batch_of())
+
+    plain, dropped = step(), step(dropout=0.3)
+    assert 0 < abs(step(precision="bfloat16").loss - plain.loss) < 0.02
+    assert dropped.loss != plain.loss
+    assert step(dropout=0.3, recompute=True).grad_norm == pytest.approx(dropped.grad_norm, rel=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("model_type", "is_builtin"), [("gpt_oss", False), ("qwen3", False), ("qwen3", True)]
+)
+def test_nf4_trains_like_the_weights_that_bitsandbytes_rounds(model_type, is_builtin, tmp_path):
+    model, library = tiny_model(model_type), nf4_library()
+    job = job_of(model, lora=all_linear(model), quantization="nf4")
+    if is_builtin:
+        del job["model"]["tensors"]
+    learner = learner_of(job, model, tmp_path)
+    for name, weight in model.state_dict().items():
+        if name.endswith(("proj", "proj.weight")):
+            weight.copy_(library.dequantize_4bit(*library.quantize_4bit(weight, quant_type="nf4")))
+        elif name.endswith(("embed_tokens.weight", "lm_head.weight")):
+            step = weight.abs().amax(1, keepdim=True) / 127
+            weight.copy_((weight / step).round() * step)
+    assert_trains_like(learner, model)
+
+
+@pytest.mark.parametrize("model_type", ["gemma2", "gemma4_text", "qwen3_5_text", "qwen3_moe", "phi3"])
+def test_the_activation_estimate_is_within_a_factor_of_two(model_type, tmp_path):
+    model, saved = tiny_model(model_type), {}
+    job = job_of(model, lora=all_linear(model))
+    learner = learner_of(job, model, tmp_path)
+
+    def pack(tensor):
+        saved[tensor.untyped_storage().data_ptr()] = tensor.untyped_storage().nbytes()
+        return tensor
+
+    with torch.autograd.graph.saved_tensors_hooks(pack, lambda tensor: tensor):
+        learner.model.hidden(torch.from_numpy(batch_of().inputs))
+    assert 1 < activations_of(learner.model, job, ()).bytes_of(learner.plan) / sum(saved.values()) < 2
+
+
+def test_plans_qwen3_8b_onto_an_8_gb_card(monkeypatch):
+    monkeypatch.setattr(devices, "_properties", lambda _: SimpleNamespace(major=8, name="RTX 4060"))
+    cuda, free_bytes = torch.device("cuda"), 75 * 10**8
+    with torch.device("meta"):
+        sizes = {"num_hidden_layers": 36, "intermediate_size": 12288, "num_key_value_heads": 8}
+        model = transformers.Qwen3ForCausalLM(transformers.Qwen3Config(**sizes))
+        job = job_of(model, lora=all_linear(model) | {"rank": 8}) | {"context": 2048}
+        workload = workload_of(build_model(job, 0, [], 0), job, (), None, ranks=1)
+    # From the model card.
+    assert round(model.num_parameters() / 1e9, 1) == 8.2
+    plan = choose_plan(job, workload, cuda, free_bytes)
+    assert plan.four_bit
+    assert (
+        workload.resident_bytes(quantized=True, four_bit=True) + workload.activations.bytes_of(plan)
+        < free_bytes
+    )
+    assert not choose_plan(job, workload, cuda, 16 * 10**9).four_bit
+    check_job(job, cuda, free_bytes)
+    job["model"]["quantization"] = "int8"
+    with pytest.raises(HelioError, match=r"needs at least 9\.\d GB") as raised:
+        check_job(job, cuda, free_bytes)
+    assert "nf4" in raised.value.remedy
+
+
+def test_names_tensors_that_do_not_fit_the_config():
+    job = job_of(tiny_model("olmo2"))
+    tensors = job["model"]["tensors"]
+    tensors |= {"model.layers.{0,1}.extra": tensors.pop("model.norm.weight"), "lm_head.weight": [1, 64]}
+    expected = r"norm.weight is missing; .*layers.1.extra is unexpected; lm_head.weight is \[1, 64\]"
+    with pytest.raises(HelioError, match=expected):
+        check_job(job, CPU)
+
+
+@pytest.mark.parametrize("model_type", ["bert", "timm_wrapper", None, ["llama"]])
+def test_refuses_unlisted_model_types(model_type):
+    with pytest.raises(HelioError, match="does not support"):
+        safe_config({"model_type": model_type})
+
+
+# Builds each job of stdin, and prints the modules that the last one imported. Any use of a socket is fatal.
+BUILD = """
+import json, os, sys, torch
+from heliotrope.builtin.preflight import check_job
+sys.addaudithook(lambda event, _: event in ("socket.connect", "socket.getaddrinfo") and os._exit(9))
+for job in json.load(sys.stdin):
+    before = set(sys.modules)
+    check_job(job, torch.device("cpu"))
+print(sorted(set(sys.modules) - before))
+"""
+
+
+def test_no_config_key_imports_or_downloads_anything(tmp_path):
+    for module in ("kernels", "planted"):
+        (tmp_path / f"{module}.py").write_text("import os; os._exit(8)")
+    model = tiny_model("gpt_oss")
+    plain = job_of(model, lora=all_linear(model), quantization="nf4")
+    keys = {
+        "auto_map": {"AutoConfig": "planted.Config", "AutoModelForCausalLM": "planted.Model"},
+        "name_or_path": str(tmp_path),
+        "trust_remote_code": True,
+        "attn_implementation": "owner/kernel",
+        "_attn_implementation_internal": "flash_attention_3",
+        "experts_implementation": "deepgemm",
+        "quantization_config": {"quant_method": "mxfp4"},
+        "use_kernels": True,
+        "a_future_key": "owner/kernel",
+    }
+    loaded = copy.deepcopy(plain)
+    loaded["model"]["config"] |= keys
+    assert vars(safe_config(loaded["model"]["config"])) == vars(safe_config(plain["model"]["config"]))
+    loaded["model"]["config"]["per_layer_config"] = {"0": keys}
+    done = subprocess.run(
+        [sys.executable, "-c", BUILD],
+        input=json.dumps([plain, loaded]),
+        env={**os.environ, "PYTHONPATH": str(tmp_path)},
+        capture_output=True,
+        text=True,
+    )
+    assert (done.returncode, done.stdout.strip()) == (0, "[]"), done.stderr
+
+
+@pytest.mark.parametrize("trained", ["all", "lora", "lora and embedding"])
+def test_dpo_has_the_loss_and_gradient_of_trl(trained, tmp_path):
+    import datasets
+    import tokenizers
+    import trl
+
+    base = tiny_model("gemma2")
+    lora = all_linear(base) | {"modulesToSave": ["embed_tokens"] if "embedding" in trained else []}
+    job = job_of(base, **({} if trained == "all" else {"lora": lora})) | {"dpo": {"beta": 0.3}}
+    learner = learner_of(job, base, tmp_path)
+    for parameter in learner.parameters.values():
+        parameter.data += 0.003 * torch.randn_like(parameter)
+    leaves = {name: p.detach().clone().requires_grad_() for name, p in learner.parameters.items()}
+    policy, weights = copy.deepcopy(base), merged(base, leaves)
+    policy.load_state_dict(weights, strict=False)
+
+    words = tokenizers.Tokenizer(tokenizers.models.WordLevel({f"<{n}>": n for n in range(50)}, "<0>"))
+    words.pre_tokenizer = tokenizers.pre_tokenizers.WhitespaceSplit()
+    pairs = [
+        {"prompt": [5, 6, 7], "chosen": list(range(3, 45)), "rejected": [9, 8]},
+        {"prompt": [11], "chosen": [4], "rejected": [30, 31, 32, 33]},
+    ]
+    texts = [{key: "".join(f" <{n}>" for n in ids) for key, ids in pair.items()} for pair in pairs]
+    trainer = trl.DPOTrainer(
+        policy,
+        copy.deepcopy(base),
+        trl.DPOConfig(tmp_path, beta=0.3, use_cpu=True, bf16=False, gradient_checkpointing=False),
+        train_dataset=datasets.Dataset.from_list(texts),
+        processing_class=transformers.PreTrainedTokenizerFast(
+            tokenizer_object=words, eos_token="<2>", pad_token="<0>"
+        ),
+    )
+    loss = trainer.compute_loss(policy, trainer.data_collator(list(trainer.train_dataset)))
+    of_weights = torch.autograd.grad(loss, [policy.get_parameter(name) for name in weights])
+
+    records = [
+        ([*p["prompt"], *p[key], 2], len(p["prompt"])) for p in pairs for key in ("chosen", "rejected")
+    ]
+    batch = batch_of(records, pairs=2)
+    held_out = learner.evaluate([batch])
+    assert abs(loss.item() - 0.6931) > 0.005
+    assert held_out.loss_sum / held_out.tokens == pytest.approx(loss.item(), abs=1e-4)
+    assert held_out.correct / 2 == trainer._metrics["eval"]["rewards/accuracies"][0]
+    assert learner.step(batch).loss == pytest.approx(loss.item(), abs=1e-4)
+    assert_same_gradient(
+        learner, torch.autograd.grad(list(weights.values()), list(leaves.values()), of_weights)
+    )

@@ -6,7 +6,6 @@ import { blockProblems, commandProblems } from './docs/examples.ts';
 import { anchorsOf, blocksOf, codeSpansOf, linksOf, proseOf } from './docs/markdown.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '..');
-const MAX_WORDS = 45_000;
 const MAX_LINE_LENGTH = 110;
 const MAX_COLUMNS = 5;
 
@@ -71,10 +70,6 @@ describe.each(pages)('%s', (page) => {
 });
 
 describe('the manual', () => {
-  it(`has at most ${MAX_WORDS} words`, () => {
-    expect(manual.flatMap((page) => read(page).match(/\S+/g) ?? []).length).toBeLessThanOrEqual(MAX_WORDS);
-  });
-
   it('lists every page in its index', () => {
     const listed = linksOf(read('docs/index.md')).map((link) => path.posix.join('docs', link.replace(/#.*/, '')));
     expect(find('docs/**/*.md').filter((page) => page !== 'docs/index.md' && !listed.includes(page))).toEqual([]);

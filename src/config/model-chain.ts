@@ -7,6 +7,7 @@ import { type OpenedModel, openWeights } from '../ml/models/hugging-face.ts';
 import { type ModelConfig, readModelConfig } from '../ml/models/model.ts';
 import { isAdapterFolder } from '../ml/models/model-folder.ts';
 import { readText } from '../ml/models/shards.ts';
+import { HelioError } from '../util/errors.ts';
 import { fetchHubModel, hubModelOf, isDownloadedModel, nameOfModel, placeOfModel } from './hub/model.ts';
 
 /** Opens a model folder that may hold a PEFT adapter, by following `base_model_name_or_path` to the full model. */
@@ -14,33 +15,67 @@ import { fetchHubModel, hubModelOf, isDownloadedModel, nameOfModel, placeOfModel
 /** Also ends a cycle of adapters. */
 const MAX_ADAPTERS = 8;
 
-/** Throws if a local path must not be read. */
+/** Throws HELIO-1007 if a local path must not be read. */
 type PathGuard = (folder: string) => void;
 
-/**
- * The `hf://` name or absolute folder of an adapter's base. PEFT stores a path as it was typed, so a relative one is
- * looked up in the working directory, and then from the adapter's folder upwards.
- */
+/** The `hf://` name or absolute folder of an adapter's base. */
 function baseOf(adapter: string, depth: number, guard?: PathGuard): string {
   const file = path.join(adapter, ADAPTER_CONFIG);
   const remedy = 'Set base_model_name_or_path to the folder of the base model, or to its Hub name OWNER/NAME.';
   if (depth >= MAX_ADAPTERS)
     throw unusableModel(file, `its base lies below more than ${MAX_ADAPTERS} adapters, or they form a cycle`, remedy);
   const { base, revision } = readAdapterConfig(adapter);
-  // An absolute path is checked before it is accessed, because it may be a network share.
-  if (path.isAbsolute(base)) guard?.(base);
-  // An adapter from the Hub must not select files of this machine.
-  const starts = isDownloadedModel(adapter) ? [] : [process.cwd(), ...withAncestors(adapter)];
-  const local = starts
-    .map((start) => path.resolve(start, base))
-    .find(
-      (folder) =>
-        folder !== adapter && ['config.json', ADAPTER_CONFIG].some((name) => existsSync(path.join(folder, name))),
+  const onHub = (): string | undefined => hubModelOf(revision === undefined ? base : `${base}@${revision}`);
+  if (isDownloadedModel(adapter)) {
+    const found = onHub();
+    if (found !== undefined) return found;
+    throw unusableModel(
+      file,
+      `its base is ${JSON.stringify(base)}, but an adapter from the Hub must not select a local folder`,
+      `Copy the adapter to another folder. ${remedy}`,
     );
-  const found = local ?? hubModelOf(revision === undefined ? base : `${base}@${revision}`);
-  if (local !== undefined || found === undefined) guard?.(local ?? path.resolve(adapter, base));
+  }
+  const permit = (folder: string | undefined): void => {
+    if (guard === undefined || (folder !== undefined && isAllowed(guard, folder))) return;
+    // One message covers missing and forbidden folders, so that a submitter cannot probe the disk.
+    throw new HelioError(
+      'HELIO-1007',
+      `${file} names the base ${JSON.stringify(base)}, which is not inside the host's data folders.`,
+      remedy,
+    );
+  };
+  // An absolute path is checked before it is accessed, because it may be a network share.
+  if (path.isAbsolute(base)) permit(base);
+  const local = localBaseOf(adapter, base);
+  const found = local ?? onHub();
+  if (found === local) permit(local);
   if (found === undefined) throw unusableModel(file, `its base model ${JSON.stringify(base)} was not found`, remedy);
   return found;
+}
+
+/**
+ * PEFT stores a path as it was typed, and resolves it in the working directory. Failing that, the folders above the
+ * adapter are tried. Output folders are often named after the base, so one that contains the adapter is skipped.
+ */
+function localBaseOf(adapter: string, base: string): string | undefined {
+  const holdsModel = (folder: string): boolean =>
+    existsSync(path.join(folder, 'config.json')) && !isAdapterFolder(folder);
+  const typed = path.resolve(base);
+  if (holdsModel(typed) || (typed !== adapter && isAdapterFolder(typed))) return typed;
+  const above = withAncestors(adapter);
+  return above
+    .map((start) => path.resolve(start, base))
+    .find((folder) => !above.includes(folder) && holdsModel(folder));
+}
+
+function isAllowed(guard: PathGuard, folder: string): boolean {
+  try {
+    guard(folder);
+    return true;
+  } catch (error) {
+    if (error instanceof HelioError && error.code === 'HELIO-1007') return false;
+    throw error;
+  }
 }
 
 const withAncestors = (folder: string): readonly string[] =>

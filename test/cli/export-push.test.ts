@@ -4,14 +4,14 @@
  */
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest';
 import { exportModel } from '../../src/cli/commands/export.ts';
-import { uploadTarget } from '../../src/config/hub/upload.ts';
+import { uploadTarget, uploadToHub } from '../../src/config/hub/upload.ts';
 import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
 import { modelCard } from '../../src/report/model-card.ts';
 import { savePreparation, saveTrained } from '../../src/run/checkpoints/save-model.ts';
@@ -120,6 +120,18 @@ it('uploads the model and its card to a new private repository, and nothing else
   expect(card).toContain('from_pretrained("ada/tiny")');
   expect(card).toContain('`diary.txt`');
   expect(card).not.toContain(scratch);
+});
+
+it('announces the whole size of a file above 4 GiB', async () => {
+  const file = path.join(scratch, 'sparse.gguf');
+  writeFileSync(file, '');
+  truncateSync(file, 5e9);
+  // The refusal ends the upload before the client hashes five gigabytes.
+  const preupload = vi.spyOn(ROUTES, 'POST /api/models/ada/tiny/preupload/main').mockReturnValue(403);
+  const target = { repo: 'ada/tiny', hubUrl: endpoint(), accessToken: 'hf_right' };
+  const upload = { files: [{ name: 'a.gguf', file }], title: 'a', isPublic: false, supersedes: () => false, say() {} };
+  await expect(uploadToHub(target, upload)).rejects.toThrow(/status 403/);
+  expect(JSON.parse(preupload.mock.calls[0][0]).files[0].size).toBe(5e9);
 });
 
 it('describes a GGUF upload as one', async () => {

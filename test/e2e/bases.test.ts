@@ -1,6 +1,7 @@
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
+import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { bytesOf } from '../../src/util/files.ts';
 import { folderOf } from '../ml/models/bases.ts';
@@ -51,6 +52,24 @@ describe.each([
     expect(config(`${name}-lora`)).toMatchObject(kept);
   });
 });
+
+it.each([
+  ['llama-tied-mqa', 'int8'],
+  ['llama-untied-mha', 'none'],
+])(
+  'trains the embedding and head of %s beside LoRA, with quantization %s',
+  async (name, quantization) => {
+    makeBase(name);
+    const model = { base: name, lora: { rank: 2, targets: ['q_proj', 'embed_tokens', 'lm_head'] }, quantization };
+    const inner = { optimizer: 'adamw', rate: 0.02, warmUpSteps: 2 };
+    const { validationLoss } = await train(name, { model, context: 4, inner });
+    expect(validationLoss.after!).toBeLessThan(validationLoss.before! - 0.2);
+    const [before, after] = [name, `runs/${name}`].map((each) => loadWeights(path.join(folder, each)).parameters);
+    for (const [tensor, values] of before!)
+      expect(values.join() !== after!.get(tensor)!.join(), tensor).toBe(/q_proj|embed_tokens|lm_head/.test(tensor));
+  },
+  240_000,
+);
 
 describe('a base model in bfloat16', { timeout: 240_000 }, () => {
   it('is sent as stored and only once, and trains exactly like its float32 copy', async () => {
@@ -106,11 +125,7 @@ describe('evaluating an external base model', { timeout: 240_000 }, () => {
 describe('rejects a context length that the base model does not support', { timeout: 240_000 }, () => {
   it.each([
     ['gpt2-unscaled', 17, /context is 17, but the base model supports only 16 positions.*16 or less/s],
-    [
-      'mistral-window',
-      6,
-      /context 6 is longer than the model's attention window of 5 tokens.*Set context to 5 or less/s,
-    ],
+    ['mistral-window', 17, /context is 17, but the base model supports only 16 positions/],
   ])('%s: %i', async (name, context, message) => {
     makeBase(name);
     const file = path.join(folder, 'long.yaml');

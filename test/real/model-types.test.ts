@@ -64,7 +64,9 @@ describe.skipIf(PYTHON === undefined)('bases and exports, against transformers a
   let root: string;
   const notices = new Map<string, readonly string[]>();
   const reference = (step: string) =>
-    promisify(execFile)(PYTHON!, [path.join(import.meta.dirname, 'model_types_reference.py'), step, root]);
+    promisify(execFile)(PYTHON!, [path.join(import.meta.dirname, 'model_types_reference.py'), step, root], {
+      env: { ...process.env, PYTHONPATH: path.resolve(import.meta.dirname, '../../python/src') },
+    });
 
   beforeAll(async () => {
     root = mkdtempSync(path.join(tmpdir(), 'heliotrope-model-types-'));

@@ -12,6 +12,7 @@ from pathlib import Path
 import peft
 import torch
 import transformers
+from heliotrope.builtin.models.safe_config import safe_config
 from safetensors.torch import load_file, save_file
 from transformers import AutoConfig, AutoModelForCausalLM, AutoModelForImageTextToText
 from transformers.integrations.finegrained_fp8 import Fp8Dequantize
@@ -160,7 +161,7 @@ def assert_logits(model, expected, what):
 
 def check(folder):
     job = json.loads((folder / "job.json").read_text())
-    model = AutoModelForCausalLM.from_config(AutoConfig.for_model(**job["config"]), dtype=torch.float32).eval()
+    model = AutoModelForCausalLM.from_config(safe_config(job["config"]), dtype=torch.float32).eval()
     missing, unexpected = model.load_state_dict(load_file(folder / "wire.safetensors"), strict=False)
     assert (missing, unexpected) == (["lm_head.weight"] * model.config.tie_word_embeddings, []), (missing, unexpected)
     before = load_file(folder / "expected.safetensors")["logits"]

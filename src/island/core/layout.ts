@@ -16,7 +16,7 @@ import {
 } from '../../ml/models/model.ts';
 import type { Quantization } from '../../ml/models/quantization.ts';
 import { safeConfig } from '../../ml/models/text-config.ts';
-import { readTransformersConfig } from '../../ml/models/transformers.ts';
+import { modelTypeOf, readTransformersConfig } from '../../ml/models/transformers.ts';
 import { countParameters, elementsOf, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
 import { type InnerOptimizer, momentName } from '../../ml/training/optimizer.ts';
 import { type Schedule, summedFactors } from '../../ml/training/schedule.ts';
@@ -43,7 +43,8 @@ export function modelOf(job: Job, data: DataSizes): ModelConfig {
 
 function languageModelOf({ model, context }: Job, vocabularySize: number): LanguageConfig {
   const bare = model.config === undefined ? freshModelOf(model, context, vocabularySize) : baseModelOf(model);
-  if (bare.vocabularySize < vocabularySize) {
+  const extraTokens = needsPyTorch(bare) ? (modelTypeOf(bare).extraTokens ?? 0) : 0;
+  if (bare.vocabularySize + extraTokens < vocabularySize) {
     throw new HelioError(
       'HELIO-1002',
       `The tokenizer has ${vocabularySize} tokens, but the base model's vocabulary has only ${bare.vocabularySize}.`,

@@ -79,7 +79,11 @@ export function applyAdapter(folder: string, base: OpenedModel, baseName: string
         ...origin,
         adapters: { base: origin.adapters?.base ?? baseName, changes },
       }),
-      notices: [...(base.notices ?? []), ...(skipped.length > 0 ? [unused] : [])],
+      notices: [
+        `The adapter is merged into its base ${baseName}.`,
+        ...(base.notices ?? []),
+        ...(skipped.length > 0 ? [unused] : []),
+      ],
       close() {
         file.close();
         base.close();

@@ -4,8 +4,9 @@ import { inStoredPrecision, sourceOf, type TensorSource } from '../tensor/tensor
 import { concatenated, haveEqualValues, partOf } from '../tensor/tensor-views.ts';
 import { type ConfigReader, objectReader, unusableModel } from './config-reader.ts';
 import { dequantized } from './dequantize.ts';
+import { readText } from './shards.ts';
 import { blockOf, compactShapes, describeTensors } from './tensor-shapes.ts';
-import { isWrapper, type JsonObject, safeConfig } from './text-config.ts';
+import { isWrapper, type JsonObject, UNSAFE_KEY } from './text-config.ts';
 import { HEAD, modelTypeOf, readTransformersConfig, type TransformersConfig, transformers } from './transformers.ts';
 
 /** Translates between the tensors of a published checkpoint and the `state_dict()` of its text model. */
@@ -14,7 +15,7 @@ type Tensors = ReadonlyMap<string, TensorSource>;
 
 /** What is needed to save a text model in the layout of the checkpoint that it came from. */
 export interface CheckpointLayout {
-  /** The whole config.json. */
+  /** The whole config.json, from {@link parseKeepingFloats}. */
   readonly config: JsonObject;
   /** Where each parameter is stored: under one name, or as consecutive parts with `partShape`. */
   readonly places: ReadonlyMap<string, Place>;
@@ -79,7 +80,7 @@ export function readTextModel(
   if (others.size > 0)
     notices.push(`The text model does not use ${describeTensors([...others.keys()])}. Exports keep them unchanged.`);
   const model = { ...described, ...readTransformersConfig(text, shapes) };
-  return { model, sources, layout: { config: config.json, places, others }, notices };
+  return { model, sources, layout: { config: parseKeepingFloats(readText(config.file)), places, others }, notices };
 }
 
 /** The head always gets a place, because an adapter may untie it. */
@@ -150,16 +151,25 @@ export function storedTensors(
   return new Map([...own, ...others].map(([name, source]) => [name, inStoredPrecision(source)]));
 }
 
-/** The checkpoint's config.json for {@link storedTensors}. Trained weights are float32, and so is the loaded model. */
-export function storedConfig(
-  { config }: CheckpointLayout,
-  { tied, vocabularySize, textConfig }: TransformersConfig,
-): JsonObject {
+/** Keeps `30.0` as written. JavaScript would save it as `30`, and `transformers` rejects an integer in a float field. */
+function parseKeepingFloats(text: string): JsonObject {
+  const { rawJSON } = JSON as unknown as { rawJSON(source: string): object };
+  return JSON.parse(text, (_, value: unknown, context?: { readonly source: string }) =>
+    Number.isInteger(value) && /[.e]/i.test(context!.source) ? rawJSON(context!.source) : value,
+  );
+}
+
+/** The text of config.json for {@link storedTensors}. Trained weights are float32, and so is the loaded model. */
+export function storedConfig({ config }: CheckpointLayout, { tied, vocabularySize }: TransformersConfig): string {
   const common = { tie_word_embeddings: tied, dtype: 'float32' };
   const own = { ...common, vocab_size: vocabularySize };
   const whole = isWrapper(config)
     ? { ...config, ...common, text_config: { ...(config.text_config as JsonObject), ...own } }
-    : { ...textConfig, ...own };
-  const inFloat32 = (key: string, value: unknown): unknown => (/^(torch_)?dtype$/.test(key) ? 'float32' : value);
-  return JSON.parse(JSON.stringify(safeConfig(whole), inFloat32));
+    : { ...config, ...own };
+  const replace = (key: string, value: unknown): unknown => {
+    if (UNSAFE_KEY.test(key)) return undefined;
+    if (key === 'tie_embedding') return tied;
+    return key === 'dtype' || key === 'torch_dtype' ? 'float32' : value;
+  };
+  return `${JSON.stringify(whole, replace, 2)}\n`;
 }

@@ -54,7 +54,7 @@ export function saveWeights(
   shardBytes: number = SHARD_BYTES,
 ): void {
   if (needsPyTorch(model) && origin.layout !== undefined) {
-    writeFileAtomic(path.join(folder, 'config.json'), json(storedConfig(origin.layout, model)));
+    writeFileAtomic(path.join(folder, 'config.json'), storedConfig(origin.layout, model));
     for (const [name, bytes] of origin.companions ?? []) writeFileAtomic(path.join(folder, name), bytes);
     return writeShards(folder, storedTensors(origin.layout, model, parameters), shardBytes);
   }

@@ -17,6 +17,8 @@ export interface ModelType {
   readonly wrapperLoadsAsText?: boolean;
   /** The module that holds everything but the head. Default: `model`. */
   readonly root?: string;
+  /** Tokens that the published tokenizer has beyond the embedding, such as an image placeholder in a text-only model. */
+  readonly extraTokens?: number;
   /** Last name components of persistent buffers, which are stored but never trained. */
   readonly buffers?: readonly string[];
   /** Modules that have a weight matrix but are no `nn.Linear`, so that LoRA cannot adapt them. */

@@ -6,7 +6,7 @@ import { MODEL_TYPES } from './model-types.ts';
 export type JsonObject = Readonly<Record<string, unknown>>;
 
 /** Keys with which `transformers` would import code, fetch a kernel or open another file. */
-const UNSAFE_KEY =
+export const UNSAFE_KEY =
   /^_|_implementation|^(auto_map|custom_pipelines|custom_generate|trust_remote_code|quantization_config|kernel_config|transformers_weights|configuration_files|gguf_file)$|(^|_)kernels$|name_or_path$/;
 
 /** A copy without unsafe keys, at any depth. */

@@ -4,6 +4,7 @@ import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import { BESIDE, type FilesBeside } from '../../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../../data/tokenizer.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { configReader } from './config-reader.ts';
 import type { LanguageConfig, TokenIds } from './model.ts';
 import { requireTokenizerFile } from './model-folder.ts';
 import { readText } from './shards.ts';
@@ -27,9 +28,14 @@ export function loadFolderTokenizer(folder: string): FolderTokenizer {
 /** Reads the companion files of a `tokenizer.json`, such as `tokenizer_config.json`. */
 export function filesBeside(tokenizerFile: string): FilesBeside {
   const places = BESIDE.map((name) => [name, path.join(path.dirname(tokenizerFile), name)] as const);
-  return Object.fromEntries(
+  const files = Object.fromEntries(
     places.filter(([, place]) => existsSync(place)).map(([name, place]) => [name, readText(place)]),
   );
+  // Some multimodal checkpoints keep the chat template only in their processor's file.
+  const legacy = path.join(path.dirname(tokenizerFile), 'chat_template.json');
+  if (!existsSync(legacy) || files['tokenizer_config.json']?.match(/"chat_template"\s*:\s*["[]/)) return files;
+  const template = configReader(readText(legacy), legacy).value('chat_template');
+  return typeof template === 'string' ? { 'chat_template.jinja': template, ...files } : files;
 }
 
 const json = (value: unknown): string => `${JSON.stringify(value, null, 2)}\n`;

@@ -1,4 +1,3 @@
-import path from 'node:path';
 import { hubNameOf, placeOfModel, resolveModelName } from '../../config/hub/model.ts';
 import { fetchModel } from '../../config/model-chain.ts';
 import { readRunFile } from '../../config/run-file.ts';
@@ -31,7 +30,8 @@ const withHub = ({ code, what, remedy }: HelioError): HelioError =>
 
 /** Like {@link readRunFile}, but first downloads the base model, on which some defaults depend. */
 export async function readRunFileAndBase(file: string, islands?: number): Promise<ReturnType<typeof readRunFile>> {
-  const { base } = readRunFile(file).job.model;
-  if (base !== undefined) await fetchModel(base, path.dirname(file));
+  const { job, folder } = readRunFile(file);
+  const { base } = job.model;
+  if (base !== undefined) await fetchModel(base, folder);
   return readRunFile(file, islands);
 }

@@ -7,6 +7,7 @@ import path from 'node:path';
 import { generate } from 'selfsigned';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import { fetchHubModel, hubNameOf, placeOfModel, resolveModelName } from '../../../src/config/hub/model.ts';
+import { modelChain } from '../../../src/config/model-chain.ts';
 
 /** A mock of the Hugging Face Hub: it serves small files, and redirects large ones to a second server. */
 
@@ -18,6 +19,7 @@ const config = Buffer.from(
   }),
 );
 const bert = Buffer.from('{"model_type": "bert"}');
+const adapter = Buffer.from('{"peft_type": "LORA", "base_model_name_or_path": "sun/small"}');
 const weights = Buffer.alloc(200_000, 7);
 const hashOfBlob = (content: Buffer): string =>
   createHash('sha1').update(`blob ${content.length}\0`).update(content).digest('hex');
@@ -53,6 +55,10 @@ const LISTS: Readonly<Record<string, unknown>> = {
     file('model.safetensors', weights, 'a'.repeat(40), sha256),
   ],
   'sun/bert': [file('config.json', bert, hashOfBlob(bert)), file('model.safetensors', weights, 'a'.repeat(40), sha256)],
+  'sun/adapter': [
+    file('adapter_config.json', adapter, hashOfBlob(adapter)),
+    file('adapter_model.safetensors', weights, 'a'.repeat(40), sha256),
+  ],
   'sun/bare': [file('model.safetensors', weights, 'a'.repeat(40), sha256)],
   'sun/odd': { error: 'maintenance' },
 };
@@ -72,6 +78,7 @@ beforeAll(async () => {
     const [, name] = /^\/api\/models\/([^/]+\/[^/]+)\/tree\/main$/.exec(url) ?? [];
     if (name !== undefined && LISTS[name] !== undefined) return response.end(JSON.stringify(LISTS[name]));
     if (url.endsWith('.safetensors')) return response.writeHead(302, { location: `${origin(store)}/weights` }).end();
+    if (url.endsWith('/adapter_config.json')) return response.end(adapter);
     if (url.endsWith('/config.json')) return response.end(url.includes('bert') ? bert : config);
     return response.writeHead(name === 'sun/gated' ? 401 : 404).end();
   });
@@ -107,6 +114,13 @@ const fetched = (name: string, more: object = {}): Promise<void> =>
   });
 
 describe('a model of the Hub', () => {
+  it('may be an adapter of another one', async () => {
+    await fetched('sun/adapter');
+    const places = ['hf://sun/adapter', 'hf://sun/small'].map((name) => placeOfModel(name, ''));
+    expect(readFileSync(path.join(places[0]!, 'adapter_model.safetensors')).equals(weights)).toBe(true);
+    expect(modelChain(places[0]!)).toEqual(places);
+  });
+
   it('is downloaded once, with its config and tokenizer', async () => {
     await fetched('sun/small');
     const place = placeOfModel('hf://sun/small', '/elsewhere');

@@ -53,11 +53,11 @@ describe.each(Object.keys(NOTED))('every key of the config of a %s', (family) =>
     expect(of('honoured').length).toBeGreaterThan(6);
   });
 
-  it('is rejected if it is unknown', () => {
-    expect(() => read({ ...config, attention_sinks: true })).toThrow(
-      /attention_sinks is true, but this key is not supported/,
-    );
-    expect(() => read({ ...config, attention_sinks: null, _name_or_path: '/elsewhere' })).not.toThrow();
+  it('keeps the model off the embedded engine if it is unknown', () => {
+    const unknown = () => read({ ...config, attention_sinks: true });
+    if (family === 'gpt2') expect(unknown).toThrow(/attention_sinks is true, but this key is not supported/);
+    else expect(unknown()).toMatchObject({ architecture: 'transformers', unsupported: 'attention_sinks true' });
+    expect(read({ ...config, attention_sinks: null, _name_or_path: '/elsewhere' }).architecture).toBe(family);
   });
 });
 
@@ -66,15 +66,16 @@ describe('rotary positions', () => {
   const stretched = (rope: object) => () => read({ ...config, rope_parameters: { rope_theta: 100, ...rope } });
 
   it.each([
-    [
-      'longrope',
-      { rope_type: 'longrope', factor: 4 },
-      /rope_type is "longrope", but must be default or linear or dynamic/,
-    ],
+    { rope_type: 'longrope', factor: 4 },
+    { rope_type: 'default', partial_rotary_factor: 0.5 },
+    { full_attention: { rope_type: 'default' } },
+  ])('are left to transformers with %j', (rope) => {
+    expect(stretched(rope)()).toMatchObject({ architecture: 'transformers', textConfig: { rope_parameters: rope } });
+  });
+
+  it.each([
     ['no factor', { rope_type: 'linear' }, /factor is missing, but must be a number/],
     ['a factor of zero', { rope_type: 'linear', factor: 0 }, /factor is 0, but must be a number above 0/],
-    ['partial rotation', { rope_type: 'default', partial_rotary_factor: 0.5 }, /partial_rotary_factor is 0.5/],
-    ['per-layer-type settings', { full_attention: { rope_type: 'default' } }, /full_attention is .*not supported/],
     [
       'bounds in the wrong order',
       { rope_type: 'llama3', factor: 2, low_freq_factor: 4, high_freq_factor: 1 },

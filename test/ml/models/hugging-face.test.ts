@@ -150,7 +150,7 @@ describe('an invalid model folder', () => {
       'an unknown architecture',
       'model_type',
       'bert',
-      /model_type is "bert", but must be llama, gpt2, mistral, qwen2, qwen3, heliotrope-mlp/,
+      /model_type is "bert", but a base must be a causal language model/,
     ],
     ['another activation', 'activation_function', 'relu', /activation_function is "relu", but must be "gelu_new"/],
     ['a negative size', 'n_layer', -3, /n_layer is -3, but must be a whole number from 1 to 1024/],

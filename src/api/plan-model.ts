@@ -1,10 +1,10 @@
 /** Sizes the model that `plan` is asked about. */
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { openModel } from '../config/model-chain.ts';
 import { readSource } from '../config/source-file.ts';
 import { activeParameters, type BaseFormat, trainingBytes } from '../island/core/model-cost.ts';
 import { configReader } from '../ml/models/config-reader.ts';
-import { openWeights } from '../ml/models/hugging-face.ts';
 import {
   isLanguage,
   type LanguageConfig,
@@ -89,7 +89,7 @@ function configOf(model: string): LanguageConfig {
     );
   if (!needsPyTorch(config)) return config;
   try {
-    return openWeights(path.dirname(file)).model as LanguageConfig;
+    return openModel(path.dirname(file)).model as LanguageConfig;
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
     throw new HelioError(

@@ -12,10 +12,10 @@ import { strToU8, zipSync } from 'fflate';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type Build, chooseBuilds, PACKAGES } from '../../src/accelerator/install/builds.ts';
 import { checkPytorch } from '../../src/accelerator/install/check.ts';
-import { findManaged, markInUse, pytorchFolder } from '../../src/accelerator/install/environment.ts';
+import { findManaged, markInUse, pytorchFolder, recordFile } from '../../src/accelerator/install/environment.ts';
 import { download, listFiles } from '../../src/accelerator/install/index-client.ts';
 import { readIndexSettings } from '../../src/accelerator/install/index-settings.ts';
-import { installWithConsent } from '../../src/accelerator/install/obtain.ts';
+import { installWithConsent, obtainPytorch } from '../../src/accelerator/install/obtain.ts';
 import { UV_VERSION, UV_WHEELS } from '../../src/accelerator/install/uv.ts';
 import { emptyHome, localIndex, requireLogin } from '../accelerator/local-index.ts';
 
@@ -118,6 +118,24 @@ describe.runIf(process.platform === 'linux')('the managed PyTorch install', () =
     expect(folders()).toHaveLength(1);
     expect(await start('remove').done).toEqual(outcome(0, 'Deleted'));
     expect(readdirSync(environment.HOME, { recursive: true })).toEqual(['pytorch', 'pytorch/install.lock']);
+  });
+
+  it('adds a package to the install of an earlier version, in the same environment', async () => {
+    const { environment, install, start, folders } = await setUp();
+    await install();
+    const { installed } = findManaged(environment)!;
+    const files = (): string[] => globSync(`${pytorchFolder(environment)}/env-*/lib/*/site-packages/bitsandbytes*`);
+    for (const file of files()) rmSync(file, { recursive: true });
+    const packages = PACKAGES.filter((pin) => !pin.startsWith('bitsandbytes'));
+    writeFileSync(recordFile(environment), JSON.stringify({ ...installed, packages }));
+    expect(await start('install', '--cpu').done).toEqual({
+      status: 1,
+      output: expect.stringContaining('lacks bitsandbytes'),
+    });
+    expect(files()).toEqual([]);
+    await obtainPytorch([CPU], { environment, say: () => {}, confirm: async () => true, upgrades: true });
+    expect(files()).not.toEqual([]);
+    expect([findManaged(environment)!.installed, folders()]).toEqual([installed, [installed.folder]]);
   });
 
   it("installs PyPI's build when PyTorch's index is down, whatever uv's other variables say", async () => {

@@ -34,6 +34,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
     fact('time', `about ${duration(plan.timeS)}`),
     fact('energy', `about ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)} (${plan.energyMethod})`),
     ...readingLines(plan.columns ?? []).map((line, i) => fact(i === 0 ? 'columns' : '', line)),
+    ...(plan.chosen === undefined ? [] : [`  ${plan.chosen}`]),
     ...plan.warnings.map((warning) => `  warning: ${warning}`),
   ];
 }

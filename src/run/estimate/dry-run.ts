@@ -52,6 +52,8 @@ export interface Plan {
   readonly energyWh: number;
   readonly energyMethod: string;
   readonly gCO2e: number;
+  /** The settings that were derived from the data, as a sentence. */
+  readonly chosen?: string | undefined;
   readonly warnings: readonly string[];
 }
 
@@ -150,6 +152,7 @@ export async function planRun(
     energyWh: energy.energyWh,
     energyMethod: energy.energyMethod,
     gCO2e: energy.gCO2e,
+    chosen: prepared.chosen,
     warnings: [
       ...keyWarnings(runFileText(file), prepared),
       ...warningsOf(prepared, tokens, job.islands * memoryPerIslandBytes + coordinatorMemoryBytes, cores),

@@ -3,6 +3,7 @@ import type { Gpu } from '../../../src/accelerator/gpus/gpu.ts';
 import { chooseBuilds, thisMachine } from '../../../src/accelerator/install/builds.ts';
 import { countsOf } from '../../../src/config/checks/memory-checks.ts';
 import { readRunFile, resolveRunFile } from '../../../src/config/run-file.ts';
+import { countLocalDevices } from '../../../src/run/engine/local-devices.ts';
 import { measureSelection } from '../../../src/run/engine/measure-machine.ts';
 import type { EngineOptions } from '../../../src/run/engine/options.ts';
 import type { ProbeResult } from '../../../src/run/engine/probe.ts';
@@ -10,6 +11,7 @@ import { runWithFallback } from '../../../src/run/engine/run-with-fallback.ts';
 import { type KnownRun, type SelectionContext, selectEngine } from '../../../src/run/engine/select-engine.ts';
 import { describeSelection, readSelection, selectionArguments } from '../../../src/run/engine/selection.ts';
 import { HelioError } from '../../../src/util/errors.ts';
+import { largeJob } from '../../island/large-job.ts';
 
 const rtx = (selector: string): Gpu => ({
   vendor: 'nvidia',
@@ -198,4 +200,63 @@ it.each([
   expect([ending, said]).toEqual(
     ran.length === 1 ? [code, []] : ['finished', ['using the embedded engine on the CPU. Python stopped.']],
   );
+});
+
+describe('a run that needs PyTorch', () => {
+  const job = largeJob({ quantization: 'nf4' });
+  const run = { job, counts: { trained: 1, frozen: 1 } };
+
+  it.each([
+    [{}, { confirm }, ON_CPU],
+    [{ device: 'cpu' }, { gpus, confirm }, ON_CPU],
+    [{}, { gpus, confirm }, ON_GPU],
+    [{}, { gpus, confirm, results: { [ON_GPU]: WRONG } }, ON_CPU],
+  ] as const)('installs it with %j, however small the run is (%#)', async (options, setup, expected) => {
+    expect(await select(options, { ...setup, run })).toMatchObject({
+      chosen: [expected],
+      downloads: 1,
+      selections: [{ mayFallBack: false }],
+    });
+  });
+
+  it.each([
+    [{}, 'pytorch install'],
+    [{ engine: 'embedded' }, 'Remove --engine embedded'],
+    [{ device: 'webgpu' }, 'Remove --device webgpu'],
+  ] as const)('never gets the embedded engine with %j', async (options, remedy) => {
+    await expect(select(options, { gpus, run })).rejects.toMatchObject({
+      what: expect.stringContaining('nf4'),
+      remedy: expect.stringContaining(remedy),
+    });
+  });
+
+  it.each([
+    ['switches a CPU island to it', job, {}, true, ['pytorch']],
+    ['does not fall back if the model cannot fit', job, { gpus, confirm }, false, ['HELIO-2003']],
+    ['unlike other runs', largeJob(), { gpus, confirm }, false, ['embedded']],
+  ])('%s', async (_, previewed, setup, fits, expected) => {
+    const seen: string[] = [];
+    const selectPyTorch = async () => (await select({}, { confirm, run })).selections[0];
+    const island = { signal: new AbortController().signal, log() {}, data: { kind: 'delivered' }, selectPyTorch };
+    await runWithFallback(
+      (await select({}, setup)).selections[0]!,
+      island as never,
+      async ({ review }) => {
+        seen.push((await review?.({ job: previewed }))?.kind ?? 'rejoined');
+        return 'finished';
+      },
+      async () => (fits ? undefined : Promise.reject(new HelioError('HELIO-2003', 'Too large.', 'Use nf4.'))),
+    ).catch((error: HelioError) => seen.push(error.code));
+    expect(seen).toEqual(expected);
+  });
+});
+
+it.each([
+  [{}, 2],
+  [{ device: 'cpu' }, 1],
+  [{ engine: 'embedded' }, 1],
+] as const)('with %j, two GPUs count as %i local devices', async (options, count) => {
+  const linux = { ...thisMachine(), platform: 'linux', arch: 'x64', glibc: '2.36' } as const;
+  const machine = { gpus: async () => [rtx('0'), rtx('1')], builds: (all: readonly Gpu[]) => chooseBuilds(all, linux) };
+  expect(await countLocalDevices(options, {}, machine)).toBe(count);
 });

@@ -1,0 +1,126 @@
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { helloOf } from '../../../src/island/core/handshake.ts';
+import type { IslandPlatform } from '../../../src/island/core/platform.ts';
+import { openWebSocket } from '../../../src/island/node/transport/web-socket-wire.ts';
+import { IslandSession } from '../../../src/island/runtime.ts';
+import { ReconnectingConnection } from '../../../src/island/transport/reconnecting-connection.ts';
+import { newIdentity } from '../../../src/protocol/identity.ts';
+import type { Job } from '../../../src/protocol/run-file/run-file.ts';
+import { CAPABILITIES } from '../../../src/protocol/versions.ts';
+import { HelioError } from '../../../src/util/errors.ts';
+import { largeJob } from '../../island/large-job.ts';
+import { hosted, Puppet, RUN } from '../hosted.ts';
+
+const OLDER = ['receipts', 'fetch', 'tables', 'text', 'stream', 'rl'];
+const PLATFORM: IslandPlatform = {
+  name: 'attic',
+  identity: await newIdentity(),
+  invitation: null,
+  software: 'test',
+  threads: 1,
+  engine: { device: 'cpu', onProcessor: [] },
+  kind: 'process',
+  data: { kind: 'delivered' },
+  evaluates: true,
+  stateFolder: () => '',
+  keepReceipt() {},
+  nowMs: () => performance.now(),
+  cpuS: () => 0,
+  peakMemoryBytes: () => 0,
+  trace() {},
+  say() {},
+};
+
+async function host(change: Parameters<typeof hosted>[0]) {
+  const run = await hosted(change);
+  onTestFinished(() => run.close());
+  async function answer(name: string, hello: Record<string, unknown>) {
+    const island = new Puppet(run.server.port, name);
+    await island.hello(run.invite(), hello);
+    await island.until(() => island.told.length > 1);
+    island.close();
+    return island.told[1];
+  }
+  return { ...run, answer };
+}
+
+const refusal = (text: string) => ({ kind: 'refused', code: 'HELIO-4006', what: expect.stringContaining(text) });
+
+it.each([
+  ['transformers', largeJob({ tensors: {} }), false],
+  ['nf4', largeJob({ quantization: 'nf4' }), false],
+  ['DPO', largeJob({}, { dpo: { beta: 0.1 } }), false],
+  ['modulesToSave', largeJob({ lora: { rank: 2, alpha: 2, modulesToSave: ['lm_head'] } }), true],
+])('a run with %s admits only islands that support it', async (feature, job, admitsTabs) => {
+  const { answer } = await host({ job });
+  expect(await answer('old', { capabilities: OLDER })).toMatchObject(refusal(feature));
+  expect(await answer('new', { capabilities: CAPABILITIES })).toMatchObject({ preview: { job: { model: job.model } } });
+  const { capabilities } = await helloOf({ ...PLATFORM, kind: 'tab' }, 'nonce', RUN);
+  expect(await answer('tab', { capabilities, host: 'tab' })).toMatchObject(
+    admitsTabs ? { kind: 'admitted' } : refusal('browser tab'),
+  );
+});
+
+it.each([
+  [false, { kind: 'admitted' }],
+  [true, refusal('read the run')],
+])('an older island may train on tokens of text reader 4, but not read files (private: %s)', async (own, expected) => {
+  const job = largeJob({}, { data: { ...largeJob().data, private: own } as Job['data'] });
+  const { answer } = await host({ job, preparation: '{"reader":4}' });
+  expect(await answer('old', { capabilities: OLDER })).toMatchObject(expected);
+});
+
+describe('before the download', () => {
+  async function join(platform: Partial<IslandPlatform>) {
+    const run = await host({ job: largeJob(), base: new Uint8Array(1_000) });
+    const routes = [
+      { url: `ws://127.0.0.1:${run.server.port}/v1/run`, fingerprint: undefined, localAddress: undefined },
+    ];
+    const wires: ReturnType<typeof openWebSocket>[] = [];
+    const connection = new ReconnectingConnection({
+      openWire(route, handlers) {
+        wires.push(openWebSocket(route, handlers));
+        return wires.at(-1)!;
+      },
+      routes,
+      patienceS: 60,
+      log() {},
+    });
+    onTestFinished(() => connection.close());
+    const sent: string[] = [];
+    const send = connection.send.bind(connection);
+    connection.send = (message) => {
+      sent.push(message.kind);
+      send(message);
+    };
+    const trainer = { prepare: () => Promise.reject(new Error('The model has arrived.')) };
+    const island = { ...PLATFORM, invitation: await run.invite(), ...platform };
+    return { sent, wires, ended: new IslandSession(island, connection, trainer as never, {} as never).run() };
+  }
+  const refuse = (): never => {
+    throw new HelioError('HELIO-2003', 'It does not fit.', 'Use another machine.');
+  };
+
+  it.each([{ review: async () => refuse() }, { requireMemory: refuse }])('an island can decline', async (platform) => {
+    const { ended, sent } = await join(platform);
+    await expect(ended).rejects.toThrow('It does not fit');
+    expect(sent).toEqual(['hello']);
+  });
+
+  it('an install may outlast the connection', async () => {
+    const installed = Promise.withResolvers<void>();
+    let reviews = 0;
+    const { ended, sent, wires } = await join({
+      review() {
+        reviews++;
+        return installed.promise;
+      },
+    });
+    await expect.poll(() => reviews).toBe(1);
+    wires[0]!.terminate();
+    await expect.poll(() => sent).toEqual(['hello', 'hello']);
+    installed.resolve();
+    await expect(ended).rejects.toThrow('The model has arrived');
+    expect([reviews, sent]).toEqual([1, ['hello', 'hello', 'resume']]);
+  });
+});

@@ -1,0 +1,103 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { PLAN_DEFAULTS, type PlanOptions, planResultOf, planTraining } from '../../src/api/plan.ts';
+import { requireTrainableJob } from '../../src/config/checks/engine-checks.ts';
+import { requireTabMemory } from '../../src/island/browser/memory-limit.ts';
+import { islandMemoryNeed } from '../../src/island/core/memory-need.ts';
+import { DEFAULT_BASE_CACHE_BYTES } from '../../src/island/node/storage/base-cache.ts';
+import { maxDownloadBytes } from '../../src/island/transport/download-limits.ts';
+import { LeaseMonitor } from '../../src/market/agents/tenant/lease-monitor.ts';
+import { type Conditions, wantsFor } from '../../src/market/agents/tenant/requirements.ts';
+import { screen } from '../../src/market/core/matching/screen.ts';
+import type { Offer } from '../../src/market/core/model/state.ts';
+import { capabilityAttributes, type OfferTerms, orderRequirementsSchema } from '../../src/market/core/model/terms.ts';
+import { offeredCapabilities } from '../../src/run/engine/offered-capabilities.ts';
+import { EMBEDDED_CPU } from '../../src/run/engine/selection.ts';
+import { whyUnverifiable } from '../../src/run/verification/verifiable.ts';
+import { BEGIN_S, keyOf, OFFER, World } from '../market/world.ts';
+import { largeJob, QWEN3_8B, QWEN3_8B_PARAMETERS } from './large-job.ts';
+
+const NF4 = largeJob({ quantization: 'nf4' });
+
+describe('plan, for Qwen3-8B on 8 GB cards,', () => {
+  function plan(options: Partial<PlanOptions>) {
+    const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-plan-'));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    writeFileSync(path.join(folder, 'config.json'), JSON.stringify(QWEN3_8B));
+    const given = { islands: '4', device: 'rtx-4060', up: 20, tokens: 3e7, lora: 16, context: 2_048 } as const;
+    return planResultOf(planTraining(folder, { ...PLAN_DEFAULTS, ...given, ...options }, () => {}));
+  }
+
+  it('fits an nf4 base on one card, and exchanges only the adapter', () => {
+    const { question, plan: found, verdict } = plan({ quantization: 'nf4' });
+    // The adapter's size is PEFT's, for rank 16 on all linear layers.
+    expect(question.model).toMatchObject({ parameters: QWEN3_8B_PARAMETERS, adapter: { parameters: 43_646_976 } });
+    expect(verdict.works).toBe(true);
+    expect(found).toMatchObject({ islands: [{ count: 4, devices: 1, fits: true }], loss: null });
+    expect(found.bytesPerMerge).toBeLessThan(43_646_976);
+  });
+
+  it.each([{ quantization: 'int8' }, { context: 8_192 }] as const)('does not fit %j', (options) => {
+    expect(plan(options).verdict).toMatchObject({ works: false, obstacles: [{ kind: 'memory' }] });
+  });
+});
+
+describe('the market, for Qwen3-8B,', () => {
+  const PC = { ...OFFER, accelerator: 'rtx4060', acceleratorMemoryGB: 8.6, attributes: capabilityAttributes(['nf4']) };
+  function fails(change: Partial<OfferTerms>, job = NF4, options: Conditions = {}) {
+    const wants = orderRequirementsSchema.parse(wantsFor(job, 1, QWEN3_8B_PARAMETERS, options));
+    return screen(new World().market, { provider: keyOf('pc'), terms: { ...PC, ...change } } as Offer, wants, BEGIN_S)
+      .fails;
+  }
+
+  it('rents a PC with an 8 GB card and 16 GB of RAM', () => {
+    expect([fails({}), fails({}, largeJob())]).toEqual([[], []]);
+  });
+
+  it('excludes machines that cannot train it, whatever else the tenant asks for', () => {
+    expect(fails({ acceleratorMemoryGB: 6.4 }, NF4, { minGpuMemory: 4 })).toEqual(['accelerator']);
+    expect(fails({}, largeJob({ quantization: 'int8' }))).toEqual(['accelerator']);
+    expect(fails({ accelerator: null, memoryGB: 4 })).toEqual(['memory']);
+    expect(fails({ attributes: { tier: 'a' } }, NF4, { attribute: { tier: 'a' } })).toEqual(['attributes']);
+  });
+
+  it('gives an island time to start PyTorch before it joins', () => {
+    const monitor = new LeaseMonitor(16e9, true);
+    const states = [0, 100, 300].map((atS) => monitor.observe({ id: 'l', provider: 'p' }, [], atS, atS)?.state);
+    expect(states).toEqual([undefined, undefined, 'not-connected']);
+  });
+
+  it('says why work is not verified', () => {
+    expect(whyUnverifiable(NF4, 0)).toMatch(/nf4.*cannot recompute/);
+    expect(whyUnverifiable(largeJob(), 0)).toBe('its base has more than 2 billion parameters');
+  });
+});
+
+it.each([
+  [{}, ['torch', 'transformers', 'peft', 'bitsandbytes'], ['transformers', 'nf4', 'dpo']],
+  [{}, ['torch', 'transformers'], ['dpo']],
+  [{}, ['bitsandbytes'], []],
+  [{ engine: 'embedded' }, ['torch'], []],
+] as const)('a provider with %j and the packages %j offers %j', async (options, found, expected) => {
+  const offered = await offeredCapabilities(EMBEDDED_CPU, options, { HELIOTROPE_PYTHON: 'python' }, async () => found);
+  expect(offered).toEqual([...expected, 'modules-to-save']);
+});
+
+it('an island downloads and caches nine billion 16-bit weights', () => {
+  expect(Math.min(maxDownloadBytes({ kind: 'base' }, undefined), DEFAULT_BASE_CACHE_BYTES)).toBeGreaterThan(18e9);
+});
+
+it('a base needs no RAM on a GPU island, and is too large for a tab', () => {
+  expect(
+    islandMemoryNeed(largeJob({ quantization: 'none' }), undefined, undefined, 'cuda')!.residentBytes,
+  ).toBeLessThan(1e9);
+  expect(() => requireTabMemory(islandMemoryNeed(largeJob(), undefined)!)).toThrow('a browser tab can use at most');
+});
+
+it('DP-SGD is refused with a feature that needs PyTorch', () => {
+  const inner = { ...NF4.inner, differentialPrivacy: { epsilon: 8 } as never };
+  expect(() => requireTrainableJob({ ...NF4, inner })).toThrow(/DP-SGD.*nf4/);
+  expect(() => requireTrainableJob(largeJob({}, { inner }))).not.toThrow();
+});

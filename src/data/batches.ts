@@ -13,6 +13,8 @@ export interface Batch {
   readonly weights: Float32Array;
   /** The sum of the loss weights: the number of targets that count toward the loss. */
   readonly count: number;
+  /** The number of preference pairs. Rows 2i and 2i + 1 are the chosen and rejected record; later rows are padding. */
+  readonly pairs?: number;
 }
 
 /** A list of batches that may be built lazily, so that only one is in memory. An array is also a BatchList. */
@@ -71,6 +73,7 @@ export function batchesOf(stream: TokenStream, batch: number, context: number, s
  * Samples one document per row, truncated or padded to the context length. Padding is masked.
  *
  * @param documents start offset of each document; the last one ends with the stream
+ * @param arePairs whether the documents are preference pairs; `batch` then counts pairs
  */
 export function documentBatchesOf(
   stream: TokenStream,
@@ -78,18 +81,28 @@ export function documentBatchesOf(
   batch: number,
   context: number,
   seed: number,
+  arePairs = false,
 ): BatchSource {
-  const epochAt = epochs(documents.length, stream.length / documents.length, seed, () => 0);
-  const read = (index: number): Uint32Array => {
-    const place = epochAt(Math.floor(index / documents.length)).order(index % documents.length);
-    return documentAt(stream, documents, place, context);
+  const { count, batchOf } = recordsOf(stream, documents, batch, context, arePairs);
+  const epochAt = epochs(count, stream.length / count, seed, () => 0);
+  const placeOf = (index: number): number => epochAt(Math.floor(index / count)).order(index % count);
+  return (step) => batchOf(Array.from({ length: batch }, (_, row) => placeOf(step * batch + row)));
+}
+
+/** The units that are sampled: documents, or pairs of them. */
+function recordsOf(stream: TokenStream, documents: Float64Array, batch: number, context: number, arePairs: boolean) {
+  const read = (place: number): Uint32Array => documentAt(stream, documents, place, context);
+  return {
+    count: arePairs ? Math.floor(documents.length / 2) : documents.length,
+    batchOf: (places: readonly number[]): Batch =>
+      arePairs
+        ? pairBatch(
+            places.flatMap((place) => [read(2 * place), read(2 * place + 1)]),
+            batch,
+            context,
+          )
+        : tokenBatch(places.map(read), batch, context),
   };
-  return (step) =>
-    tokenBatch(
-      Array.from({ length: batch }, (_, row) => read(step * batch + row)),
-      batch,
-      context,
-    );
 }
 
 /** Random access to documents, truncated to the context length. */
@@ -141,7 +154,8 @@ export function evaluationBatches(stream: TokenStream, batch: number, context: n
   const windows = Math.max(1, Math.min(all, Math.floor(maxTokens / context)));
   // If the held-out text exceeds `maxTokens`, sample it evenly.
   const start = (i: number): number => Math.floor((i * all) / windows) * context;
-  return inBatches(windows, batch, context, (i) => stream.read(start(i), context + 1));
+  const read = (i: number): Uint32Array => stream.read(start(i), context + 1);
+  return inBatches(windows, batch, (rows) => tokenBatch(rows.map(read), batch, context));
 }
 
 /** Like {@link evaluationBatches}, with evenly sampled whole documents. */
@@ -151,17 +165,24 @@ export function documentEvaluationBatches(
   batch: number,
   context: number,
   maxTokens: number,
+  arePairs = false,
 ): BatchList {
-  const count = Math.max(1, Math.min(documents.length, Math.floor(maxTokens / context)));
-  const place = (i: number): number => Math.floor((i * documents.length) / count);
-  return inBatches(count, batch, context, (i) => documentAt(stream, documents, place(i), context));
+  const { count: all, batchOf } = recordsOf(stream, documents, batch, context, arePairs);
+  const count = Math.max(1, Math.min(all, Math.floor(maxTokens / context)));
+  return inBatches(count, batch, (rows) => batchOf(rows.map((i) => Math.floor((i * all) / count))));
 }
 
-const inBatches = (count: number, batch: number, context: number, read: (row: number) => Uint32Array): BatchList =>
-  batchList(Math.ceil(count / batch), (index) => {
-    const rows = Array.from({ length: Math.min(batch, count - index * batch) }, (_, i) => read(index * batch + i));
-    return tokenBatch(rows, batch, context);
-  });
+const inBatches = (count: number, batch: number, make: (rows: readonly number[]) => Batch): BatchList =>
+  batchList(Math.ceil(count / batch), (index) =>
+    make(Array.from({ length: Math.min(batch, count - index * batch) }, (_, i) => index * batch + i)),
+  );
+
+/** A batch with room for `pairs` pairs. A pair is left out if truncation has removed all of an answer. */
+export function pairBatch(rows: readonly Uint32Array[], pairs: number, context: number): Batch {
+  const answered = rows.map((row) => row.subarray(1).some((token) => !isMasked(token)));
+  const kept = rows.filter((_, i) => answered[i] && answered[i ^ 1]);
+  return { ...tokenBatch(kept, 2 * pairs, context), pairs: kept.length / 2 };
+}
 
 /** Next-token prediction: inputs omit each row's last token, and targets its first. Padding is masked. */
 export function tokenBatch(rows: readonly Uint32Array[], batch: number, context: number): Batch {

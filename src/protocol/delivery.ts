@@ -64,7 +64,7 @@ const size = z
   .min(1)
   .max(2 ** 31);
 
-/** Tokens of one block of streamed text, unless a single row has more. */
+/** Tokens of one block of streamed text, unless a single row or preference pair has more. */
 export const MAX_BLOCK_TOKENS = 2 ** 16;
 
 /**

@@ -14,6 +14,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { chatEncoder } from '../chat/encode-chat.ts';
+import { pairEncoder } from '../preference-pairs.ts';
 import { bytesPerTokenOf, decodeTokens, encodeTokens, MASKED, streamOf, type TokenStream } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import type { Document, Passages } from './corpus.ts';
@@ -123,6 +124,7 @@ function isSafeSplit(tokenizer: Tokenizer, text: string, at: number): boolean {
 /** Concatenated token ids, with an end-of-text token after each document, and each document's start offset. */
 export interface TokenizedText {
   readonly tokens: TokenStream;
+  /** A preference pair is two consecutive documents: chosen, then rejected. */
   readonly documents: Float64Array;
 }
 
@@ -140,10 +142,14 @@ export interface TokenizeOptions {
 const MEMORY_BYTES = 64 * 2 ** 20;
 const BLOCK_TOKENS = 2 ** 18;
 
-/** Tokenizes a small text into memory. */
-export function tokenize(tokenizer: Tokenizer, documents: Iterable<Document>): TokenizedText {
+/** Tokenizes a small text into memory. @param onStart is called with the source of each entry of `documents` */
+export function tokenize(
+  tokenizer: Tokenizer,
+  documents: Iterable<Document>,
+  onStart?: (document: Document) => void,
+): TokenizedText {
   const blocks: Uint32Array[] = [];
-  const starts = eachBlock(tokenizer, documents, (block) => blocks.push(block));
+  const starts = eachBlock(tokenizer, documents, (block) => blocks.push(block), onStart);
   const all = new Uint32Array(blocks.reduce((sum, block) => sum + block.length, 0));
   let at = 0;
   for (const block of blocks) {
@@ -229,6 +235,7 @@ function eachBlock(
   tokenizer: Tokenizer,
   documents: Iterable<Document>,
   take: (block: Uint32Array) => void,
+  onStart?: (document: Document) => void,
 ): Float64Array {
   const starts: number[] = [];
   let block = new Uint32Array(BLOCK_TOKENS);
@@ -251,16 +258,22 @@ function eachBlock(
     open!.rest = rest;
   };
   const encodeChat = chatEncoder(tokenizer);
-  for (const { source, text, prompt, conversation, continues } of documents) {
-    if (conversation !== undefined) {
-      for (const ids of encodeChat(conversation, source)) {
+  const encodePair = pairEncoder(tokenizer);
+  for (const document of documents) {
+    const { source, text, prompt, conversation, continues, rejected } = document;
+    const records =
+      rejected !== undefined ? encodePair(document, rejected) : conversation && encodeChat(conversation, source);
+    if (records !== undefined) {
+      for (const ids of records) {
         starts.push(done + used);
+        onStart?.(document);
         for (const id of ids) put(id);
       }
       continue;
     }
     if (open === undefined) {
       starts.push(done + used);
+      onStart?.(document);
       // A begin-of-text token is never a target.
       for (const id of tokenizer.before) put(MASKED + id);
       open = { rest: '', place: 'begins' };

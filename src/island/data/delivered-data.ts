@@ -7,6 +7,7 @@ import {
   documentsByNumber,
   type ExampleReader,
   evaluationBatches,
+  pairBatch,
   tokenBatch,
 } from '../../data/batches.ts';
 import { type ExampleRows, exampleBatchesOf, exampleEvaluationBatches, rowsByNumber } from '../../data/examples.ts';
@@ -46,11 +47,13 @@ const MAX_ATTEMPTS = 3;
 export function streamedBatches(
   port: DataPort,
   { type, rowsPerBlock }: StreamIndex,
-  rows: number,
+  batch: number,
   context: number,
+  arePairs = false,
 ): (number: number) => Promise<Batch> {
+  const rows = arePairs ? 2 * batch : batch;
   const rowTokens = context + 1;
-  if (rowsPerBlock > 1 && rowsPerBlock * rowTokens > MAX_BLOCK_TOKENS)
+  if (rowsPerBlock > (arePairs ? 2 : 1) && rowsPerBlock * rowTokens > MAX_BLOCK_TOKENS)
     throw invalid(`blocks of ${rowsPerBlock} rows are too large`);
   const bytes = rowsPerBlock * rowTokens * BYTES_OF[type];
   const blocks = new Map<number, Promise<Uint32Array>>();
@@ -80,7 +83,7 @@ export function streamedBatches(
       const start = (row % rowsPerBlock) * rowTokens;
       return (await blocks.get(blockOf(row))!).subarray(start, start + rowTokens);
     });
-    return tokenBatch(await Promise.all(read), rows, context);
+    return (arePairs ? pairBatch : tokenBatch)(await Promise.all(read), batch, context);
   };
 }
 
@@ -129,7 +132,7 @@ export async function openDelivered(
     sizes: sizesOf(index),
     data: {
       ...(index.kind === 'stream'
-        ? { batches: streamedBatches(port, index, rowsIn(job), job.context) }
+        ? { batches: streamedBatches(port, index, rowsIn(job), job.context, job.dpo !== undefined) }
         : await openTraining(index, job, seed, loader)),
       heldOut: evaluates ? await openHeldOut(port, job, loader) : [],
       renew: (renewed) => port.renew(renewed),
@@ -190,7 +193,7 @@ async function trainingBatches(
   if (index.documents === null) return { batches: batchesOf(tokens, rowsIn(job), job.context, seed) };
   const documents = await wholeOf(index.documents, loader);
   return {
-    batches: documentBatchesOf(tokens, documents, rowsIn(job), job.context, seed),
+    batches: documentBatchesOf(tokens, documents, rowsIn(job), job.context, seed, job.dpo !== undefined),
     examples: documentsByNumber(tokens, documents, job.context),
   };
 }
@@ -218,7 +221,14 @@ async function heldOutBatches(index: ShardIndex, job: Job, loader: PieceLoader) 
   const tokens = streamOf(index.tokens, loader);
   return index.documents === null
     ? evaluationBatches(tokens, rowsIn(job), job.context, maxTokens)
-    : documentEvaluationBatches(tokens, await wholeOf(index.documents, loader), rowsIn(job), job.context, maxTokens);
+    : documentEvaluationBatches(
+        tokens,
+        await wholeOf(index.documents, loader),
+        rowsIn(job),
+        job.context,
+        maxTokens,
+        job.dpo !== undefined,
+      );
 }
 
 /** Waits for the pieces of a step, and prefetches those of the next steps. */

@@ -62,13 +62,15 @@ export async function createEmbeddedEngine(
   const memoryBytes = platform.memoryBytes?.(assignment) ?? Number.POSITIVE_INFINITY;
   // Dropout masks depend on the micro-batches, and the host recomputes a verified round with the run's.
   const maySplit = assignment.checked !== true || (options.dropout ?? 0) === 0;
-  const fastest = quantization === 'int8' ? withFewRows(options) : options;
-  const step = fitStep(fastest, freeActivationBytes(job, { trained, frozen }, quantization, memoryBytes), maySplit);
+  const asked = { ...options, records: 'packing' in job.data && !job.data.packing };
+  const fastest = quantization === 'int8' ? withFewRows(asked) : asked;
+  const freeBytes = freeActivationBytes(job, { trained, frozen }, quantization, memoryBytes);
+  const step = fitStep(fastest, freeBytes, maySplit);
   if (step !== fastest)
     platform.say(
       `to fit in ${bytes(memoryBytes)} of memory, training ${count(step.batchSize, 'sequence')} at a time${step.recompute === true ? ' with activation checkpointing' : ''}`,
     );
-  const trainer = await Trainer.create({ ...step, precision, quantization, runtime }, parameters);
+  const trainer = await Trainer.create({ ...step, precision, quantization, runtime, freeBytes }, parameters);
   platform.started?.({ name: 'embedded', device, precision });
   return trainer;
 }

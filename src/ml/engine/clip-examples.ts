@@ -1,4 +1,5 @@
 import type { Graph } from './graph.ts';
+import { sumOfSquares } from './ir/functions.ts';
 import type { Node, Value } from './ir/ir.ts';
 import { graphError, sizeOf } from './ir/shape.ts';
 
@@ -24,11 +25,22 @@ export function clipExamples(
   const producers = new Map(graph.nodes.flatMap((node) => node.outputs.map((output) => [output, node] as const)));
   const sums = gradients.map((gradient) => decompose(graph, producers, gradient, examples));
   const squares = sums.flatMap(squaresOf(graph)).reduce((a, b) => graph.one('Add', [a, b]));
-  // 1 / max(1, ‖gᵢ‖ / C), which stays finite for a zero norm.
+  const scale = clipFactor(graph, squares, maxNorm);
+  return sums.map((sum) => sum.scaled(scale));
+}
+
+/** {@link clipExamples} for the gradients of a single example. */
+export function clipExample(graph: Graph, gradients: readonly Value[], maxNorm: number): readonly Value[] {
+  const squares = gradients.map((one) => sumOfSquares(graph, one)).reduceRight((a, b) => graph.one('Add', [a, b]));
+  const scale = clipFactor(graph, squares, maxNorm);
+  return gradients.map((gradient) => graph.one('Mul', [gradient, scale]));
+}
+
+/** 1 / max(1, ‖gᵢ‖ / C), which stays finite for a zero norm. */
+function clipFactor(graph: Graph, squares: Value, maxNorm: number): Value {
   const over = graph.one('Mul', [graph.one('Sqrt', [squares]), graph.scalar(1 / maxNorm)]);
   const excess = graph.one('Relu', [graph.one('Sub', [over, graph.scalar(1)])]);
-  const scale = graph.one('Reciprocal', [graph.one('Add', [excess, graph.scalar(1)])]);
-  return sums.map((sum) => sum.scaled(scale));
+  return graph.one('Reciprocal', [graph.one('Add', [excess, graph.scalar(1)])]);
 }
 
 /** A gradient summed over examples, decomposed into sums of outer products lᵢₜ ⊗ rᵢₜ or per-example gradients. */

@@ -3,6 +3,7 @@ import { castTo } from './ir/autocast.ts';
 import { after, head, sumAll } from './ir/functions.ts';
 import type { Builder, Value } from './ir/ir.ts';
 import { blocksOf, graphError, wholeNumbers } from './ir/shape.ts';
+import { oneHot } from './operators/indexing.ts';
 
 /** Logits per block of rows: 128 MiB. The loss and its gradient need about three times that. */
 const LOGITS_AT_ONCE = 2 ** 25;
@@ -186,12 +187,16 @@ function crossEntropy(g: Builder, logits: Value, targets: Value, weights: Value,
   return { sum, p, targets: column };
 }
 
-/** dLogits = w (softmax(z) − targets), without a one-hot matrix; `spread` = w (softmax(z) − smoothing/classes). */
+/** dLogits = w (softmax(z) − targets); `spread` = w (softmax(z) − smoothing/classes). */
 function gradientOf(g: Builder, { p, targets }: CrossEntropy, weight: Value, smoothing: number) {
   const [rows, classes] = p.shape as readonly [number, number];
   const even = g.one('Mul', [p, weight]);
   const spread = smoothing === 0 ? even : g.one('Sub', [even, g.one('Mul', [weight, g.scalar(smoothing / classes)])]);
-  const share = g.one('Reshape', [g.one('Mul', [weight, g.scalar(smoothing - 1)])], { shape: [rows] });
+  const atTarget = g.one('Mul', [weight, g.scalar(smoothing - 1)]);
+  // The scatter needs the row numbers, which are a constant only for a known number of rows.
+  if (rows < 0)
+    return { spread, dLogits: g.one('Add', [spread, g.one('Mul', [oneHot(g, targets, classes), atTarget])]) };
+  const share = g.one('Reshape', [atTarget], { shape: [rows] });
   const rowNumbers = g.shared(`rows ${rows}`, () => g.constant(wholeNumbers(rows), [rows, 1]));
   const places = g.one('Concat', [rowNumbers, targets], { axis: 1 });
   return { spread, dLogits: g.one('AddElements', [spread, places, share]) };

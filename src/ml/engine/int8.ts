@@ -2,7 +2,7 @@ import { seededRandom } from '../../util/random.ts';
 import { rotate, rotationBlock } from '../tensor/int8.ts';
 import { castTo } from './ir/autocast.ts';
 import type { Builder, Value } from './ir/ir.ts';
-import { isDynamic, sizeOf, sumTo } from './ir/shape.ts';
+import { hasTokenChunks, isDynamic, sizeOf, sumTo } from './ir/shape.ts';
 
 /**
  * Layers with frozen int8 weights (`tensor/int8.ts`). Both passes use integer kernels, which are about twice as fast as
@@ -153,12 +153,16 @@ function roundRows(g: Builder, x: Value, levels: number): RoundedRows {
     const extreme = (op: string): Value => g.one(op, [x], { axes: [1], keepDims: 1 });
     return stepsOf(g, g.one('Max', [extreme('ReduceMax'), g.one('Neg', [extreme('ReduceMin')])]), levels);
   });
-  const codes = g.shared(`codes ${x.name}`, () =>
-    // A step per row needs a zero point per row, which is a constant only for a known number of rows.
-    isDynamic(x.shape)
-      ? g.one('Quantize', [g.one('Div', [x, steps]), g.scalar(1), bytes(g, zero, [])])
-      : g.one('Quantize', [x, g.one('Reshape', [steps], { shape: [rows] }), bytes(g, zero, [rows])]),
-  );
+  const codes = g.shared(`codes ${x.name}`, () => {
+    // A step per row needs a zero point per row. For the few rows of decoding, dividing is cheaper than computing them.
+    if (isDynamic(x.shape) && !hasTokenChunks(x.shape))
+      return g.one('Quantize', [g.one('Div', [x, steps]), g.scalar(1), bytes(g, zero, [])]);
+    const flat = g.one('Reshape', [steps], { shape: [rows] });
+    const zeros = isDynamic(x.shape)
+      ? g.one('Quantize', [g.one('Sub', [flat, flat]), g.scalar(1), bytes(g, zero, [])])
+      : bytes(g, zero, [rows]);
+    return g.one('Quantize', [x, flat, zeros]);
+  });
   return { codes, steps, zero };
 }
 

@@ -1,7 +1,7 @@
 import type { Graph } from './graph.ts';
 import { typeCodeOf } from './ir/autocast.ts';
-import { type Dialect, ints, type Node, type OnnxAttribute, type OnnxForm, type Value } from './ir/ir.ts';
-import { graphError, swapLastTwo } from './ir/shape.ts';
+import { type Dialect, ints, type Node, type OnnxAttribute, type OnnxForm, TOKEN_CHUNK, type Value } from './ir/ir.ts';
+import { graphError, hasTokenChunks, swapLastTwo } from './ir/shape.ts';
 import { operators } from './operators/index.ts';
 import { ProtobufWriter } from './protobuf.ts';
 
@@ -65,7 +65,12 @@ export function toOnnx(
     };
     for (const node of reachable(graph)) {
       if (node.op === 'Identity' && !names.has(node.outputs[0]!)) forwarded.set(node.outputs[0]!, node.inputs.at(-1)!);
-      else writeNode(g, node, dialect, nameOf, listName);
+      else {
+        writeNode(g, node, dialect, nameOf, listName);
+        // ONNX Runtime compares each tensor with all freed ones to reuse a buffer. Unless dynamic dimensions are
+        // named, none matches, and the search takes minutes for a training graph.
+        for (const y of node.outputs) if (hasTokenChunks(y.shape) && !names.has(y)) writeValueInfo(g, 13, y, y.name);
+      }
     }
     for (const { name: output, value } of graph.outputs) {
       if (nameOf(value) !== output) writeCopy(g, nameOf(value), output);
@@ -213,7 +218,11 @@ function writeValueInfo(g: ProtobufWriter, field: number, value: Value, name: st
         tensor.varint(1, typeCodeOf(value.dtype));
         tensor.message(2, (shape) => {
           // A dimension without a value is dynamic.
-          for (const d of value.shape) shape.message(1, (dimension) => (d < 0 ? dimension : dimension.varint(1, d)));
+          for (const d of value.shape)
+            shape.message(1, (dimension) => {
+              if (d >= 0) dimension.varint(1, d);
+              else if (d <= TOKEN_CHUNK) dimension.string(2, `n${d / TOKEN_CHUNK}`);
+            });
         });
       });
     });

@@ -106,6 +106,19 @@ export function fullSequence(sites?: DropoutSites): PassMode {
 
 /** Causal self-attention over a whole sequence. @param mask see {@link attention} */
 export function fullAttention(g: Builder, q: Value, k: Value, v: Value, mask?: Value): Value {
+  return groupedAttention(g, q, k, v, (inputs) =>
+    g.segment('attention', inputs, (parts) => attention(g, parts[0]!, parts[1]!, parts[2]!, undefined, mask)),
+  );
+}
+
+/** Converts between the layouts of {@link ForwardPass.attend} and those of {@link attention}, which `mix` computes. */
+export function groupedAttention(
+  g: Builder,
+  q: Value,
+  k: Value,
+  v: Value,
+  mix: (inputs: readonly [q: Value, k: Value, v: Value]) => Value,
+): Value {
   const [batch, sequence, heads, headWidth] = q.shape as readonly [number, number, number, number];
   const scaled = g.one('Mul', [q, g.scalar(1 / Math.sqrt(headWidth))]);
   // Grouped-query attention (Ainslie et al., arXiv 2305.13245): each key head serves several consecutive query heads.
@@ -116,9 +129,6 @@ export function fullAttention(g: Builder, q: Value, k: Value, v: Value, mask?: V
     g.one('Transpose', [reshaped(x, batch, first, second, group * headWidth)], { permutation: [0, 2, 1, 3] });
   const columns = (x: Value): Value => g.one('Transpose', [x], { permutation: [0, 2, 3, 1] });
   const queries = reshaped(swapped(scaled, sequence, keyHeads), batch, keyHeads, sequence * group, headWidth);
-  const inputs = [queries, columns(k), columns(v)];
-  const mixed = g.segment('attention', inputs, (parts) =>
-    attention(g, parts[0]!, parts[1]!, parts[2]!, undefined, mask),
-  );
+  const mixed = mix([queries, columns(k), columns(v)]);
   return reshaped(swapped(mixed, keyHeads, sequence), batch * sequence, heads * headWidth);
 }

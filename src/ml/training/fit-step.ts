@@ -1,10 +1,18 @@
 /** Adapts a run's training step to one island: its precision to the device, and its activations to the memory. */
 import type { FloatType } from '../engine/ir/ir.ts';
 import type { Provider } from '../engine/session.ts';
-import { isLanguage } from '../models/model.ts';
-import type { TrainerOptions } from './trainer.ts';
+import { isLanguage, type LanguageConfig, type ModelConfig } from '../models/model.ts';
+import type { PackLayout } from './packed-records.ts';
 
-type Step = Pick<TrainerOptions, 'model' | 'batchSize' | 'microBatches' | 'recompute' | 'privacy'>;
+/** The keys of `TrainerOptions` that decide a step's activations. */
+interface Step {
+  readonly model: ModelConfig;
+  readonly batchSize: number;
+  readonly microBatches?: number;
+  readonly recompute?: boolean;
+  readonly privacy?: unknown;
+  readonly records?: boolean;
+}
 
 /** ONNX Runtime's CPU kernels lack bfloat16 and run float16 through float32, and WebGPU has no bfloat16. */
 export const precisionOn = (provider: Provider, wanted: FloatType = 'float32'): FloatType =>
@@ -16,14 +24,16 @@ const KEPT_PER_HIDDEN = 3;
 /** Blocks' worth of activations that the backward pass of one block has in use. */
 const WORKING_BLOCKS = 3;
 
+const blockFloats = (model: LanguageConfig): number =>
+  KEPT_PER_WIDTH * model.width + KEPT_PER_HIDDEN * ('hiddenWidth' in model ? model.hiddenWidth : 4 * model.width);
+
 /** Estimated activation memory of one micro-batch of a language model, after Korthikanti et al., arXiv 2205.05198. */
 export function activationBytes({ model, batchSize, recompute = false }: Step): number {
   if (!isLanguage(model)) return 0;
   const { width, layers, heads, contextLength } = model;
-  const hidden = 'hiddenWidth' in model ? model.hiddenWidth : 4 * width;
   const scores = heads * contextLength;
   // Long sequences recompute their attention scores (`keepsScores` in training-graph.ts).
-  const block = KEPT_PER_WIDTH * width + KEPT_PER_HIDDEN * hidden + (scores <= 8 * width ? scores : 0);
+  const block = blockFloats(model) + (scores <= 8 * width ? scores : 0);
   const perToken = layers * (recompute ? width : block) + WORKING_BLOCKS * (block + scores);
   return 4 * batchSize * contextLength * perToken;
 }
@@ -35,6 +45,7 @@ export function activationBytes({ model, batchSize, recompute = false }: Step): 
  * @param maySplit false keeps the micro-batches as they are
  */
 export function fitStep<T extends Step>(step: T, freeBytes: number, maySplit = true): T {
+  if (skipsPadding(step)) return step;
   // DP-SGD sets its own physical batch.
   if (step.privacy !== undefined || !isLanguage(step.model) || activationBytes(step) <= freeBytes) return step;
   const { batchSize, microBatches = 1 } = step;
@@ -53,9 +64,79 @@ const INT8_ROWS_PER_THREAD = 256;
  * gradients are accumulated, and fewer activations leave the CPU cache.
  */
 export function withFewRows<T extends Step & { readonly threads: number }>(step: T): T {
-  if (step.privacy !== undefined || !isLanguage(step.model)) return step;
+  if (step.privacy !== undefined || !isLanguage(step.model) || skipsPadding(step)) return step;
   const { batchSize, microBatches = 1, threads, model } = step;
   let size = Math.min(batchSize, Math.ceil((Math.max(2, threads) * INT8_ROWS_PER_THREAD) / model.contextLength));
   while (batchSize % size !== 0) size++;
   return { ...step, batchSize: size, microBatches: (microBatches * batchSize) / size };
+}
+
+/** Up to this context, rows have little padding, and attention is cheaper per row than over a pack. */
+const MAX_PADDED_CONTEXT = 64;
+
+/** Whether the step runs on `RecordEngine`, which fits its own passes to the memory. */
+export const skipsPadding = ({ records, model }: Step): boolean =>
+  records === true && isLanguage(model) && model.contextLength > MAX_PADDED_CONTEXT;
+
+/** How packed sequences of up to `maxTokens` are computed. */
+export interface LengthClass extends PackLayout {
+  readonly maxTokens: number;
+  readonly recompute: boolean;
+}
+
+/** The limits that are tried for the first class. Each later class doubles the limit. */
+const FIRST_CLASS_TOKENS = [1280, 640, 320];
+/** The most queries, and the most targets, of one chunk. More chunks save memory, but enlarge the graph. */
+const CHUNK_QUERIES = 320;
+const CHUNK_TARGETS = 320;
+const [MIN_ATTENTION_CHUNKS, MAX_ATTENTION_CHUNKS] = [4, 16];
+/** Copies of a chunk's scores or logits that are in use at once. */
+const WORKING_CHUNKS = 4;
+/** Half of what WebAssembly can address: browsers do not report their memory. */
+const ASSUMED_FREE_BYTES = 2 ** 31;
+
+/** The fastest way that fits in `freeBytes`, or else the smallest, for each range of lengths up to the context. */
+export function lengthClasses(
+  model: LanguageConfig,
+  { recompute = false, freeBytes }: { readonly recompute?: boolean; readonly freeBytes?: number },
+): readonly LengthClass[] {
+  const free = Number.isFinite(freeBytes) ? freeBytes! : ASSUMED_FREE_BYTES;
+  const classOf = (limit: number, keepsScores: boolean, again: boolean): LengthClass => {
+    const maxTokens = Math.min(limit, model.contextLength);
+    return {
+      maxTokens,
+      attentionChunks: Math.min(
+        MAX_ATTENTION_CHUNKS,
+        Math.max(MIN_ATTENTION_CHUNKS, Math.ceil(maxTokens / CHUNK_QUERIES)),
+      ),
+      headChunks: Math.ceil(maxTokens / CHUNK_TARGETS),
+      keepsScores,
+      recompute: again,
+    };
+  };
+  // The first class keeps its memory, so it leaves half for longer records.
+  const first =
+    FIRST_CLASS_TOKENS.map((limit) => classOf(limit, true, recompute)).find(
+      (each) => packBytes(model, each) <= (each.maxTokens < model.contextLength ? free / 2 : free),
+    ) ?? classOf(FIRST_CLASS_TOKENS.at(-1)!, true, true);
+  const classes = [first];
+  for (let tokens = first.maxTokens; tokens < model.contextLength; tokens *= 2) {
+    const fast = classOf(2 * tokens, false, recompute);
+    classes.push(packBytes(model, first) + packBytes(model, fast) <= free ? fast : { ...fast, recompute: true });
+  }
+  return classes;
+}
+
+/** Estimated activation memory of the longest sequence of a class. */
+function packBytes(
+  model: LanguageConfig,
+  { maxTokens, attentionChunks, headChunks, keepsScores, recompute }: LengthClass,
+): number {
+  const { width, layers, heads, vocabularySize } = model;
+  const meanKeys = (maxTokens * (attentionChunks + 1)) / (2 * attentionChunks);
+  const block = blockFloats(model) + (keepsScores ? heads * meanKeys : 0);
+  const chunk = Math.max((heads * maxTokens) / attentionChunks, vocabularySize / headChunks);
+  return (
+    4 * maxTokens * (layers * (recompute ? width : block) + WORKING_BLOCKS * block + WORKING_CHUNKS * chunk + meanKeys)
+  );
 }

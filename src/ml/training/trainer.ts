@@ -1,36 +1,28 @@
-import { type Batch, splitBatch } from '../../data/batches.ts';
+import type { Batch } from '../../data/batches.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Floats } from '../../util/floats.ts';
-import { seededRandom } from '../../util/random.ts';
-import type { Graph } from '../engine/graph.ts';
 import type { FloatType } from '../engine/ir/ir.ts';
 import {
   type Feeds,
   fetchFloats,
   floatsOf,
   floatTensor,
-  intTensor,
   type Runtime,
-  type Session,
   scalarTensor,
   type Tensor,
-  withFeeds,
 } from '../engine/session.ts';
 import { isLanguage, type ModelConfig, parametersOf } from '../models/model.ts';
 import { isQuantized, type Quantization, quantizedFeeds } from '../models/quantization.ts';
 import { type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
 import { LazyArrays, sourceOf, sourcesOf, type TensorSource } from '../tensor/tensor-source.ts';
+import { skipsPadding } from './fit-step.ts';
 import type { InnerOptimizer } from './optimizer.ts';
 import { ParameterStore, storeMemoryNeed } from './parameter-store.ts';
+import { type FixedPasses, fixedPasses, type Objective } from './passes.ts';
+import { RecordEngine } from './record-engine.ts';
 import { type Schedule, scheduleFactor } from './schedule.ts';
-import {
-  DROPOUT_PRIME,
-  type DropoutSite,
-  dropoutNames,
-  evaluationGraph,
-  gradientGraph,
-  gradientName,
-} from './training-graph.ts';
+
+export { batchFeeds, type Objective } from './passes.ts';
 
 export interface TrainerOptions {
   readonly runtime: Runtime;
@@ -49,6 +41,10 @@ export interface TrainerOptions {
   readonly recompute?: boolean;
   /** Storage of frozen weights. `int8` needs a CPU runtime. Default none. */
   readonly quantization?: Quantization;
+  /** Whether each row is one record, followed by padding that need not be computed. Default false. */
+  readonly records?: boolean;
+  /** With `records`: the memory for activations, if known. */
+  readonly freeBytes?: number;
   readonly dropout?: number;
   readonly labelSmoothing?: number;
   /** Seed of dropout masks. */
@@ -59,12 +55,6 @@ export interface TrainerOptions {
   readonly privacy?: NoisyGradients;
   /** Replaces cross-entropy. Use `forward`, `backward` and `update` instead of `step` and `evaluate`. */
   readonly objective?: Objective;
-}
-
-/** The graphs of a custom loss. `gradients` has the outputs of `outputGradients`, and accumulates. */
-export interface Objective {
-  readonly forward: Graph;
-  readonly gradients: Graph;
 }
 
 /** DP-SGD (Abadi et al., arXiv 1607.00133, algorithm 1). */
@@ -131,9 +121,9 @@ const GROWTH_STEPS = 200;
 export class Trainer {
   readonly specs: readonly ParameterSpec[];
   readonly #options: TrainerOptions;
-  readonly #gradients: Session;
-  readonly #sites: readonly DropoutSite[];
-  readonly #evaluation: Session;
+  readonly #passes: FixedPasses | RecordEngine;
+  /** The inputs of the quantized parameters. */
+  readonly #base: Feeds;
   readonly #store: ParameterStore;
   #step = 0;
   #age = 0;
@@ -149,17 +139,10 @@ export class Trainer {
   /** Lazy global parameters that an evaluation has loaded; valid until the next step. */
   readonly #staged = new Map<string, Tensor>();
 
-  private constructor(
-    options: TrainerOptions,
-    gradients: Session,
-    sites: readonly DropoutSite[],
-    evaluation: Session,
-    store: ParameterStore,
-  ) {
+  private constructor(options: TrainerOptions, passes: FixedPasses | RecordEngine, base: Feeds, store: ParameterStore) {
     this.#options = options;
-    this.#gradients = gradients;
-    this.#sites = sites;
-    this.#evaluation = evaluation;
+    this.#passes = passes;
+    this.#base = base;
     this.#store = store;
     this.specs = trainable(parametersOf(options.model));
     this.#lossScale = options.precision === 'float16' ? FIRST_LOSS_SCALE : 1;
@@ -171,45 +154,24 @@ export class Trainer {
    * @throws HelioError HELIO-2001 if the runtime rejects a graph, HELIO-2003 if the model cannot fit in memory
    */
   static async create(options: TrainerOptions, parameters: ParameterArrays): Promise<Trainer> {
-    const { runtime, model, batchSize, threads, microBatches = 1, profile } = options;
-    const { precision = 'float32', recompute = false, dropout = 0, labelSmoothing = 0 } = options;
+    const { runtime, model, batchSize, threads, microBatches = 1 } = options;
     const { privacy, objective, quantization = 'none' } = options;
     const specs = parametersOf(model);
     runtime.requireMemory?.(storeMemoryNeed(options.optimizer, specs, quantization));
-    const { graph, sites } =
-      objective !== undefined
-        ? { graph: objective.gradients, sites: [] }
-        : gradientGraph(model, {
-            batchSize: privacy?.rows ?? batchSize,
-            clipExamples: privacy?.clip,
-            precision,
-            recompute,
-            dropout,
-            labelSmoothing,
-            quantization,
-            accumulate: microBatches > 1 || privacy !== undefined,
-          });
-    const resident = trainable(specs).map((spec) => gradientName(spec.name));
-    // Beside an int8 base and recomputed activations, the sessions' pooled buffers would be a fifth of the peak.
-    const savesMemory = recompute && quantization === 'int8';
-    const asBuilt = quantization === 'int8';
-    const gradients = await runtime.compile(graph, 'loss and gradients', {
-      threads,
-      resident,
-      savesMemory,
-      asBuilt,
-      ...(profile === undefined ? {} : { profile }),
-    });
-    const forward = objective?.forward ?? evaluationGraph(model, batchSize, quantization);
-    const evaluation = await runtime.compile(forward, 'evaluation', {
-      threads,
-      savesMemory,
-      asBuilt,
-    });
+    const passOptions = {
+      ...options,
+      batchSize: privacy?.rows ?? batchSize,
+      clipExamples: privacy?.clip,
+      accumulate: microBatches > 1 || privacy !== undefined,
+    };
+    const passes =
+      objective === undefined && skipsPadding(options)
+        ? await new RecordEngine(passOptions).prepare()
+        : await fixedPasses(passOptions, batchSize, objective);
     const base = quantizedFeeds(specs, parameters, quantization);
     const floats = specs.filter((spec) => !isQuantized(spec, quantization));
     const store = await ParameterStore.create(runtime, threads, options.optimizer, floats, parameters);
-    return new Trainer(options, withFeeds(gradients, base), sites, withFeeds(evaluation, base), store);
+    return new Trainer(options, passes, base, store);
   }
 
   /** Position in the schedule and the data: steps taken or skipped. */
@@ -244,15 +206,14 @@ export class Trainer {
       this.#staged.clear();
       if (privacy !== undefined) return this.#noisyStep(batches, privacy);
       const tokens = batches.reduce((sum, batch) => sum + batch.count, 0);
-      const parts = batches.flatMap((batch) => splitBatch(batch, this.#options.batchSize));
-      const { loss, squares } = await this.#accumulate(parts, Math.max(1, tokens));
-      return this.#update(loss, Math.sqrt(squares) / this.#lossScale, tokens);
+      const { lossSum, squares } = await this.#accumulate(batches, this.#lossScale / Math.max(1, tokens));
+      return this.#update(lossSum / Math.max(1, tokens), Math.sqrt(squares) / this.#lossScale, tokens);
     });
   }
 
   /** Runs the objective's forward graph. `inputs` may include parameters, which replace the local ones. */
   forward(inputs: Feeds): Promise<Feeds> {
-    return this.#serialized(() => this.#evaluation.run({ ...this.#store.feeds, ...inputs }));
+    return this.#serialized(() => this.#objective().evaluation.run({ ...this.#base, ...this.#store.feeds, ...inputs }));
   }
 
   /**
@@ -268,7 +229,8 @@ export class Trainer {
       const outputs: Float32Array[] = [];
       let squares = 0;
       for (const inputs of microBatches) {
-        const results = await this.#gradients.run({ ...store.feeds, ...store.sums, ...inputs }, store.gradients);
+        const feeds = { ...this.#base, ...store.feeds, ...store.sums, ...inputs };
+        const results = await this.#objective().gradients.run(feeds, store.gradients);
         store.replaceGradients(results);
         outputs.push(await fetchFloats(results[output]!));
         squares = (await fetchFloats(results.squares!))[0]!;
@@ -340,14 +302,15 @@ export class Trainer {
     return this.#serialized(async () => {
       let [lossSum, tokens, correct] = [0, 0, 0];
       let classifier = false;
-      for await (const batch of splitAll(batches, this.#options.batchSize)) {
-        const feeds = { ...this.#store.feeds, ...this.#globalFeeds(), ...batchFeeds(batch) };
-        const results = await this.#evaluation.run(feeds);
-        lossSum += (await fetchFloats(results.lossSum!))[0]!;
+      for await (const batch of batches) {
         tokens += batch.count;
-        if (results.correct === undefined) continue;
-        classifier = true;
-        correct += (await fetchFloats(results.correct))[0]!;
+        for await (const { session, feeds } of this.#passes.validation(batch)) {
+          const results = await session.run({ ...this.#base, ...this.#store.feeds, ...this.#globalFeeds(), ...feeds });
+          lossSum += (await fetchFloats(results.lossSum!))[0]!;
+          if (results.correct === undefined) continue;
+          classifier = true;
+          correct += (await fetchFloats(results.correct))[0]!;
+        }
       }
       return classifier ? { lossSum, tokens, correct } : { lossSum, tokens };
     });
@@ -389,8 +352,7 @@ export class Trainer {
 
   async release(): Promise<void> {
     await this.#serialized(async () => {
-      await this.#gradients.release();
-      await this.#evaluation.release();
+      await this.#passes.release();
       await this.#store.release();
     });
   }
@@ -421,8 +383,7 @@ export class Trainer {
 
   /** A DP-SGD step. It reports neither the loss nor the actual batch size, because the noise does not protect them. */
   async #noisyStep(batches: readonly Batch[], { expected, addNoise }: NoisyGradients): Promise<StepResult> {
-    this.#store.clearGradients();
-    for (const [part, batch] of batches.entries()) await this.#addGradients(batch, part, 1);
+    await this.#accumulate(batches, 1);
     let squares = 0;
     await this.#store.changeGradients((gradient) => {
       addNoise(gradient);
@@ -440,37 +401,28 @@ export class Trainer {
     return { loss: 0, gradNorm, tokens, skipped: false };
   }
 
-  /** Accumulates the micro-batches' gradients in the store. Returns the loss and the squared gradient norm. */
+  /** Accumulates the micro-batches' gradients in the store. Returns the summed loss and the squared gradient norm. */
   async #accumulate(
     batches: readonly Batch[],
-    tokens: number,
-  ): Promise<{ readonly loss: number; readonly squares: number }> {
-    const several = (this.#options.microBatches ?? 1) > 1;
-    if (several) this.#store.clearGradients();
-    let lossSum = 0;
-    let squares = 0;
-    for (const [part, batch] of batches.entries()) {
-      const results = await this.#addGradients(batch, part, this.#lossScale / tokens);
+    lossWeight: number,
+  ): Promise<{ readonly lossSum: number; readonly squares: number }> {
+    const store = this.#store;
+    const { accumulates } = this.#passes;
+    if (accumulates) store.clearGradients();
+    let [lossSum, squares] = [0, 0];
+    for await (const { session, feeds } of this.#passes.training(batches, this.#seed, this.#step)) {
+      const inputs = { ...this.#base, ...store.feeds, ...(accumulates ? store.sums : {}), ...feeds };
+      const results = await session.run({ ...inputs, lossWeight: scalarTensor(lossWeight) }, store.gradients);
+      store.replaceGradients(results);
       lossSum += (await fetchFloats(results.lossSum!))[0]!;
       squares = (await fetchFloats(results.squares!))[0]!;
     }
-    return { loss: lossSum / tokens, squares };
+    return { lossSum, squares };
   }
 
-  async #addGradients(batch: Batch, part: number, lossWeight: number): Promise<Feeds> {
-    const { microBatches = 1, privacy } = this.#options;
-    const results = await this.#gradients.run(
-      {
-        ...this.#store.feeds,
-        ...(microBatches > 1 || privacy !== undefined ? this.#store.sums : {}),
-        ...batchFeeds(batch),
-        ...this.#dropoutFeeds(part),
-        lossWeight: scalarTensor(lossWeight),
-      },
-      this.#store.gradients,
-    );
-    this.#store.replaceGradients(results);
-    return results;
+  #objective(): FixedPasses {
+    if (this.#passes instanceof RecordEngine) throw new TypeError('the trainer has no objective');
+    return this.#passes;
   }
 
   #skip(loss: number, gradNorm: number): StepResult {
@@ -496,37 +448,9 @@ export class Trainer {
     if (this.#goodSteps % GROWTH_STEPS === 0) this.#lossScale = Math.min(MAX_LOSS_SCALE, this.#lossScale * 2);
   }
 
-  /** Random inputs of every dropout call, determined by seed, step and micro-batch. */
-  #dropoutFeeds(part: number): Feeds {
-    const feeds: Record<string, Tensor> = {};
-    this.#sites.forEach(({ rows, columns }, site) => {
-      const random = seededRandom(this.#seed, this.#step, part, site);
-      const residues = (length: number): Float32Array =>
-        Float32Array.from({ length }, () => 1 + random.integer(DROPOUT_PRIME - 1));
-      const names = dropoutNames(site);
-      feeds[names.rows] = floatTensor(residues(rows), [rows, 1]);
-      feeds[names.columns] = floatTensor(residues(columns), [1, columns]);
-    });
-    return feeds;
-  }
-
   #serialized<T>(work: () => Promise<T>): Promise<T> {
     const mine = this.#tail.then(work);
     this.#tail = mine.catch(() => {});
     return mine;
   }
-}
-
-async function* splitAll(batches: Iterable<Batch> | AsyncIterable<Batch>, rows: number): AsyncGenerator<Batch> {
-  for await (const batch of batches) yield* splitBatch(batch, rows);
-}
-
-export function batchFeeds({ input, shape, targets, targetShape, weights }: Batch): Feeds {
-  const tensor = (data: Float32Array | BigInt64Array, dims: readonly number[]): Tensor =>
-    data instanceof Float32Array ? floatTensor(data, dims) : intTensor(data, dims);
-  return {
-    input: tensor(input, shape),
-    targets: tensor(targets, targetShape),
-    weights: floatTensor(weights, [weights.length, 1]),
-  };
 }

@@ -1,4 +1,4 @@
-import { clipExamples } from '../engine/clip-examples.ts';
+import { clipExample, clipExamples } from '../engine/clip-examples.ts';
 import {
   crossEntropySum,
   headCrossEntropySum,
@@ -11,7 +11,7 @@ import { backward, differentiate } from '../engine/differentiate.ts';
 import { Graph } from '../engine/graph.ts';
 import type { Int8Matrix } from '../engine/int8.ts';
 import { after, correctSum, DROPOUT_PRIME, squaredErrorSum, sumOfSquares } from '../engine/ir/functions.ts';
-import type { Build, FloatType, Value } from '../engine/ir/ir.ts';
+import { type Build, type FloatType, TARGET_CHUNK, type Value } from '../engine/ir/ir.ts';
 import { sizeOf } from '../engine/ir/shape.ts';
 import { forwardPass, fullSequence } from '../models/forward-pass.ts';
 import {
@@ -25,6 +25,7 @@ import {
 } from '../models/model.ts';
 import { declareParameters, type Quantization } from '../models/quantization.ts';
 import { type ParameterSpec, trainable } from '../tensor/parameters.ts';
+import { declarePack, HEAD_ROW_MULTIPLE, type PackLayout } from './packed-records.ts';
 
 export interface GradientGraphOptions {
   readonly batchSize: number;
@@ -42,6 +43,8 @@ export interface GradientGraphOptions {
   readonly clipExamples?: number | undefined;
   /** Storage of frozen weights. Default none. */
   readonly quantization?: Quantization;
+  /** Takes the inputs of `packFeeds` instead of `batchSize` rows. With `clipExamples`, a pack is one example. */
+  readonly pack?: PackLayout;
 }
 
 /** One dropout call in a model, with the lengths of its two random input vectors. */
@@ -85,6 +88,7 @@ export function gradientGraph(
     lossRows,
     quantization,
     precise: maxNorm !== undefined,
+    pack: options.pack,
   });
   const specs = trainable(parametersOf(model));
   const trained = specs.map((spec) => parameters.get(spec.name)!);
@@ -92,7 +96,9 @@ export function gradientGraph(
   const summed =
     maxNorm === undefined
       ? whole.map((gradient) => scatteredInPlace(graph, gradient))
-      : clipExamples(graph, whole, batchSize, maxNorm);
+      : options.pack !== undefined
+        ? clipExample(graph, whole, maxNorm)
+        : clipExamples(graph, whole, batchSize, maxNorm);
   outputGradients(graph, specs, summed, lossSum, options.accumulate);
   return { graph, sites: sites.list };
 }
@@ -167,7 +173,12 @@ const EVALUATION_ROWS = 128;
  * Forward pass with outputs `lossSum` and, for classifiers, `correct`: the weighted count of correct predictions. With
  * quantized weights the activations are not rounded, so that the loss stays comparable with other islands'.
  */
-export function evaluationGraph(model: ModelConfig, batchSize: number, quantization: Quantization = 'none'): Graph {
+export function evaluationGraph(
+  model: ModelConfig,
+  batchSize: number,
+  quantization: Quantization = 'none',
+  pack?: PackLayout,
+): Graph {
   const graph = new Graph();
   // Each session keeps its own peak of memory, so evaluation's logits add to those of training.
   const lossRows = isLanguage(model) && model.vocabularySize >= LARGE_VOCABULARY ? EVALUATION_ROWS : undefined;
@@ -175,6 +186,7 @@ export function evaluationGraph(model: ModelConfig, batchSize: number, quantizat
     quantization,
     lossRows,
     precise: true,
+    pack,
   });
   graph.output('lossSum', lossSum);
   if (!isLanguage(model) && !isRegression(model)) graph.output('correct', correctSum(graph, outputs, targets, weights));
@@ -208,16 +220,19 @@ interface LossOptions {
   /** Upstream gradient of the loss. */
   readonly lossWeight?: Value;
   readonly sites?: Sites;
+  readonly pack?: PackLayout | undefined;
   readonly lossRows?: number | undefined;
   /** See {@link Int8Matrix.precise}. */
   readonly precise?: boolean;
   readonly quantization?: Quantization;
 }
 
-function lossGraph(graph: Graph, model: ModelConfig, batchSize: number, options: LossOptions) {
+function lossGraph(graph: Graph, model: ModelConfig, batchSize: number, given: LossOptions) {
+  const isPacked = given.pack !== undefined;
+  const options = isPacked ? { ...given, lossRows: TARGET_CHUNK } : given;
   const { outputs, parameters, int8Head } = forward(graph, model, batchSize, options);
   const frozen = parametersOf(model).flatMap((spec) => (spec.frozen === true ? [parameters.get(spec.name)!] : []));
-  const shape = targetShapeOf(model, batchSize);
+  const shape = isPacked ? outputs.shape.slice(0, 1) : targetShapeOf(model, batchSize);
   const targets = graph.input('targets', isRegression(model) ? 'float32' : 'int64', shape);
   const weights = graph.input('weights', 'float32', [shape[0]!, 1]);
   if (int8Head !== undefined) {
@@ -226,7 +241,7 @@ function lossGraph(graph: Graph, model: ModelConfig, batchSize: number, options:
       lossWeight: dSum,
       lossRows: block = rowsAtOnce(outputs.shape[1]!, INT8_LOGITS_AT_ONCE),
     } = options;
-    const blocks = { block: Math.min(block, shape[0]!), smoothing, dSum, sequence: shape[0]! / batchSize };
+    const blocks = { block, smoothing, dSum, sequence: isPacked ? HEAD_ROW_MULTIPLE : shape[0]! / batchSize };
     return {
       outputs,
       parameters,
@@ -259,7 +274,7 @@ function classLoss(
     smoothing === 0 &&
     Number.isFinite(block) &&
     lossWeight !== undefined;
-  if ((rows <= block && !isLarge) || last?.op !== 'Head')
+  if ((rows / block <= 1 && !isLarge) || last?.op !== 'Head')
     return crossEntropySum(graph, logits, targets, weights, smoothing);
   const [x, weight] = last.inputs as readonly [Value, Value];
   const cast = graph.producer(weight);
@@ -269,13 +284,16 @@ function classLoss(
 }
 
 function forward(graph: Graph, model: ModelConfig, batchSize: number, options: LossOptions, name = 'input') {
-  const input = graph.input(name, isLanguage(model) ? 'int64' : 'float32', inputShapeOf(model, batchSize));
+  const pack = options.pack && declarePack(graph, options.pack);
+  const input =
+    pack?.input ?? graph.input(name, isLanguage(model) ? 'int64' : 'float32', inputShapeOf(model, batchSize));
   const specs = parametersOf(model);
   const { sites, precise, quantization = 'none' } = options;
   const { values, int8 } = declareParameters(graph, specs, quantization, precise);
-  const pass = forwardPass(graph, specs, values, loraOf(model), fullSequence(sites), int8);
+  const pass = forwardPass(graph, specs, values, loraOf(model), { ...fullSequence(sites), ...pack?.mode }, int8);
   let int8Head: readonly [x: Value, table: Int8Matrix] | undefined;
-  const head: typeof pass.head = (x, table) => {
+  const head: typeof pass.head = (all, table) => {
+    const x = pack?.atTargets(all) ?? all;
     if (int8.has(table)) int8Head = [x, int8.get(table)!];
     return pass.head(x, table);
   };

@@ -33,7 +33,7 @@ const corpusSchema = z.strictObject({
     .boolean()
     .default(true)
     .describe(
-      'If true, documents are concatenated. If false, each sequence is one document, truncated or padded to `context` tokens.',
+      'If true, documents are concatenated and split into windows of `context` tokens. If false, each sequence is one whole record, truncated to `context` tokens. If omitted, conversations, prompts and the text records of a fine-tune stay whole.',
     ),
   private: isPrivate,
 });

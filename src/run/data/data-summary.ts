@@ -1,6 +1,7 @@
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import type { DataSizes } from '../../island/core/layout.ts';
 import type { Preparation } from '../../island/node/data/preparation.ts';
+import type { RecordSurvey } from './record-survey.ts';
 
 /** Number of loss targets in one epoch, and on average in one step of one island. */
 export interface Targets {
@@ -17,6 +18,8 @@ export interface DataSummary {
   readonly heldOut: number;
   /** How many tokens count toward the loss. Prompts and padding are excluded. */
   readonly targets: Targets;
+  /** The count and lengths of the records. Undefined for plain text, tables and images. */
+  readonly records?: RecordSurvey | undefined;
   /** The first words of the validation text: the default prompt for samples. */
   readonly opening?: string;
   /** Whether `opening` is a user message of a conversation. */

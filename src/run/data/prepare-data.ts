@@ -5,7 +5,7 @@ import { preparePrompts } from '../../rl/task.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
 import { prepareExamples } from './prepare-examples.ts';
-import { namedTokenizer, prepareText } from './prepare-text.ts';
+import { namedTokenizer, prepareText, type SettleJob } from './prepare-text.ts';
 
 /**
  * Opens a job's data, and trains or loads the tokenizer, or computes the feature scaling.
@@ -19,6 +19,7 @@ export async function prepareData(
   folder: string,
   given?: Preparation,
   isNew = given === undefined,
+  settle?: SettleJob,
 ): Promise<DataSummary> {
   const { data } = job;
   const language = job.model.architecture !== 'mlp' && job.model.architecture !== 'cnn';
@@ -34,7 +35,7 @@ export async function prepareData(
   await downloadJobFiles(job, (sentence) => process.stderr.write(`${sentence}\n`));
   if (job.rl !== undefined)
     return preparePrompts(job, folder, given?.kind === 'text' ? given : namedTokenizer(job, folder), isNew);
-  if ('paths' in data) return prepareText(job, folder, given, isNew);
+  if ('paths' in data) return prepareText(job, folder, given, isNew, settle);
   if (job.model.architecture === 'cnn' && 'table' in data)
     throw new HelioError('HELIO-1001', 'model.architecture cnn does not fit a table.', 'Choose mlp.');
   return prepareExamples(job, folder, given);

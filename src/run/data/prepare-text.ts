@@ -1,9 +1,9 @@
 import { readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { targetsOfDocuments } from '../../data/batches.ts';
 import { trainBpe } from '../../data/bpe-training.ts';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
-import { type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
+import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
+import { readerVersionFor } from '../../data/text/reader-version.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
 import { targetsIn } from '../../data/token-stream.ts';
 import { type Tokenizer, withEndOfText } from '../../data/tokenizer.ts';
@@ -20,6 +20,7 @@ import { filesBeside } from '../../ml/models/tokenizer-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
+import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
 
 /** Vocabulary size of a newly trained tokenizer, if the run file sets none and the text is long enough. */
 export const DEFAULT_VOCABULARY = 1024;
@@ -28,91 +29,101 @@ const TOKENIZER_BYTES = 64 * 2 ** 20;
 /** Text that is tokenized to estimate the corpus's token count. */
 const SAMPLE_BYTES = 2 ** 20;
 
+/** Completes a job with the defaults that depend on its records. `records` is undefined for plain text. */
+export type SettleJob = (records: RecordSurvey | undefined) => Job;
+
 export async function prepareText(
   job: Job,
   folder: string,
   given: Preparation | undefined,
   isNew: boolean,
+  settle: SettleJob = () => job,
 ): Promise<DataSummary> {
   const files = trustedFiles(job, folder);
   const existing = given?.kind === 'text' ? given : namedTokenizer(job, folder);
   const loaded = existing && tokenizerOf(existing);
-  const reader = isNew ? TEXT_READER_VERSION : existing?.reader;
-  const options = readOptionsOf(reader, loaded);
+  const options = readOptionsOf(isNew ? TEXT_READER_VERSION : existing?.reader, loaded);
   const corpus = await openJobCorpus(job, files, options);
   const notices = isNew ? textNotices(job, corpus, options) : [];
   const made = existing ?? trainTokenizer(job, corpus.training);
   const tokenizer = loaded ?? tokenizerOf(made);
+  const field = 'paths' in job.data ? job.data.field : undefined;
+  const reader = isNew ? readerVersionFor(corpus.files, field, options, tokenizer) : existing?.reader;
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const { reader: _, ...preparation } = { ...made, ...beside };
-  const { tokens: cachedTokens, sample } = estimateTokens(tokenizer, corpus.training);
-  const training = Math.round(cachedTokens / cachedShareOf(job));
-  const { tokens: heldOut } = estimateTokens(tokenizer, corpus.validation);
-  checkText(training, job, 'The training text');
-  checkText(heldOut, job, 'The held-out text');
-  const summary = isPacked(job) ? packedTargets(sample, training, job) : targetsByDocument(sample, training, job);
+  const survey = (): RecordSurvey => surveyRecords(tokenizer, corpus, cachedShareOf(job));
+  const records = hasRecords(job, corpus) ? survey() : undefined;
+  const settled = settle(records);
+  checkPairs(settled, records);
+  const summary = isPacked(settled)
+    ? packedSummary(settled, tokenizer, corpus, records)
+    : recordSummary(settled, records ?? survey());
+  checkText(summary.training, settled, 'The training text');
+  checkText(summary.heldOut, settled, 'The held-out text');
   return {
     preparation: { ...preparation, endOfText: tokenizer.endOfText, ...(reader === undefined ? {} : { reader }) },
     sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
-    training,
-    heldOut,
+    ...summary,
+    records,
     ...openingOf(corpus.validation),
-    targets: summary.targets,
     notices: [...notices, ...summary.notices],
   };
 }
 
-type TargetSummary = Pick<DataSummary, 'targets' | 'notices'>;
+/** Records that are read to tell a pretraining corpus, which needs no survey, from prompts and answers. */
+const PROBED_RECORDS = 10_000;
 
-/** @param training token count of the whole training text */
-function packedTargets({ tokens }: TokenizedText, training: number, job: Job): TargetSummary {
-  const share = targetsIn(tokens) / tokens.length;
-  return { targets: { perEpoch: Math.round(training * share), perStep: job.batch * job.context * share }, notices: [] };
+function hasRecords(job: Job, { files, training }: Corpus): boolean {
+  if (files.every(({ kind }) => kind === 'text')) return false;
+  if (job.model.base !== undefined || !isPacked(job)) return true;
+  let probed = 0;
+  for (const document of training.documents()) {
+    if (kindOf(document) !== 'text') return true;
+    if (++probed === PROBED_RECORDS) break;
+  }
+  return false;
 }
 
-function targetsByDocument({ tokens, documents }: TokenizedText, training: number, job: Job): TargetSummary {
-  const [counts, whole] = [job.context, Number.POSITIVE_INFINITY].map((context) =>
-    targetsOfDocuments(tokens, documents, context),
-  ) as [readonly number[], readonly number[]];
-  const sum = sumOf(counts);
+/** @throws HelioError HELIO-1001 if the job and its data disagree about preference pairs */
+function checkPairs(job: Job, records: RecordSurvey | undefined): void {
+  const arePairs = records?.kind === 'pairs';
+  if (arePairs !== (job.dpo !== undefined))
+    throw new HelioError(
+      'HELIO-1001',
+      arePairs
+        ? 'The data are preference pairs, but the run does not use DPO.'
+        : 'dpo is set, but the data are not preference pairs.',
+      arePairs ? 'Start a new run with `dpo: {}`.' : 'Remove dpo, or give records with "chosen" and "rejected".',
+    );
+  if (arePairs && isPacked(job))
+    throw new HelioError('HELIO-1001', 'data.packing is true, but DPO compares whole answers.', 'Remove data.packing.');
+}
+
+type TextSummary = Pick<DataSummary, 'training' | 'heldOut' | 'targets' | 'notices'>;
+
+function packedSummary(job: Job, tokenizer: Tokenizer, corpus: Corpus, records: RecordSurvey | undefined): TextSummary {
+  const { tokens, sample } = estimateTokens(tokenizer, corpus.training);
+  const training = Math.round(tokens / cachedShareOf(job));
+  const share = targetsIn(sample.tokens) / sample.tokens.length;
+  const splits = `data.packing is true, so the records are concatenated and split into windows of ${job.context} tokens: an answer can lose its prompt and attend to other records. Set data.packing to false to keep each record whole.`;
   return {
-    targets: {
-      perEpoch: Math.round((training * sum) / tokens.length),
-      perStep: (job.batch * sum) / counts.length,
-    },
-    notices: truncationNotices(counts, sumOf(whole), job),
+    training,
+    heldOut: estimateTokens(tokenizer, corpus.validation).tokens,
+    targets: { perEpoch: Math.round(training * share), perStep: job.batch * job.context * share },
+    notices: records === undefined || records.kind === 'text' ? [] : [splits],
   };
 }
 
-/**
- * Warns about targets that are lost when documents are truncated to the context.
- *
- * @param counts remaining targets of each document
- * @param all targets before truncation
- * @throws HelioError HELIO-1003 when no target remains
- */
-function truncationNotices(counts: readonly number[], all: number, { context }: Job): readonly string[] {
-  const empty = counts.filter((count) => count === 0).length;
-  const what = `prompts that fill the context of ${context} tokens, so that nothing is learned from them`;
-  if (empty === counts.length)
-    throw new HelioError('HELIO-1003', `All documents have ${what}.`, 'Raise context, or shorten the prompts.');
-  const lost = 1 - sumOf(counts) / all;
-  return [
-    ...(empty === 0
-      ? []
-      : [`${percentOf(empty / counts.length)} of the documents have ${what}. A larger context would help.`]),
-    ...(lost < MIN_REPORTED_LOSS
-      ? []
-      : [
-          `${percentOf(lost)} of the text is never read: data.packing false truncates each document to the context of ${context} tokens. Set data.packing to true, or raise context.`,
-        ]),
-  ];
+function recordSummary({ batch, context }: Job, records: RecordSurvey): TextSummary {
+  const perEpoch = targetsOf(records, context);
+  return {
+    training: tokensOf(records.training),
+    heldOut: tokensOf(records.heldOut),
+    targets: { perEpoch, perStep: (batch * perEpoch) / records.count },
+    notices: truncationNotices(records, context),
+  };
 }
-const MIN_REPORTED_LOSS = 0.1;
-
-const sumOf = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count, 0);
-const percentOf = (share: number): string => `${Math.max(1, Math.floor(100 * share))} %`;
 
 /** The default prompt for samples, taken from validation text so that the model has not seen its continuation. */
 function openingOf(heldOut: Passages): Pick<DataSummary, 'opening' | 'isChat'> {

@@ -2,6 +2,7 @@ import { gzipSync } from 'node:zlib';
 import { parseDatasetName } from '../../config/hub/dataset-name.ts';
 import { type HubEvents, type TrainingRowGroup, trainingRowGroups } from '../../config/hub/dataset-rows.ts';
 import { permutation } from '../../data/permutation.ts';
+import { checkPairing } from '../../data/preference-pairs.ts';
 import { ReadingReport } from '../../data/reading-report.ts';
 import { documentOf } from '../../data/text/records.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
@@ -41,7 +42,11 @@ export function windowShapeOf(job: Job): { readonly rowsPerBlock: number; readon
   const tokens = parseDatasetName(streamedDatasetOf(job)!).shuffleTokens!;
   const blockTokens = Math.min(MAX_BLOCK_TOKENS, tokens / MIN_BLOCKS_PER_WINDOW);
   const rowsPerBlock = Math.max(1, Math.floor(blockTokens / (job.context + 1)));
-  return { rowsPerBlock, blocksPerWindow: Math.floor(tokens / blockTokens) };
+  return {
+    // Blocks go to different islands, so a block holds whole pairs.
+    rowsPerBlock: job.dpo === undefined ? rowsPerBlock : Math.max(2, rowsPerBlock - (rowsPerBlock % 2)),
+    blocksPerWindow: Math.floor(tokens / blockTokens),
+  };
 }
 
 /** Holds one row group and one window in memory. Calls must not overlap. */
@@ -80,7 +85,9 @@ export class WindowReader {
       filled += part.length;
       cursor = offset + part.length < slice.length ? [group, line, offset + part.length] : next;
     }
-    const order = permutation(rows, this.#job.seed, number);
+    const together = this.#job.dpo === undefined ? 1 : 2;
+    const shuffled = permutation(rows / together, this.#job.seed, number);
+    const order = (row: number): number => together * shuffled(Math.floor(row / together)) + (row % together);
     const blocks = Array.from({ length: blocksPerWindow }, (_, index) => {
       const block = new Uint32Array(rowsPerBlock * rowTokens);
       for (let row = 0; row < rowsPerBlock; row++) {
@@ -134,7 +141,9 @@ export class WindowReader {
         return [];
       }
     };
-    const documents = lines.flatMap((line) => orSkip(() => documentOf(line, source, this.#data.field, options)));
+    const documents = lines
+      .flatMap((line) => orSkip(() => documentOf(line, source, this.#data.field, options)))
+      .flatMap((document) => orSkip(() => checkPairing(document, this.#job.dpo !== undefined)));
     let text: TokenizedText;
     try {
       text = tokenize(this.#tokenizer, documents);
@@ -145,15 +154,25 @@ export class WindowReader {
         documents.flatMap((one) => orSkip(() => tokenize(this.#tokenizer, [one]) && one)),
       );
     }
-    return this.#data.packing ? text.tokens.read(0, text.tokens.length) : paddedRows(text, this.#job.context + 1);
+    if (this.#data.packing) return text.tokens.read(0, text.tokens.length);
+    const { context } = this.#job;
+    return paddedRows(text, context + 1, (tokens) => {
+      report.add(`Truncated to the context of ${context} tokens, in one shuffle window`, source);
+      report.add('Lost to truncation, in one shuffle window', source, 'token', tokens);
+    });
   }
 }
 
 /** One row for each document, truncated, or padded with masked tokens. */
-function paddedRows({ tokens, documents }: TokenizedText, rowTokens: number): Uint32Array {
+function paddedRows(
+  { tokens, documents }: TokenizedText,
+  rowTokens: number,
+  onTruncated: (tokens: number) => void,
+): Uint32Array {
   const rows = new Uint32Array(documents.length * rowTokens).fill(MASKED);
   documents.forEach((start, row) => {
     const length = (documents[row + 1] ?? tokens.length) - start;
+    if (length > rowTokens) onTruncated(length - rowTokens);
     rows.set(tokens.read(start, Math.min(rowTokens, length)), row * rowTokens);
   });
   return rows;

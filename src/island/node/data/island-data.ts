@@ -8,6 +8,7 @@ import {
   documentsByNumber,
   type ExampleReader,
   evaluationBatches,
+  targetsOfDocuments,
 } from '../../../data/batches.ts';
 import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../../data/examples.ts';
 import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
@@ -15,6 +16,7 @@ import type { DataOffer, WebFile } from '../../../protocol/delivery.ts';
 import { holdsOutOwn } from '../../../protocol/run-file/job.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
+import { integer } from '../../../util/format.ts';
 import { type DataAccess, dataArePrivate } from '../../core/data-access.ts';
 import type { DataPlatform } from '../../data/data-port.ts';
 import { type LoadedData, openDelivered, openDeliveredHeldOut } from '../../data/delivered-data.ts';
@@ -125,8 +127,10 @@ export async function openRunData(
 ): Promise<IslandData> {
   if (preparation.kind === 'text') {
     const text = await openRunText(job, preparation, files, options);
+    const training = text.training(shard);
+    if (say !== undefined) reportTruncation(job, training, say);
     return {
-      ...textBatches(job, text.training(shard), seed),
+      ...textBatches(job, training, seed),
       heldOut: heldOutBatches(job, text.heldOut(), job.evaluation.tokens),
     };
   }
@@ -147,18 +151,34 @@ async function openOwn(
   options: TextOptions,
   say: DataPlatform['say'],
 ): Promise<TrainingData> {
-  if (preparation.kind === 'text')
-    return textBatches(job, await openOwnText(job, preparation, files, options, say), seed);
+  if (preparation.kind === 'text') {
+    const text = await openOwnText(job, preparation, files, options, say);
+    reportTruncation(job, text, say);
+    return textBatches(job, text, seed);
+  }
   const examples = await openOwnExamples(job, preparation, files);
   for (const notice of examples.notices ?? []) say(notice);
   return exampleBatches(job, examples, seed);
+}
+
+/** The host chose the context without seeing an owner's records. */
+function reportTruncation(job: Job, { tokens, documents }: TokenizedText, say: DataPlatform['say']): void {
+  if (isPacked(job)) return;
+  const kept = targetsOfDocuments(tokens, documents, job.context);
+  const lost = targetsOfDocuments(tokens, documents, Number.POSITIVE_INFINITY)
+    .map((all, i) => all - kept[i]!)
+    .filter((count) => count > 0);
+  if (lost.length === 0) return;
+  say(
+    `${integer(lost.length)} of ${integer(documents.length)} records are truncated to the run's context of ${integer(job.context)} tokens, so ${integer(lost.reduce((a, b) => a + b))} target tokens are never trained on. Shorten them, or ask the host for a larger context.`,
+  );
 }
 
 export const textBatches = (job: Job, { tokens, documents }: TokenizedText, seed: number): TrainingData =>
   isPacked(job)
     ? { batches: batchesOf(tokens, rowsOf(job), job.context, seed) }
     : {
-        batches: documentBatchesOf(tokens, documents, rowsOf(job), job.context, seed),
+        batches: documentBatchesOf(tokens, documents, rowsOf(job), job.context, seed, job.dpo !== undefined),
         examples: documentsByNumber(tokens, documents, job.context),
       };
 
@@ -171,7 +191,7 @@ export const exampleBatches = (job: Job, { set, rows }: ExampleSubset, seed: num
 export function heldOutBatches(job: Job, { tokens, documents }: TokenizedText, maxTokens: number): BatchList {
   return isPacked(job)
     ? evaluationBatches(tokens, rowsOf(job), job.context, maxTokens)
-    : documentEvaluationBatches(tokens, documents, rowsOf(job), job.context, maxTokens);
+    : documentEvaluationBatches(tokens, documents, rowsOf(job), job.context, maxTokens, job.dpo !== undefined);
 }
 
 const rowsOf = ({ batch, inner }: Job): number => batch / inner.microBatches;

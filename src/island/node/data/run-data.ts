@@ -9,6 +9,7 @@ import {
   shardOfRows,
   splitExamples,
 } from '../../../data/examples.ts';
+import { checkPairing } from '../../../data/preference-pairs.ts';
 import type { Passages } from '../../../data/text/corpus.ts';
 import { type TokenizedText, tokenizePassages } from '../../../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../../../data/tokenizer.ts';
@@ -96,7 +97,13 @@ function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer
       passages.files.map(({ file, bytes }) => [file, bytes, statSync(file).mtimeMs]),
       of,
     ]);
-    return tokenizePassages(tokenizer, passages, { folder: path.join(cache, part), key, onProgress });
+    const checked: Passages = {
+      ...passages,
+      *documents() {
+        for (const document of passages.documents()) yield checkPairing(document, job.dpo !== undefined);
+      },
+    };
+    return tokenizePassages(tokenizer, checked, { folder: path.join(cache, part), key, onProgress });
   };
 }
 

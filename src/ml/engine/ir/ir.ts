@@ -11,6 +11,14 @@ export type Shape = readonly number[];
  */
 export const DYNAMIC = -1;
 
+/**
+ * The {@link DYNAMIC} dimension of training graphs: the tokens in one of the equal chunks of a packed sequence. Its
+ * magnitude tells operators to expect many rows. Equal multiples must have equal sizes at run time.
+ */
+export const TOKEN_CHUNK = -(2 ** 20);
+/** The targets in one chunk of the head. The large prime keeps its multiples distinct from those of the tokens. */
+export const TARGET_CHUNK = 1_000_003 * TOKEN_CHUNK;
+
 /** A symbolic tensor with a shape and type. */
 export interface Value {
   readonly name: string;

@@ -1,5 +1,5 @@
 import { HelioError } from '../../../util/errors.ts';
-import type { Builder, Shape, Value } from './ir.ts';
+import { type Builder, type Shape, TOKEN_CHUNK, type Value } from './ir.ts';
 
 export const sizeOf = (shape: Shape): number => shape.reduce((product, d) => product * d, 1);
 
@@ -10,13 +10,17 @@ export const wholeNumbers = (count: number): BigInt64Array =>
 /** Whether a shape has a `DYNAMIC` dimension. */
 export const isDynamic = (shape: Shape): boolean => shape.some((d) => d < 0);
 
+export const hasTokenChunks = (shape: Shape): boolean => shape.some((d) => d <= TOKEN_CHUNK);
+
 export const sameShape = (a: Shape, b: Shape): boolean => a.length === b.length && a.every((d, i) => d === b[i]);
 
 export const show = (shape: Shape): string => `[${shape.join(', ')}]`;
 
-/** Sizes of the blocks that cover `length`; the last may be shorter. */
+/** Sizes of the blocks that cover `length`; the last may be shorter. Dynamic blocks are equal. */
 export const blocksOf = (length: number, block: number): readonly number[] =>
-  Array.from({ length: Math.ceil(length / block) }, (_, i) => Math.min(block, length - i * block));
+  Array.from({ length: Math.ceil(length / block) }, (_, i) =>
+    block < 0 ? block : Math.min(block, length - i * block),
+  );
 
 /** An error in graph construction, such as a shape mismatch. It indicates a bug in a model definition. */
 export const graphError = (op: string, detail: string): HelioError =>
@@ -36,7 +40,7 @@ export function broadcast(op: string, a: Shape, b: Shape): Shape {
 /** Undoes broadcasting in a gradient: sums `value` down to `shape`. */
 export function sumTo(g: Builder, value: Value, shape: Shape): Value {
   if (sameShape(value.shape, shape)) return value;
-  if (value.shape.length === 2 && shape.length === 1) return columnSums(g, value);
+  if (value.shape.length === 2 && shape.length === 1 && !isDynamic(value.shape)) return columnSums(g, value);
   const lead = value.shape.length - shape.length;
   const axes = value.shape.flatMap((d, i) => (i < lead || (shape[i - lead] === 1 && d !== 1) ? [i] : []));
   const summed = g.one('ReduceSum', [value], { axes, keepDims: 1 });

@@ -23,7 +23,7 @@ const Gather: Operator = {
 };
 
 /** One-hot matrix [count, depth], built from operators that every provider supports. */
-function oneHot(g: Builder, indices: Value, depth: number): Value {
+export function oneHot(g: Builder, indices: Value, depth: number): Value {
   const column = g.one('Reshape', [indices], { shape: [sizeOf(indices.shape), 1] });
   const classes = g.shared(`classes ${depth}`, () => g.constant(wholeNumbers(depth), [1, depth]));
   return castTo(g, g.one('Equal', [column, classes]), 'float32');
@@ -49,7 +49,7 @@ const AddRows: Operator = {
       : {
           opType: 'ScatterElements',
           attributes: { axis: int(0), reduction: text('add') },
-          shaped: [{ input: 1, by: 'Expand', shape: inputs[2]!.shape }],
+          shaped: [{ input: 1, by: 'Expand', shape: [1, inputs[2]!.shape[1]!] }],
         },
 };
 

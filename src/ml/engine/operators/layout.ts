@@ -1,5 +1,5 @@
 import { int, ints, type Operator } from '../ir/ir.ts';
-import { graphError, permute, show, sizeOf } from '../ir/shape.ts';
+import { graphError, isDynamic, permute, show, sizeOf } from '../ir/shape.ts';
 
 const list = (attribute: unknown): readonly number[] => attribute as readonly number[];
 
@@ -10,11 +10,13 @@ const Reshape: Operator = {
     }
     return [{ dtype: x!.dtype, shape: list(shape) }];
   },
-  // ONNX infers the dimension that is given as −1.
+  // ONNX infers the dimension that is given as −1. A second dynamic one is given as 0, which copies the input's.
   emit: ({ attributes }) => ({
     opType: 'Reshape',
     attributes: {},
-    extraInputs: [list(attributes.shape).map((d) => Math.max(d, -1))],
+    extraInputs: [
+      list(attributes.shape).map((d, i, all) => (d < 0 && isDynamic(all.slice(0, i)) ? 0 : Math.max(d, -1))),
+    ],
   }),
   gradient: (g, node, [dy]) => (dy === undefined ? [] : [g.one('Reshape', [dy], { shape: node.inputs[0]!.shape })]),
 };
@@ -38,11 +40,12 @@ const Split: Operator = {
     }
     return list(sizes).map((size) => ({ dtype: x!.dtype, shape: x!.shape.with(along, size) }));
   },
-  emit: ({ attributes }) => ({
-    opType: 'Split',
-    attributes: { axis: int(Number(attributes.axis)) },
-    extraInputs: [list(attributes.sizes)],
-  }),
+  emit({ attributes }) {
+    const [axis, sizes] = [int(Number(attributes.axis)), list(attributes.sizes)];
+    if (!isDynamic(sizes)) return { opType: 'Split', attributes: { axis }, extraInputs: [sizes] };
+    if (new Set(sizes).size > 1) throw graphError('Split', `the dynamic parts ${show(sizes)} are not equal`);
+    return { opType: 'Split', attributes: { axis, num_outputs: int(sizes.length) } };
+  },
   gradient(g, node, dOutputs) {
     const pieces = node.outputs.map((y, i) => dOutputs[i] ?? g.constant(new Float32Array(sizeOf(y.shape)), y.shape));
     return [g.one('Concat', pieces, { axis: Number(node.attributes.axis) })];
@@ -70,7 +73,7 @@ const Slice: Operator = {
     list(axes).forEach((axis, i) => {
       shape[axis] = list(ends)[i]! - list(starts)[i]!;
     });
-    if (shape.some((d, i) => d < 1 || d > x!.shape[i]!))
+    if (shape.some((d, i) => d < 1 || d > Math.abs(x!.shape[i]!)))
       throw graphError('Slice', `the range is outside ${show(x!.shape)}`);
     return [{ dtype: x!.dtype, shape }];
   },

@@ -1,6 +1,6 @@
 import { after } from '../ir/functions.ts';
 import { float, int, type Node, type OnnxForm, type Operator, type Shape, type Value } from '../ir/ir.ts';
-import { broadcast, graphError, show, sizeOf, sumTo } from '../ir/shape.ts';
+import { broadcast, graphError, hasTokenChunks, show, sizeOf, sumTo } from '../ir/shape.ts';
 
 const matrix = (op: string, shape: Shape, transposed: boolean): readonly [number, number] => {
   const [rows, columns, ...rest] = shape;
@@ -24,7 +24,7 @@ function transposedInMemory({ inputs: [a], outputs: [y], attributes }: Node, thr
   const [rows, columns] = y!.shape.slice(-2) as [number, number];
   const products = sizeOf(y!.shape.slice(0, -2));
   const fewForEach = columns < GEMM_BLOCK * Math.ceil(threads / products);
-  if (rows === 1 || columns < rows) return false;
+  if (rows === 1 || columns < rows || hasTokenChunks(y!.shape)) return false;
   if (attributes.transA === 1) return threads > 0 && !fewForEach;
   return fewForEach && columns > rows && a!.shape.at(-1)! > GEMM_BLOCK;
 }

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any, Protocol
 
@@ -37,6 +37,8 @@ class Batch:
     targets: Numbers
     # Loss weight per target: 0 for padding and prompts.
     weights: NDArray[np.float32]
+    # Number of preference pairs. Rows 2i and 2i + 1 are chosen and rejected; later rows are padding.
+    pairs: int | None = None
 
 
 class Store(Protocol):
@@ -112,15 +114,17 @@ def window_spans(length: int, context: int, rows: int, seed: int) -> Callable[[i
 
 
 def document_spans(
-    starts: Indices, length: int, context: int, rows: int, seed: int
+    starts: Indices, length: int, context: int, rows: int, seed: int, pairs: bool = False
 ) -> Callable[[int], list[Span]]:
     """Sample one document per row, truncated to the context length.
 
     :param starts: start offset of each document; the last one ends at `length`
+    :param pairs: whether consecutive documents are preference pairs; `rows` then counts pairs
     """
-    stretch = _stretch(length / len(starts))
-    order = concatenate_orders(len(starts), lambda epoch: block_shuffle(len(starts), stretch, seed, epoch))
-    return lambda batch: _documents(starts, length, context, order(_rows_of(batch, rows)))
+    count = len(starts) // 2 if pairs else len(starts)
+    stretch = _stretch(length / count)
+    order = concatenate_orders(count, lambda epoch: block_shuffle(count, stretch, seed, epoch))
+    return lambda batch: _documents(starts, length, context, order(_rows_of(batch, rows)), pairs)
 
 
 def example_spans(count: int, size: int, rows: int, seed: int) -> Callable[[int], list[Span]]:
@@ -136,9 +140,12 @@ def held_out_windows(length: int, context: int, most_tokens: int) -> list[Span]:
     return [(i * windows // count * context, context + 1) for i in range(count)]
 
 
-def held_out_documents(starts: Indices, length: int, context: int, most_tokens: int) -> list[Span]:
-    count = max(1, min(len(starts), most_tokens // context))
-    return _documents(starts, length, context, np.arange(count) * len(starts) // count)
+def held_out_documents(
+    starts: Indices, length: int, context: int, most_tokens: int, pairs: bool = False
+) -> list[Span]:
+    records = len(starts) // 2 if pairs else len(starts)
+    count = max(1, min(records, most_tokens // context))
+    return _documents(starts, length, context, np.arange(count) * records // count, pairs)
 
 
 def held_out_examples(count: int, size: int, most: int) -> list[Span]:
@@ -158,7 +165,16 @@ def pack_text(rows: Sequence[Numbers], count: int, context: int) -> Batch:
     return Batch(ids[0], ids[1], (targets < MASKED).astype(np.float32))
 
 
-def _documents(starts: Indices, length: int, context: int, places: Indices) -> list[Span]:
+def pack_pairs(rows: Sequence[Numbers], count: int, context: int) -> Batch:
+    """Like `pack_text`. A pair is left out if truncation has removed all of an answer."""
+    answered = [bool((row[1:] < MASKED).any()) for row in rows]
+    kept = [row for i, row in enumerate(rows) if answered[i] and answered[i ^ 1]]
+    return replace(pack_text(kept, count, context), pairs=len(kept) // 2)
+
+
+def _documents(starts: Indices, length: int, context: int, places: Indices, pairs: bool) -> list[Span]:
+    if pairs:
+        places = (2 * places[:, None] + np.arange(2)).ravel()
     ends = np.append(starts[1:], length)
     counts = np.minimum(context + 1, ends[places] - starts[places])
     return list(zip(starts[places].tolist(), counts.tolist(), strict=True))

@@ -25,6 +25,7 @@ from heliotrope.builtin.data.batches import (
     held_out_documents,
     held_out_examples,
     held_out_windows,
+    pack_pairs,
     pack_text,
     window_spans,
 )
@@ -47,13 +48,14 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
     :raises HelioError: HELIO-4009 for a refusal or invalid data; HELIO-4002 when the host is unreachable
     """
     index = _ask(port, "training")
-    rows, context = job["batch"], job["context"]
+    pairs = job.get("dpo") is not None
+    rows, context = job["batch"] * (2 if pairs else 1), job["context"]
     if index["kind"] == "stream":
         # The host has shuffled the rows, so they are read in order.
         return Batches(
             _Streamed(index, context + 1, pieces),
             lambda step: [((step * rows + row) * (context + 1), context + 1) for row in range(rows)],
-            partial(_pack_tokens, count=rows, context=context),
+            partial(_pack_tokens, count=rows, context=context, pairs=pairs),
         )
     numbers = _numbers_of(index, pieces)
     spans: Callable[[int], list[Span]]
@@ -63,15 +65,16 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
     elif index["documents"] is None:
         spans = window_spans(numbers.length, context, rows, seed)
     else:
-        spans = document_spans(_starts(index, pieces), numbers.length, context, rows, seed)
-    return Batches(numbers, spans, _packer(index, rows, context))
+        spans = document_spans(_starts(index, pieces), numbers.length, context, job["batch"], seed, pairs)
+    return Batches(numbers, spans, _packer(index, rows, context, pairs))
 
 
 def held_out_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any]) -> tuple[Batches, int]:
     """Batches of one micro-batch each, and how many there are."""
     index = _ask(port, "held-out")
+    pairs = job.get("dpo") is not None
     rows, context, max_tokens = (
-        job["batch"] // job["inner"]["microBatches"],
+        job["batch"] // job["inner"]["microBatches"] * (2 if pairs else 1),
         job["context"],
         job["evaluation"]["tokens"],
     )
@@ -82,8 +85,8 @@ def held_out_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any]) -> 
     elif index["documents"] is None:
         spans = held_out_windows(numbers.length, context, max_tokens)
     else:
-        spans = held_out_documents(_starts(index, pieces), numbers.length, context, max_tokens)
-    batches = Batches(numbers, lambda i: spans[i * rows : (i + 1) * rows], _packer(index, rows, context))
+        spans = held_out_documents(_starts(index, pieces), numbers.length, context, max_tokens, pairs)
+    batches = Batches(numbers, lambda i: spans[i * rows : (i + 1) * rows], _packer(index, rows, context, pairs))
     return batches, math.ceil(len(spans) / rows)
 
 
@@ -137,7 +140,7 @@ class _Streamed(_Delivered):
 
     def __init__(self, index: Index, row_tokens: int, pieces: Pieces) -> None:
         rows, kind = index.get("rowsPerBlock"), index.get("type")
-        max_rows = max(1, _MAX_BLOCK_TOKENS // row_tokens)
+        max_rows = max(2, _MAX_BLOCK_TOKENS // row_tokens)
         if not (isinstance(rows, int) and 0 < rows <= max_rows and kind in ("u16", "u32")):
             raise _invalid("the blocks of the streamed text have an invalid size or type")
         array = {"length": 2**62, "type": kind, "pieceLength": rows * row_tokens, "pieces": []}
@@ -171,17 +174,17 @@ def _example_size(index: Index) -> int:
     return math.prod(index["shape"]) + (index["outputs"] if index["numeric"] else 1)
 
 
-def _packer(index: Index, rows: int, context: int) -> Callable[[Sequence[Numbers]], Batch]:
+def _packer(index: Index, rows: int, context: int, pairs: bool) -> Callable[[Sequence[Numbers]], Batch]:
     if index["kind"] == "text":
-        return partial(_pack_tokens, count=rows, context=context)
+        return partial(_pack_tokens, count=rows, context=context, pairs=pairs)
     return partial(_pack_examples, index=index, count=rows)
 
 
-def _pack_tokens(rows: Sequence[Numbers], count: int, context: int) -> Batch:
+def _pack_tokens(rows: Sequence[Numbers], count: int, context: int, pairs: bool) -> Batch:
     """Moves the mask bit of 16-bit tokens to bit 31."""
     if rows[0].dtype.itemsize == 2:
         rows = [(row & 0x7FFF) + (row >> 15) * np.uint32(MASKED) for row in rows]
-    return pack_text(rows, count, context)
+    return (pack_pairs if pairs else pack_text)(rows, count, context)
 
 
 def _pack_examples(rows: Sequence[Numbers], index: Index, count: int) -> Batch:

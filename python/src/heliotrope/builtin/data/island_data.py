@@ -10,6 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from heliotrope.assignment import Assignment
 from heliotrope.builtin.data.batches import (
     Batch,
@@ -102,6 +104,12 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
             f"The run trains on {preparation['kind']}, but PyTorch islands can read only text with --data.",
             "Leave --data out, or join with the Node island: heliotrope join LINK --data.",
         )
+    if job.get("dpo") is not None:
+        raise HelioError(
+            "HELIO-1006",
+            "The run trains on preference pairs, which heliotrope-island cannot read with --data.",
+            "Leave --data out, or join with the Node island: heliotrope join LINK --data.",
+        )
     rows, context, packed = job["batch"], job["context"], job["data"]["packing"]
     text = read_local_text(data, job["data"].get("field"), preparation)
     for notice in text.notices:
@@ -114,6 +122,16 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
             "Provide more text.",
         )
     length = len(text.tokens)
+    excess = np.maximum(0, np.diff(text.starts, append=length) - context - 1)
+    if not packed and excess.any():
+        logging.getLogger("heliotrope").warning(
+            "%d of %d records are truncated to the run's context of %d tokens, so %d tokens are never read. "
+            "Shorten them, or ask the host for a larger context.",
+            np.count_nonzero(excess),
+            len(excess),
+            context,
+            excess.sum(),
+        )
     spans = (
         window_spans(length, context, rows, seed)
         if packed

@@ -1,0 +1,88 @@
+/**
+ * Causal attention over one sequence of packed records, whose length is known only at run time.
+ *
+ * The queries are split into a fixed number of equal chunks, and each chunk reads only the keys up to its own end. The
+ * layouts and the backward pass are those of `attention` in `ir/functions.ts`.
+ */
+import { after } from './ir/functions.ts';
+import type { Builder, Value } from './ir/ir.ts';
+
+const HIDDEN = -1e9;
+
+/**
+ * The additive mask [queries, 1, keys] of each chunk: a token sees itself and the earlier tokens of its record.
+ *
+ * @param indices float32 [tokens]: 0, 1, 2 …
+ * @param starts float32 [tokens]: the index at which each token's record starts
+ */
+export function recordMasks(g: Builder, indices: Value, starts: Value, chunks: number): readonly Value[] {
+  const [own, first] = [split(g, indices, 0, chunks), split(g, starts, 0, chunks)];
+  const column = (x: Value): Value => g.one('Reshape', [x], { shape: [x.shape[0]!, 1, 1] });
+  const excess = (a: Value, b: Value): Value => g.one('Relu', [g.one('Sub', [a, b])]);
+  return prefixes(g, own, 0).map((keys, i) => {
+    const outside = g.one('Add', [excess(keys, column(own[i]!)), excess(column(first[i]!), keys)]);
+    return g.one('Mul', [outside, g.scalar(HIDDEN)]);
+  });
+}
+
+/**
+ * @param q scaled, [1, key heads, tokens · group, head width]
+ * @param k, v [1, key heads, head width, tokens]
+ * @param masks from {@link recordMasks}
+ * @param keepsScores false recomputes the scores in the backward pass, so that only one chunk's are in memory
+ * @returns the same shape as q
+ */
+export function recordAttention(
+  g: Builder,
+  [q, k, v]: readonly [Value, Value, Value],
+  masks: readonly Value[],
+  keepsScores: boolean,
+): Value {
+  const chunks = masks.length;
+  const seen = (x: Value): readonly Value[] => prefixes(g, split(g, x, 3, chunks), 3);
+  const queries = split(g, q, 2, chunks);
+  const kept = [seen(k), seen(v)] as const;
+  const weights = queries.map((query, i) => attentionWeights(g, query, kept[0][i]!, masks[i]!));
+  const outputs = weights.map((p, i) => g.one('MatMul', [p, kept[1][i]!], { transB: 1 }));
+  const output = g.one('Concat', outputs, { axis: 2 });
+  return g.withGradient(output, [q, k, v], (dOutput) => {
+    // Depending on dOutput keeps the graph optimizer from merging the recomputation with the original.
+    const [keys, values] = keepsScores ? kept : [seen(after(g, k, [dOutput])), seen(after(g, v, [dOutput]))];
+    const rowSum = g.one('ReduceSum', [g.one('Mul', [dOutput, output])], { axes: [3], keepDims: 1 });
+    const rowSums = split(g, rowSum, 2, chunks);
+    const zeros = g.one('Mul', [keys[0]!, g.scalar(0)]);
+    const added = (sum: Value | undefined, longer: Value): Value =>
+      sum === undefined ? longer : g.one('Add', [g.one('Concat', [sum, zeros], { axis: 3 }), longer]);
+    const dQueries: Value[] = [];
+    let dk: Value | undefined;
+    let dv: Value | undefined;
+    for (const [i, dChunk] of split(g, dOutput, 2, chunks).entries()) {
+      // Finish the previous chunk first, so that its scores are freed.
+      const previous = i === 0 || keepsScores ? [] : [dQueries[i - 1]!, dk!, dv!];
+      const dy = after(g, dChunk, previous);
+      const p = keepsScores ? weights[i]! : attentionWeights(g, after(g, queries[i]!, [dy]), keys[i]!, masks[i]!);
+      const dScores = g.one('Mul', [p, g.one('Sub', [g.one('MatMul', [dy, values[i]!]), rowSums[i]!])]);
+      dQueries.push(g.one('MatMul', [dScores, keys[i]!], { transB: 1 }));
+      dk = added(dk, g.one('MatMul', [queries[i]!, dScores], { transA: 1 }));
+      dv = added(dv, g.one('MatMul', [dy, p], { transA: 1 }));
+    }
+    return [g.one('Concat', dQueries, { axis: 2 }), dk, dv];
+  });
+}
+
+function attentionWeights(g: Builder, queries: Value, keys: Value, mask: Value): Value {
+  const scores = g.one('MatMul', [queries, keys]);
+  const [, heads, rows, columns] = scores.shape as readonly [number, number, number, number];
+  const byToken = g.one('Reshape', [scores], { shape: [heads, mask.shape[0]!, rows / mask.shape[0]!, columns] });
+  return g.one('Softmax', [g.one('Reshape', [g.one('Add', [byToken, mask])], { shape: scores.shape })]);
+}
+
+const split = (g: Builder, x: Value, axis: number, parts: number): readonly Value[] =>
+  g.many('Split', [x], { axis, sizes: Array<number>(parts).fill(x.shape[axis]! / parts) });
+
+/** The first part, the first two parts, and so on. */
+function prefixes(g: Builder, parts: readonly Value[], axis: number): readonly Value[] {
+  const joined = parts.slice(0, 1);
+  for (const part of parts.slice(1)) joined.push(g.one('Concat', [joined.at(-1)!, part], { axis }));
+  return joined;
+}

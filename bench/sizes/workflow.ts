@@ -30,8 +30,10 @@ const JOB = {
   context: 256,
   batch: 1,
   // A long grace period keeps both islands in every merge on a slow machine, so both runs end bit-identical.
-  outer: { innerSteps: 1, graceS: 3600 },
+  // The codecs are named so that one island has the memory use of a member of a larger run.
+  outer: { innerSteps: 1, graceS: 3600, upCodec: 'int4', downCodec: 'int4' },
   stop: { steps: 4 },
+  checkpoints: { keepBest: false },
 };
 /** Maximum loss increase: four steps of fine-tuning must not degrade the base model. */
 const MAX_LOSS_INCREASE = 0.02;
@@ -67,7 +69,10 @@ export async function walk(folder: string, name: string, size: SizeCase, short: 
         ? { evaluation: { tokens: JOB.context, everyMerges: 2 }, sample: { tokens: 2 } }
         : { evaluation: { tokens: 2048 }, sample: { tokens: 16 } };
       // JSON is valid YAML.
-      writeFileSync(file, JSON.stringify({ ...JOB, ...checks, model, inner: { recompute }, islands, name: run }));
+      writeFileSync(
+        file,
+        JSON.stringify({ ...JOB, ...checks, model, inner: { recompute, warmUpSteps: 2 }, islands, name: run }),
+      );
       return file;
     },
     logStage: (what) => console.error(`${name} (${((performance.now() - startMs) / 1000).toFixed(0)} s): ${what} …`),

@@ -8,6 +8,7 @@ import { type InitOptions, init } from '../../src/cli/commands/init.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { trustedFiles } from '../../src/island/node/data/data-files.ts';
 import { openJobCorpus } from '../../src/island/node/data/job-data.ts';
+import { rowOf, workbookOf } from '../formats/workbook-writer.ts';
 
 const DATA = path.resolve(import.meta.dirname, '../../data');
 const NOVEL = readFileSync(path.join(DATA, 'austen/persuasion.txt'), 'utf8');
@@ -114,6 +115,15 @@ describe('init on text', () => {
     ['alpaca.jsonl', jsonLines((i) => ({ instruction: `Quote ${i}.`, input: '', output: passage(i) }))],
     ['pairs.jsonl', jsonLines((i) => ({ prompt: `Quote ${i}.`, chosen: passage(i), rejected: 'No.' }))],
     ['prompts.csv', PROMPTS],
+    [
+      'prompts.xlsx',
+      workbookOf({
+        Data: PROMPTS.trim()
+          .split('\n')
+          .map((line, i) => rowOf(i + 1, line.split(',')))
+          .join(''),
+      }),
+    ],
   ])('fine-tunes an instruction model on %s, and leaves the lengths to the data', async (name, content) => {
     const folder = folderWith({ [name]: content });
     const { job, names } = await initIn(folder);

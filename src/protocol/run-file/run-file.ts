@@ -403,11 +403,11 @@ function checkQuestion(
 
 const modelOrBase = z
   .union([
+    modelSchema,
     z
       .string()
       .min(1)
       .transform((base) => modelSchema.parse({ base, lora: {} })),
-    modelSchema,
   ])
   .prefault({})
   .describe('The model to train. A name or a folder alone is fine-tuned with LoRA: `{ base: NAME, lora: {} }`.');

@@ -8,19 +8,23 @@ import type { PreparedRun } from './prepare-run.ts';
 const RESUME_GATHER_MS = 300_000;
 
 export function settingsOf(
-  { job, heldOutTokens, fragments, trainedCount }: PreparedRun,
+  { job, heldOutTokens, records, fragments, trainedCount }: PreparedRun,
   { gatherS, leaseS }: { readonly gatherS: number; readonly leaseS: number },
 ): RunSettings {
+  // `evaluation.tokens` counts a whole record as `context` tokens, however short it is.
+  const isWhole = records !== undefined && 'packing' in job.data && !job.data.packing;
+  const heldOut = isWhole ? records.heldOutCount * job.context : heldOutTokens;
   return {
     outer: job.outer,
     steps: job.stop.steps,
-    tokensPerStep: tokensPerBatch(job),
+    // A preference pair has two sequences.
+    tokensPerStep: tokensPerBatch(job) * (job.dpo === undefined ? 1 : 2),
     expectedIslands: job.rl?.learners ?? job.islands,
     ...(job.rl === undefined ? {} : { rl: true }),
     stop: job.stop,
     evaluation: {
       everyMerges: job.evaluation.everyMerges,
-      parts: evaluationParts(job, heldOutTokens),
+      parts: evaluationParts(job, heldOut),
       own: holdsOutOwn(job),
     },
     checkpointEveryMerges: job.checkpoints.everyMerges,

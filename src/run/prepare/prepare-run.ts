@@ -43,6 +43,8 @@ export interface PreparedRun {
   /** Training and held-out tokens (or examples). For a long text, estimated from a sample. */
   readonly trainingTokens: number;
   readonly heldOutTokens: number;
+  /** Number and lengths of the text records, if the data are records. */
+  readonly records?: DataSummary['records'];
   /** For a new run whose settings follow from its data: a line that names them. */
   readonly chosen?: string;
   /** Notices about defaults that the user may not expect. */
@@ -54,8 +56,6 @@ export interface BuiltinRun extends PreparedRun {
   readonly model: ModelConfig;
   readonly preparation: Preparation;
   readonly targets: Targets;
-  /** Number and lengths of the text records, if the data are records. */
-  readonly records?: DataSummary['records'];
   /** How each table column was parsed. Only for a new run. */
   readonly readings?: DataSummary['readings'];
 }

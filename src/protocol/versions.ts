@@ -24,7 +24,7 @@ export const OLDEST_PROTOCOL = 7;
  * - stream: the island can train on streamed text (`streamIndexSchema` in `delivery.ts`).
  * - rl: the island can be a learner or a rollout island in reinforcement learning (`rl.ts`).
  * - preview: `admitted` describes a run that has a base model, so that the island can check it before the download.
- * - transformers, nf4, dpo, modules-to-save (island): can train a run with that feature (`run-file/requirements.ts`).
+ * - transformers, nf4, dpo, modules-to-save, attn-factor (island): has that feature (`run-file/requirements.ts`).
  */
 export const CAPABILITIES = [
   'receipts',
@@ -47,6 +47,7 @@ export const CAPABILITIES = [
   'nf4',
   'dpo',
   'modules-to-save',
+  'attn-factor',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

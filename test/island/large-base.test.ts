@@ -82,7 +82,7 @@ it.each([
   [{ engine: 'embedded' }, ['torch'], []],
 ] as const)('a provider with %j and the packages %j offers %j', async (options, found, expected) => {
   const offered = await offeredCapabilities(EMBEDDED_CPU, options, { HELIOTROPE_PYTHON: 'python' }, async () => found);
-  expect(offered).toEqual([...expected, 'modules-to-save']);
+  expect(offered).toEqual([...expected, 'modules-to-save', 'attn-factor']);
 });
 
 it('an island downloads and caches nine billion 16-bit weights', () => {

@@ -36,6 +36,12 @@ export const REQUIREMENTS: readonly Requirement[] = [
     needsPyTorch: false,
     isUsedBy: ({ model }) => model.lora?.modulesToSave !== undefined,
   },
+  {
+    capability: 'attn-factor',
+    feature: 'a base model with rope_scaling.attn_factor',
+    needsPyTorch: false,
+    isUsedBy: ({ model }) => Object.hasOwn(Object(model.config?.rope_scaling), 'attn_factor'),
+  },
 ];
 
 export const requirementsOf = (job: Job): readonly Requirement[] =>

@@ -50,6 +50,7 @@ it.each([
   ['transformers', largeJob({ tensors: {} }), false],
   ['nf4', largeJob({ quantization: 'nf4' }), false],
   ['DPO', largeJob({}, { dpo: { beta: 0.1 } }), false],
+  ['attn_factor', largeJob({ config: { rope_scaling: { attn_factor: 0.88 } } }), true],
   ['modulesToSave', largeJob({ lora: { rank: 2, alpha: 2, modulesToSave: ['lm_head'] } }), true],
 ])('a run with %s admits only islands that support it', async (feature, job, admitsTabs) => {
   const { answer } = await host({ job });

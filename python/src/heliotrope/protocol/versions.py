@@ -18,6 +18,7 @@ CAPABILITIES: Final = (
     "nf4",
     "dpo",
     "modules-to-save",
+    "attn-factor",
 )
 """Optional features of this side. `src/protocol/versions.ts` describes them."""
 

@@ -17,12 +17,14 @@ export const idSchema = z.string().regex(/^[A-Za-z0-9_.:-]{1,100}$/);
 const wattHours = z.number().min(0).max(1e12);
 const islands = z.int().min(1).max(100);
 
+export const CAPABILITY_PREFIX = 'capabilities/';
+const isLabel = (name: string): boolean => !name.startsWith(CAPABILITY_PREFIX);
+
 /** Labels of a provider's machine, such as `region: de` or `gpu: rtx-4090`. */
 const attributes = z
   .record(word, word)
+  .refine((all) => Object.keys(all).filter(isLabel).length <= 32, 'At most 32 attributes are allowed.')
   .refine((all) => Object.keys(all).length <= 48, 'At most 48 attributes are allowed, including capabilities.');
-
-export const CAPABILITY_PREFIX = 'capabilities/';
 
 /** Island capabilities as attributes, which markets of every version match. An older provider offers none. */
 export const capabilityAttributes = (names: readonly string[]): Record<string, string> =>

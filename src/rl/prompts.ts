@@ -65,7 +65,12 @@ export async function readPrompts(
   }
   const prompts: Prompt[] = [];
   for (const file of files) {
-    const { records, delimiter, isTable = false, notices } = await readRecords(file, { reviver, keepsBigInts: true });
+    const {
+      records,
+      delimiter,
+      isTable = false,
+      notices,
+    } = await readRecords(file, { reviver, keepsBigInts: true, keepsPadding: isBeforeV4(options.version) });
     if (records.length === 0) throw invalid(`${file} has no prompts.`);
     for (const notice of notices) options.onNotice?.(notice);
     const hasCommas = delimiter === ';' && settings.reward.kind === 'numeric';

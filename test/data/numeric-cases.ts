@@ -17,7 +17,6 @@ The volume is $\boxed{27}$ m^3. | 27 | 1
 \boxed{27 \text{ m}^3} | 27 | 1
 \boxed{12\,\text{cm}} | 12 | 1
 \boxed{5 \text{ apples}} | 5 | 1
-\boxed{60 km/h} | 60 | 1
 \boxed{\$1,250.50} | 1250.5 | 1
 \boxed{45^\circ} | 45 | 1
 \boxed{45} | 45^{\circ} | 1
@@ -37,7 +36,6 @@ The volume is $\boxed{27}$ m^3. | 27 | 1
 \boxed{3\frac{1}{4}} | 31/4 | 0
 \boxed{3\frac{1}{4}} | 0.75 | 0
 \boxed{-3\frac{1}{4}} | -3.25 | 1
-\boxed{3 1/4} | 13/4 | 1
 \boxed{5\sqrt{3}} | 3 | 0
 \boxed{5\sqrt{3}} | 5 | 0
 \boxed{5\sqrt{3}} | \sqrt{75} | 1
@@ -72,14 +70,12 @@ The volume is $\boxed{27}$ m^3. | 27 | 1
 \boxed{(5, 4)} | (4,5) | 0
 \boxed{x + 1} | So $\boxed{x+1}$. | 1
 \boxed{12345678901234567891} | 12345678901234567890 | 0
-I get \boxed{3}. That was a slip, and the final answer is \boxed{4}. | 4 | 1
 I get \boxed{3}. That was a slip, and the final answer is \boxed{4}. | 3 | 0
 It is 14. | Twice 7 is $\boxed{14}$, as 2 shows. | 1
 6 * 400 = 2400¶#### 2400 | 6 * 400 = 2400¶#### 2,400 | 1
 #### -3 | -3 | 1
 #### 1. Add¶We get 9.¶#### 2. Halve¶That makes 4.5 | 4.5 | 1
 <think>Maybe 3.</think>¶It is 4. | 4 | 1
-<answer>12</answer> | 12 | 1
 The final answer is 42 euros in 6 weeks. | 42 | 1
 The answer is **42**. | 42 | 1
 So it is $5\sqrt{3}$. | 3 | 0
@@ -102,5 +98,9 @@ export const DIFFERENT = casesOf(String.raw`
 <think>Maybe \boxed{3}.</think>¶It is 4. | 4 | 1
 #### 2,400¶¶Question: Ann has 5 | 2400 | 1
 \boxed{3}, \boxed{4} | 4 | 1
+\boxed{60 km/h} | 60 | 1
+\boxed{3 1/4} | 13/4 | 1
+I get \boxed{3}. That was a slip, and the final answer is \boxed{4}. | 4 | 1
+<answer>12</answer> | 12 | 1
 It is 2.5 million. | 2500000 | 1
 `);

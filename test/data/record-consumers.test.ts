@@ -37,6 +37,7 @@ const FORMATS: Record<string, (record: JsonObject) => string | Uint8Array> = {
   csv: (record) => csv(record, ','),
   'pandas.csv': (record) => csv(record, ',', cellsOf(record, pythonString)),
   'excel.csv': (record) => `\ufeff${csv(record, ';').replaceAll('\n', '\r\n')}`,
+  'pasted.csv': (record) => `\`\`\`csv\n${csv(record, ', ')}\`\`\`\n`,
   'tsv.gz': (record) => gzipSync(csv(record, '\t')),
   xlsx: (record) =>
     workbookOf({ About: rowOf(1, ['Notes']), Data: rowOf(1, Object.keys(record)) + rowOf(2, cellsOf(record)) }),

@@ -2,8 +2,13 @@
 
 import json
 import sys
-from datetime import date
 from importlib.resources import files
+
+# Heliotrope renders with a fixed date.
+CLOCK = (
+    "{% macro strftime_now(spec) %}{{ spec | replace('%Y', '2024') | replace('%m', '07') | replace('%d', '26')"
+    " | replace('%b', 'Jul') | replace('%B', 'July') }}{% endmacro %}\n"
+)
 
 
 def templates(request):
@@ -15,9 +20,8 @@ def templates(request):
             return render_jinja_template(
                 [chat["messages"][:-1] if is_prompt else chat["messages"]],
                 tools=chat.get("tools"),
-                chat_template=source,
+                chat_template=CLOCK + source,
                 add_generation_prompt=is_prompt,
-                strftime_now=lambda spec: date(2024, 7, 26).strftime(spec),
                 bos_token="<s>",
                 eos_token="</s>",
             )[0][0]

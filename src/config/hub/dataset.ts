@@ -1,5 +1,6 @@
 import { closeSync, existsSync, openSync, readSync, statfsSync } from 'node:fs';
 import path from 'node:path';
+import { shownName } from '../../data/reading-report.ts';
 import { countLines } from '../../data/text/text-file.ts';
 import { prepareCache, touchCached } from '../../data/text/unpack.ts';
 import { counted } from '../../formats/problems.ts';
@@ -140,7 +141,7 @@ async function fetchDataset(
   const { client, commit, config, split, files, isConverted } = await findParquet(name, connect);
   say(`reading ${name.repo} at commit ${commit}`);
   const groups = sampleRowGroups(files, field, (file, start, end) => client.range(commit, file, start, end));
-  const { taken, bytes, rows, end } = await cacheRowGroups(groups, { ...name, revision: commit }, need, {
+  const { taken, bytes, rows, end, unread } = await cacheRowGroups(groups, { ...name, revision: commit }, need, {
     ...options,
     say,
   });
@@ -173,8 +174,10 @@ async function fetchDataset(
     streamed: `streaming ${whole} through at most ${sizeText(cacheBytes)} of disk. The first ${amount} supply the validation data. If more islands join than the run's \`islands\`, they repeat each other's batches.`,
     disk: `${part}, which is all that fits on the disk. The run may repeat this text; to read more, set HELIOTROPE_HOME to a larger disk.`,
   }[isStreamed ? 'streamed' : end];
+  const columns = [...unread].slice(0, 40).map(shownName).join(', ');
+  const unused = columns === '' ? '' : ` Columns that are not trained on: ${columns}.`;
   const conversion = `${repo} is not stored as Parquet, so the Hub's conversion (${CONVERTED}) is read.`;
-  return { pinned, notices: [...(isConverted ? [conversion] : []), `${pinned}: ${extent}`] };
+  return { pinned, notices: [...(isConverted ? [conversion] : []), `${pinned}: ${extent}${unused}`] };
 }
 
 const isParquet = (file: string): boolean => /\.parquet$/i.test(file);
@@ -232,7 +235,8 @@ async function cacheRowGroups(
   const folder = datasetCacheFolder();
   const taken: CachedGroup[] = [];
   let [bytes, rows, reportedMs] = [0, 0, performance.now()];
-  const result = (end: 'all' | 'enough' | 'disk') => ({ taken, bytes, rows, end });
+  const unread = new Set<string>();
+  const result = (end: 'all' | 'enough' | 'disk') => ({ taken, bytes, rows, end, unread });
   const isEnough = (): boolean => {
     if (name.rowGroups !== undefined) return taken.length === name.rowGroups;
     return name.maxGB === undefined ? bytes >= need.bytes && rows >= need.rows : bytes >= name.maxGB * 1e9;
@@ -241,6 +245,7 @@ async function cacheRowGroups(
     prepareCache(folder);
     for await (const group of groups) {
       const { file, index, parquetBytes } = group;
+      for (const column of group.unreadColumns ?? []) unread.add(column);
       const label = path.posix
         .basename(file.path)
         .replace(/[^\w.-]/g, '_')

@@ -97,9 +97,7 @@ export function turnEndOf(tokenizer: Tokenizer): number | undefined {
     { role: 'user', content: '?' },
     { role: ASSISTANT, content: '!' },
   ];
-  const answerIds = chatEncoder(tokenizer)({ messages, isVerbatim: true }, CHAT_PROMPT)[0]!.filter(
-    (id) => !isMasked(id),
-  );
+  const answerIds = chatEncoder(tokenizer)({ messages }, CHAT_PROMPT)[0]!.filter((id) => !isMasked(id));
   const [last, previous] = lastMarks(tokenizer, answerIds);
   // Phi appends the end of text after the last turn's own end.
   return last === tokenizer.endOfTextId ? (previous ?? last) : last;
@@ -159,8 +157,9 @@ function turnsOf(template: ChatTemplate, conversation: Conversation, tokenizer: 
   const turns = messages.flatMap((message, i): readonly Rendered[] => {
     if (!isTarget(message, conversation)) return [];
     const closed = render(i + 1, false);
-    const text = isOriginal || whole.startsWith(closed) ? closed : withoutFinalEnd(closed, whole, tokenizer);
     const [prompted, earlier] = [render(i, true), i === 0 ? '' : render(i, false)];
+    const ended = isOriginal || prompted !== earlier ? closed : withoutNextHeader(closed, prompted, tokenizer);
+    const text = isOriginal || whole.startsWith(ended) ? ended : withoutFinalEnd(ended, whole, tokenizer);
     // A generation prompt may go on with reasoning markers that this turn lacks. Its header is masked all the same.
     const header = prompted.slice(0, earlier.length) + beforeReasoning(prompted.slice(earlier.length));
     const prompt = [prompted, ...(isOriginal ? [] : [header]), earlier].find((each) => text.startsWith(each));
@@ -171,6 +170,17 @@ function turnsOf(template: ChatTemplate, conversation: Conversation, tokenizer: 
   return turns.every(({ text }) => whole.startsWith(text))
     ? [{ text: whole, spans: turns.flatMap(({ spans }) => spans) }]
     : turns;
+}
+
+/** Early Llama 3 templates always append a generation prompt. The turn ends at the first special token before it. */
+function withoutNextHeader(text: string, prompted: string, tokenizer: Tokenizer): string {
+  let length = 0;
+  while (length < prompted.length && text.at(-1 - length) === prompted.at(-1 - length)) length++;
+  const shared = text.slice(text.length - length);
+  const end = tokenizer.encode(shared).find((id) => tokenizer.isSpecial(id));
+  if (end === undefined) return text;
+  const header = shared.split(tokenizer.tokenOf(end)!).at(-1)!;
+  return header.includes(ASSISTANT) ? text.slice(0, -header.length) : text;
 }
 
 /** Caches {@link turnEndOf}, which compiles the template. */

@@ -34,6 +34,8 @@ const [BEGIN, END] = ['\ufdd0', '\ufdd1'] as const;
 const MARKS = new RegExp(`[${BEGIN}${END}]`, 'g');
 /** Matches `{% generation %}` tags. Each is replaced by exactly one tag, so Jinja's whitespace control is unchanged. */
 const GENERATION = /\{%(-?\+?)\s*(end)?generation\s*(-?\+?)%\}/g;
+/** The library has no `reject` filter, which Qwen3-Coder uses in a loop. */
+const REJECTING_LOOP = /(for (\w+) in [\w.()]+) *\| *reject\(["']in["'], *(\w+)\)(?= *-?%\})/g;
 const RESERVED = ['messages', 'tools', 'add_generation_prompt'];
 /** The library's `strftime_now` can be overridden only from inside the template. */
 const CLOCK = '{% set strftime_now = heliotrope_date %}\n';
@@ -53,7 +55,7 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
   const marked = source.replace(GENERATION, (_, left: string, end: string | undefined, right: string) =>
     end === undefined ? `{%${left} call heliotrope_marks() ${right}%}` : `{%${left} endcall ${right}%}`,
   );
-  const body = CLOCK + (tags.length === 0 ? source : MARKING + marked);
+  const body = CLOCK + (tags.length === 0 ? source : MARKING + marked).replace(REJECTING_LOOP, '$1 if $2 not in $3');
   const template = parse(PYTHON_STRING + body);
   usePythonStrings(template.parsed.body.slice(1));
   let original: Template | undefined;

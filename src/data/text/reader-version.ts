@@ -7,6 +7,8 @@ import { isTableFile } from './corpus-files.ts';
 
 /** Conversations that are rendered with both versions. The others only have to give the same messages. */
 const RENDERED_CONVERSATIONS = 16;
+/** Both versions read plain text alike, so a pretraining corpus is not scanned further. */
+const MAX_PLAIN_TEXTS = 20_000;
 
 /**
  * The text reader version that a new run records: 3 if that reads these files as the newest version does, so that
@@ -22,7 +24,7 @@ export function readerVersionFor(
 ): number {
   if (files.some(({ name }) => isTableFile(name))) return TEXT_READER_VERSION;
   const encode = chatEncoder(tokenizer);
-  let rendered = 0;
+  let [rendered, plainTexts] = [0, 0];
   const isSame = (newer: Document, older: Document | undefined): boolean => {
     if (newer.conversation === undefined || older?.conversation === undefined) return isDeepStrictEqual(newer, older);
     return (
@@ -33,8 +35,10 @@ export function readerVersionFor(
   };
   const older = surveyedRecords(files, field, { ...options, version: 3 });
   try {
-    for (const document of surveyedRecords(files, field, { ...options, version: TEXT_READER_VERSION }))
+    for (const document of surveyedRecords(files, field, { ...options, version: TEXT_READER_VERSION })) {
       if (!isSame(document, older.next().value)) return TEXT_READER_VERSION;
+      if ((document.prompt ?? document.conversation) === undefined && ++plainTexts === MAX_PLAIN_TEXTS) break;
+    }
   } catch (error) {
     if (error instanceof HelioError) return TEXT_READER_VERSION;
     throw error;

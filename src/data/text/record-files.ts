@@ -23,6 +23,8 @@ const MAX_FILE_BYTES = 2 ** 28;
 export interface RecordFileOptions {
   /** Whether Parquet's 64-bit integers stay `bigint`. */
   readonly keepsBigInts?: boolean;
+  /** See {@link csvRecords}. */
+  readonly keepsPadding?: boolean;
   /** The code of every error. Default: HELIO-1003. */
   readonly code?: Source['code'];
   /** A `JSON.parse` reviver, for numbers that must keep their spelling. */
@@ -89,13 +91,13 @@ export function readUnpacked(file: string): Uint8Array {
 export function parseRecords(
   bytes: Uint8Array,
   file: string,
-  { code = 'HELIO-1003', reviver }: RecordFileOptions,
+  { code = 'HELIO-1003', reviver, keepsPadding }: RecordFileOptions,
 ): FileRecords {
   const source = { name: file, code };
   const { text, encoding } = decodeText(bytes, source);
   const notices = encoding === 'windows-1252' ? [`${file} is not UTF-8, and is read as Windows-1252.`] : [];
   if (isTableFile(file)) {
-    const table = csvRecords(text, source);
+    const table = csvRecords(text, source, keepsPadding);
     return { ...table, notices: [...notices, ...table.notices] };
   }
   const split = splitJsonRecords([text.replace(/\r\n?/g, '\n')], source, !MESSAGE_LIST.test(text));

@@ -127,6 +127,7 @@ export function documentOfRecord(
   if (document === undefined) return undefined;
   const isPlain = document.prompt === undefined && document.conversation === undefined;
   if (!isPlain) refuseUnsupported(reading);
+  if (document.prompt === '') report?.add('Trained on with an empty prompt', source);
   // If `data.field` names a plain text's field, all other fields are metadata, so a weight field is ignored.
   if (!(isPlain && field !== undefined) && !hasWeight(reading)) return leftOut(reading, 'the weight is 0');
   if (report !== undefined) for (const { name } of fields.unread()) report.addUnreadField(name);

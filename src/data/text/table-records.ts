@@ -41,10 +41,16 @@ const invalid = ({ name, code }: Source, line: number, what: string, remedy: str
 const isFilled = (cell: string): boolean => cell.trim() !== '';
 const hasKnownColumn = (cells: readonly string[]): boolean => fieldsNamed(cells).has(KNOWN_COLUMNS);
 
-/** CSV with a header row, separated by commas, tabs, semicolons or bars. @throws HelioError with the source's code */
-export function csvRecords(content: string, source: Source): FileRecords {
+/**
+ * CSV with a header row, separated by commas, tabs, semicolons or bars.
+ *
+ * @param keepsPadding whether a space after each separator stays in the cells, even if the header has such spaces
+ * @throws HelioError with the source's code
+ */
+export function csvRecords(content: string, source: Source, keepsPadding = false): FileRecords {
+  const unfenced = content.startsWith('```') ? content.trimEnd().replace(/^```.*|```$/g, '') : content;
   // Excel reads a first line such as `sep=;`, so some programs write one.
-  const text = content.replace(/\r\n?/g, '\n').replace(/^"?sep=[,;\t|]"?(?=\n)/i, '');
+  const text = unfenced.replace(/\r\n?/g, '\n').replace(/^"?sep=[,;\t|]"?(?=\n)/i, '');
   const top = text.trimStart().split('\n', MAX_TITLE_LINES);
   const header = top.find((line) => hasKnownColumn(line.split(/[,\t;|"]/))) ?? top[0]!;
   const delimiter = DELIMITERS.toSorted((a, b) => header.split(b).length - header.split(a).length)[0]!;
@@ -52,6 +58,13 @@ export function csvRecords(content: string, source: Source): FileRecords {
   try {
     parsed = parse(text, {
       delimiter,
+      ltrim:
+        !keepsPadding &&
+        delimiter !== '\t' &&
+        header
+          .split(delimiter)
+          .slice(1)
+          .some((name) => /^ \S/.test(name)),
       info: true,
       relax_quotes: true,
       relax_column_count: true,

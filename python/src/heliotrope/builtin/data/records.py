@@ -256,6 +256,8 @@ def _pair(record: _Record, completion: str, options: RecordOptions, known: _Name
         options.report.add(
             f'{shown} is read as the prompt, and "{completion}" as its completion', record.source
         )
+    if not names:
+        options.report.add("Trained on with an empty prompt", record.source)
     return Document(record.take(completion), "\n\n".join(map(record.take, names)))
 
 

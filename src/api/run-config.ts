@@ -28,7 +28,7 @@ export async function loadRunConfig(file: string): Promise<RunConfig> {
 /** The job with the settings that `train` would choose. They stay open if the caller has yet to supply the data. */
 async function withDataDefaults(job: Job, folder: string): Promise<Job> {
   const { prepareRun } = await import('../run/prepare/prepare-run.ts');
-  const { withLocalIslands } = await import('../run/local/local-islands.ts');
+  const { withLocalIslands } = await import('../run/engine/local-islands.ts');
   try {
     const prepared = await prepareRun(await withLocalIslands(job), folder);
     return { ...prepared.job, model: job.model, sample: job.sample };

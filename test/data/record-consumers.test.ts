@@ -12,7 +12,6 @@ import { pythonString } from '../../src/data/tasks/python-text.ts';
 import { loadTask } from '../../src/data/tasks/read-task.ts';
 import { type Document, openWhole, readingNotices } from '../../src/data/text/corpus.ts';
 import { readerVersionFor } from '../../src/data/text/reader-version.ts';
-import { textLayoutOfTable } from '../../src/data/text/record-files.ts';
 import { documentOfRecord } from '../../src/data/text/records.ts';
 import { unpackFiles } from '../../src/data/text/unpack.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
@@ -151,16 +150,15 @@ it('a table keeps its cells as written, below a title', async () => {
 });
 
 it.each([
-  ['text,label\nFine,1', /docs\/guides\/pytorch\.md/, 'classification'],
-  ['month,sales\n1,2', /is a table, not text/, undefined],
-  ['prompt,completion,label\na,b,FALSE', /csv:2 .*marks an answer to avoid/, 'text'],
-  ['prompt,completion,image\na,b,c.png', /reads only text/, 'text'],
-  ['question,choices,answer\na,"[1, 0]",1', /may be the text of a choice or an index/, 'text'],
-  [`prompt,answer\n"[{'role': 'user', 'content': 'cut",b`, /not valid JSON/, 'text'],
-])('training refuses %j', async (content, message, layout) => {
+  ['text,label\nFine,1', /docs\/guides\/pytorch\.md/],
+  ['month,sales\n1,2', /is a table, not text/],
+  ['prompt,completion,label\na,b,FALSE', /csv:2 .*marks an answer to avoid/],
+  ['prompt,completion,image\na,b,c.png', /reads only text/],
+  ['question,choices,answer\na,"[1, 0]",1', /may be the text of a choice or an index/],
+  [`prompt,answer\n"[{'role': 'user', 'content': 'cut",b`, /not valid JSON/],
+])('training refuses %j', async (content, message) => {
   const file = write('csv', content);
   await expect(open(file)).rejects.toThrow(message);
-  expect(await textLayoutOfTable(file)).toBe(layout);
 });
 
 it('a pair needs one prompt and two different answers', () => {

@@ -8,8 +8,6 @@ import { parquetRows } from '../parquet.ts';
 import { isObject, type JsonObject } from '../record-fields.ts';
 import { columnRecords, MESSAGE_LIST } from './column-json.ts';
 import { compressionOf, isTableFile } from './corpus-files.ts';
-import { fieldsNamed, isClassification, TEXT } from './field-names.ts';
-import { layoutOfColumns } from './records.ts';
 import { csvRecords, type FileRecords, workbookRecords } from './table-records.ts';
 import { zstandardFrames } from './zstandard-frames.ts';
 
@@ -109,23 +107,4 @@ export function parseRecords(
     throw new HelioError(code, `${where}: the record is not a valid JSON object.`, 'Write one JSON object per line.');
   });
   return { records, notices };
-}
-
-/**
- * What a CSV file or workbook holds: records for a language model (`text`, `conversations`), or texts with their
- * classes. Undefined for any other table, and for a file that cannot be read.
- */
-export async function textLayoutOfTable(
-  file: string,
-): Promise<'text' | 'conversations' | 'classification' | undefined> {
-  let columns: readonly string[];
-  try {
-    columns = Object.keys((await readRecords(file)).records[0]?.fields ?? {});
-  } catch (error) {
-    if (error instanceof HelioError) return undefined;
-    throw error;
-  }
-  const fields = fieldsNamed(columns);
-  const layout = layoutOfColumns(columns);
-  return isClassification(fields) && (layout === undefined || fields.has(TEXT)) ? 'classification' : layout;
 }

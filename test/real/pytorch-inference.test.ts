@@ -1,15 +1,20 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { Grants } from '../../src/host/auth/grants.ts';
+import { RunHost } from '../../src/host/host.ts';
 import { generateText } from '../../src/ml/inference/generate.ts';
 import { loadAdapter } from '../../src/ml/models/adapter.ts';
 import { type Placement, PyTorchInference } from '../../src/ml/pytorch/pytorch-inference.ts';
 import { joinArrays } from '../../src/ml/tensor/tensor-source.ts';
+import { readLink } from '../../src/protocol/invitation.ts';
 import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
 import { withFullContext } from '../../src/run/engine/open-inference.ts';
 import { textOfFiles } from '../../src/run/model/evaluation-text.ts';
-import { run, scratch } from '../e2e/command.ts';
+import { run, scratch, start } from '../e2e/command.ts';
+import { hostOptions } from '../host/host-options.ts';
+import { eventsIn, textOf } from '../host/inference/models.ts';
 import { PYTHON } from './pytorch.ts';
 
 /** Expected values come from transformers and PEFT, one record at a time: see inference_reference.py. */
@@ -60,6 +65,49 @@ describe.skipIf(PYTHON === undefined)('inference agrees with transformers', { ti
       '1',
     );
     expect(text.trim()).toBe(expected.models[name]!.text);
+  });
+
+  it("in a live run's chat with its base, and its checkpoint answers differently", async () => {
+    vi.stubEnv('HELIOTROPE_PYTHON', PYTHON);
+    onTestFinished(() => void vi.unstubAllEnvs());
+    const runs = path.join(folder, 'runs');
+    const checkpointed = Promise.withResolvers<void>();
+    const host = await RunHost.open(
+      hostOptions(runs, {
+        dataRoots: [folder],
+        emit: (_, line) => void (line.kind === 'record' && line.record.kind === 'checkpoint' && checkpointed.resolve()),
+      }),
+    );
+    onTestFinished(() => host.close());
+    const file = JSON.stringify({
+      data: path.join(folder, 'chats.jsonl'),
+      model: { base: path.join(folder, 'qwen3_5_text'), lora: { rank: 2, modulesToSave: ['lm_head'] } },
+      ...{ context: 32, batch: 2, islands: 1, inner: { rate: 0.03, warmUpSteps: 0 }, outer: { innerSteps: 3 } },
+      ...{ checkpoints: { everyMerges: 1 }, stop: { steps: 100_000 } },
+    });
+    const { invitation } = await host.submit({ file, name: 'live' });
+    const island = start(['join', invitation], folder);
+    await Promise.race([checkpointed.promise, island.done.then(({ stderr }) => Promise.reject(new Error(stderr)))]);
+    island.child.kill('SIGKILL');
+    const terms = { kind: 'token', name: 'a test', role: 'viewer', run: null, island: null, forS: 3_600 } as const;
+    const headers = {
+      authorization: `Bearer ${new Grants(runs).make(terms).secret}`,
+      'content-type': 'application/json',
+    };
+    const answer = async (model: string) => {
+      const body = JSON.stringify({
+        model,
+        messages: [{ role: 'user', content: expected.prompt }],
+        maxTokens: 12,
+        temperature: 0,
+      });
+      const url = `http://${readLink(invitation).addresses[0]}/v1/runs/live/generate`;
+      const events = await eventsIn(await fetch(url, { method: 'POST', headers, body }));
+      expect(events.at(-1)).toEqual({ kind: 'done', runStep: expect.any(Number) });
+      return textOf(events).trim();
+    };
+    expect(await answer('base')).toBe(expected.models.qwen3_5_text!.text);
+    expect(await answer('trained')).not.toBe(expected.models.qwen3_5_text!.text);
   });
 
   it('in a task', async () => {

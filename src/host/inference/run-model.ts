@@ -76,8 +76,9 @@ interface Newest {
 /** A run that was resumed and has not ended again is ahead of the model in its folder. */
 function savedStepOf(source: RunSource): number {
   const { state, runStep } = source.now();
-  if (state === 'finished' || state === 'interrupted') return runStep;
-  return readJson<Summary>(path.join(source.folder, 'summary.json'))?.steps ?? runStep;
+  const summary = readJson<Summary>(path.join(source.folder, 'summary.json'));
+  const lastStep = state === 'finished' || state === 'interrupted' ? runStep : (summary?.steps ?? runStep);
+  return summary?.diverged?.keptStep ?? summary?.best?.step ?? lastStep;
 }
 
 /** The store of a run that is being saved is closed, and a model in its folder may be from before it was resumed. */

@@ -32,6 +32,7 @@ export async function evaluateTasks(
     notify: (notice) => listener.notify(notice),
   });
   try {
+    for (const notice of scorer.notices) listener.notify(notice);
     const encoded = tasks.map((task) => scorer.encode(task));
     for (const notice of encoded.flatMap(({ task, notices }) => [...task.notices, ...notices])) listener.notify(notice);
     listener.onReady();

@@ -37,7 +37,6 @@ export class TaskScorer {
           'Use --data instead.',
         );
       requireEngineFor(model);
-      for (const notice of this.#opened.notices ?? []) options.notify?.(notice);
       this.#options = options;
       this.#model = model;
       this.#files = loadFolderTokenizer(tokenizerFolderOf(folder));
@@ -46,6 +45,11 @@ export class TaskScorer {
       this.#opened.close();
       throw error;
     }
+  }
+
+  /** What was converted or left unused when the model was opened. */
+  get notices(): readonly string[] {
+    return this.#opened.notices ?? [];
   }
 
   /** Checks the task against the model, without reading any weights. */

@@ -146,10 +146,11 @@ const runFileOf = (model: object, innerSteps: number, { rounds, heldOutTokens, b
   data: TEXT,
   model,
   ...(batch === undefined ? {} : { batch }),
-  outer: { innerSteps, startSteps: 1 },
+  // A single island would not compress its updates, as one of several does.
+  outer: { innerSteps, startSteps: 1, upCodec: 'int4', downCodec: 'int4' },
   stop: { steps: 1 + rounds * innerSteps },
   // Only the first and the last model are validated and saved.
   evaluation: { everyMerges: 1_000, tokens: heldOutTokens },
-  checkpoints: { everyMerges: 1_000 },
+  checkpoints: { everyMerges: 1_000, keepBest: false },
   sample: { tokens: 1 },
 });

@@ -26,6 +26,7 @@ export async function compareQuantizations(text: string, python: string, short: 
         context: CONTEXT,
         stop: { steps },
         evaluation: { everyMerges: 1_000, tokens: heldOutTokens },
+        checkpoints: { keepBest: false },
         sample: { tokens: 1 },
       };
       writeFileSync(path.join(folder, `${quantization}.yaml`), JSON.stringify(runFile));

@@ -35,16 +35,16 @@ const TRIALS = BASES.flatMap(({ width, base }) =>
   ),
 );
 
-const STEPS = 16;
+const STEPS = 12;
 const COMMON = {
   data: path.join(PACKAGE_FOLDER, 'data/austen/persuasion.txt'),
   islands: 1,
   batch: 2,
-  context: 48,
+  context: 32,
   stop: { steps: STEPS },
-  // One uncompressed round is an ordinary training loop.
-  outer: { strategy: 'fedavg', innerSteps: STEPS, upCodec: 'f32', downCodec: 'f32' },
-  evaluation: { tokens: 768 },
+  outer: { innerSteps: STEPS },
+  evaluation: { tokens: 384 },
+  checkpoints: { keepBest: false },
   sample: { tokens: 1 },
 };
 

@@ -62,6 +62,12 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
     }
   });
 
+  it('trains packed records in WebAssembly with the losses of separate rows in Node', async () => {
+    const work = { ...llama, model: { ...llama.model, contextLength: 70 }, steps: 3 };
+    const there = await page.work<Outcome>({ ...work, records: true, provider: 'wasm', threads: 1 });
+    expect(maxDifference(there, await train(nodeRuntime(), work, 1))).toBeLessThan(1e-3);
+  });
+
   it.each([
     // Without a GPU, Chromium emulates one: a step takes seconds.
     ...(IS_SOAK ? [['GPT-2 with AdamW', { ...gpt2, steps: 8 }] as const] : []),

@@ -14,6 +14,7 @@ export interface Work {
   readonly batchSize: number;
   readonly steps: number;
   readonly microBatches?: number;
+  readonly records?: boolean;
 }
 
 export interface Outcome {
@@ -26,13 +27,13 @@ export interface Outcome {
 }
 
 export async function train(runtime: Runtime, work: Work, threads: number): Promise<Outcome> {
-  const { model, tokens, batchSize, steps, microBatches = 1 } = work;
+  const { model, tokens, batchSize, steps, microBatches = 1, records = false } = work;
   const adam = { rate: 0.01, betas: [0.9, 0.95], epsilon: 1e-8, weightDecay: 0.1 } as const;
   const optimizer: InnerOptimizer =
     work.optimizer === 'muon' ? { kind: 'muon', ...adam, momentum: 0.95, adamRate: 0.01 } : { kind: 'adamw', ...adam };
   const schedule = { warmUpSteps: 5, totalSteps: steps, finalShare: 0.1 };
   const trainer = await Trainer.create(
-    { runtime, model, optimizer, schedule, batchSize, clipNorm: 1, threads, microBatches },
+    { runtime, model, optimizer, schedule, batchSize, clipNorm: 1, threads, microBatches, records },
     initializeParameters(parametersOf(model), 1),
   );
   const batches = batchesOf(streamOf(tokens), batchSize, model.contextLength, 1);

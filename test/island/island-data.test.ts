@@ -208,7 +208,7 @@ describe('a small corpus', () => {
       jobOf({ paths: [file(name, line('x'.repeat(9)).repeat(long) + line('x').repeat(20 - long))], packing: false });
     await expect(prepareData(data('long.jsonl', 20), home)).rejects.toThrow(/All documents have prompts that fill/);
     const { notices } = await prepareData(data('some.jsonl', 9), home);
-    expect(notices[0]).toMatch(/^50 % of the documents have prompts that/);
+    expect(notices[1]).toMatch(/^9 of 20 records have prompts that/);
     expect((await prepareData(data('short.jsonl', 0), home)).notices).toEqual([]);
   });
 
@@ -216,7 +216,7 @@ describe('a small corpus', () => {
     const text = file('novel.txt', 'It was a dark and stormy night. '.repeat(200));
     const noticesOf = async (packing: boolean) => (await prepareData(jobOf({ paths: [text], packing }), home)).notices;
     expect(await noticesOf(false)).toEqual([
-      expect.stringMatching(/^9\d % of the text is never read: .*data\.packing/),
+      expect.stringMatching(/^2 of 2 records are truncated .* tokens are never read.*data\.packing/),
     ]);
     expect(await noticesOf(true)).toEqual([]);
   });

@@ -17,6 +17,12 @@ describe.runIf(existsSync(SWIFTSHADER) && process.arch === 'x64')('WebGPU in Nod
     expect(webgpu.copiedInStep).toBe(16);
   });
 
+  it("packed records of changing length have the CPU's losses", () => {
+    const script = path.join(import.meta.dirname, 'webgpu-steps.ts');
+    const { cpu, webgpu } = JSON.parse(execFileSync(process.execPath, [script, 'records'], { env, encoding: 'utf8' }));
+    expect(webgpu.losses).toEqual(cpu.losses.map((loss: number) => expect.closeTo(loss, 5)));
+  });
+
   it('--device auto rejects the software adapter', async () => {
     const result = await probeEngine(
       { task: 'compare', selection: { device: 'webgpu', mayFallBack: true }, threads: 1 },

@@ -8,7 +8,15 @@ import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import { BENCHMARK_TRAINING, randomBatch } from '../../src/run/estimate/benchmark.ts';
 
-const small = { ...BENCHMARK_TRAINING.model, vocabularySize: 64, contextLength: 8, width: 16, layers: 1, heads: 2 };
+const records = process.argv[2] === 'records';
+const small = {
+  ...BENCHMARK_TRAINING.model,
+  vocabularySize: 64,
+  contextLength: records ? 72 : 8,
+  width: 16,
+  layers: 1,
+  heads: 2,
+};
 
 /** Floats in CPU memory that sessions have taken or returned. */
 let copied = 0;
@@ -26,7 +34,10 @@ prototype.run = async function (...args) {
 async function train(runtime: Runtime, hasAdapters: boolean) {
   const model = hasAdapters ? { ...small, lora: { rank: 2, alpha: 4, targets: ['c_attn'] } } : small;
   const initial = () => initializeParameters(parametersOf(model), 1);
-  const trainer = await Trainer.create({ ...BENCHMARK_TRAINING, model, batchSize: 2, runtime, threads: 1 }, initial());
+  const trainer = await Trainer.create(
+    { ...BENCHMARK_TRAINING, model, batchSize: 2, records, runtime, threads: 1 },
+    initial(),
+  );
   const batch = randomBatch(model, 2);
   const step = async (): Promise<number> => (await trainer.step(batch)).loss;
   const losses = [await step(), await step()];
@@ -34,6 +45,8 @@ async function train(runtime: Runtime, hasAdapters: boolean) {
   copied = 0;
   losses.push(await step());
   const copiedInStep = copied;
+  // Later passes have another length.
+  if (records) batch.weights.fill(0, 100);
   await trainer.write(initial(), { kind: 'share', share: 0.5 });
   losses.push(await step(), (await trainer.evaluate([batch])).lossSum / batch.count);
   await trainer.release();

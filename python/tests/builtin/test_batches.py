@@ -18,6 +18,7 @@ from heliotrope.builtin.data.batches import (
     example_spans,
     held_out_documents,
     held_out_windows,
+    pack_pairs,
     pack_text,
     seed_of,
     window_spans,
@@ -86,6 +87,20 @@ def test_batches_of_packed_documents() -> None:
 def test_batches_of_whole_documents() -> None:
     batches = Batches(InMemory(TOKENS), document_spans(STARTS, len(TOKENS), CONTEXT, ROWS, SEED), packed)
     assert [shown(batches[step]) for step in range(3)] == TEXT["apart"]
+
+
+def test_pairs_stay_together_and_one_without_answers_is_left_out() -> None:
+    prompts = {10: 1, 20: 5, 30: 1}
+    records = [[2**31 + p] * length + [p + side] for p, length in prompts.items() for side in (1, 2)]
+    tokens = np.concatenate(records).astype(np.uint32)
+    starts = np.cumsum([0, *map(len, records[:-1])])
+    for spans in (
+        document_spans(starts, len(tokens), 4, 3, SEED, pairs=True)(1),
+        held_out_documents(starts, len(tokens), 4, 12, pairs=True),
+    ):
+        batch = pack_pairs(InMemory(tokens).read(spans), 6, 4)
+        assert batch.pairs == 2
+        assert sorted(batch.targets[:4, 0].reshape(2, 2).tolist()) == [[11, 12], [31, 32]]
 
 
 def test_held_out_batches() -> None:

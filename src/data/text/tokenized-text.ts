@@ -14,10 +14,10 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { chatEncoder } from '../chat/encode-chat.ts';
-import { pairEncoder } from '../preference-pairs.ts';
 import { bytesPerTokenOf, decodeTokens, encodeTokens, MASKED, streamOf, type TokenStream } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import type { Document, Passages } from './corpus.ts';
+import { pairEncoder } from './encode-pairs.ts';
 
 /**
  * Tokens in a file of little-endian uint16 (highest bit: masked) or uint32. Node has no mmap, but positioned reads use

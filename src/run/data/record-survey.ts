@@ -1,6 +1,7 @@
 /** Measures the records of a corpus, and derives a sequence length and the truncation notices from them. */
-import { checkPairing } from '../../data/preference-pairs.ts';
+
 import type { Corpus, Document } from '../../data/text/corpus.ts';
+import { checkPairing } from '../../data/text/encode-pairs.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
 import { isMasked } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
@@ -168,7 +169,7 @@ export function evaluationTokensFor(survey: RecordSurvey, context: number, token
 /**
  * Reports the records and tokens that are lost when each record is truncated to `context`.
  *
- * @throws HelioError HELIO-1003 when no training or no validation target remains
+ * @throws HelioError HELIO-1003 when no training target remains
  */
 export function truncationNotices(survey: RecordSurvey, context: number): readonly string[] {
   const { training, heldOut, maxTokens, isExact, kind } = survey;
@@ -178,11 +179,11 @@ export function truncationNotices(survey: RecordSurvey, context: number): readon
   const isEmpty = ({ sequences }: MeasuredRecord): boolean => sequences.some((one) => keptTargets(one, context) === 0);
   const filled = `prompts that fill the context of ${integer(context)} tokens`;
   const longest = `The longest, ${cut.find((record) => lengthOf(record) === maxTokens)!.source}, has ${integer(maxTokens)} tokens`;
-  const lost = [training, heldOut].find((records) => records.length > 0 && records.every(isEmpty));
-  if (lost !== undefined)
+  const areEmpty = (records: readonly MeasuredRecord[]): boolean => records.length > 0 && records.every(isEmpty);
+  if (areEmpty(training))
     throw new HelioError(
       'HELIO-1003',
-      `All ${lost === training ? '' : 'held-out '}documents have ${filled}, so that no answer remains. ${longest}.`,
+      `All documents have ${filled}, so that no answer remains. ${longest}.`,
       'Raise context, or shorten the prompts.',
     );
   const some = (records: readonly MeasuredRecord[]): string =>
@@ -192,5 +193,6 @@ export function truncationNotices(survey: RecordSurvey, context: number): readon
   return [
     `${some(cut)} are truncated to the context of ${integer(context)} tokens, so ${integer(lostTokens(all, context))} of ${integer(tokensOf(all))} tokens are never read. ${longest}. Raise context if the model allows it, or ${remedy}.`,
     ...(empty.length === 0 ? [] : [`${some(empty)} have ${filled}, so that their answers are not used at all.`]),
+    ...(areEmpty(heldOut) ? ['No held-out answer fits the context, so the run has no validation loss.'] : []),
   ];
 }

@@ -7,7 +7,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vites
 import { fetchHubDatasets } from '../../../src/config/hub/dataset.ts';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
-import { decodeTokens, isMasked } from '../../../src/data/token-stream.ts';
+import { TEXT_READER_VERSION } from '../../../src/data/text/corpus.ts';
+import { decodeTokens, idOf, isMasked, MASKED } from '../../../src/data/token-stream.ts';
 import { namedData } from '../../../src/island/core/data-access.ts';
 import { openValidationText } from '../../../src/island/node/data/job-data.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
@@ -114,6 +115,25 @@ describe('the order of streamed text', () => {
     });
     expect(await reader.window(0, start)).toEqual(expected);
     expect(outages).toEqual([expect.stringContaining('HTTP 403'), undefined]);
+  });
+
+  it('keeps each preference pair in one block, and reports truncation', async () => {
+    const prompt = Array.from({ length: 400 }, (_, row) => `${row}?`);
+    const [chosen, rejected] = [prompt.map(() => ' yes'), prompt.map(() => ` no ${'x'.repeat(70)}`)];
+    hub.push('sun/pairs', { files: { 'a.parquet': parquetOf({ prompt, chosen, rejected }, 25) } });
+    const run = await prepare();
+    const { job } = await fetchHubDatasets(jobOf(`paths: "${NAME.replace('text', 'pairs')}", packing: false`));
+    const preparation = { ...run.preparation, reader: TEXT_READER_VERSION };
+    const { blocks, notices } = await readerOf({ ...run, preparation, job: { ...job, dpo: { beta: 0.1 } } }).window(
+      0,
+      [0, 0, 0],
+    );
+    const texts = blocks.map((block) => {
+      const tokens = decodeTokens(new Uint16Array(new Uint8Array(gunzipSync(block)).buffer));
+      return run.tokenizer!.decode([...tokens.filter((id) => id !== MASKED).map(idOf)]);
+    });
+    expect(texts).toEqual(Array(16).fill(expect.stringMatching(/^(\d+)\? yes\1\? no x+$/)));
+    expect(notices.join()).toMatch(/Truncated .*: 2\d records.*Lost .*: \d+ tokens/);
   });
 
   it('skips an invalid row after the sample, and reports that once', async () => {

@@ -81,7 +81,7 @@ async function serve(
 async function offerTo(host: Hosted, name: string): Promise<Delivered> {
   const puppet = new Puppet(host.server.port, name);
   open.push(puppet);
-  await puppet.hello(host.invite());
+  await puppet.hello(host.invite(), { capabilities: ['receipts', 'dpo'] });
   const { data } = await puppet.hears('welcome');
   if (data.kind === 'private') throw new TypeError('private');
   return data;
@@ -126,7 +126,10 @@ async function indexOf(host: Hosted, token: string, part = 'training') {
 
 const NOVEL = { paths: ['data/austen/persuasion.txt'] };
 const [table, documents] = [path.join(home, 'table.csv'), path.join(home, 'documents.jsonl')];
+const pairs = path.join(home, 'pairs.jsonl');
 beforeAll(() => {
+  const pair = (i: number): string => JSON.stringify({ prompt: `${i}?`, chosen: ' Yes.', rejected: ' No.' });
+  writeFileSync(pairs, Array.from({ length: 50 }, (_, i) => pair(i)).join('\n'));
   const lines = Array.from({ length: 400 }, (_, i) =>
     JSON.stringify({ prompt: `${i}?`, completion: 'It is. '.repeat(i % 20) }),
   );
@@ -141,6 +144,13 @@ describe('delivered data', { timeout: 300_000 }, () => {
     [
       'text, a document a row',
       () => jobOf({ paths: [documents], packing: false }, { tokenizer: { vocabularySize: 270 } }),
+    ],
+    [
+      'preference pairs',
+      () => ({
+        ...jobOf({ paths: [pairs], packing: false }, { tokenizer: { vocabularySize: 257 } }),
+        dpo: { beta: 0.1 },
+      }),
     ],
     ['rows of a table with classes', () => jobOf({ table: 'data/iris/iris.csv', target: 'species' }, MLP)],
     [

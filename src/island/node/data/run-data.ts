@@ -9,8 +9,8 @@ import {
   shardOfRows,
   splitExamples,
 } from '../../../data/examples.ts';
-import { checkPairing } from '../../../data/preference-pairs.ts';
 import type { Passages } from '../../../data/text/corpus.ts';
+import { checkPairing } from '../../../data/text/encode-pairs.ts';
 import { type TokenizedText, tokenizePassages } from '../../../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../../../data/tokenizer.ts';
 import { heldOutShare } from '../../../protocol/run-file/job.ts';

@@ -86,7 +86,9 @@ def held_out_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any]) -> 
         spans = held_out_windows(numbers.length, context, max_tokens)
     else:
         spans = held_out_documents(_starts(index, pieces), numbers.length, context, max_tokens, pairs)
-    batches = Batches(numbers, lambda i: spans[i * rows : (i + 1) * rows], _packer(index, rows, context, pairs))
+    batches = Batches(
+        numbers, lambda i: spans[i * rows : (i + 1) * rows], _packer(index, rows, context, pairs)
+    )
     return batches, math.ceil(len(spans) / rows)
 
 

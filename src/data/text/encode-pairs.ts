@@ -1,12 +1,12 @@
 /** Tokenizes preference pairs as TRL's `DPOTrainer` does. */
-import { HelioError } from '../util/errors.ts';
-import { type Conversation, isTrained } from './chat/conversation.ts';
-import { chatEncoder } from './chat/encode-chat.ts';
-import { templateFitter } from './chat/fit-template.ts';
-import { chatTemplate } from './chat/template.ts';
-import type { Document } from './text/records.ts';
-import { MASKED } from './token-stream.ts';
-import type { Tokenizer } from './tokenizer.ts';
+import { HelioError } from '../../util/errors.ts';
+import { type Conversation, isTrained } from '../chat/conversation.ts';
+import { chatEncoder } from '../chat/encode-chat.ts';
+import { templateFitter } from '../chat/fit-template.ts';
+import { chatTemplate } from '../chat/template.ts';
+import { MASKED } from '../token-stream.ts';
+import type { Tokenizer } from '../tokenizer.ts';
+import type { Document } from './records.ts';
 
 type Ids = readonly number[];
 

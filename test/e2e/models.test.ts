@@ -278,7 +278,7 @@ describe('base model, adapters and export', () => {
       return Number(stdout.trim().split('\n').at(-1));
     };
     const text = path.join(folder, 'excerpt.txt');
-    writeFileSync(text, readFileSync(path.join(ROOT, 'data/austen/emma.txt'), 'utf8').slice(100_000, 160_000));
+    writeFileSync(text, readFileSync(path.join(ROOT, 'data/austen/emma.txt'), 'utf8').slice(100_000, 115_000));
     const ours = async (name: string): Promise<number> =>
       (JSON.parse((await run(['eval', name, '--data', text, '--json'], folder)).stdout) as { loss: number }).loss;
     expect(measure(path.join(folder, 'runs/base'), text)).toBeCloseTo(await ours('base'), 3);

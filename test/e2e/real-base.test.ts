@@ -19,7 +19,10 @@ it.skipIf(!answers)(
     const folder = scratch();
     const text = readFileSync(path.join(ROOT, 'data/austen/persuasion.txt')).subarray(0, 6_000);
     writeFileSync(path.join(folder, 'short.txt'), text);
-    const { status, stdout, stderr } = await run(['eval', MODEL, '--data', 'short.txt', '--json'], folder);
+    const { status, stdout, stderr } = await run(
+      ['eval', MODEL, '--data', 'short.txt', '--tokens', '1024', '--json'],
+      folder,
+    );
     expect(status, stderr).toBe(0);
     const { loss, tokens } = JSON.parse(stdout) as { readonly loss: number; readonly tokens: number };
     expect(tokens).toBe(1024);

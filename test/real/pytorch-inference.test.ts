@@ -75,6 +75,7 @@ describe.skipIf(PYTHON === undefined)('inference agrees with transformers', { ti
     const host = await RunHost.open(
       hostOptions(runs, {
         dataRoots: [folder],
+        gatherS: 3_600,
         emit: (_, line) => void (line.kind === 'record' && line.record.kind === 'checkpoint' && checkpointed.resolve()),
       }),
     );

@@ -3,7 +3,7 @@ import path from 'node:path';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
-import { isLanguage } from '../../ml/models/model.ts';
+import { isLanguage, needsPyTorch } from '../../ml/models/model.ts';
 import type { Checkpoint } from '../../report/api/history.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
@@ -58,7 +58,8 @@ export class Checkpoints {
     const stored = new Set((await store.checkpoints()).map(({ id }) => id));
     const isSmall = prepared.parameterCount <= MAX_PARAMETERS;
     const { model } = prepared;
-    const formats = model !== null && isLanguage(model) ? (['hf', 'gguf'] as const) : (['hf'] as const);
+    const formats =
+      model !== null && isLanguage(model) && !needsPyTorch(model) ? (['hf', 'gguf'] as const) : (['hf'] as const);
     return checkpointsIn(store, (id) => (isSmall && stored.has(id) ? formats : []));
   }
 

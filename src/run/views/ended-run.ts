@@ -150,7 +150,7 @@ async function checkpointsOf({
       atS: now.endedAtS,
       runStep: finalStep,
       validationLoss: now.validationLoss,
-      formats: isLanguage ? ['hf', 'gguf'] : ['hf'],
+      formats: isLanguage && job.model.tensors === undefined ? ['hf', 'gguf'] : ['hf'],
       sample: text === undefined ? (last?.sample ?? null) : { prompt, text },
     },
     // The last checkpoint is the same as the final model.

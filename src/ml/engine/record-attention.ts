@@ -1,13 +1,19 @@
 /**
  * Causal attention over one sequence of packed records, whose length is known only at run time.
  *
- * The queries are split into a fixed number of equal chunks, and each chunk reads only the keys up to its own end. The
+ * The queries are split into a fixed number of equal chunks, and each skips the chunks of keys that follow it. The
  * layouts and the backward pass are those of `attention` in `ir/functions.ts`.
  */
 import { after } from './ir/functions.ts';
 import type { Builder, Value } from './ir/ir.ts';
 
 const HIDDEN = -1e9;
+
+/**
+ * The chunks of queries are a multiple of this. More chunks of keys would skip little more, and ONNX Runtime keeps
+ * buffers for each size of scores throughout a run.
+ */
+export const KEY_CHUNKS = 4;
 
 /**
  * The additive mask [queries, 1, keys] of each chunk: a token sees itself and the earlier tokens of its record.
@@ -19,7 +25,7 @@ export function recordMasks(g: Builder, indices: Value, starts: Value, chunks: n
   const [own, first] = [split(g, indices, 0, chunks), split(g, starts, 0, chunks)];
   const column = (x: Value): Value => g.one('Reshape', [x], { shape: [x.shape[0]!, 1, 1] });
   const excess = (a: Value, b: Value): Value => g.one('Relu', [g.one('Sub', [a, b])]);
-  return prefixes(g, own, 0).map((keys, i) => {
+  return visibleKeys(g, indices, 0, chunks).map((keys, i) => {
     const outside = g.one('Add', [excess(keys, column(own[i]!)), excess(column(first[i]!), keys)]);
     return g.one('Mul', [outside, g.scalar(HIDDEN)]);
   });
@@ -39,7 +45,7 @@ export function recordAttention(
   keepsScores: boolean,
 ): Value {
   const chunks = masks.length;
-  const seen = (x: Value): readonly Value[] => prefixes(g, split(g, x, 3, chunks), 3);
+  const seen = (x: Value): readonly Value[] => visibleKeys(g, x, 3, chunks);
   const queries = split(g, q, 2, chunks);
   const kept = [seen(k), seen(v)] as const;
   const weights = queries.map((query, i) => attentionWeights(g, query, kept[0][i]!, masks[i]!));
@@ -51,8 +57,10 @@ export function recordAttention(
     const rowSum = g.one('ReduceSum', [g.one('Mul', [dOutput, output])], { axes: [3], keepDims: 1 });
     const rowSums = split(g, rowSum, 2, chunks);
     const zeros = g.one('Mul', [keys[0]!, g.scalar(0)]);
-    const added = (sum: Value | undefined, longer: Value): Value =>
-      sum === undefined ? longer : g.one('Add', [g.one('Concat', [sum, zeros], { axis: 3 }), longer]);
+    const added = (sum: Value | undefined, term: Value): Value => {
+      if (sum === undefined) return term;
+      return g.one('Add', [sum.shape[3] === term.shape[3] ? sum : g.one('Concat', [sum, zeros], { axis: 3 }), term]);
+    };
     const dQueries: Value[] = [];
     let dk: Value | undefined;
     let dv: Value | undefined;
@@ -80,9 +88,10 @@ function attentionWeights(g: Builder, queries: Value, keys: Value, mask: Value):
 const split = (g: Builder, x: Value, axis: number, parts: number): readonly Value[] =>
   g.many('Split', [x], { axis, sizes: Array<number>(parts).fill(x.shape[axis]! / parts) });
 
-/** The first part, the first two parts, and so on. */
-function prefixes(g: Builder, parts: readonly Value[], axis: number): readonly Value[] {
+/** For each chunk of queries, the beginning of x that it reads. */
+function visibleKeys(g: Builder, x: Value, axis: number, chunks: number): readonly Value[] {
+  const parts = split(g, x, axis, KEY_CHUNKS);
   const joined = parts.slice(0, 1);
   for (const part of parts.slice(1)) joined.push(g.one('Concat', [joined.at(-1)!, part], { axis }));
-  return joined;
+  return joined.flatMap((prefix) => Array<Value>(chunks / KEY_CHUNKS).fill(prefix));
 }

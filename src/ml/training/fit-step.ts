@@ -1,5 +1,6 @@
 /** Adapts a run's training step to one island: its precision to the device, and its activations to the memory. */
 import type { FloatType } from '../engine/ir/ir.ts';
+import { KEY_CHUNKS } from '../engine/record-attention.ts';
 import type { Provider } from '../engine/session.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig } from '../models/model.ts';
 import type { PackLayout } from './packed-records.ts';
@@ -89,9 +90,10 @@ const FIRST_CLASS_TOKENS = [1280, 640, 320];
 /** The most queries, and the most targets, of one chunk. More chunks save memory, but enlarge the graph. */
 const CHUNK_QUERIES = 320;
 const CHUNK_TARGETS = 320;
-const [MIN_ATTENTION_CHUNKS, MAX_ATTENTION_CHUNKS] = [4, 16];
-/** Copies of a chunk's scores or logits that are in use at once. */
-const WORKING_CHUNKS = 4;
+const MAX_ATTENTION_CHUNKS = 16;
+/** Buffers in use at once, as multiples of the last chunk's scores and of one chunk's logits. */
+const WORKING_SCORES = 8;
+const WORKING_LOGITS = 4;
 /** Half of what WebAssembly can address: browsers do not report their memory. */
 const ASSUMED_FREE_BYTES = 2 ** 31;
 
@@ -105,10 +107,7 @@ export function lengthClasses(
     const maxTokens = Math.min(limit, model.contextLength);
     return {
       maxTokens,
-      attentionChunks: Math.min(
-        MAX_ATTENTION_CHUNKS,
-        Math.max(MIN_ATTENTION_CHUNKS, Math.ceil(maxTokens / CHUNK_QUERIES)),
-      ),
+      attentionChunks: Math.min(MAX_ATTENTION_CHUNKS, KEY_CHUNKS * Math.ceil(maxTokens / CHUNK_QUERIES / KEY_CHUNKS)),
       headChunks: Math.ceil(maxTokens / CHUNK_TARGETS),
       keepsScores,
       recompute: again,
@@ -133,10 +132,9 @@ function packBytes(
   { maxTokens, attentionChunks, headChunks, keepsScores, recompute }: LengthClass,
 ): number {
   const { width, layers, heads, vocabularySize } = model;
-  const meanKeys = (maxTokens * (attentionChunks + 1)) / (2 * attentionChunks);
+  const meanKeys = (maxTokens * (KEY_CHUNKS + 1)) / (2 * KEY_CHUNKS);
   const block = blockFloats(model) + (keepsScores ? heads * meanKeys : 0);
-  const chunk = Math.max((heads * maxTokens) / attentionChunks, vocabularySize / headChunks);
-  return (
-    4 * maxTokens * (layers * (recompute ? width : block) + WORKING_BLOCKS * block + WORKING_CHUNKS * chunk + meanKeys)
-  );
+  const working =
+    (WORKING_SCORES * heads * maxTokens) / attentionChunks + (WORKING_LOGITS * vocabularySize) / headChunks;
+  return 4 * maxTokens * (layers * (recompute ? width : block) + WORKING_BLOCKS * block + working + meanKeys);
 }

@@ -241,7 +241,9 @@ function lossGraph(graph: Graph, model: ModelConfig, batchSize: number, given: L
       lossWeight: dSum,
       lossRows: block = rowsAtOnce(outputs.shape[1]!, INT8_LOGITS_AT_ONCE),
     } = options;
-    const blocks = { block, smoothing, dSum, sequence: isPacked ? HEAD_ROW_MULTIPLE : shape[0]! / batchSize };
+    const blocks = isPacked
+      ? { block, smoothing, dSum, sequence: HEAD_ROW_MULTIPLE }
+      : { block: Math.min(block, shape[0]!), smoothing, dSum, sequence: shape[0]! / batchSize };
     return {
       outputs,
       parameters,

@@ -108,7 +108,9 @@ def make_types():
         text = {**sizes, "model_type": name}
         # The tie flag is set only in the outer config, or not at all.
         tied = {"ministral3": False, "qwen3_5_text": True}.get(name, outer.tie_word_embeddings)
-        config = AutoConfig.for_model(row["wrapper"], text_config=dict(text), vision_config=tiny(vision), tie_word_embeddings=tied)
+        config = AutoConfig.for_model(
+            row["wrapper"], text_config=dict(text), vision_config=tiny(vision), tie_word_embeddings=tied
+        )
         keep(f"{name}-wrapped", randomized(AutoModelForImageTextToText.from_config(config)))
         if name != "qwen3_5_text":
             edit(f"{name}-wrapped", text_config=text)
@@ -117,7 +119,10 @@ def make_types():
     edit("gemma4_text-wrapped", {"model.language_model.layers.3.self_attn.k_proj.weight": torch.ones(64, 64)})
     tied = AutoConfig.for_model("llama", **tiny(transformers.LlamaConfig()), tie_word_embeddings=True)
     keep("tied", randomized(AutoModelForCausalLM.from_config(tied)))
-    keep("gpt2", randomized(AutoModelForCausalLM.from_config(transformers.GPT2Config(vocab_size=96, n_embd=24, n_layer=2))))
+    keep(
+        "gpt2",
+        randomized(AutoModelForCausalLM.from_config(transformers.GPT2Config(vocab_size=96, n_embd=24, n_layer=2))),
+    )
 
 
 def make_quantized():
@@ -128,7 +133,11 @@ def make_quantized():
                 codes = (100 * torch.randn_like(weight)).clamp(-448, 448).to(torch.float8_e4m3fn)
                 scales = 1e-3 * torch.rand([weight.shape[0] // 16, weight.shape[1] // 8] if block else [])
                 weight.copy_(Fp8Dequantize(None)._dequantize_one(codes, scales, torch.bfloat16))
-                tensors |= {key: codes, f"{key}_scale_inv": scales, key.replace("weight", "activation_scale"): torch.ones([])}
+                tensors |= {
+                    key: codes,
+                    f"{key}_scale_inv": scales,
+                    key.replace("weight", "activation_scale"): torch.ones([]),
+                }
         keep(name, model)
         edit(name, tensors, quantization_config={"quant_method": "fp8", "weight_block_size": block})
     model, tensors = load("gpt_oss"), {}
@@ -156,12 +165,16 @@ def make_adapters():
 
 
 def assert_logits(model, expected, what):
-    torch.testing.assert_close(model.eval()(IDS).logits, expected, atol=2e-4, rtol=0, msg=lambda text: f"{what}: {text}")
+    torch.testing.assert_close(
+        model.eval()(IDS).logits, expected, atol=2e-4, rtol=0, msg=lambda text: f"{what}: {text}"
+    )
 
 
 def check(folder):
     job = json.loads((folder / "job.json").read_text())
-    model = AutoModelForCausalLM.from_config(safe_config(job["config"]), dtype=torch.float32).eval()
+    # Islands build GPT-2 without transformers.
+    config = AutoConfig.for_model(**job["config"]) if "n_embd" in job["config"] else safe_config(job["config"])
+    model = AutoModelForCausalLM.from_config(config, dtype=torch.float32).eval()
     missing, unexpected = model.load_state_dict(load_file(folder / "wire.safetensors"), strict=False)
     assert (missing, unexpected) == (["lm_head.weight"] * model.config.tie_word_embeddings, []), (missing, unexpected)
     before = load_file(folder / "expected.safetensors")["logits"]

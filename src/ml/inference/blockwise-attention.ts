@@ -1,8 +1,8 @@
 import type { Builder, Value } from '../engine/ir/ir.ts';
 import type { PassMode } from '../models/forward-pass.ts';
 
-/** Queries per block. Only one block's attention scores are in memory, and later keys are never multiplied. */
-const BLOCK_ROWS = 512;
+/** Queries per block, so that the attention scores take memory linear in the length. */
+const BLOCK_ROWS = 256;
 const HIDDEN = -1e9;
 
 /**
@@ -20,10 +20,12 @@ export function blockwiseAttention(graph: Builder, size: number, lastReaders?: V
   for (let begin = 0; begin < size; begin += BLOCK_ROWS) {
     const end = Math.min(size, begin + BLOCK_ROWS);
     const readers = graph.one('Reshape', [slice(graph, indices, 0, begin, end)], { shape: [end - begin, 1] });
+    // Early blocks skip the later half of the keys. ONNX Runtime keeps a buffer for each shape, so there are only two.
+    const keys = end <= size / 2 ? Math.floor(size / 2) : size;
     // Zero where a query may attend to a key, and at least 1 elsewhere.
-    let distance = excess(slice(graph, indices, 0, 0, end), readers);
+    let distance = excess(slice(graph, indices, 0, 0, keys), readers);
     if (lastReaders !== undefined)
-      distance = graph.one('Add', [distance, excess(readers, slice(graph, lastReaders, 0, 0, end))]);
+      distance = graph.one('Add', [distance, excess(readers, slice(graph, lastReaders, 0, 0, keys))]);
     masks.push(graph.one('Mul', [distance, graph.scalar(HIDDEN)]));
   }
   return (g, q, k, v) => attend(g, q, k, v, masks);
@@ -41,9 +43,14 @@ function attend(g: Builder, q: Value, k: Value, v: Value, masks: readonly Value[
     g.one('Transpose', [reshaped(x, ...x.shape.slice(-3))], { permutation });
   const queries = byHead(g.one('Mul', [q, g.scalar(1 / Math.sqrt(width))]), 1, 0, 2);
   const [keys, values] = [byHead(k, 1, 2, 0), byHead(v, 1, 0, 2)];
-  const blocks = masks.map((mask) => {
+  const blocks = masks.map((mask, block) => {
     const [rows, end] = mask.shape as readonly [number, number];
-    const grouped = reshaped(slice(g, queries, 1, end - rows, end), keyHeads, (heads / keyHeads) * rows, width);
+    const grouped = reshaped(
+      slice(g, queries, 1, block * BLOCK_ROWS, block * BLOCK_ROWS + rows),
+      keyHeads,
+      (heads / keyHeads) * rows,
+      width,
+    );
     const scores = g.one('MatMul', [grouped, slice(g, keys, 2, 0, end)]);
     const p = g.one('Softmax', [g.one('Add', [reshaped(scores, heads, rows, end), mask])]);
     return reshaped(g.one('MatMul', [reshaped(p, ...scores.shape), slice(g, values, 1, 0, end)]), heads, rows, width);

@@ -50,9 +50,14 @@ export class PyTorchInference implements InferenceEngine {
 
   /**
    * Streams the weights to Python, a few megabytes at a time. Adapters stay unmerged, in float32.
+   * @param replaced an engine that is no longer needed; taking over its process saves the start of Python
    * @throws HelioError HELIO-2003 if the model does not fit in memory, HELIO-4006 if PyTorch cannot build it
    */
-  static async create(choice: PyTorchChoice, options: PyTorchInferenceOptions): Promise<PyTorchInference> {
+  static async create(
+    choice: PyTorchChoice,
+    options: PyTorchInferenceOptions,
+    replaced?: PyTorchInference,
+  ): Promise<PyTorchInference> {
     const { model, parameters, threads, isExact, storages = STORAGES, onLoading } = options;
     // Modules that were trained beside the adapters load like the rest of the base.
     const lora = model.lora && { ...model.lora, modulesToSave: [] };
@@ -61,7 +66,7 @@ export class PyTorchInference implements InferenceEngine {
       new Map(some.map(({ name, shape }) => [name, convert(sourceOf(parameters, name, shape))]));
     const frozen = specs.filter((spec) => spec.frozen === true);
     const stored = layOutSafetensors(sources(frozen, inStoredPrecision));
-    const channel = new EngineChannel({ ...choice, gpus: 1 });
+    const channel = replaced === undefined ? new EngineChannel({ ...choice, gpus: 1 }) : replaced.#channel;
     try {
       const tensors = needsPyTorch(model) ? model.tensors : undefined;
       const { header } = await channel.request({

@@ -26,6 +26,8 @@ export interface CheckpointsOptions {
 const MAX_PARAMETERS = 100_000_000;
 /** Sampling takes at most this share of the wall time. */
 const SAMPLE_SHARE = 0.05;
+/** About the time that Python takes to import `transformers`. It counts toward that share from the start. */
+const PYTORCH_START_MS = 5_000;
 
 export class Checkpoints {
   readonly #options: CheckpointsOptions;
@@ -35,6 +37,8 @@ export class Checkpoints {
 
   constructor(options: CheckpointsOptions) {
     this.#options = options;
+    const { model } = options.prepared;
+    if (model !== null && needsPyTorch(model)) this.#nextSampleMs = performance.now() + PYTORCH_START_MS / SAMPLE_SHARE;
   }
 
   /** Called with every record. Samples each completed checkpoint, within the time budget. */

@@ -1,11 +1,13 @@
+import { availableParallelism } from 'node:os';
 import { quantizationOf } from '../../island/core/layout.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { generateEach, promptAndText } from '../../ml/inference/generate.ts';
 import { isLanguage } from '../../ml/models/model.ts';
+import { PyTorchInference } from '../../ml/pytorch/pytorch-inference.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Summary } from '../../report/summary.ts';
-import { openInference, pyTorchFor, requireEngineFor, withFullContext } from '../engine/open-inference.ts';
+import { pyTorchFor, requireEngineFor, withFullContext } from '../engine/open-inference.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
@@ -22,15 +24,22 @@ export async function sampleBoth(prepared: PreparedRun, after: ParameterArrays):
   const model = withFullContext(prepared.model, job.context);
   const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };
   const before = initialParameters(prepared);
-  if ((await pyTorchFor(model, {})) === undefined) {
+  const choice = await pyTorchFor(model, {});
+  if (choice === undefined) {
     // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
     const quantization = quantizationOf(job, prepared.parameterCount);
     const texts = await generateEach(nodeRuntime(), model, [before, after], tokenizer, options, quantization);
     return { before: texts[0]!, after: texts[1]! };
   }
+  let engine: PyTorchInference | undefined;
   const sample = async (parameters: ParameterArrays): Promise<string> => {
-    const engine = await openInference(model, parameters, { purpose: 'text' });
-    return promptAndText(engine, tokenizer, options).finally(() => engine.release());
+    const settings = { model, parameters, threads: availableParallelism(), isExact: false };
+    engine = await PyTorchInference.create(choice, settings, engine);
+    return promptAndText(engine, tokenizer, options);
   };
-  return { before: await sample(before), after: await sample(after) };
+  try {
+    return { before: await sample(before), after: await sample(after) };
+  } finally {
+    await engine?.release();
+  }
 }

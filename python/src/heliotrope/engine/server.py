@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 import traceback
 from typing import NoReturn, Protocol
@@ -25,6 +26,10 @@ def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
                 _check(request)
                 channel.send({"isReply": True}, b"")
                 continue
+            if engine is not None and request["op"] == "create":
+                # Free the model before the next is sized. Reusing the process saves the imports.
+                engine = None
+                gc.collect()
             if engine is None:
                 engine = _create(request, channel, is_distributed=is_distributed)
             reply, data = engine.run(request, payload)

@@ -1,10 +1,16 @@
-/** Writes test/fixtures/releases/COMMIT/interface.json for each released commit, from that commit's own code. */
+/**
+ * Writes test/fixtures/releases/COMMIT/interface.json from a released commit's own code.
+ *
+ * Usage: node scripts/write-release-interface.ts [COMMIT...]
+ */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { publicInterfaceOf } from '../test/compat/public-interface.ts';
 import { checkOut, fixturesOf, RELEASES } from '../test/compat/releases.ts';
 
+const wanted = process.argv.slice(2);
 for (const { commit, hasPublicModules } of RELEASES) {
+  if (wanted.length > 0 && !wanted.includes(commit)) continue;
   const groups = Object.entries(await publicInterfaceOf(checkOut(commit), hasPublicModules));
   const lines = groups.map(([owner, names]) => `${JSON.stringify(owner)}: ${JSON.stringify(names)}`);
   mkdirSync(fixturesOf(commit), { recursive: true });

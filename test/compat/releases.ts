@@ -19,6 +19,7 @@ export interface Release {
 export const RELEASES: readonly Release[] = [
   { commit: '8da62f4', hasPublicModules: false, hasServices: false, protocol: 5 },
   { commit: '6f310474', hasPublicModules: true, hasServices: true, protocol: 7 },
+  { commit: '2deab376', hasPublicModules: true, hasServices: true, protocol: 7 },
 ];
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');
@@ -44,6 +45,9 @@ export function checkOut(commit: string): string {
   if (Object.entries(manifest(folder).dependencies).every(isInstalled))
     symlinkSync(installed, path.join(folder, 'node_modules'), 'junction');
   else execFileSync('npm', ['ci', '--omit=dev', '--ignore-scripts'], { cwd: folder, stdio: 'inherit' });
+  // As in its package, which also has the module paths of earlier releases.
+  if (existsSync(path.join(folder, 'scripts/forwarding.mjs')))
+    execFileSync(process.execPath, [path.join(folder, 'scripts/forwarding.mjs')]);
   writeFileSync(complete, '');
   return folder;
 }

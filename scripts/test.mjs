@@ -134,8 +134,11 @@ const CHAOS = [
 ];
 
 await Promise.all([installPrograms(), build()]);
-if (suite === '--real') await testTypeScript(['--project=real', ...vitestArguments]);
-else if (vitestArguments.length > 0) await testTypeScript([...PROJECTS, ...vitestArguments]);
+if (suite === '--real') {
+  await testTypeScript(['--project=real', ...vitestArguments]);
+  // Many Python tests need PyTorch, which only this suite installs.
+  if (vitestArguments.length === 0) await testPython();
+} else if (vitestArguments.length > 0) await testTypeScript([...PROJECTS, ...vitestArguments]);
 else if (suite === '--soak') {
   // Fails when a merge is lost or applied twice, or a process ends that should not. `npm run chaos` has each fault alone.
   await check('chaos: killed, frozen, disconnected and Byzantine processes', ['node', ...CHAOS]);

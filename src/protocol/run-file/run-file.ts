@@ -229,7 +229,7 @@ const checkpointsSchema = z.strictObject({
 });
 
 const taskSchema = z.strictObject({
-  file: z.string().min(1).describe('An lm-eval task in YAML with local data, or a JSON Lines or CSV file.'),
+  file: z.string().min(1).describe('An lm-eval task in YAML with local data, or a JSON Lines, CSV, xlsx or Parquet file.'),
   limit: count(100_000_000).optional().describe('Score only this many items, from the start. Default: all.'),
   fewshot: z.int().min(0).max(1_000).optional().describe("Solved examples before each item. Default: the task's."),
   chat: z.boolean().optional().describe("Format prompts with the model's chat template."),

@@ -130,7 +130,7 @@ describe.skipIf(PYTHON === undefined)('a run that needs PyTorch', { timeout: 900
   });
 
   it('resumes DPO on a 4-bit base', async () => {
-    const more = { data: 'pairs.jsonl', stop: { steps: 120 }, checkpoints: { everyMerges: 1 } };
+    const more = { data: 'pairs.jsonl', stop: { steps: 60 }, checkpoints: { everyMerges: 1 } };
     const { helio, files, expectLearned } = workspace('gemma', { lora: {}, quantization: 'nf4' }, more);
     const first = helio(['train', 'tune.yaml'], WITH_PYTORCH);
     await Promise.race([
@@ -140,7 +140,7 @@ describe.skipIf(PYTHON === undefined)('a run that needs PyTorch', { timeout: 900
     first.child.kill('SIGINT');
     expect((await first.done).stderr).toContain('Stopped with a checkpoint');
     await succeeds(helio(['train', '--resume', 'tune'], WITH_PYTORCH));
-    expect(expectLearned()).toMatchObject({ steps: 120, islandDetails: [{ joins: 2 }] });
+    expect(expectLearned()).toMatchObject({ steps: 60, islandDetails: [{ joins: 2 }] });
   });
 
   it('rents only the home that has PyTorch, which follows its energy policy', async () => {

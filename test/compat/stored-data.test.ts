@@ -67,8 +67,10 @@ describe.each(RELEASES)('data written by $commit', ({ commit, hasServices }) => 
     const blobs = original.flatMap((row) => Object.values(JSON.parse(row.blobs)).map((hash) => `blobs/${hash}`));
     for (const file of ['model.safetensors', 'tokenizer.json', ...blobs])
       expect(text(`imported/interrupted/${file}`) === text(`runs/interrupted/${file}`), file).toBe(true);
-    const keys = globSync(['imported/*/run.key', 'imported/.*/*/run.key'], { cwd: at('.') });
-    expect(keys.map(text)).toEqual([text('runs/interrupted/run.key')]);
+    const keysIn = (runs: string) =>
+      globSync([`${runs}/interrupted/run.key`, `${runs}/.secrets/*/run.key`], { cwd: at('.') }).map(text);
+    expect(keysIn('imported')).toHaveLength(1);
+    expect(keysIn('runs')).toContain(keysIn('imported')[0]);
     expect(await json(['receipts', 'interrupted'], { runs: 'imported' })).toMatchObject(expected.receipts);
   });
 

@@ -86,6 +86,13 @@ It costs $5 and then $7. | 7 | 1
 That is 25% of them. | 0.25 | 1
 The area is 24 cm^2. | 24 | 1
 I do not know. | 0 | 0
+#### 18 (dollars) | 18 | 1
+\boxed{5 \text{ t-shirts}} | 5 | 1
+\boxed{\approx 3.14} | 3.14 | 1
+\boxed{x^{2}+1} | x^2+1 | 1
+\boxed{2 dozen} | 2 | 0
+\boxed{2 xy} | 2 | 0
+<answer>Either 3 or 5</answer> | 5 | 0
 `);
 
 export const DIFFERENT = casesOf(String.raw`
@@ -102,5 +109,10 @@ export const DIFFERENT = casesOf(String.raw`
 \boxed{3 1/4} | 13/4 | 1
 I get \boxed{3}. That was a slip, and the final answer is \boxed{4}. | 4 | 1
 <answer>12</answer> | 12 | 1
+\boxed{18元} | 18 | 1
+\boxed{\$18/hour} | 18 | 1
+#### 18 dollars in 7 days | 18 | 1
+The answer is 18 (3 x 6). | 18 | 1
+**Answer: 18** (3 boxes of 6) | 18 | 1
 It is 2.5 million. | 2500000 | 1
 `);

@@ -16,7 +16,7 @@ const SCALES: Readonly<Record<string, number>> = { hundred: 2, thousand: 3, mill
 const SCALE = new RegExp(`(?<=\\d) +(${Object.keys(SCALES).join('|')})\\b`, 'i');
 /** Words after a value. One letter is a variable, unless it is a common unit. */
 const UNIT =
-  /(?<=[\d})π]|\\pi)(?: +(?!pi\b)(?:\p{L}{2}|[mgshlL]\b)|(?:[kcm]m|[km]g|ml|st|nd|rd|th)\b)(?:[\p{L} ./]|\^\{?-?\d\}?)*$/u;
+  /(?<=[\d})π]|\\pi)(?:(?: +\(?| *\/ *)(?!(?:pi|dozens?|[xyz]+)\b)(?:\p{L}{2}|\p{L}-\p{L}{3}|(?<= )[mgshlL]\b)|(?:[kcm]m|[km]g|ml|st|nd|rd|th)\b| *(?![十百千万亿])\p{sc=Han})(?:[\p{L} ./]|(?<=\p{L})[-)]|\^\{?-?\d\}?)*$/u;
 
 /** Removes the LaTeX and Markdown that does not change a value. */
 const undecorated = (text: string): string =>
@@ -30,7 +30,9 @@ const undecorated = (text: string): string =>
 
 function quantityOf(answer: string): Quantity | undefined {
   if (answer.length > MAX_ANSWER_LENGTH) return undefined;
-  const sides = undecorated(answer.replace(/\\(?:text|mathrm)\{[ ~]*[A-Za-z]\}(?<![ie]\})/g, ' unit')).split('=');
+  const sides = undecorated(answer.replace(/\\(?:text|mathrm)\{[ ~]*[A-Za-z]\}(?<![ie]\})/g, ' unit')).split(
+    /=|≈|\\approx/,
+  );
   // "x = 5" and "2 + 3 = 5" have a value. "x + y = 5" and "x = 1 or x = 2" do not.
   if (
     sides
@@ -65,13 +67,17 @@ export function referenceKind(reference: string): 'number' | 'formula' | undefin
 
 const MATH_SPAN = /\$\$([^$]+)\$\$|\$([^$\n]+)\$(?!\d)|\\[([](.{1,500}?)\\[)\]]/gs;
 
+/** A value that may be followed by words with other numbers: "18 dollars in 7 days", "18 (3 boxes of 6)". */
+const leadingQuantity = (text: string): Quantity | undefined =>
+  quantityOf(text) ?? quantityOf(text.split(/ (?:in|for|after|per|because|since) | \((?=\d+ \p{L})/u)[0]!);
+
+/** Naming several candidates must not earn the reward. */
+const ALTERNATIVES = /\d.*\bor\b.*\d/;
+
 /** The value of a text without a marked answer: the one after "the answer is", or else the last. */
 function unmarkedQuantity(response: string): Quantity | undefined {
-  const stated = [...response.matchAll(/(?:answer is|final answer\**:)[:*\s]*(.+?)(?:\.\s|$)/gim)].at(-1)?.[1];
-  // The value may be followed by words that have other numbers: "18 dollars in 7 days".
-  const found =
-    stated &&
-    (quantityOf(stated) ?? quantityOf(stated.split(/ (?:in|for|after|per|over|because|since) |, (?=\D)/)[0]!));
+  const stated = [...response.matchAll(/(?:answer is|answer\**:)[:*\s]*(.+?)(?:\.\s|$)/gim)].at(-1)?.[1];
+  const found = stated && (leadingQuantity(stated) ?? quantityOf(stated.split(/ over |, (?=\D)/)[0]!));
   if (found) return found;
   const text = response.replace(/\b((?:[kcmd]?m|ft|in|units?|s)\}?)\$?\^\{?[23]\}?/g, '$1');
   const end = text.search(/\d\D*$/);
@@ -95,7 +101,8 @@ function unmarkedQuantity(response: string): Quantity | undefined {
   return quantityOf(numbersIn(text).at(-1) + suffix);
 }
 
-const compact = (text: string): string => inPlainNotation(undecorated(text)).replace(/\s/g, '');
+const compact = (text: string): string =>
+  inPlainNotation(undecorated(text).replace(/([_^])\{(\w)\}/g, '$1$2')).replace(/\s/g, '');
 /** A sum or product, except in scientific notation. */
 const OPERATION = /[\d})]\s*(?:[-+(]|(?:[*×·]|\\times|\\cdot)(?!\s*10\s*\^))/;
 
@@ -110,8 +117,9 @@ export function hasSameValue(response: string, reference: string, tolerance = 0,
   const [marked, expected] = [markedAnswer(response), finalAnswer(reference)];
   const wanted = quantityOf(expected);
   if (wanted === undefined) return compact(marked ?? response) === compact(expected);
+  if (ALTERNATIVES.test(marked?.slice(0, MAX_ANSWER_LENGTH) ?? '')) return false;
   const isSentence = marked !== undefined && /^\p{L}{2,}[ :]/u.test(marked);
-  const given = marked === undefined || isSentence ? unmarkedQuantity(marked ?? response) : quantityOf(marked);
+  const given = marked === undefined || isSentence ? unmarkedQuantity(marked ?? response) : leadingQuantity(marked);
   if (given === undefined) return false;
   if (!isDecimal(given) && compact(given.text) !== compact(wanted.text)) {
     const isUndone = OPERATION.test(given.text) && !/sqrt|pi|[√π^]/.test(wanted.text);

@@ -4,7 +4,7 @@ import type { HelioError } from '../../util/errors.ts';
 import { configReader, unusableModel } from './config-reader.ts';
 import { readText } from './shards.ts';
 
-/** Reads the `adapter_config.json` of PEFT. Targets and ranks are not read, because the tensors show them. */
+/** Reads the `adapter_config.json` of PEFT. Targets are not read, because the tensors show them. */
 
 export const ADAPTER_CONFIG = 'adapter_config.json';
 export const ADAPTER_WEIGHTS = 'adapter_model.safetensors';
@@ -17,7 +17,12 @@ export interface AdapterConfig {
   readonly revision: string | undefined;
   /** Whether a tied head follows the adapted embedding. */
   readonly keepsTied: boolean;
-  /** The factor on B · A. @param module the full name in the model that the adapter was trained on */
+  readonly isDora: boolean;
+  /**
+   * The factor on B · A.
+   * @param module the full name in the model that the adapter was trained on
+   * @throws HelioError HELIO-3001 if the config gives another rank
+   */
   scaleOf(module: string, rank: number): number;
 }
 
@@ -69,7 +74,14 @@ export function readAdapterConfig(folder: string): AdapterConfig {
     base,
     revision: typeof revision === 'string' && revision !== 'main' ? revision : undefined,
     keepsTied: config.flag('ensure_weight_tying', false),
+    isDora: config.flag('use_dora', false),
     scaleOf(module, rank) {
+      if (![json.r ?? rank, ...Object.values(json.rank_pattern ?? {})].includes(rank))
+        throw unusableModel(
+          file,
+          `r is ${json.r}, but ${module} has rank ${rank}`,
+          'Use the config that was saved with these weights.',
+        );
       const pattern = findPattern(module);
       const own = pattern === undefined ? alpha : config.inside('alpha_pattern').number(pattern, alpha);
       return own / (isStabilized ? Math.sqrt(rank) : rank);

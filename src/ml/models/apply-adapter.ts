@@ -159,7 +159,7 @@ function patched(
     scale: config.scaleOf(module, rank),
   };
   const source = withUpdate(start, outFirst, update);
-  if (norms !== undefined)
+  if (norms !== undefined || config.isDora)
     return { source: withRowNorms(source, shaped(`${module}.lora_magnitude_vector`, norms, [outputs])) };
   return role === 'matrix' && whole === undefined ? { source, update } : { source };
 }

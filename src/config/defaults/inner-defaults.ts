@@ -31,7 +31,10 @@ export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: numb
     ...wholeModuleRate(file),
     schedule: isEndless(steps) ? 'inverse-time' : 'cosine',
     // In a short run, a full-length warm-up would never reach the chosen learning rate.
-    warmUpSteps: Math.min(WARM_UP_STEPS, isFineTune(file) ? Math.round(steps / 10) : Math.floor(steps / 2)),
+    warmUpSteps: Math.min(
+      WARM_UP_STEPS,
+      isFineTune(file) ? Math.max(1, Math.round(steps / 10)) : Math.floor(steps / 2),
+    ),
     // SGD's learning rate is so high that the usual weight decay would shrink the weights too fast.
     ...(optimizer === 'sgd' ? { weightDecay: 0 } : {}),
     ...(file.outer.strategy === 'scaffold' ? SCAFFOLD_INNER : {}),

@@ -78,7 +78,21 @@ export function csvRecords(content: string, source: Source, keepsPadding = false
     line: info.lines - record.join('').split('\n').length + 1,
     cells: record,
   }));
-  return { ...recordsOfRows(rows, source), delimiter };
+  const table = recordsOfRows(rows, source);
+  const notices = delimiter === '\t' ? strayQuoteNotices(rows, source) : [];
+  return { ...table, notices: [...table.notices, ...notices], delimiter };
+}
+
+/** Tab-separated files are often written without quoting, so a cell that begins with a quote swallows later rows. */
+function strayQuoteNotices(rows: readonly Row[], { name }: Source): readonly string[] {
+  const suspects = rows.filter(({ cells }) => {
+    const lines = cells.join('\t').split('\n');
+    return lines.length > 1 && lines.every((line) => line.split('\t').length === cells.length);
+  });
+  if (suspects.length === 0) return [];
+  return [
+    `${name}:${suspects[0]!.line}: a quoted cell spans lines that look like rows of their own (${count(suspects.length, 'record')} in all). If they are, enclose the cell in quotes and double the quotes inside it.`,
+  ];
 }
 
 /** Reads the first sheet that has a known column, or else the first that is not empty. */

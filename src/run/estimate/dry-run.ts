@@ -201,7 +201,8 @@ function warningsOf(
       `Islands and coordinator need about ${bytes(memoryBytes)}; this machine has ${bytes(totalmem())}.`,
     ),
     ...when(
-      heldOutTokens < job.evaluation.tokens,
+      // For whole records, the key also counts padding.
+      heldOutTokens < job.evaluation.tokens && !('packing' in job.data && !job.data.packing),
       `${integer(heldOutTokens)} ${isLanguage(model) ? 'tokens' : 'examples'} are held out, fewer than evaluation.tokens ${integer(job.evaluation.tokens)}: all of them are used.`,
     ),
     ...when(

@@ -75,12 +75,13 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
   checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
   const made = createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
   const { folder, keptAs } = made;
-  // Paths in the stored run.yaml are relative to the run folder, so that the run can resume from there. A base model
-  // with this run's name has just been renamed.
-  const moved = (file: string): string => {
-    const place = path.resolve(dataFolder, file);
-    return portablePath(path.relative(folder, place === folder && keptAs !== undefined ? keptAs : place));
-  };
+  // An earlier run of this name has just been renamed, and the base model may be that run or its adapter.
+  const isRenamed = (file: string): boolean =>
+    keptAs !== undefined && `${path.resolve(dataFolder, file)}${path.sep}`.startsWith(folder + path.sep);
+  const placeOf = (file: string): string =>
+    isRenamed(file) ? keptAs + path.resolve(dataFolder, file).slice(folder.length) : path.resolve(dataFolder, file);
+  // Paths in the stored run.yaml are relative to the run folder, so that the run can resume from there.
+  const moved = (file: string): string => portablePath(path.relative(folder, placeOf(file)));
   try {
     const kept = movePaths(prepared?.job ?? chosen, moved);
     const tokenizer = 'path' in kept.tokenizer ? { path: 'tokenizer.json' } : kept.tokenizer;
@@ -90,7 +91,9 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
     made.unlock();
     throw error;
   }
-  return prepared === undefined ? { awaits: chosen, ...made } : { prepared, ...made, isResumed: false };
+  if (prepared === undefined) return { awaits: chosen, ...made };
+  const current = movePaths(prepared.job, (file) => (isRenamed(file) ? placeOf(file) : file));
+  return { prepared: keptAs === undefined ? prepared : { ...prepared, job: current }, ...made, isResumed: false };
 }
 
 /**

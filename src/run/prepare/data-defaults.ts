@@ -55,7 +55,7 @@ export function withRecordDefaults(job: Job, records: RecordSurvey | undefined, 
 export function withRunLength(job: Job, data: Amounts, base: Base | undefined, isNew: boolean): Job {
   const { provisional, ...settled } = job;
   if (job.stop.epochs === undefined && (provisional === undefined || !isNew)) return settled;
-  const { epochs: _, ...stop } = { ...job.stop, steps: stepsOf(job, data) };
+  const { epochs: _, ...stop } = { ...job.stop, steps: stepsOf(job, data, isNew) };
   const file = { ...explicitRunFile(job), stop };
   const resolved = resolveAgain(file, base?.width);
   if (!isNew || !isFineTune(job)) return resolved;
@@ -63,7 +63,10 @@ export function withRunLength(job: Job, data: Amounts, base: Base | undefined, i
   const isPrivate = job.data.private || (job.inner.differentialPrivacy ?? job.outer.differentialPrivacy) !== undefined;
   if (isPrivate) return resolved;
   const checkpoints = { keepBest: true, ...file.checkpoints };
-  return resolveAgain({ ...withValidationInterval(file, resolved, data), checkpoints }, base?.width);
+  // These settings count or wait for validations. In a run of explicit steps, another interval would change them.
+  const countsValidations = job.stop.epochs === undefined && (stop.patience ?? stop.loss) !== undefined;
+  const validated = countsValidations ? file : withValidationInterval(file, resolved, data);
+  return resolveAgain({ ...validated, checkpoints }, base?.width);
 }
 
 /** Steps per island in one pass over the training data. Usually not a whole number. */
@@ -76,7 +79,7 @@ const hasDefaultLength = (job: Job): boolean =>
 
 const isStreamed = (job: Job): boolean => cachedShareOf(job) < 1;
 
-function stepsOf(job: Job, data: Amounts): number {
+function stepsOf(job: Job, data: Amounts, isNew: boolean): number {
   const { epochs, steps } = job.stop;
   // The tolerance keeps a rounding error from adding a step.
   const stepsIn = (passes: number): number => Math.max(1, Math.ceil(passes * stepsPerEpoch(job, data) - 1e-6));
@@ -85,7 +88,8 @@ function stepsOf(job: Job, data: Amounts): number {
     if (isStreamed(job)) return Math.min(stepsIn(1), MAX_STREAMED_STEPS);
     return stepsIn(data.training > MAX_REPEATED_TOKENS ? 1 : DEFAULT_EPOCHS);
   }
-  const chosen = Math.min(stepsIn(epochs), isProvisional(job, 'stop', 'steps') ? ENDLESS_STEPS : steps);
+  // A stored run always has steps, so epochs that the user adds to it replace them.
+  const chosen = Math.min(stepsIn(epochs), !isNew || isProvisional(job, 'stop', 'steps') ? ENDLESS_STEPS : steps);
   if (!isEndless(chosen)) return chosen;
   throw new HelioError(
     'HELIO-1001',
@@ -99,11 +103,9 @@ function stepsOf(job: Job, data: Amounts): number {
  * validated, so rounds that would span more than an epoch are shortened.
  */
 function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile {
-  const { steps, patience, loss } = job.stop;
+  const { steps } = job.stop;
   const { strategy, ...outer } = file.outer;
-  // These settings count or wait for validations, so another interval would change their meaning.
-  const isFixed = (file.evaluation.everyMerges ?? patience ?? loss) !== undefined;
-  if (isFixed || isEndless(steps) || job.outer.pull === 'due') return file;
+  if (file.evaluation.everyMerges !== undefined || isEndless(steps) || job.outer.pull === 'due') return file;
   const epoch = stepsPerEpoch(job, data);
   const validated = job.evaluation.tokens / (job.context * job.batch * job.islands);
   // Many epochs of a few steps each need not all be validated.
@@ -143,6 +145,10 @@ export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly str
   const notices: string[] = [];
   if (epochs + 1e-3 < (asked.stop.epochs ?? 0))
     notices.push(`stop.steps or stop.tokens ends the run before stop.epochs ${asked.stop.epochs}.`);
+  if (job.inner.warmUpSteps > job.stop.steps)
+    notices.push(
+      `inner.warmUpSteps ${job.inner.warmUpSteps} exceeds the run's ${count(job.stop.steps, 'step')}, so the learning rate never reaches inner.rate.`,
+    );
   if (isStreamed(job)) notices.push('The size of an epoch is estimated from the first part of the streamed data set.');
   if (job.data.private && hasDefaultLength(asked))
     notices.push("The host cannot count the sites' private records, so the length is a default. Set stop.steps.");

@@ -8,8 +8,11 @@ import { runOriginOf, SERVE_DEFAULTS } from '../../../src/api/serve.ts';
 import { usesIslandPerDevice } from '../../../src/config/defaults/fine-tune-defaults.ts';
 import { parseRunFile, readRunFile, resolveJob, resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
+import { learningRateSum } from '../../../src/island/core/layout.ts';
 import type { Job } from '../../../src/protocol/run-file/run-file.ts';
+import { saveTrained } from '../../../src/run/checkpoints/save-model.ts';
 import { type OpenedRun, openRun, type RunOrigin } from '../../../src/run/lifecycle/open-run.ts';
+import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { folderWith, grayPng, pattern } from '../../fixtures/images/files.ts';
@@ -94,6 +97,17 @@ describe('stop.epochs', () => {
     expect([job.stop.steps, notices.at(-1)]).toEqual([400, expect.stringContaining('before stop.epochs 100')]);
   });
 
+  it('validates after each epoch with early stopping too', async () => {
+    const { outer, evaluation } = await jobOf({ stop: { epochs: 3, patience: 2 } });
+    expect(outer.innerSteps * evaluation.everyMerges).toBe(9);
+  });
+
+  it('reaches the learning rate in a single step, and warns of a warm-up that outlasts the run', async () => {
+    const job = await jobOf({ stop: { epochs: 0.1 } });
+    expect(learningRateSum(job, 0, job.stop.steps)).toBe(job.inner.rate);
+    expect((await prepare({ inner: { warmUpSteps: 100 } })).notices.join()).toContain("exceeds the run's 27 steps");
+  });
+
   it('is refused for private data, which keep a fixed default length', async () => {
     const data = { paths: 'a.jsonl', private: true };
     expect(() => read({ data, stop: { epochs: 1 } })).toThrow(/stop.epochs.*only the islands have/);
@@ -139,6 +153,29 @@ it.each([
   expect(resolveJob(file, 'run', { baseWidth: 4096 }).inner).toMatchObject(expected);
 });
 
+it('an adapter names its base after that earlier run of the same name is renamed', async () => {
+  const runs = path.join(folder, 'runs');
+  const train = async (model: string) => {
+    const opened = (await openRun({ kind: 'file', file: saved('again.yaml', { model }), runs }, 1)) as OpenedRun;
+    saveTrained(opened.folder, opened.prepared, initialParameters(opened.prepared));
+    opened.unlock();
+    return JSON.parse(readFileSync(path.join(opened.folder, 'adapter/adapter_config.json'), 'utf8'));
+  };
+  await train(base);
+  expect((await train('./runs/again')).base_model_name_or_path).toBe(path.join(runs, 'again-1'));
+  await train('./runs/again/adapter');
+  expect(readRunFile(path.join(runs, 'again/run.yaml')).job.model.base).toBe('../again-2/adapter');
+});
+
+it('reports rows of a TSV file that a stray quote has joined', async () => {
+  const prompts = new Map([
+    [3, '"Open'],
+    [6, 'Size 5"'],
+  ]);
+  writeFileSync(path.join(folder, 'a.tsv'), `prompt\tcompletion\n${lines((i) => `${prompts.get(i) ?? i}\t sun`)}`);
+  expect((await prepare({ data: 'a.tsv' })).notices.join()).toContain('a.tsv:5: a quoted cell spans lines');
+});
+
 it('a run that has begun keeps its settings', async () => {
   const runs = path.join(folder, 'runs');
   const stored = path.join(runs, 'begun/run.yaml');
@@ -158,7 +195,10 @@ it('a run that has begun keeps its settings', async () => {
   expect(notices).toEqual([expect.stringContaining('in inner;')]);
 
   // A run of an earlier release has no checkpoints.keepBest.
-  writeFileSync(stored, readFileSync(stored, 'utf8').replace('keepBest: true', '').replace(' steps: 27', ' epochs: 5'));
+  writeFileSync(
+    stored,
+    readFileSync(stored, 'utf8').replace('keepBest: true', '').replace(' steps: 27', ' steps: 27\n  epochs: 5'),
+  );
   expect(await open()).toEqual({ ...begun, stop: { steps: 45 }, checkpoints: { everyMerges: 5, keep: 2 } });
   expect(readRunFile(stored).job.stop).toEqual({ steps: 45 });
 });

@@ -98,6 +98,8 @@ export class PythonProcesses {
       // A hidden console of its own also keeps the terminal's Ctrl-C from the child.
       windowsHide: true,
       env: {
+        // Spinning threads slow a busy machine severalfold, and take CPU time from its owner.
+        OMP_WAIT_POLICY: 'PASSIVE',
         ...process.env,
         ...env,
         PYTHONPATH: searchPath.filter(Boolean).join(path.delimiter),

@@ -141,16 +141,22 @@ const isDataFolder = (entry: Dirent, folder: string): boolean =>
 const TRAINING_SPLIT = /(?<![a-z])train(ing)?(?![a-z])/i;
 const TEST_SPLIT = /(?<![a-z])(test(ing)?|val|valid|validation|dev|eval|holdout)(?![a-z])/i;
 
-/** Leaves out `test.csv` or `val/a.txt` beside a `train` split of the same kind, so that no model trains on it. */
+/** Leaves out `test.csv` or `val/a.txt` beside other data of the same kind, so that no model trains on it. */
 function withoutTestSplits(files: readonly DataFile[], place: string, skipped: SkippedFile[]): readonly DataFile[] {
   const isNamed = (split: RegExp, { file }: DataFile): boolean => split.test(path.relative(place, file));
-  const withTrainingSplit = new Set(
-    files.filter((each) => isNamed(TRAINING_SPLIT, each)).map(({ content }) => content.kind),
-  );
+  const kindsOf = (some: readonly DataFile[]) => new Set(some.map(({ content }) => content.kind));
+  const withTrainingSplit = kindsOf(files.filter((each) => isNamed(TRAINING_SPLIT, each)));
+  const withOtherData = kindsOf(files.filter((each) => !isNamed(TEST_SPLIT, each)));
   return files.filter((each) => {
-    const isGrouped = each.content.kind !== 'images' && each.content.kind !== 'labels';
-    const isTest =
-      isNamed(TEST_SPLIT, each) && !isNamed(TRAINING_SPLIT, each) && withTrainingSplit.has(each.content.kind);
+    const { kind } = each.content;
+    const isGrouped = kind !== 'images' && kind !== 'labels';
+    // Without a training split, a name such as `test-results.csv` may be the data itself.
+    const endsWithSplit = path
+      .relative(place, each.file)
+      .split(path.sep)
+      .some((name) => TEST_SPLIT.test(name.split('.')[0]!.split(/[-_ ]/).at(-1)!));
+    const hasSibling = withTrainingSplit.has(kind) || (endsWithSplit && withOtherData.has(kind));
+    const isTest = isNamed(TEST_SPLIT, each) && !isNamed(TRAINING_SPLIT, each) && hasSibling;
     if (!isGrouped || !isTest) return true;
     skipped.push({
       file: each.file,

@@ -5,7 +5,10 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { checkLocalRunMemory, countsOf } from '../config/checks/memory-checks.ts';
 import { usesIslandPerDevice } from '../config/defaults/fine-tune-defaults.ts';
+import { placeOfModel } from '../config/hub/model.ts';
+import { readFolderConfig } from '../config/model-chain.ts';
 import { readRunFile, storedJobOf } from '../config/run-file.ts';
+import { needsPyTorch, titleOf } from '../ml/models/model.ts';
 import { isExternal } from '../protocol/run-file/external.ts';
 import { isQuestion } from '../protocol/run-file/job.ts';
 import { pyTorchReason } from '../protocol/run-file/requirements.ts';
@@ -18,6 +21,7 @@ import { findRun } from '../run/folder/run-folder.ts';
 import { findPython } from '../run/local/find-python.ts';
 import { type LocalRun, runLocally } from '../run/local/local-run.ts';
 import type { RunInHomes } from '../run/simulated/run-in-homes.ts';
+import { orUndefined } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
 import type { OperationContext } from './context.ts';
 import type { TrainEvent } from './types.ts';
@@ -120,9 +124,15 @@ export async function engineArgumentsFor(
   return selectFor(readRunFile(runFile, options.islands), options, context);
 }
 
-/** Only the base's tensors and the data show that a run needs PyTorch. @returns undefined if the first choice stands */
+/** The data, or a base that was not downloaded yet, may need PyTorch. @returns undefined if the first choice stands */
 export const reselectFor = async (prepared: Job, options: LocalTraining, context: EngineContext) =>
   pyTorchReason(prepared) === undefined ? undefined : selectFor({ job: prepared, folder: '' }, options, context);
+
+/** Known before the run's folder is made, so that a declined install leaves earlier runs in place. */
+function baseReasonOf({ model: { base } }: Job, folder: string): string | undefined {
+  const model = base === undefined ? undefined : orUndefined(() => readFolderConfig(placeOfModel(base, folder)));
+  return model !== undefined && needsPyTorch(model) ? `only transformers builds this ${titleOf(model)}` : undefined;
+}
 
 async function selectFor(
   { job, folder }: { readonly job: Job; readonly folder: string },
@@ -132,7 +142,7 @@ async function selectFor(
   const islands = job.islands - (options.torch ?? 0);
   if (islands < 1) return [[]];
   const threads = Math.max(1, Math.floor(availableParallelism() / job.islands));
-  const run = { job, counts: countsOf(job, folder) };
+  const run = { job, counts: countsOf(job, folder), baseReason: baseReasonOf(job, folder) };
   // If the user stops the command here, the run starts and stops at once, as after any early Ctrl-C.
   const selections = await selectEngine(options, { ...context, say: notify, threads, islands, run }).catch(
     (error: unknown) => (context.signal.aborted ? [EMBEDDED_CPU] : Promise.reject(error)),

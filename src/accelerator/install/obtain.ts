@@ -58,10 +58,13 @@ export async function installWithConsent(
 ): Promise<Obtained<ManagedPytorch>> {
   const [preferred] = builds;
   if (preferred === undefined) return { kind: 'unavailable', reason: 'PyTorch has no build for this system.' };
+  const maxBytes = Math.max(...builds.map(({ downloadBytes }) => downloadBytes));
+  const fallback =
+    maxBytes > preferred.downloadBytes ? `, or up to ${bytes(maxBytes)} if its index is unreachable` : '';
   if (options.confirm === undefined)
     return {
       kind: 'unavailable',
-      reason: `${describeBuild(preferred)} is not installed, and there is no terminal to confirm its download (about ${bytes(preferred.downloadBytes)}). Pass --yes, or run \`heliotrope pytorch install\`.`,
+      reason: `${describeBuild(preferred)} is not installed, and there is no terminal to confirm its download (about ${bytes(preferred.downloadBytes)}${fallback}). Pass --yes, or run \`heliotrope pytorch install\`.`,
     };
   const plan = await planInstall(builds, options);
   await requireSpace(plan.build, options.environment);

@@ -25,6 +25,8 @@ export interface KnownRun {
   readonly job: Job;
   /** Undefined if the model's size is not known yet. */
   readonly counts: ParameterCounts | undefined;
+  /** Why the base model needs PyTorch, for a job that does not list its tensors yet. */
+  readonly baseReason?: string | undefined;
 }
 
 export interface SelectionContext extends SelfTestContext {
@@ -162,7 +164,7 @@ class Selector {
   }
 
   get #pyTorchReason(): string | undefined {
-    return this.#context.inferenceReason ?? (this.#run && pyTorchReason(this.#run.job));
+    return this.#context.inferenceReason ?? (this.#run && pyTorchReason(this.#run.job)) ?? this.#run?.baseReason;
   }
 
   get #engine(): EngineOptions['engine'] {

@@ -28,6 +28,9 @@ import { withDivergence } from './diverged-summary.ts';
 import type { OpenedRun } from './open-run.ts';
 import { sampleBoth, summarize } from './summarize.ts';
 
+/** From this size on, the outputs take long enough to be announced. */
+const SLOW_OUTPUT_PARAMETERS = 50e6;
+
 /**
  * Writes a run's outputs: the model, summary, model card and report.
  * @param closeStore called after the slow outputs, since open pages read the store until then and the report needs it
@@ -53,6 +56,7 @@ export async function conclude(
     writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(answered, null, 2)}\n`);
     return answered;
   }
+  if (prepared.parameterCount >= SLOW_OUTPUT_PARAMETERS) say('saving the model and writing the report');
   saveTrained(folder, prepared, parameters);
   // The model is saved. Later outputs are optional: only a failure to write summary.json still fails the run.
   const samples =

@@ -1,8 +1,10 @@
+import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf } from '../../src/config/run-file.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { descendantsCpuS } from './cpu-time.ts';
 import { heliotrope } from './programs.ts';
 import type { Training, Validation } from './report.ts';
@@ -13,6 +15,8 @@ const POLL_MS = 250;
 export async function trainWithDefaults(base: string, data: string, folder: string): Promise<Training> {
   writeFileSync(path.join(folder, 'sft.yaml'), `model: { base: ${base}, lora: {} }\ndata: ${JSON.stringify(data)}\n`);
   const run = path.join(folder, 'runs/sft');
+  // The package ships the dashboard. A source checkout would build it during the timed run.
+  execFileSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/build-web.mjs')]);
   const startS = descendantsCpuS();
   const curve: Validation[] = [];
   const poll = (): void => {

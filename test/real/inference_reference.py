@@ -10,7 +10,7 @@ import transformers
 from tokenizers import Tokenizer, models, pre_tokenizers
 
 sys.path[:0] = [str(Path(__file__).parents[2] / each) for each in ("python", "python/src")]
-from tests.builtin.tiny_bases import VOCABULARY, tiny_model
+from tests.builtin.tiny_bases import VOCABULARY, tiny_model  # noqa: E402
 
 OUT = Path(sys.argv[1])
 WORDS = ["<pad>", "<s>", "</s>", "user", "assistant", *(f"w{i}" for i in range(5, VOCABULARY))]

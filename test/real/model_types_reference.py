@@ -196,7 +196,7 @@ def check(folder):
     assert getattr(transformers, job["autoClass"]) in loaders(base)
     for loader in loaders(base):
         merged, info = loader.from_pretrained(folder / "merged", output_loading_info=True)
-        assert not info["missing_keys"] and not info["unexpected_keys"], info
+        assert [*info["missing_keys"], *info["unexpected_keys"]] == [], info
         assert_logits(merged, after, f"the merged export in {loader.__name__}")
         # Quantized checkpoints need a GPU.
         if hasattr(AutoConfig.from_pretrained(base), "quantization_config"):

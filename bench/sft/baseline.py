@@ -33,7 +33,9 @@ class WeightByTokens(transformers.TrainerCallback):
         targets = [count_targets(record) for record in validation]
         metrics["eval_loss"] = loss = statistics.fmean(losses, targets)
         losses.clear()
-        curve.append({"step": state.global_step, "loss": loss, "tokens": sum(targets), "cpuS": time.process_time()})
+        curve.append(
+            {"step": state.global_step, "loss": loss, "tokens": sum(targets), "cpuS": time.process_time()}
+        )
 
 
 class Trainer(trl.SFTTrainer):

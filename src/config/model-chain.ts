@@ -1,6 +1,6 @@
-import { existsSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { ADAPTER_CONFIG, readAdapterConfig } from '../ml/models/adapter-config.ts';
+import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, readAdapterConfig } from '../ml/models/adapter-config.ts';
 import { applyAdapter } from '../ml/models/apply-adapter.ts';
 import { configReader, unusableModel } from '../ml/models/config-reader.ts';
 import { type OpenedModel, openWeights } from '../ml/models/hugging-face.ts';
@@ -109,11 +109,21 @@ export function openModel(folder: string, depth = 0): OpenedModel {
   const name = baseOf(path.resolve(folder), depth);
   const base = openModel(placeOfModel(name, ''), depth + 1);
   try {
-    return applyAdapter(folder, base, nameOfModel(name));
+    const notices = [...(base.notices ?? []), ...changedBaseNotices(folder, placeOfModel(name, ''))];
+    return applyAdapter(folder, { ...base, notices }, nameOfModel(name));
   } catch (error) {
     base.close();
     throw error;
   }
+}
+
+/** An adapter names its base by path, but a run at that path may have been trained again since. */
+export function changedBaseNotices(adapter: string, base: string): readonly string[] {
+  const savedMs = (...file: string[]): number => statSync(path.join(...file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  if (savedMs(base, 'summary.json') <= savedMs(adapter, ADAPTER_WEIGHTS)) return [];
+  return [
+    `The base ${base} was saved after the adapter. If it was trained again, the adapter does not fit it: use the merged model of the adapter's run.`,
+  ];
 }
 
 /** Adapters are often saved without a tokenizer, and then use that of their base. */

@@ -1,7 +1,7 @@
 import { copyFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { hubNameOf, placeOfModel } from '../../config/hub/model.ts';
-import { openModel } from '../../config/model-chain.ts';
+import { changedBaseNotices, openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { encodeGguf, type GgufType } from '../../ml/gguf/gguf.ts';
 import { ggufDifferences } from '../../ml/gguf/gguf-tokenizer.ts';
@@ -77,7 +77,7 @@ export function writeModel(
     case 'gguf':
       return withOpened(runs, run, (trained) => writeGguf(trained, type, out, notify));
     case 'peft':
-      return writePeft(findRun(runs, run), out);
+      return writePeft(findRun(runs, run), out, notify);
   }
 }
 
@@ -153,7 +153,7 @@ function writeGguf(
 }
 
 /** Exports a run's LoRA adapters, with a reference to their base model. */
-function writePeft(folder: string, out: string | undefined): string {
+function writePeft(folder: string, out: string | undefined, notify: (notice: string) => void): string {
   if (isExternalRun(folder)) return copyExternalAdapter(folder, out);
   const adapter = path.join(folder, 'adapter');
   if (!existsSync(path.join(adapter, 'adapter_config.json'))) {
@@ -165,6 +165,7 @@ function writePeft(folder: string, out: string | undefined): string {
   }
   const named = storedJobOf(folder).model.base!;
   const base = placeOfModel(named, folder);
+  for (const notice of changedBaseNotices(adapter, base)) notify(notice);
   // The base may have moved with the run. If it is an adapter, the saved config names the model below it.
   const reference = existsSync(base) && !isAdapterFolder(base) ? baseReference(hubNameOf(named) ?? base) : {};
   const configFile = path.join(adapter, ADAPTER_CONFIG);

@@ -1,4 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
@@ -163,6 +163,11 @@ it('an adapter names its base after that earlier run of the same name is renamed
   };
   await train(base);
   expect((await train('./runs/again')).base_model_name_or_path).toBe(path.join(runs, 'again-1'));
+  const notices = async () => (await prepare({ model: './runs/again/adapter' })).notices.join();
+  expect(await notices()).not.toContain('saved after the adapter');
+  writeFileSync(path.join(runs, 'again-1/summary.json'), '{}');
+  utimesSync(path.join(runs, 'again/adapter/adapter_model.safetensors'), 1, 1);
+  expect(await notices()).toContain('again-1 was saved after the adapter');
   await train('./runs/again/adapter');
   expect(readRunFile(path.join(runs, 'again/run.yaml')).job.model.base).toBe('../again-2/adapter');
 });

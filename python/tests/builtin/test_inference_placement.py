@@ -1,10 +1,10 @@
 """Where inference holds the weights of an 8 B model. The free memory is assumed, not measured."""
 
 import pytest
-import torch
 
-from heliotrope.engine.inference import place_weights
-from heliotrope.errors import HelioError
+torch = pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportError)
+from heliotrope.engine.inference import place_weights  # noqa: E402
+from heliotrope.errors import HelioError  # noqa: E402
 
 SIZES = {"stored": 32.8e9, "bfloat16": 16.4e9, "int8": 8.2e9, "nf4": 5.2e9}
 

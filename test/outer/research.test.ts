@@ -20,7 +20,7 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
     });
 
   beforeAll(() => {
-    for (const part of ['src', 'bin', 'package.json'])
+    for (const part of ['src', 'bin', 'python/src', 'package.json'])
       cpSync(path.join(ROOT, part), path.join(copy, part), { recursive: true });
     symlinkSync(path.join(ROOT, 'node_modules'), path.join(copy, 'node_modules'), 'junction');
     const page = readFileSync(path.join(ROOT, 'docs/design/extending.md'), 'utf8');

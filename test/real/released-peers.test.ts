@@ -23,7 +23,9 @@ function workspace(islands: number) {
   writeFileSync(path.join(folder, 'mixed.yaml'), runFile);
   writeFileSync(path.join(folder, 'site.yaml'), SITE);
   const start = (checkout: string, ...args: string[]): CliProcess => {
-    const started = new CliProcess(checkout, folder, args);
+    // Each version has its own base cache.
+    const HELIOTROPE_HOME = path.join(folder, checkout === ROOT ? 'current-home' : 'released-home');
+    const started = new CliProcess(checkout, folder, args, { HELIOTROPE_HOME });
     onTestFinished(() => started.stop());
     return started;
   };
@@ -81,7 +83,8 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit', { tim
       const { merges, validationLoss, islandDetails } = summary();
       expect([merges, ...islandDetails.map(({ joins }) => joins)]).toEqual([2, 1, 1]);
       expect(validationLoss.after).toBeLessThan(validationLoss.before!);
-      expect(current.stderr.includes('using the cached base model')).toBe(isCached && version === 'current');
+      const hostKnowsCaches = version === 'current' || commit !== '6f310474';
+      expect(current.stderr.includes('using the cached base model')).toBe(isCached && hostKnowsCaches);
     }
   });
 });

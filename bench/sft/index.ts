@@ -26,7 +26,7 @@ import { bestOf, figure, lossGap, meanLoss, type Scores, sum, type Training, tim
 const BASE = 'HuggingFaceTB/SmolLM2-135M-Instruct';
 /** Counts of conversations. `train` includes the validation split, and leaves whole batches. */
 const FULL = { train: 53, test: 36, maxTokens: 1_000 };
-const SHORT = { train: 10, test: 3, maxTokens: 120 };
+const SHORT = { train: 17, test: 3, maxTokens: 120 };
 /** Heliotrope's defaults, which TRL is given. */
 const SHARED = { rank: 8, alpha: 16, epochs: 3, batch: 8 };
 const HELD_OUT = 0.1;

@@ -22,7 +22,7 @@ export const singleIslandOuter = (file: RunFile) =>
     ? ({ rate: 1, momentum: 0, upCodec: 'f32', downCodec: 'f32', tailAverage: 0 } as const)
     : {};
 
-/** The widest base model on which the default learning rates were measured (docs/design/decisions.md). */
+/** The widest base model on which LoRA's default learning rate was checked (docs/results.md). */
 const MAX_MEASURED_WIDTH = 2_048;
 
 /** AdamW's customary learning rates: Unsloth's and Axolotl's for LoRA, LlamaFactory's for DPO with it, else TRL's. */

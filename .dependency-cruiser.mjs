@@ -1,9 +1,11 @@
-/** Which folder of src/ may import which. `scripts/check-dependencies.mjs` applies these rules and finds folder cycles. */
+/** Which folder of src/ may import which. `scripts/test/check-dependencies.mjs` applies these rules and finds folder cycles. */
 
 const BASE = ['util', 'formats', 'protocol'];
 const LIBRARIES = [...BASE, 'data', 'ml', 'outer', 'privacy', 'energy', 'meters', 'plan'];
-const CORE = [...LIBRARIES, 'net', 'coordinator', 'island'];
-const SERVICES = [...CORE, 'accelerator', 'simulate', 'config', 'report', 'market', 'relay', 'provider', 'rl', 'run'];
+const CORE = [...LIBRARIES, 'net', 'data-loading', 'coordinator', 'island'];
+const SUPPORT = [...CORE, 'hub', 'api-schemas', 'accelerator', 'simulate', 'config', 'report', 'market'];
+const RUN_PARTS = [...SUPPORT, 'provider', 'rl', 'engine-choice', 'run-folder', 'listener'];
+const SERVICES = [...RUN_PARTS, 'relay', 'run', 'launch', 'artifacts', 'predict'];
 
 /** Each top-level folder, with the others that it may import. docs/design/architecture.md describes them. */
 export const ALLOWED_IMPORTS = {
@@ -18,20 +20,30 @@ export const ALLOWED_IMPORTS = {
   meters: [...BASE, 'energy'],
   plan: [...BASE, 'outer'],
   net: BASE,
+  'data-loading': [...BASE, 'data', 'net'],
+  hub: [...BASE, 'data', 'ml', 'data-loading'],
   coordinator: [...BASE, 'outer', 'privacy', 'energy', 'net'],
-  island: [...LIBRARIES, 'net'],
+  island: [...LIBRARIES, 'net', 'data-loading'],
+  'api-schemas': [...BASE, 'energy', 'coordinator'],
   accelerator: CORE,
   simulate: CORE,
-  config: [...CORE, 'simulate'],
-  report: [...CORE, 'simulate', 'config'],
+  config: [...CORE, 'hub', 'simulate'],
+  report: [...CORE, 'hub', 'api-schemas', 'simulate', 'config'],
   market: [...CORE, 'config', 'report'],
-  relay: SERVICES,
-  provider: SERVICES,
-  rl: [...CORE, 'report'],
-  run: [...CORE, 'accelerator', 'simulate', 'config', 'report', 'market', 'provider', 'rl'],
+  provider: SUPPORT,
+  rl: [...CORE, 'api-schemas', 'report'],
+  'engine-choice': SUPPORT,
+  'run-folder': SUPPORT,
+  listener: [...BASE, 'net', 'run-folder'],
+  relay: [...SUPPORT, 'listener'],
+  run: RUN_PARTS,
+  launch: [...RUN_PARTS, 'run'],
+  artifacts: [...RUN_PARTS, 'run'],
+  predict: [...RUN_PARTS, 'run'],
   host: SERVICES,
+  'provider-page': [...SERVICES, 'host'],
   api: [...SERVICES, 'host'],
-  cli: [...SERVICES, 'host', 'api'],
+  cli: [...SERVICES, 'host', 'provider-page', 'api'],
 };
 
 const layers = Object.entries(ALLOWED_IMPORTS).map(([folder, allowed]) => ({

@@ -1,30 +1,30 @@
 /** `npm run bench NAME -- [--short] [--json FILE]`: produces every figure that the docs quote. */
 import { parseArgs } from 'node:util';
-import { codecs } from './codecs.ts';
 import { coordinator } from './coordinator/index.ts';
 import { dashboard } from './dashboard/index.ts';
-import { data } from './data.ts';
-import { delivery } from './delivery.ts';
+import { delivery } from './data/delivery.ts';
+import { data } from './data/index.ts';
 import { energy } from './energy/index.ts';
-import { engine } from './engine.ts';
+import { engine } from './engine/index.ts';
+import { sampling } from './engine/sampling.ts';
 import { hospital } from './federated/hospital.ts';
+import { federated } from './federated/index.ts';
 import { peers } from './federated/peers.ts';
-import { federated } from './federated.ts';
-import { finetune } from './finetune.ts';
 import { flagship } from './flagship/index.ts';
 import { island } from './island/index.ts';
-import { link } from './link.ts';
 import { market } from './market/index.ts';
-import { planet } from './planet/index.ts';
+import { sizes } from './memory/index.ts';
+import { codecs } from './merge/codecs.ts';
+import { robust } from './merge/robust.ts';
+import { planet } from './network/index.ts';
+import { link } from './network/link.ts';
 import { quality } from './quality/index.ts';
 import { compareRule } from './quality/rule.ts';
 import { rl } from './rl/index.ts';
-import { robust } from './robust.ts';
-import { sampling } from './sampling.ts';
 import { scale } from './scale/index.ts';
+import { finetune } from './sft/finetune.ts';
 import { sft } from './sft/index.ts';
 import { rates } from './sft/rates.ts';
-import { sizes } from './sizes/index.ts';
 import { torch } from './torch/index.ts';
 
 const { values, positionals } = parseArgs({

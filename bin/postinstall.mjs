@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { installNode, installOnnxRuntime, ROOT } from './runtime.mjs';
 
-// `npm install --global GIT_URL` runs this in a clone without dependencies first (scripts/prepare.mjs).
+// `npm install --global GIT_URL` runs this in a clone without dependencies first (scripts/build/prepare.mjs).
 const isBareClone = existsSync(path.join(ROOT, 'web')) && !existsSync(path.join(ROOT, 'node_modules'));
 
 if (!isBareClone) {

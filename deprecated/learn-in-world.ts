@@ -1,6 +1,6 @@
 import { evaluationLine } from '../src/cli/commands/simulate.ts';
 import { type CommandContext, print, stopSignal, tell } from '../src/cli/common/context.ts';
-import { trainInWorld } from '../src/run/simulated/train-in-world.ts';
+import { trainInWorld } from '../src/launch/simulated/train-in-world.ts';
 import type { WorldOutcome } from '../src/simulate/world/description.ts';
 import type { LearningWorld } from '../src/simulate/world-file.ts';
 

@@ -10,7 +10,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { become } from '../bin/become.mjs';
-import { isWebCurrent } from './build-web.mjs';
+import { isWebCurrent } from './build/build-web.mjs';
 
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..');
 const modules = path.join(root, 'node_modules');
@@ -57,7 +57,7 @@ function buildPages(node) {
   const [script, ...rest] = process.argv.slice(2);
   if (!script?.endsWith('cli/main.ts') || !rest.some((word) => WITH_PAGES.includes(word)) || isWebCurrent()) return;
   process.stderr.write('Building the dashboard (once, a few seconds) …\n');
-  const { status } = spawnSync(node, [path.join(root, 'scripts/build-web.mjs')], {
+  const { status } = spawnSync(node, [path.join(root, 'scripts/build/build-web.mjs')], {
     cwd: root,
     stdio: ['ignore', 2, 2],
   });

@@ -5,13 +5,13 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 
 /**
- * Tests the lint rule in `scripts/no-names-in-objects.grit`. An island may be named `constructor`, which `in` finds in
+ * Tests the lint rule in `scripts/test/no-names-in-objects.grit`. An island may be named `constructor`, which `in` finds in
  * every object.
  */
 const root = path.resolve(import.meta.dirname, '..');
 const RULE = 'no-names-in-objects.grit';
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-lint-'));
-copyFileSync(path.join(root, 'scripts', RULE), path.join(folder, RULE));
+copyFileSync(path.join(root, 'scripts/test', RULE), path.join(folder, RULE));
 writeFileSync(path.join(folder, 'biome.json'), JSON.stringify({ plugins: [`./${RULE}`] }));
 afterAll(() => rmSync(folder, { recursive: true }));
 
@@ -47,5 +47,5 @@ it.each([
 
 it("the project's lint configuration includes the rule", () => {
   const { plugins } = JSON.parse(readFileSync(path.join(root, 'biome.json'), 'utf8')) as { plugins: readonly string[] };
-  expect(plugins).toContain(`./scripts/${RULE}`);
+  expect(plugins).toContain(`./scripts/test/${RULE}`);
 });

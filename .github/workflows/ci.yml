@@ -55,4 +55,4 @@ jobs:
           node-version: 24
           cache: npm
       # The machine is discarded, so the test may install the real service.
-      - run: node scripts/with-node24.mjs scripts/smoke.mjs --service
+      - run: node scripts/with-node24.mjs scripts/test/smoke.mjs --service

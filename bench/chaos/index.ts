@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import type { Summary } from '../../src/report/summary.ts';
 import { seededRandom } from '../../src/util/random.ts';
-import { type Figure, publish } from '../figures.ts';
+import { type Figure, publish } from '../common/figures.ts';
 import { crowd, type Database, databaseBehindProxy, injectDatabaseFaults } from './hostile.ts';
 import { auditMerges, type MergeAudit } from './merge-audit.ts';
 import { Processes, type Setup } from './processes.ts';

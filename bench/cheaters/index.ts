@@ -1,7 +1,7 @@
 import { type Judgement, toleranceOf } from '../../src/run/verification/judge.ts';
 import { seededRandom } from '../../src/util/random.ts';
-import type { Figure } from '../figures.ts';
-import { findPyTorch } from '../pytorch.ts';
+import type { Figure } from '../common/figures.ts';
+import { findPyTorch } from '../common/pytorch.ts';
 import { type CheatingStrategy, gainOf } from './gain.ts';
 import { CHEATS, checkedRounds } from './rounds.ts';
 

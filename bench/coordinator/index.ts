@@ -9,7 +9,7 @@ import { codecFor } from '../../src/outer/codecs/index.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import { FRAGMENT, hosted, RUN } from '../../test/coordinator/hosted.ts';
-import { type Figure, median, publish } from '../figures.ts';
+import { type Figure, median, publish } from '../common/figures.ts';
 import { aggregationOf, contribution } from './aggregate.ts';
 import { large } from './large.ts';
 import { strangerCost } from './stranger-cost.ts';

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { aggregationOf, contribution } from './aggregate.ts';
 
 /** Peak memory with a billion-parameter model: the outer step, and every code path that saves, sends or exports it. */

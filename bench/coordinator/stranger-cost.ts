@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { WebSocket } from 'ws';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { FRESH, helloOf } from '../../test/coordinator/hosted.ts';
-import { type Figure, median } from '../figures.ts';
+import { type Figure, median } from '../common/figures.ts';
 import type { Used } from './stranger-server.ts';
 import { type Crowd, STRANGER_KINDS, type StrangerKind, strangers, WRONG_HELLOS } from './strangers.ts';
 

@@ -1,6 +1,6 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import path from 'node:path';
-import { type Figure, median } from '../figures.ts';
+import { type Figure, median } from '../common/figures.ts';
 import { roundMs } from './machine.ts';
 
 /** Coordinator cost of one round with many islands: the state machine alone, and the full server. */

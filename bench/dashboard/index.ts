@@ -20,7 +20,7 @@ import { hostApi } from '../../src/host/api/api.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { EndedRuns } from '../../src/run/views/ended-runs.ts';
-import { type Figure, median, publish } from '../figures.ts';
+import { type Figure, median, publish } from '../common/figures.ts';
 import { pages } from './pages.ts';
 
 /** Dashboard for a one-week run with 10,000 islands: disk usage, API latency and page performance. */

@@ -2,8 +2,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { Page } from 'playwright-core';
-import { type OpenDashboard, openDashboard } from '../../scripts/open-dashboard.mjs';
-import { type Figure, median } from '../figures.ts';
+import { type OpenDashboard, openDashboard } from '../../scripts/test/open-dashboard.mjs';
+import { type Figure, median } from '../common/figures.ts';
 
 /** Page performance in headless Chromium, for a run with a million steps and 10,000 islands. */
 

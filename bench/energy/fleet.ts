@@ -1,6 +1,6 @@
 import { type Fleet, YEAR_HOURS } from '../../src/energy/simulate/fleet.ts';
 import { seeded } from '../../test/energy/schedule/islands.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { readRealTraces } from './real-traces.ts';
 import type { Section } from './section.ts';
 import { drawFleet, type RealTraces } from './simulation/draw-fleet.ts';

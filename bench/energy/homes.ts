@@ -10,7 +10,7 @@ import {
   SETTINGS,
   type Setting,
 } from '../../test/energy/home/citylearn.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import type { Options, Section } from './section.ts';
 
 /** Emissions of a machine in real homes (requires `--data`), and the run time of simulating a year of homes. */

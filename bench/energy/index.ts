@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
-import { type Figure, publish } from '../figures.ts';
-import { chosen } from '../sections.ts';
+import { type Figure, publish } from '../common/figures.ts';
+import { chosen } from '../common/sections.ts';
 import { curtail } from './curtail.ts';
 import { fedzero } from './fedzero/index.ts';
 import { fleet } from './fleet.ts';

@@ -1,4 +1,4 @@
-import { type Figure, median } from '../figures.ts';
+import { type Figure, median } from '../common/figures.ts';
 import { runTrials } from '../quality/pool.ts';
 import type { Trial, TrialResult } from '../quality/trial.ts';
 import { auto, base, innerOf } from '../quality/trials.ts';

@@ -1,4 +1,4 @@
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 
 export interface Options {
   /** Folder with real traces, if given. */

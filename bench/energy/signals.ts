@@ -14,7 +14,7 @@ import { openSite } from '../../src/provider/control-loop.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import { seeded } from '../../test/energy/schedule/islands.ts';
-import { type Figure, median } from '../figures.ts';
+import { type Figure, median } from '../common/figures.ts';
 import type { Section } from './section.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');

@@ -4,7 +4,7 @@ import { HOUR_MS } from '../../src/energy/series.ts';
 import { clearSkyWeather, plantPower, solarPlant, sunPosition, sunTimes } from '../../src/energy/sun/index.ts';
 import { DENVER, readHours, SYSTEM, scoresOf } from '../../test/energy/sun/pvwatts.ts';
 import { angleBetweenDeg, readThinnedYear, reference } from '../../test/energy/sun/reference.ts';
-import { type Figure, median } from '../figures.ts';
+import { type Figure, median } from '../common/figures.ts';
 import type { Options, Section } from './section.ts';
 
 /** Accuracy of the solar position and PV models against NREL's SPA, ERFA and PVWatts, and their run time. */

@@ -4,7 +4,7 @@ import { clearSkyWeather } from '../../src/energy/sun/index.ts';
 import { uniform } from '../../src/simulate/core/random.ts';
 import { cloudFactor } from '../../src/simulate/homes/clouds.ts';
 import { liveIn, noisyHousehold, type Outcome } from '../../test/energy/policy/hidden-curtailment.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import type { Section } from './section.ts';
 
 const DAY_MS = 24 * 3_600_000;

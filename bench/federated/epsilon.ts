@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Summary } from '../../src/report/summary.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { heliotrope } from './processes.ts';
 import { wholeMnist } from './whole-mnist.ts';
 

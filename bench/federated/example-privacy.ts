@@ -6,7 +6,7 @@ import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type ModelConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters, initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { Trainer, type TrainerOptions } from '../../src/ml/training/trainer.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 
 /** The 2NN of McMahan et al. (arXiv 1602.05629), on an MNIST-sized data set. */
 const MODEL: ModelConfig = {

@@ -1,5 +1,5 @@
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { openLearning } from '../../src/run/simulated/open-learning.ts';
+import { openLearning } from '../../src/launch/simulated/open-learning.ts';
 import type { Partitioning } from '../../src/simulate/learning/partition.ts';
 import { trainWorld } from '../../src/simulate/simulation.ts';
 import type { CurvePoint } from '../../src/simulate/world/description.ts';

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Summary } from '../../src/report/summary.ts';
-import { type Figure, publish } from '../figures.ts';
+import { type Figure, publish } from '../common/figures.ts';
 import { dealPatients, type Hospital, type Shared } from './patients.ts';
 import { federate, heliotrope } from './processes.ts';
 

@@ -1,6 +1,6 @@
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import type { Partitioning } from '../../src/simulate/learning/partition.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { epsilons } from './epsilon.ts';
 import { type Federation, type Learned, learn } from './federation.ts';
 

@@ -7,7 +7,7 @@ import { type Masking, maskingOf, sharesOf } from '../../src/privacy/secure-sum/
 import { unmask } from '../../src/privacy/secure-sum/unmask.ts';
 import type { ShareHolders } from '../../src/protocol/secure-sum.ts';
 import { quickKeys } from '../../test/privacy/quick-keys.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 
 const RULE = { secureAggregation: { minSites: 3, range: 8 } };
 const NOISE = { ...RULE, differentialPrivacy: { clip: 1, noise: 1 } };

@@ -10,13 +10,13 @@ import { storedJobOf } from '../../src/config/run-file.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { totalsOfHomes } from '../../src/run/folder/stored-homes.ts';
+import { totalsOfHomes } from '../../src/run-folder/stored-homes.ts';
 import type { HomeTotals } from '../../src/simulate/homes/home-records.ts';
 import { writeClock } from '../../src/simulate/homes/site-clock.ts';
 import { tryParseJson } from '../../src/util/attempt.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { readJson, writeFileAtomic } from '../../src/util/files.ts';
-import { type Link, ThrottledLink } from '../throttle.ts';
+import { type Link, ThrottledLink } from '../common/throttle.ts';
 
 const SAVE_EVERY_MS = 1_000;
 

@@ -1,5 +1,5 @@
 import { totalOf } from '../../src/energy/accounting/index.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import type { Trial } from './baseline.ts';
 import type { IslandsRun } from './islands.ts';
 import { estimate, pairedDifference, type Scores } from './scores.ts';

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { median } from '../figures.ts';
+import { median } from '../common/figures.ts';
 import { type Measurement, PowerSampler } from './measurement.ts';
 
 export interface Settings extends Pick<Job, 'batch' | 'context' | 'inner'> {

@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Summary } from '../../src/report/summary.ts';
-import type { Figure } from '../figures.ts';
-import { ask } from '../sizes/command.ts';
+import type { Figure } from '../common/figures.ts';
+import { ask } from '../memory/command.ts';
 
 /** Short sequences, so that the weights take more memory than the activations. */
 const FULL = { base: 'HuggingFaceTB/SmolLM2-360M-Instruct', steps: 8, heldOutTokens: 1_024 };

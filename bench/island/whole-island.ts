@@ -11,8 +11,8 @@ import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { earlierCosts } from '../../src/run/lifecycle/costs.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
-import { median } from '../figures.ts';
-import { spansIn } from '../real-run.ts';
+import { median } from '../common/figures.ts';
+import { spansIn } from '../common/real-run.ts';
 import { type Measurement, PowerSampler } from './measurement.ts';
 
 export interface IslandRun extends Measurement {

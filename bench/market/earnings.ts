@@ -4,15 +4,16 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readRunFile } from '../../src/config/run-file.ts';
+import { BENCHMARK_PARAMETERS, measureSpeed } from '../../src/engine-choice/benchmark.ts';
 import { trainingOf } from '../../src/island/core/layout.ts';
+import { flopPerStep } from '../../src/island/core/step-flop.ts';
 import type { RentalSummary } from '../../src/market/agents/tenant/tenant.ts';
 import { flopPerTokenOf, sustainedTokensPerS } from '../../src/market/core/model/throughput.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { BENCHMARK_PARAMETERS, measureSpeed } from '../../src/run/estimate/benchmark.ts';
-import { flopPerStep, measureSpeeds } from '../../src/run/market/workload.ts';
+import { measureSpeeds } from '../../src/run/market/workload.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 
 /** Whether a provider earns its hourly price, on models of very different sizes. */
 

@@ -9,7 +9,7 @@ import { newMarket } from '../../src/market/core/model/state.ts';
 import { MarketStore } from '../../src/market/server/market-store.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { cheaters } from '../cheaters/index.ts';
-import { type Figure, median, publish } from '../figures.ts';
+import { type Figure, median, publish } from '../common/figures.ts';
 import { allocation } from './allocation.ts';
 import { surviveCrashes } from './crashes.ts';
 import { earnings, throughput } from './earnings.ts';

@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { makeFolder } from '../../src/util/files.ts';
-import { publish } from '../figures.ts';
+import { publish } from '../common/figures.ts';
 import { sections } from './plan.ts';
 import { Results, runTrials } from './pool.ts';
 import { figuresOf, readPage, writeReport } from './report.ts';

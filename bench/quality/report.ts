@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { writeFileAtomic } from '../../src/util/files.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { lineChart, type Series } from './chart.ts';
 import type { Results } from './pool.ts';
 import type { Row, Section } from './section.ts';

@@ -3,7 +3,7 @@ import { AVERAGINGS } from '../../src/outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../../src/outer/outer-optimizer.ts';
 import type { OuterSettings } from '../../src/outer/settings.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
-import { type Figure, publish } from '../figures.ts';
+import { type Figure, publish } from '../common/figures.ts';
 import { Results, runTrials } from './pool.ts';
 import type { Trial } from './trial.ts';
 import { auto, base } from './trials.ts';

@@ -14,10 +14,10 @@ import { type BatchDecoder, sampleGroups } from '../../src/ml/rl/group-generator
 import { initializeParameters, trainable } from '../../src/ml/tensor/parameters.ts';
 import { joinArrays } from '../../src/ml/tensor/tensor-source.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { findModel } from '../../src/run/folder/find-model.ts';
-import { type Figure, median } from '../figures.ts';
-import { findPyTorch } from '../pytorch.ts';
-import { ask } from '../sizes/command.ts';
+import { findModel } from '../../src/run-folder/find-model.ts';
+import { type Figure, median } from '../common/figures.ts';
+import { findPyTorch } from '../common/pytorch.ts';
+import { ask } from '../memory/command.ts';
 
 /**
  * The generation section of `npm run bench rl`: a rollout island's decoder beside `transformers.generate`, in turn, by

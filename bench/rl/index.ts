@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { fetchHubModel, placeOfModel, resolveModelName } from '../../src/config/hub/model.ts';
 import type { RlRecord } from '../../src/coordinator/core/rl-state.ts';
+import { fetchHubModel, placeOfModel, resolveModelName } from '../../src/hub/model.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
-import { FigureCache } from '../figure-cache.ts';
-import { type Figure, publish } from '../figures.ts';
+import { FigureCache } from '../common/figure-cache.ts';
+import { type Figure, publish } from '../common/figures.ts';
 import { type CheckResult, checkCheaters, KINDS } from './cheaters.ts';
 import { measureGeneration } from './generation.ts';
 import { type IslandsResult, LINK, trainOnIslands } from './islands.ts';

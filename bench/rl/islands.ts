@@ -7,7 +7,7 @@ import type { RlRecord } from '../../src/coordinator/core/rl-state.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { answersOf, httpDevice } from '../../test/services/http-device.ts';
-import { ThrottledLink } from '../throttle.ts';
+import { ThrottledLink } from '../common/throttle.ts';
 import { heliotrope, joinFrom } from './programs.ts';
 import { runFileOf, type Settings } from './settings.ts';
 

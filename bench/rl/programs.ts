@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { text } from 'node:stream/consumers';
-import { findPyTorch } from '../pytorch.ts';
+import { findPyTorch } from '../common/pytorch.ts';
 import { CACHE } from './settings.ts';
 
 /** Starts the benchmark's child processes, each with one thread. They end when the benchmark does. */

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { makeFolder } from '../../src/util/files.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { runTrial } from '../quality/run-trial.ts';
 import { base } from '../quality/trials.ts';
 import { innerOf, jobsOf, keyOf, type Row, ruled } from './plan.ts';

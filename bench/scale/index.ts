@@ -1,8 +1,8 @@
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { makeFolder } from '../../src/util/files.ts';
-import { publish } from '../figures.ts';
-import { findPyTorch } from '../pytorch.ts';
+import { publish } from '../common/figures.ts';
+import { findPyTorch } from '../common/pytorch.ts';
 import { agreement } from './agreement.ts';
 import { jobsOf, ROWS } from './plan.ts';
 import { prepare } from './prepare.ts';

@@ -4,7 +4,7 @@ import { parametersOf } from '../../src/ml/models/model.ts';
 import { countParameters } from '../../src/ml/tensor/parameters.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { materialOf } from '../quality/material.ts';
 import type { SizeName } from '../quality/trial.ts';
 import { keyOf, ROWS, type Row } from './plan.ts';

@@ -3,8 +3,8 @@ import { mkdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { readJson, writeFileAtomic } from '../../src/util/files.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
-import { commitOf } from '../figure-cache.ts';
-import { thisMachine } from '../machine.ts';
+import { commitOf } from '../common/figure-cache.ts';
+import { thisMachine } from '../common/machine.ts';
 
 const CACHE = path.join(PACKAGE_FOLDER, '.heliotrope/sft');
 

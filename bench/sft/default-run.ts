@@ -16,7 +16,7 @@ export async function trainWithDefaults(base: string, data: string, folder: stri
   writeFileSync(path.join(folder, 'sft.yaml'), `model: { base: ${base}, lora: {} }\ndata: ${JSON.stringify(data)}\n`);
   const run = path.join(folder, 'runs/sft');
   // The package ships the dashboard. A source checkout would build it during the timed run.
-  execFileSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/build-web.mjs')]);
+  execFileSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/build/build-web.mjs')]);
   const startS = descendantsCpuS();
   const curve: Validation[] = [];
   const poll = (): void => {

@@ -13,10 +13,10 @@ import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { splitExamples } from '../../src/data/examples.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
-import { fastestCpuPrecision } from '../cpu-precision.ts';
-import { median, publish } from '../figures.ts';
+import { fastestCpuPrecision } from '../common/cpu-precision.ts';
+import { median, publish } from '../common/figures.ts';
+import { findPyTorch } from '../common/pytorch.ts';
 import { FIRST_RATE, searchRate } from '../flagship/baseline.ts';
-import { findPyTorch } from '../pytorch.ts';
 import { pythonWithTrl } from '../rl/programs.ts';
 import { sourceVersion, stored } from './cache.ts';
 import { trainWithDefaults } from './default-run.ts';
@@ -85,6 +85,6 @@ export async function sft({ short, json }: { readonly short: boolean; readonly j
 /** @returns a Python with TRL, or undefined after the installer has printed an error */
 function installTrl(): Promise<string | undefined> {
   if (findPyTorch() === undefined)
-    spawnSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/pytorch.mjs')], { stdio: 'inherit' });
+    spawnSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/install/pytorch.mjs')], { stdio: 'inherit' });
   return pythonWithTrl();
 }

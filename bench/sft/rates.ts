@@ -7,7 +7,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Summary } from '../../src/report/summary.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
-import { type Figure, publish } from '../figures.ts';
+import { type Figure, publish } from '../common/figures.ts';
 import { sourceVersion, stored } from './cache.ts';
 import { canPinToCore, heliotrope } from './programs.ts';
 

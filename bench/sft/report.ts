@@ -1,4 +1,4 @@
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 
 const MAX_LOSS_GAP = 0.01;
 const MAX_TIME_RATIO = 2 / 3;

@@ -1,6 +1,6 @@
 import type { CodecName } from '../../src/protocol/codec-names.ts';
-import { measuredNumbers, sendAndRead } from '../codecs.ts';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
+import { measuredNumbers, sendAndRead } from '../merge/codecs.ts';
 import { program, pythonIsland } from './hosted.ts';
 
 const CODECS: readonly CodecName[] = ['f32', 'bf16', 'int8', 'int4', 'e3m0', 'int2', 'sign', 'top-1/64+int4'];

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { program, pythonIsland } from './hosted.ts';
 
 /** Output of python/bench/gpu.py. */

@@ -1,5 +1,5 @@
-import { type Figure, publish } from '../figures.ts';
-import { findPyTorch } from '../pytorch.ts';
+import { type Figure, publish } from '../common/figures.ts';
+import { findPyTorch } from '../common/pytorch.ts';
 import { codecs } from './codecs.ts';
 import { gpu } from './gpu.ts';
 import { kills } from './kills.ts';

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { hosted, program, pythonIsland, type Started } from './hosted.ts';
 import { hasTorchft } from './torchft.ts';
 

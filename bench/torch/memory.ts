@@ -1,5 +1,5 @@
 import { readdirSync, readFileSync } from 'node:fs';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { hosted, program, pythonIsland, type Started } from './hosted.ts';
 
 /** Memory polling interval. */

@@ -1,6 +1,6 @@
-import { type Figure, median } from '../figures.ts';
-import { LINK, overlapped } from '../link.ts';
-import { type Link, ThrottledLink } from '../throttle.ts';
+import { type Figure, median } from '../common/figures.ts';
+import { type Link, ThrottledLink } from '../common/throttle.ts';
+import { LINK, overlapped } from '../network/link.ts';
 import { hosted, program, pythonIsland } from './hosted.ts';
 
 /** Output of python/bench/merge.py. */

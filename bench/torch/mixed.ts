@@ -1,8 +1,8 @@
 import path from 'node:path';
 import { chromium, type Page } from 'playwright-core';
-import { buildWeb } from '../../scripts/build-web.mjs';
-import { findChromium } from '../../scripts/chromium.mjs';
-import type { Figure } from '../figures.ts';
+import { buildWeb } from '../../scripts/build/build-web.mjs';
+import { findChromium } from '../../scripts/install/chromium.mjs';
+import type { Figure } from '../common/figures.ts';
 import { hosted, nodeIsland, program, pythonIsland, ROOT, ranksOf } from './hosted.ts';
 
 const ISLANDS = 4;

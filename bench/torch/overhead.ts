@@ -1,4 +1,4 @@
-import { type Figure, median } from '../figures.ts';
+import { type Figure, median } from '../common/figures.ts';
 import { hosted, program, pythonIsland, ranksOf } from './hosted.ts';
 
 /** Output of python/bench/overhead.py. */

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import type { Figure } from '../figures.ts';
+import type { Figure } from '../common/figures.ts';
 import { hosted, program, pythonIsland } from './hosted.ts';
 
 /** The training loops of both sides are in python/bench/diloco.py. */

@@ -1,8 +1,8 @@
-import { siteFolder } from '../island/node/storage/state-folder.ts';
+import type { Served } from '../listener/addresses.ts';
+import type { TlsOptions } from '../listener/tls.ts';
 import { isLoopback } from '../net/address.ts';
 import { BandwidthLimiter } from '../net/bandwidth-limiter.ts';
-import type { Served } from '../run/network/addresses.ts';
-import type { TlsOptions } from '../run/network/tls.ts';
+import { siteFolder } from '../util/state-folder.ts';
 
 /** Options of `serve` for the stores that several hosts share. */
 export interface SharedStores {

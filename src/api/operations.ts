@@ -5,10 +5,10 @@
 import { randomUUID } from 'node:crypto';
 import path from 'node:path';
 import { z } from 'zod';
+import { SIMULATED_WORLD } from '../api-schemas/simulation-label.ts';
+import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../engine-choice/options.ts';
 import { islandsSchema } from '../plan/islands-file.ts';
-import { SIMULATED_WORLD } from '../report/api/simulation-label.ts';
 import type { Summary } from '../report/summary.ts';
-import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../run/engine/options.ts';
 import { HelioError } from '../util/errors.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { HOST_AND_PORT, WEB_ORIGIN } from './address-patterns.ts';
@@ -132,7 +132,9 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
     const runs = path.resolve(options.runs ?? context.runs);
     const { checkLocalTraining, requireTrainable, trainRun } = await import('./train.ts');
     const homes =
-      options.homes === undefined ? undefined : (await import('../run/simulated/run-in-homes.ts')).runInHomes(options);
+      options.homes === undefined
+        ? undefined
+        : (await import('../launch/simulated/run-in-homes.ts')).runInHomes(options);
     const { file, ...resume } = await runSourceOf(withUniqueName(input), homes?.islands ?? options.islands);
     const training = { ...options, ...resume };
     checkLocalTraining(requireTrainable(file, training, runs), training);

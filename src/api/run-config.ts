@@ -7,7 +7,7 @@ import { isMapping } from '../config/defaults/table-defaults.ts';
 import { movePaths } from '../config/job-paths.ts';
 import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
-import { readRunFileAndBase } from '../run/folder/find-model.ts';
+import { readRunFileAndBase } from '../run-folder/find-model.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { scratchFolder } from '../util/scratch-folder.ts';
@@ -28,7 +28,7 @@ export async function loadRunConfig(file: string): Promise<RunConfig> {
 /** The job with the settings that `train` would choose. They stay open if the caller has yet to supply the data. */
 async function withDataDefaults(job: Job, folder: string): Promise<Job> {
   const { prepareRun } = await import('../run/prepare/prepare-run.ts');
-  const { withLocalIslands } = await import('../run/engine/local-islands.ts');
+  const { withLocalIslands } = await import('../engine-choice/local-islands.ts');
   try {
     const prepared = await prepareRun(await withLocalIslands(job), folder);
     return { ...prepared.job, model: job.model, sample: job.sample };

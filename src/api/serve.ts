@@ -7,10 +7,10 @@ import { explicitSettings, isProvisional } from '../config/defaults/provisional.
 import { isMapping } from '../config/defaults/table-defaults.ts';
 import { readRunFile } from '../config/run-file.ts';
 import { type HostRunOptions, hostRun } from '../host/serve-one.ts';
+import { lastServed } from '../listener/addresses.ts';
 import type { Summary } from '../report/summary.ts';
-import { findRun } from '../run/folder/run-folder.ts';
 import type { RunOrigin } from '../run/lifecycle/open-run.ts';
-import { lastServed } from '../run/network/addresses.ts';
+import { findRun } from '../run-folder/run-folder.ts';
 import { readJson } from '../util/files.ts';
 import { abbreviatedList } from '../util/format.ts';
 import type { OperationContext } from './context.ts';

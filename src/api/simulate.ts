@@ -6,11 +6,11 @@ import { parseDocument } from 'yaml';
 import { checkOuter } from '../config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../config/run-file.ts';
 import { readSource } from '../config/source-file.ts';
+import { WorldFolder } from '../launch/simulated/world-folder.ts';
+import { surroundingsOf } from '../launch/simulated/world-surroundings.ts';
 import { targetUpdates } from '../outer/sampling.ts';
 import { effectiveTokens } from '../plan/index.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
-import { WorldFolder } from '../run/simulated/world-folder.ts';
-import { surroundingsOf } from '../run/simulated/world-surroundings.ts';
 import { writeReport } from '../run/views/write-report.ts';
 import { parseSpeed } from '../simulate/homes/site-clock.ts';
 import { type SimulateWorldOptions, type SimulationProgress, simulateWorld } from '../simulate/simulation.ts';
@@ -63,7 +63,7 @@ export async function simulateSource(source: string, file: string, options: Simu
   const elapsedS = (): number => (performance.now() - startedMs) / 1_000;
   if ('train' in world) {
     // Imported lazily, because this module loads the training engine.
-    const { trainInWorld } = await import('../run/simulated/train-in-world.ts');
+    const { trainInWorld } = await import('../launch/simulated/train-in-world.ts');
     const outcome = await trainInWorld(world, file, out, hooks);
     return { world, outcome, seconds: elapsedS(), report: undefined };
   }

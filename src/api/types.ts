@@ -1,14 +1,14 @@
 /**
  * Options, events and results of the public API. Options have the names, units and defaults of the CLI's flags.
- * `scripts/write-api-reference.ts` generates the reference from these comments.
+ * `scripts/generate/write-api-reference.ts` generates the reference from these comments.
  */
 import type { z } from 'zod';
+import type { Simulation } from '../api-schemas/simulation-label.ts';
 import type { MeterFactory } from '../meters/plugin-meter.ts';
 import type { Rule } from '../outer/averaging/rule.ts';
 import type { Optimizer } from '../outer/optimizers/optimizer.ts';
 import type { DescribedIslands, FoundPlan, LossRange, Question, Verdict } from '../plan/index.ts';
 import type { runFileSchemaOf } from '../protocol/run-file/run-file.ts';
-import type { Simulation } from '../report/api/simulation-label.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
 import type { CurvePoint, WorldOutcome } from '../simulate/world/description.ts';

@@ -1,9 +1,9 @@
-import { namedData, withData } from '../island/core/data-access.ts';
-import { isHubDataset } from '../island/node/data/hub-dataset-files.ts';
-import { isWebFile } from '../island/node/data/web-files.ts';
+import { namedData, withData } from '../data-loading/data-access.ts';
+import { isHubDataset } from '../data-loading/hub-dataset-files.ts';
+import { isWebFile } from '../data-loading/web-files.ts';
+import { hubNameOf } from '../hub/model.ts';
 import type { RlSettings } from '../protocol/run-file/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
-import { hubNameOf } from './hub/model.ts';
 
 /** Applies `move` to every local path of the job. URLs and Hub names are unchanged. */
 export function movePaths(job: Job, move: (file: string) => string): Job {

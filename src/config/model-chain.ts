@@ -1,5 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { fetchHubModel, hubModelOf, isDownloadedModel, nameOfModel, placeOfModel } from '../hub/model.ts';
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, readAdapterConfig } from '../ml/models/adapter-config.ts';
 import { applyAdapter } from '../ml/models/apply-adapter.ts';
 import { configReader, unusableModel } from '../ml/models/config-reader.ts';
@@ -8,7 +9,6 @@ import { type ModelConfig, readModelConfig } from '../ml/models/model.ts';
 import { isAdapterFolder } from '../ml/models/model-folder.ts';
 import { readText } from '../ml/models/shards.ts';
 import { HelioError } from '../util/errors.ts';
-import { fetchHubModel, hubModelOf, isDownloadedModel, nameOfModel, placeOfModel } from './hub/model.ts';
 
 /** Opens a model folder that may hold a PEFT adapter, by following `base_model_name_or_path` to the full model. */
 

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { stringify } from 'yaml';
 import { parseYaml } from '../formats/yaml-document.ts';
+import { placeOfModel, resolveModelName } from '../hub/model.ts';
 import { isLanguage, type LanguageConfig } from '../ml/models/model.ts';
 import { AVERAGINGS } from '../outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
@@ -17,7 +18,6 @@ import { resolveOuter, shortRoundIntervals, suitsTwoBits } from './defaults/oute
 import { explicitSettings, markProvisional } from './defaults/provisional.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
-import { placeOfModel, resolveModelName } from './hub/model.ts';
 import { readFolderConfig } from './model-chain.ts';
 import { readSource } from './source-file.ts';
 

@@ -1,11 +1,11 @@
 import path from 'node:path';
 import { isFolder, listImages } from '../data/images/listing.ts';
 import { Tally } from '../data/images/tally.ts';
-import { namedData } from '../island/core/data-access.ts';
+import { namedData } from '../data-loading/data-access.ts';
+import { hubModelOf, hubNameOf } from '../hub/model.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { runsCode } from './checks/rl-checks.ts';
-import { hubModelOf, hubNameOf } from './hub/model.ts';
 import { movePaths } from './job-paths.ts';
 import { fetchModel } from './model-chain.ts';
 import { permittedFiles } from './permitted-files.ts';

@@ -5,19 +5,19 @@
 
 import type { IncomingMessage } from 'node:http';
 import { getRequestListener } from '@hono/node-server';
+import type { Placement } from '../api-schemas/commands.ts';
+import type { RunLine } from '../api-schemas/runs.ts';
 import type { Submission } from '../config/submitted-run.ts';
+import { type HostAddress, hostFolder, writeHostAddress } from '../listener/host-address.ts';
+import { HostPort, namesOf, type PortOptions } from '../listener/port.ts';
 import type { MarketRules } from '../market/core/model/state.ts';
 import { MarketHost, marketFolder } from '../market/server/market-host.ts';
 import { pathOf } from '../net/paths.ts';
 import { isProxied } from '../net/request-address.ts';
 import { RESULT_PATH } from '../protocol/result.ts';
-import type { Placement } from '../report/api/commands.ts';
-import type { RunLine } from '../report/api/runs.ts';
 import { faultText } from '../report/records.ts';
 import type { AwaitedRun, OpenedRun } from '../run/lifecycle/open-run.ts';
 import { handleModelUpload } from '../run/model-upload/awaited-model.ts';
-import { type HostAddress, hostFolder, writeHostAddress } from '../run/network/host-address.ts';
-import { HostPort, namesOf, type PortOptions } from '../run/network/port.ts';
 import { ResultDownloads } from '../run/result/result-downloads.ts';
 import { pagesFolder } from '../run/views/pages-folder.ts';
 import type { RunSource, Runs } from '../run/views/run-source.ts';

@@ -1,5 +1,5 @@
+import type { RunCommand } from '../api-schemas/commands.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
-import type { RunCommand } from '../report/api/commands.ts';
 import type { RunAction, RunNow, RunSource } from '../run/views/run-source.ts';
 import { HelioError } from '../util/errors.ts';
 import { invitationOf, type Stage } from './run-supervisor.ts';

@@ -1,12 +1,12 @@
 /** Gives submitted runs their islands: processes on this machine, or islands rented on a market. */
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
+import type { Placement } from '../api-schemas/commands.ts';
 import { countsOf } from '../config/checks/memory-checks.ts';
+import { selectEngine } from '../engine-choice/select-engine.ts';
+import { selectionArguments } from '../engine-choice/selection.ts';
+import { IslandSupervisor } from '../launch/local/local-run.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
-import type { Placement } from '../report/api/commands.ts';
-import { selectEngine } from '../run/engine/select-engine.ts';
-import { selectionArguments } from '../run/engine/selection.ts';
-import { IslandSupervisor } from '../run/local/local-run.ts';
 import { HelioError } from '../util/errors.ts';
 import { runCommandProcess } from './new-run/child-command.ts';
 import { readPlacement, writePlacement } from './new-run/placement-file.ts';

@@ -1,19 +1,19 @@
 import type { IncomingMessage } from 'node:http';
 import { allIslands } from '../coordinator/core/roster.ts';
+import type { HostPort } from '../listener/port.ts';
+import { Refused } from '../listener/refused.ts';
 import { MODEL_AWAITED, RefusedForNow } from '../protocol/refusal.ts';
 import { isExternal } from '../protocol/run-file/external.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
-import { runIdentity } from '../run/folder/run-identity.ts';
 import { countFromNow, type SharedCpu } from '../run/lifecycle/costs.ts';
 import type { AwaitedRun, OpenedRun } from '../run/lifecycle/open-run.ts';
 import { type RunHandle, type StartRunOptions, startRun } from '../run/lifecycle/run-handle.ts';
 import { AwaitedModel, uploadInProgressError } from '../run/model-upload/awaited-model.ts';
 import { type DescriptionAnswer, requireInvited, takeDescription } from '../run/model-upload/model-description.ts';
-import type { HostPort } from '../run/network/port.ts';
-import { Refused } from '../run/network/refused.ts';
 import type { ExternalRun } from '../run/prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../run/prepare/prepare-run.ts';
+import { runIdentity } from '../run-folder/run-identity.ts';
 import { HelioError } from '../util/errors.ts';
 import { LiveRun } from './live/live-run.ts';
 

@@ -1,13 +1,13 @@
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { requireFreePort } from '../listener/port.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
-import { refuseIfHosted } from '../run/folder/run-lock.ts';
 import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
 import { openRun, type RunOrigin } from '../run/lifecycle/open-run.ts';
 import type { RunHandle } from '../run/lifecycle/run-handle.ts';
-import { requireFreePort } from '../run/network/port.ts';
 import { keyWarnings, runFileText } from '../run/prepare/key-warnings.ts';
+import { refuseIfHosted } from '../run-folder/run-lock.ts';
 import { readJson } from '../util/files.ts';
 import { abbreviatedList, count, duration } from '../util/format.ts';
 import { RunHost, type RunHostOptions } from './host.ts';

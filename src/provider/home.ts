@@ -1,6 +1,6 @@
 import path from 'node:path';
-import { siteFolder } from '../island/node/storage/state-folder.ts';
 import { type IslandLocation, regionOf } from '../protocol/location.ts';
+import { siteFolder } from '../util/state-folder.ts';
 import { type OpenSite, openSite } from './control-loop.ts';
 import { followSiteFile, readSiteFile } from './site-file.ts';
 import { lockSite } from './site-lock.ts';

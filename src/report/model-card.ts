@@ -1,7 +1,8 @@
 import path from 'node:path';
-import { hubNameOf, nameOfModel } from '../config/hub/model.ts';
+import type { TaskScore } from '../api-schemas/task-scores.ts';
+import { namedData } from '../data-loading/data-access.ts';
 import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
-import { namedData } from '../island/core/data-access.ts';
+import { hubNameOf, nameOfModel } from '../hub/model.ts';
 import { isLanguage, type ModelConfig, needsPyTorch, titleOf } from '../ml/models/model.ts';
 import { innerStepsAt } from '../outer/settings.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
@@ -10,7 +11,6 @@ import { bytes, count, duration, gramsCO2e, integer, watthours } from '../util/f
 import { markdownCode, markdownText } from '../util/markdown.ts';
 import { PACKAGE_FOLDER } from '../util/package.ts';
 import { json } from '../util/terminal-text.ts';
-import type { TaskScore } from './api/task-scores.ts';
 import { energyAccountingLines } from './energy-text.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
 import { rlResultOf } from './rl-text.ts';

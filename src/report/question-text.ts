@@ -1,9 +1,9 @@
+import type { RunLine } from '../api-schemas/runs.ts';
 import type { Answer, CategoriesAnswer, Estimate, NumbersAnswer } from '../privacy/federated-analytics/answer.ts';
 import { measuresOf, noiseOf, siteDeviation } from '../privacy/federated-analytics/measures.ts';
 import type { AnalyticsJob } from '../protocol/run-file/job.ts';
 import { csvRow } from '../util/csv.ts';
 import { count, integer } from '../util/format.ts';
-import type { RunLine } from './api/runs.ts';
 
 /** Notices at the start of a federated query about its privacy guarantee and its accuracy. */
 export function questionNotices({ question, islands }: AnalyticsJob): readonly string[] {

@@ -1,10 +1,10 @@
+import { SIMULATED_WORLD, simulationNotice } from '../api-schemas/simulation-label.ts';
 import { sumOfTotals } from '../energy/accounting/index.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import type { WorldOutcome } from '../simulate/world/description.ts';
 import { type LearningWorld, membersOf, type WorldFile, type WorldGroup } from '../simulate/world-file.ts';
 import { dollars } from '../util/dollars.ts';
 import { bytes, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
-import { SIMULATED_WORLD, simulationNotice } from './api/simulation-label.ts';
 
 type Simulated = WorldOutcome['islands'];
 

@@ -1,10 +1,10 @@
 import { statSync } from 'node:fs';
 import path from 'node:path';
 import pc from 'picocolors';
+import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
-import { simulationIn, simulationNotice } from './api/simulation-label.ts';
 import { energyAccountingLines } from './energy-text.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
 import { answerLines } from './question-text.ts';

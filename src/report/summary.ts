@@ -1,3 +1,5 @@
+import type { Simulation } from '../api-schemas/simulation-label.ts';
+import type { TaskScore } from '../api-schemas/task-scores.ts';
 import type { LimitedLoss } from '../coordinator/core/evaluation-state.ts';
 import type { GroupCounts } from '../coordinator/core/rl-state.ts';
 import type { SiteQuality } from '../coordinator/core/site-quality.ts';
@@ -7,8 +9,6 @@ import type { Answer } from '../privacy/federated-analytics/answer.ts';
 import type { Role } from '../protocol/rl.ts';
 import type { Unit } from '../protocol/run-file/job.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
-import type { Simulation } from './api/simulation-label.ts';
-import type { TaskScore } from './api/task-scores.ts';
 
 /** `summary.json` of a run. Byte counts are sent plus received, averaged over islands. */
 export interface Summary {

@@ -1,5 +1,5 @@
+import type { TaskScore } from '../api-schemas/task-scores.ts';
 import { count } from '../util/format.ts';
-import type { TaskScore } from './api/task-scores.ts';
 
 /** A score and its standard error, as in "41.2 ± 1.5 %". */
 export function scoreText(score: TaskScore['after']): string {

@@ -1,9 +1,9 @@
+import type { IslandView } from '../api-schemas/islands.ts';
+import type { RlView } from '../api-schemas/rl.ts';
 import { mean, type StepRecord } from '../coordinator/features/rl/groups.ts';
 import type { RunStore } from '../coordinator/store/run-store.ts';
 import { roleSchema } from '../protocol/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
-import type { IslandView } from '../report/api/islands.ts';
-import type { RlView } from '../report/api/rl.ts';
 
 /** The dashboard's data for a live or ended run. */
 

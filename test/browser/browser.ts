@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { chromium } from 'playwright-core';
 import { build } from 'vite';
-import { findChromium } from '../../scripts/chromium.mjs';
+import { findChromium } from '../../scripts/install/chromium.mjs';
 
 /** A test page in headless Chromium, with a worker built from `worker.ts`. */
 export interface BrowserPage {
@@ -28,7 +28,8 @@ const TYPES: Readonly<Record<string, string>> = { '.html': 'text/html', '.wasm':
 /** @throws Error when Chromium is not installed; `npm test` installs it where it can */
 export async function openPage(): Promise<BrowserPage> {
   const executablePath = findChromium();
-  if (executablePath === undefined) throw new Error('Chromium was not found: node scripts/chromium.mjs installs it.');
+  if (executablePath === undefined)
+    throw new Error('Chromium was not found: node scripts/install/chromium.mjs installs it.');
   const site = mkdtempSync(path.join(tmpdir(), 'heliotrope-browser-'));
   await build({
     configFile: false,

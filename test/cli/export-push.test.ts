@@ -10,12 +10,12 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest';
+import { pushModel } from '../../src/artifacts/model/push-model.ts';
 import { exportModel } from '../../src/cli/commands/export.ts';
-import { uploadTarget, uploadToHub } from '../../src/config/hub/upload.ts';
 import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
+import { uploadTarget, uploadToHub } from '../../src/hub/upload.ts';
 import { modelCard } from '../../src/report/model-card.ts';
 import { savePreparation, saveTrained } from '../../src/run/checkpoints/save-model.ts';
-import { pushModel } from '../../src/run/model/push-model.ts';
 import { initialParameters } from '../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 

@@ -6,8 +6,8 @@ import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { type InitOptions, init } from '../../src/cli/commands/init.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
-import { trustedFiles } from '../../src/island/node/data/data-files.ts';
-import { openJobCorpus } from '../../src/island/node/data/job-data.ts';
+import { trustedFiles } from '../../src/data-loading/data-files.ts';
+import { openJobCorpus } from '../../src/data-loading/job-data.ts';
 import { rowOf, workbookOf } from '../formats/workbook-writer.ts';
 
 const DATA = path.resolve(import.meta.dirname, '../../data');

@@ -4,17 +4,17 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { readInterval } from '../../src/energy/accounting/index.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
+import { writeHostAddress } from '../../src/listener/host-address.ts';
 import { marketFolder } from '../../src/market/server/market-host.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { writeHostAddress } from '../../src/run/network/host-address.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
 
 /**
- * The current code opens data written by released commits (scripts/write-release-data.ts). Expected values are those
+ * The current code opens data written by released commits (scripts/generate/write-release-data.ts). Expected values are those
  * that the released commits reported. The keys in the fixtures are throwaway.
  */
 

@@ -6,9 +6,9 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { checkLocalRunMemory } from '../../src/config/checks/memory-checks.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import { islandMemoryNeed, minParameterCounts } from '../../src/island/core/memory-need.ts';
+import { openLearning } from '../../src/launch/simulated/open-learning.ts';
 import { explainAllocationFailure, memoryLimitsOf, requireMemory } from '../../src/ml/engine/machine-memory.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
-import { openLearning } from '../../src/run/simulated/open-learning.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'memory-checks-'));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { permittedFiles } from '../../src/config/permitted-files.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { namedData } from '../../src/island/core/data-access.ts';
+import { namedData } from '../../src/data-loading/data-access.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 
 /** Paths in a submitted run file are confined to the host's data roots. */

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import pg from 'pg';
 import { afterAll, beforeAll } from 'vitest';
-import { findPostgres } from '../../scripts/postgres.mjs';
+import { findPostgres } from '../../scripts/install/postgres.mjs';
 import type { Database } from '../../src/coordinator/store/database.ts';
 import { openPostgres } from '../../src/coordinator/store/postgres.ts';
 import { openSqlite } from '../../src/coordinator/store/sqlite.ts';

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { buildWeb } from '../../scripts/build-web.mjs';
-import { findChromium } from '../../scripts/chromium.mjs';
+import { buildWeb } from '../../scripts/build/build-web.mjs';
+import { findChromium } from '../../scripts/install/chromium.mjs';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import { start as startCommand } from './command.ts';
 

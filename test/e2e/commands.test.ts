@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { Finding } from '../../src/cli/doctor/finding.ts';
-import type { Plan } from '../../src/run/estimate/dry-run.ts';
+import type { Plan } from '../../src/launch/estimate/dry-run.ts';
 import { ROOT, run, scratch, tinyRun } from './command.ts';
 
 describe('auxiliary commands', { timeout: 120_000 }, () => {

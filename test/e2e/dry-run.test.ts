@@ -1,9 +1,9 @@
 import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { type Plan, plannedSteps } from '../../src/launch/estimate/dry-run.ts';
 import { ENDLESS_STEPS } from '../../src/protocol/run-file/endless.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { type Plan, plannedSteps } from '../../src/run/estimate/dry-run.ts';
 import { IS_SOAK } from '../soak.ts';
 import { LEARNING, run, scratch, tinyRun } from './command.ts';
 

@@ -4,14 +4,14 @@ import { expect, it, onTestFinished } from 'vitest';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { trainingOf } from '../../src/island/core/layout.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
+import { clientData } from '../../src/launch/simulated/client-data.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { readValidation } from '../../src/run/folder/metrics-file.ts';
 import { initialParameters } from '../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
-import { clientData } from '../../src/run/simulated/client-data.ts';
+import { readValidation } from '../../src/run-folder/metrics-file.ts';
 import { writeTinyBase } from '../host/new-run/fixtures.ts';
 import { NOVEL, reportIn, run, scratch } from './command.ts';
 

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
-import type { IslandDetail } from '../../src/report/api/islands.ts';
+import type { IslandDetail } from '../../src/api-schemas/islands.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
 /** Commands for a home's owner (`provide --mode`, `status` without a run), and the priority of training threads. */

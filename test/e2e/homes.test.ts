@@ -1,10 +1,10 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
+import type { IslandDetail } from '../../src/api-schemas/islands.ts';
 import { reportOf } from '../../src/energy/accounting/index.ts';
-import type { IslandDetail } from '../../src/report/api/islands.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { readHomeIntervals, readHomeRecords } from '../../src/run/folder/stored-homes.ts';
+import { readHomeIntervals, readHomeRecords } from '../../src/run-folder/stored-homes.ts';
 import { reportIn, run, scratch, tinyRun } from './command.ts';
 
 /** Two homes on opposite sides of the globe, with real training that follows the sun. */

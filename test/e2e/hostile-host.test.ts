@@ -6,7 +6,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { WebSocketServer } from 'ws';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
-import type { Preparation } from '../../src/island/node/data/preparation.ts';
+import type { Preparation } from '../../src/data-loading/preparation.ts';
 import { writeLink } from '../../src/protocol/invitation.ts';
 import { explainedStatus } from '../../src/protocol/status.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';

@@ -4,7 +4,7 @@ import { globSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs
 import path from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
-import { type DatasetHub, parquetOf, startDatasetHub } from '../config/hub/dataset-hub.ts';
+import { type DatasetHub, parquetOf, startDatasetHub } from '../hub/dataset-hub.ts';
 import { NOVEL, type Running, scratch, start, tinyRun } from './command.ts';
 
 /** Runs that stream a novel from a local Hub through a cache of a fifth of its size. */

@@ -4,10 +4,10 @@ import { request } from 'node:https';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { parseAllDocuments } from 'yaml';
-import { findKubernetesTools } from '../../scripts/kubernetes.mjs';
+import { findKubernetesTools } from '../../scripts/install/kubernetes.mjs';
+import type { Served } from '../../src/listener/addresses.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
-import type { Served } from '../../src/run/network/addresses.ts';
 import { ROOT, scratch, start } from './command.ts';
 
 /** Checks deploy/kubernetes without a cluster: the manifests match the Kubernetes schemas, and their commands work. */

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
-import { readSecret } from '../run/folder/secrets.ts';
+import { readSecret } from '../run-folder/secrets.ts';
 import { run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
 
 /** Operating a long-running coordinator. */

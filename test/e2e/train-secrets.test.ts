@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { leaksIn, secretTexts } from '../run/folder/secrets.ts';
+import { leaksIn, secretTexts } from '../run-folder/secrets.ts';
 import { ROOT, run, scratch } from './command.ts';
 
 it('`train` keeps the keys of its islands, and their invitation, out of the run folder', async () => {

@@ -2,7 +2,7 @@ import { cpSync, existsSync, globSync, readdirSync, readFileSync, readlinkSync, 
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { decodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
-import type { Curve } from '../../src/report/api/history.ts';
+import type { Curve } from '../../src/api-schemas/history.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import {

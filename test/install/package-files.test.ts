@@ -79,7 +79,7 @@ describe('an argument that names an example', () => {
   });
 });
 
-it('all dependencies are bundled, which a global install from a git URL relies on (scripts/prepare.mjs)', () => {
+it('all dependencies are bundled, which a global install from a git URL relies on (scripts/build/prepare.mjs)', () => {
   const { bundleDependencies, dependencies } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
   // `npm install NAME` turns `true` into a list without the new name; `npm install --save-bundle NAME` includes it.
   const names = Object.keys(dependencies);

@@ -7,17 +7,17 @@ import fc from 'fast-check';
 import { afterAll, describe, expect, it, vi } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { Batch } from '../../src/data/batches.ts';
-import { type DataAccess, withOwnData } from '../../src/island/core/data-access.ts';
+import { type DataAccess, withOwnData } from '../../src/data-loading/data-access.ts';
+import { trustedFiles } from '../../src/data-loading/data-files.ts';
+import { tokenizerOf } from '../../src/data-loading/preparation.ts';
+import { downloadPathOf } from '../../src/data-loading/web-files.ts';
 import type { DataPlatform } from '../../src/island/data/data-port.ts';
-import { trustedFiles } from '../../src/island/node/data/data-files.ts';
 import {
   type DataRequest,
   type IslandData,
   openIslandData,
   openRunData,
 } from '../../src/island/node/data/island-data.ts';
-import { tokenizerOf } from '../../src/island/node/data/preparation.ts';
-import { downloadPathOf } from '../../src/island/node/data/web-files.ts';
 import { seedOf } from '../../src/island/trainer/local-trainer.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';

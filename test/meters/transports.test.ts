@@ -1,7 +1,7 @@
 import { createServer, type Server, type Socket } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
 import { discoverHomeAssistant } from '../../deprecated/discover-home-assistant.ts';
-import { findMosquitto, findNut } from '../../scripts/meter-servers.mjs';
+import { findMosquitto, findNut } from '../../scripts/install/meter-servers.mjs';
 import { openMeter, type TemplateMeter } from '../../src/meters/meter.ts';
 import { parseTemplate, readTemplate } from '../../src/meters/template/load.ts';
 import type { Settings } from '../../src/meters/template/settings.ts';

@@ -9,9 +9,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connect as secureConnect } from 'node:tls';
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import { WebSocket } from 'ws';
+import { tlsOf } from '../../src/listener/tls.ts';
 import type { ConnectionLimits } from '../../src/net/limits.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
-import { tlsOf } from '../../src/run/network/tls.ts';
 import { ADMIN, type Hosted, helloOf, hosted, patientLimits, resetInQueue } from '../coordinator/hosted.ts';
 
 /** The connection limits under TLS, where each connection has two sockets: the raw one and the encrypted one. */

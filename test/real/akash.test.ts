@@ -3,12 +3,12 @@ import { createRequire } from 'node:module';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { findAkashSdk } from '../../scripts/akash-sdk.mjs';
+import { findAkashSdk } from '../../scripts/install/akash-sdk.mjs';
 import { akashSdl } from '../../src/cli/deploy/akash.ts';
 import { BLOCKS_AN_HOUR, groupsOf, sdlSchema } from '../../src/market/core/sdl.ts';
 
 /**
- * Checks the SDLs that we write and read against Akash's own parser. Install it with `node scripts/akash-sdk.mjs`.
+ * Checks the SDLs that we write and read against Akash's own parser. Install it with `node scripts/install/akash-sdk.mjs`.
  * HELIOTROPE_TEST_SDLS may name a folder of further SDLs, such as a clone of akash-network/awesome-akash.
  */
 

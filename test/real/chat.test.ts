@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { hasTorch, preparePython } from '../../scripts/python.mjs';
+import { hasTorch, preparePython } from '../../scripts/install/python.mjs';
 import { chatEncoder } from '../../src/data/chat/encode-chat.ts';
 import { documentOf } from '../../src/data/text/records.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
@@ -124,7 +124,7 @@ it('transformers stops where sample --chat does', { timeout: 300_000 }, async ()
 
 it('llama.cpp stops there too', { timeout: 900_000 }, async () => {
   const library = path.join(ROOT, '.heliotrope/llama-cpp/node_modules/node-llama-cpp');
-  if (!existsSync(library)) execFileSync(process.execPath, [path.join(ROOT, 'scripts/llama-cpp.mjs')]);
+  if (!existsSync(library)) execFileSync(process.execPath, [path.join(ROOT, 'scripts/install/llama-cpp.mjs')]);
   const file = path.join(folder, 'chat.gguf');
   await succeed('export', 'chat', '--format', 'gguf', '--type', 'f32', '--out', file);
   const prompt = `<|im_start|>user\n${QUESTION}${END}\n<|im_start|>assistant\n`;

@@ -4,13 +4,13 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { VERSION } from '../../scripts/home-assistant.mjs';
+import { VERSION } from '../../scripts/install/home-assistant.mjs';
 import type { Summary } from '../../src/report/summary.ts';
 import { MAIN, NOVEL, ROOT, scratch, tinyRun } from '../e2e/command.ts';
 import type { Change } from './sunny-home.ts';
 
 /**
- * The homeowner's path against the real Home Assistant, which `node scripts/home-assistant.mjs` installs. Linux only:
+ * The homeowner's path against the real Home Assistant, which `node scripts/install/home-assistant.mjs` installs. Linux only:
  * every process runs in a network namespace with nothing but loopback (see sunny-home.ts).
  * HELIOTROPE_TEST_BIN names an installed `heliotrope` executable to test instead of this checkout.
  */
@@ -67,7 +67,7 @@ describe.runIf(process.platform === 'linux')(`Home Assistant ${VERSION}`, { time
     home.stderr.pipe(process.stderr);
     homeLines = createInterface({ input: home.stdout })[Symbol.asyncIterator]();
     const { value } = await homeLines.next();
-    expect(value, 'Is it installed? node scripts/home-assistant.mjs').toMatch(/^ready: /);
+    expect(value, 'Is it installed? node scripts/install/home-assistant.mjs').toMatch(/^ready: /);
     enter = value.slice('ready: '.length).split(' ');
   }, 900_000);
   afterAll(() => {

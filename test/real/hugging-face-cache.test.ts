@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { installHuggingFaceClient } from '../../scripts/hugging-face-client.mjs';
-import { tokenOf } from '../../src/config/hub/local-cache.ts';
-import { fetchHubModel, placeOfModel } from '../../src/config/hub/model.ts';
+import { installHuggingFaceClient } from '../../scripts/install/hugging-face-client.mjs';
+import { tokenOf } from '../../src/hub/local-cache.ts';
+import { fetchHubModel, placeOfModel } from '../../src/hub/model.ts';
 
 /** The real `hf` command logs in and downloads from a mock Hub on loopback. Heliotrope then reads what it stored. */
 

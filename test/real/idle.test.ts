@@ -1,11 +1,11 @@
-/** Idle detection against GNOME's compositor and an X server, each on a D-Bus of its own. Needs scripts/desktops.mjs. */
+/** Idle detection against GNOME's compositor and an X server, each on a D-Bus of its own. Needs scripts/install/desktops.mjs. */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { missingDesktopPrograms } from '../../scripts/desktops.mjs';
+import { missingDesktopPrograms } from '../../scripts/install/desktops.mjs';
 import { desktopIdleMs } from '../../src/provider/inputs/desktop-idle.ts';
 import { IdleWatch } from '../../src/provider/inputs/idle.ts';
 

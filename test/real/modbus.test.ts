@@ -1,12 +1,12 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { findModbusPython } from '../../scripts/modbus-server.mjs';
+import { findModbusPython } from '../../scripts/install/modbus-server.mjs';
 import { read, type Said } from '../meters/said.ts';
 import { wordsOf } from '../services/modbus-device.ts';
 import { freePort, listening } from '../services/ports.ts';
 
-/** The shipped Modbus templates against pymodbus. Install it with `node scripts/modbus-server.mjs`. */
+/** The shipped Modbus templates against pymodbus. Install it with `node scripts/install/modbus-server.mjs`. */
 
 type Case = readonly [title: string, template: string, device: unknown, values: Said];
 

@@ -1,4 +1,4 @@
-/** The OpenADR client against OpenLEADR's 3.1 server. Needs scripts/openadr-vtn.mjs. */
+/** The OpenADR client against OpenLEADR's 3.1 server. Needs scripts/install/openadr-vtn.mjs. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createHmac, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
@@ -7,7 +7,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
-import { findVtn, findVtnPostgres } from '../../scripts/openadr-vtn.mjs';
+import { findVtn, findVtnPostgres } from '../../scripts/install/openadr-vtn.mjs';
 import { gridOperatorSchema } from '../../src/energy/site/grid-operator-schema.ts';
 import { parseSite } from '../../src/energy/site/site-file.ts';
 import { GridOperator } from '../../src/energy/sources/grid-operator.ts';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { buildWeb } from '../../scripts/build-web.mjs';
-import { findChromium } from '../../scripts/chromium.mjs';
+import { buildWeb } from '../../scripts/build/build-web.mjs';
+import { findChromium } from '../../scripts/install/chromium.mjs';
 import { run, tinyRun } from '../e2e/command.ts';
 import { ALWAYS, openedMarket } from '../e2e/on-market.ts';
 import { check, openHomePage, startProvider, TIMEOUT_MS } from '../web/home-page.ts';

@@ -1,7 +1,7 @@
 import { globSync, readFileSync } from 'node:fs';
 import pg from 'pg';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { findPostgres } from '../../scripts/postgres.mjs';
+import { findPostgres } from '../../scripts/install/postgres.mjs';
 import { s3Options } from '../../src/coordinator/store/s3-blobs.ts';
 import { S3Client } from '../../src/coordinator/store/s3-client.ts';
 import { returningLink, unpack } from '../compat/release-data.ts';

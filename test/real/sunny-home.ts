@@ -1,7 +1,7 @@
 /**
  * Runs the real Home Assistant as a home at solar noon with two arrays and no battery, until it is interrupted.
  *
- * Usage: node scripts/home-assistant.mjs && node test/real/sunny-home.ts FOLDER
+ * Usage: node scripts/install/home-assistant.mjs && node test/real/sunny-home.ts FOLDER
  *
  * It runs in a Linux network namespace that has only loopback, where `homeassistant.local` is 127.0.0.1. It writes
  * FOLDER/token.txt and prints the `nsenter` command that enters the namespace. Everything is set up through Home
@@ -17,8 +17,8 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { WebSocket } from 'ws';
-import { findHomeAssistant } from '../../scripts/home-assistant.mjs';
-import { findMosquitto } from '../../scripts/meter-servers.mjs';
+import { findHomeAssistant } from '../../scripts/install/home-assistant.mjs';
+import { findMosquitto } from '../../scripts/install/meter-servers.mjs';
 import { listening } from '../services/ports.ts';
 
 export interface Change {
@@ -169,7 +169,7 @@ async function serve(hass: string, folder: string): Promise<void> {
 const [folder, stage] = process.argv.slice(2);
 const hass = findHomeAssistant();
 if (folder === undefined || hass === undefined)
-  throw new Error('Usage: node scripts/home-assistant.mjs && node test/real/sunny-home.ts FOLDER');
+  throw new Error('Usage: node scripts/install/home-assistant.mjs && node test/real/sunny-home.ts FOLDER');
 if (stage === 'inside') await serve(hass, folder);
 else {
   // With its own PID namespace, Home Assistant ends when `unshare` does.

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { closeSync, existsSync, openSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { scriptPriceMicro } from '../../src/market/agents/provider/prices.ts';
-import { createRunFolder, findRun } from '../../src/run/folder/run-folder.ts';
-import { removeRunFolder } from '../../src/run/folder/run-secrets.ts';
+import { createRunFolder, findRun } from '../../src/run-folder/run-folder.ts';
+import { removeRunFolder } from '../../src/run-folder/run-secrets.ts';
 import { renamePathAsync } from '../../src/util/platform/files.ts';
 
 const folder = process.argv[2]!;

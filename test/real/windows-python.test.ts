@@ -1,10 +1,10 @@
-/** The Python island on the Windows builds of Python and PyTorch. Needs scripts/wine.mjs and wine-python.mjs. */
+/** The Python island on the Windows builds of Python and PyTorch. Needs scripts/install/wine.mjs and wine-python.mjs. */
 import { spawn, spawnSync } from 'node:child_process';
 import { closeSync, openSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { hasWine, WINE } from '../../scripts/wine.mjs';
-import { hasWindowsPython, WINDOWS_PYTHON } from '../../scripts/wine-python.mjs';
+import { hasWine, WINE } from '../../scripts/install/wine.mjs';
+import { hasWindowsPython, WINDOWS_PYTHON } from '../../scripts/install/wine-python.mjs';
 import { ROOT, type Running, scratch, start, tinyRun } from '../e2e/command.ts';
 
 const SLOWLY = { timeout: 400_000, interval: 200 };

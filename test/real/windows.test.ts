@@ -1,9 +1,9 @@
-/** The Windows builds of Node and ONNX Runtime under Wine. Needs scripts/wine.mjs. */
+/** The Windows builds of Node and ONNX Runtime under Wine. Needs scripts/install/wine.mjs. */
 import { spawn, spawnSync } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { hasWine, WINE } from '../../scripts/wine.mjs';
+import { hasWine, WINE } from '../../scripts/install/wine.mjs';
 import { ROOT, type Running, scratch, start, tinyRun } from '../e2e/command.ts';
 
 const SLOWLY = { timeout: 300_000, interval: 200 };
@@ -72,7 +72,7 @@ describe.skipIf(!hasWine())('on Windows', { timeout: 900_000 }, () => {
   });
 
   it('passes the smoke test', async () => {
-    expect(await node('scripts/smoke.mjs').ends(0)).toContain('ok: export and import a run');
+    expect(await node('scripts/test/smoke.mjs').ends(0)).toContain('ok: export and import a run');
   });
 
   it('an island trains for a Linux host, and leaves gracefully on Ctrl-C', async () => {

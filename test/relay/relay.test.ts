@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
-import { ThrottledLink } from '../../bench/throttle.ts';
+import { ThrottledLink } from '../../bench/common/throttle.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { decodeAll } from '../../src/outer/codecs/codec.ts';
 import { codecFor } from '../../src/outer/codecs/index.ts';

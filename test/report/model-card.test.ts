@@ -1,9 +1,9 @@
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
+import { simulatedHomes } from '../../src/api-schemas/simulation-label.ts';
 import type { ModelConfig } from '../../src/ml/models/model.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { simulatedHomes } from '../../src/report/api/simulation-label.ts';
 import { energySummary } from '../../src/report/energy-text.ts';
 import { modelCard } from '../../src/report/model-card.ts';
 import type { Summary } from '../../src/report/summary.ts';

@@ -3,14 +3,14 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { createReplayFolder, describe as describeWorld } from '../../src/api/simulate.ts';
+import { runLineSchema } from '../../src/api-schemas/runs.ts';
 import { runs } from '../../src/cli/commands/runs.ts';
-import { runLineSchema } from '../../src/report/api/runs.ts';
 import { worldLines } from '../../src/report/simulation-text.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { reportLines } from '../../src/report/summary-text.ts';
-import { simulationOf } from '../../src/run/folder/folder-simulation.ts';
 import { openEndedRun } from '../../src/run/views/ended-run.ts';
 import { runOf } from '../../src/run/views/overview.ts';
+import { simulationOf } from '../../src/run-folder/folder-simulation.ts';
 import { simulateWorld } from '../../src/simulate/simulation.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
 

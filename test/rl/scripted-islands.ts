@@ -1,6 +1,6 @@
+import { type TextPreparation, tokenizerOf } from '../../src/data-loading/preparation.ts';
 import type { IslandPlatform } from '../../src/island/core/platform.ts';
 import type { Assignment, IslandTrainer } from '../../src/island/core/trainer-interface.ts';
-import { type TextPreparation, tokenizerOf } from '../../src/island/node/data/preparation.ts';
 import { routesOf } from '../../src/island/node/transport/routes.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';

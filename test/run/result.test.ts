@@ -20,13 +20,13 @@ import { review } from '../../src/cli/commands/site.ts';
 import { type HostRunOptions, hostRun } from '../../src/host/serve-one.ts';
 import { fetchResult } from '../../src/island/node/federation/fetch-result.ts';
 import { routesOf } from '../../src/island/node/transport/routes.ts';
+import { readServed } from '../../src/listener/addresses.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { resultAuthorization, resultSigner } from '../../src/protocol/result.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { readServed } from '../../src/run/network/addresses.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { filesBelow, leaksIn, secretTexts } from './folder/secrets.ts';
+import { filesBelow, leaksIn, secretTexts } from '../run-folder/secrets.ts';
 
 const root = mkdtempSync(path.join(tmpdir(), 'heliotrope-result-'));
 const at = (...names: readonly string[]): string => path.join(root, ...names);

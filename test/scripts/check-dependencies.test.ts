@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { folderCycles } from '../../scripts/check-dependencies.mjs';
+import { folderCycles } from '../../scripts/test/check-dependencies.mjs';
 
 const cyclesIn = (...imports: string[]) => folderCycles(imports.map((each) => each.split(' ')));
 

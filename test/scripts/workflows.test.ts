@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { findActionlint } from '../../scripts/actionlint.mjs';
+import { findActionlint } from '../../scripts/install/actionlint.mjs';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const workflow = readFileSync(path.join(ROOT, '.github/workflows/ci.yml'), 'utf8');

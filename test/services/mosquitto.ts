@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import mqtt from 'mqtt';
-import { findMosquitto } from '../../scripts/meter-servers.mjs';
+import { findMosquitto } from '../../scripts/install/meter-servers.mjs';
 import { freePort, listening } from './ports.ts';
 
 /** A private MQTT broker for one test file: Debian's mosquitto. */

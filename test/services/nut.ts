@@ -4,7 +4,7 @@ import { createConnection } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { findNut } from '../../scripts/meter-servers.mjs';
+import { findNut } from '../../scripts/install/meter-servers.mjs';
 import { freePort, listening } from './ports.ts';
 
 /** A private Network UPS Tools server: Debian's upsd with a driver that simulates a UPS from a file. */

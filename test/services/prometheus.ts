@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { findPrometheus } from '../../scripts/prometheus.mjs';
+import { findPrometheus } from '../../scripts/install/prometheus.mjs';
 import { freePort, listening } from './ports.ts';
 
 /** A private Prometheus server that scrapes one target once per second. */

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { compare, INT4, predictionErrorOf } from '../../bench/planet/simulator-accuracy.ts';
+import { compare, INT4, predictionErrorOf } from '../../bench/network/simulator-accuracy.ts';
 
 /** `npm run bench planet -- --only right` compares three kinds of longer runs. */
 // Retried, because other processes may take the CPU between steps.

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
+import { surroundingsOf } from '../../src/launch/simulated/world-surroundings.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
-import { surroundingsOf } from '../../src/run/simulated/world-surroundings.ts';
 import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import { parseWorld } from '../../src/simulate/world-file.ts';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { simulateOneSlowLink } from '../../bench/planet/one-slow-link.ts';
+import { simulateOneSlowLink } from '../../bench/network/one-slow-link.ts';
 import { simulated } from './simulated.ts';
 
 it.each([

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { Curve } from '../../src/report/api/history.ts';
+import type { Curve } from '../../src/api-schemas/history.ts';
 import { canBeAxis, selectXAxis, smooth, spread } from '../../web/src/charts/curves.ts';
 import { distinctTicks, rangeFromZero, rangeWithin, ticks } from '../../web/src/charts/ticks.ts';
 import { timeTicks } from '../../web/src/charts/times.ts';

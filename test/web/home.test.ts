@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { buildWeb } from '../../scripts/build-web.mjs';
-import { findChromium } from '../../scripts/chromium.mjs';
+import { buildWeb } from '../../scripts/build/build-web.mjs';
+import { findChromium } from '../../scripts/install/chromium.mjs';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import { run, scratch, start, tinyRun } from '../e2e/command.ts';
 import { httpDevice } from '../services/http-device.ts';

@@ -1,7 +1,7 @@
 import { chromium } from 'playwright-core';
 import { expect, it, onTestFinished } from 'vitest';
-import { buildWeb } from '../../scripts/build-web.mjs';
-import { findChromium } from '../../scripts/chromium.mjs';
+import { buildWeb } from '../../scripts/build/build-web.mjs';
+import { findChromium } from '../../scripts/install/chromium.mjs';
 import { RunHost } from '../../src/host/host.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { IslandView } from '../../src/report/api/islands.ts';
-import type { RunLine } from '../../src/report/api/runs.ts';
+import type { IslandView } from '../../src/api-schemas/islands.ts';
+import type { RunLine } from '../../src/api-schemas/runs.ts';
 import { describeIsland, describeRuns, trafficText } from '../../web/src/data/text.ts';
 
 const island = (state: string, reason: string) =>

@@ -1,4 +1,4 @@
-import type { Figure } from '../../figures.ts';
+import type { Figure } from '../../common/figures.ts';
 import type { Section } from '../section.ts';
 import { type Outcome, runToTarget, SELECTION_METHODS } from './run.ts';
 import { worldOf } from './world.ts';

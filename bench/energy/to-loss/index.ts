@@ -1,6 +1,6 @@
 import { SUSTAINABLE_WEB_DESIGN } from '../../../src/energy/accounting/network.ts';
 import { type Fleet, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
-import type { Figure } from '../../figures.ts';
+import type { Figure } from '../../common/figures.ts';
 import { heldOutFleet, SEED } from '../fleet.ts';
 import type { Section } from '../section.ts';
 import { confirm } from './confirm.ts';

@@ -1,4 +1,4 @@
-"""Small runs with reference results from Node (`scripts/write-training-reference.ts`).
+"""Small runs with reference results from Node (`scripts/generate/write-training-reference.ts`).
 
 Data and initial parameters come from the same formulas as in `test/island/training-reference.ts`.
 """

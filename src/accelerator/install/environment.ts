@@ -12,10 +12,10 @@
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder, readJson } from '../../util/files.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
+import { stateFolder } from '../../util/state-folder.ts';
 import type { Build } from './builds.ts';
 
 const installedSchema = z.object({

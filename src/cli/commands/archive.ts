@@ -1,7 +1,7 @@
 import path from 'node:path';
+import { type ExportOptions, importRunArchive, writeRunArchive } from '../../artifacts/archive/run-archive.ts';
 import type { Summary } from '../../report/summary.ts';
-import { type ExportOptions, importRunArchive, writeRunArchive } from '../../run/archive/run-archive.ts';
-import { findRun } from '../../run/folder/run-folder.ts';
+import { findRun } from '../../run-folder/run-folder.ts';
 import { readJson } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,6 +1,6 @@
 import { BaseCache, baseCacheFolder, DEFAULT_BASE_CACHE_BYTES } from '../../island/node/storage/base-cache.ts';
-import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { bytes, count } from '../../util/format.ts';
+import { stateFolder } from '../../util/state-folder.ts';
 import { number } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 

@@ -1,14 +1,14 @@
 import { accessSync, constants, existsSync, readFileSync, statfsSync, statSync } from 'node:fs';
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
-import { siteFolder } from '../../island/node/storage/state-folder.ts';
+import { measureMachine } from '../../engine-choice/benchmark.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeProviders } from '../../ml/engine/node-runtime.ts';
 import { bitRate } from '../../protocol/link-quality.ts';
-import { measureMachine } from '../../run/estimate/benchmark.ts';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { bytes, integer } from '../../util/format.ts';
 import { VERSION } from '../../util/package.ts';
+import { siteFolder } from '../../util/state-folder.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 import { energyFindings } from '../doctor/energy-findings.ts';
 import { engineFindings } from '../doctor/engine-findings.ts';

@@ -1,10 +1,10 @@
 import { Option } from 'commander';
+import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../artifacts/model/evaluate-model.ts';
+import type { PreferenceScores } from '../../artifacts/model/evaluate-text.ts';
 import type { TaskOptions } from '../../data/tasks/read-task.ts';
+import { type DeviceOption, INFERENCE_DEVICES } from '../../engine-choice/open-inference.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
 import { scoreText, taskSetupText } from '../../report/task-text.ts';
-import { type DeviceOption, INFERENCE_DEVICES } from '../../run/engine/open-inference.ts';
-import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../run/model/evaluate-model.ts';
-import type { PreferenceScores } from '../../run/model/evaluate-text.ts';
 import { evaluateTasks } from '../../run/tasks/evaluate-tasks.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer, percent } from '../../util/format.ts';

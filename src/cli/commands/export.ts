@@ -1,13 +1,13 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
-import { uploadTarget } from '../../config/hub/upload.ts';
+import { copyExternal, type ExportFormat, type ExportOptions, writeModel } from '../../artifacts/model/export-model.ts';
+import { pushModel } from '../../artifacts/model/push-model.ts';
+import { uploadTarget } from '../../hub/upload.ts';
 import { GGUF_TYPES } from '../../ml/gguf/gguf.ts';
 import { autoClassOf, type JsonObject } from '../../ml/models/text-config.ts';
 import { isExternalRun, whyPartial } from '../../run/checkpoints/trained-model.ts';
-import { findModel } from '../../run/folder/find-model.ts';
-import { copyExternal, type ExportFormat, type ExportOptions, writeModel } from '../../run/model/export-model.ts';
-import { pushModel } from '../../run/model/push-model.ts';
+import { findModel } from '../../run-folder/find-model.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
 import { EXPORT_FORMATS } from '../common/choices.ts';

@@ -5,8 +5,8 @@ import { type DataSet, type FoundData, findData } from '../../config/draft/find-
 import { draftRunFile, needsBase, quoted } from '../../config/draft/run-file-text.ts';
 import { resolveRunFile } from '../../config/run-file.ts';
 import { TEXT_READER_VERSION } from '../../data/text/corpus.ts';
-import { openJobCorpus } from '../../island/node/data/job-data.ts';
-import { readOptionsOf } from '../../island/node/data/preparation.ts';
+import { openJobCorpus } from '../../data-loading/job-data.ts';
+import { readOptionsOf } from '../../data-loading/preparation.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';

@@ -1,12 +1,12 @@
 import path from 'node:path';
 import { Option } from 'commander';
+import { inviteTo, isLoopbackOnly, newInvitationId, readServed } from '../../listener/addresses.ts';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
 import type { Summary } from '../../report/summary.ts';
-import { type IssuedInvitation, issuedIn, recordInvitation } from '../../run/folder/invitations-file.ts';
-import { openingCommand } from '../../run/folder/resume-command.ts';
-import { findRun } from '../../run/folder/run-folder.ts';
-import { runKeyOf } from '../../run/folder/run-key.ts';
-import { inviteTo, isLoopbackOnly, newInvitationId, readServed } from '../../run/network/addresses.ts';
+import { type IssuedInvitation, issuedIn, recordInvitation } from '../../run-folder/invitations-file.ts';
+import { openingCommand } from '../../run-folder/resume-command.ts';
+import { findRun } from '../../run-folder/run-folder.ts';
+import { runKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';

@@ -1,7 +1,7 @@
 import type { Override } from '../../energy/policy/index.ts';
-import { siteFolder } from '../../island/node/storage/state-folder.ts';
 import { writeOverride } from '../../provider/inputs/manual-override.ts';
 import { HelioError } from '../../util/errors.ts';
+import { siteFolder } from '../../util/state-folder.ts';
 import { nextTime } from '../../util/time-of-day.ts';
 import { duration } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';

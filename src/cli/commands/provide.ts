@@ -3,8 +3,9 @@ import path from 'node:path';
 import { findManaged } from '../../accelerator/install/environment.ts';
 import { parseSite } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { askPage } from '../../host/home/page-address.ts';
-import { siteFolder, stateFolder } from '../../island/node/storage/state-folder.ts';
+import { engineArguments } from '../../engine-choice/options.ts';
+import { checkEngineOptions } from '../../engine-choice/select-engine.ts';
+import { selfTestFolder } from '../../engine-choice/self-test.ts';
 import { pricesOf } from '../../market/agents/provider/prices.ts';
 import { readLink } from '../../protocol/invitation.ts';
 import { forgetIsland, type Remaining } from '../../provider/setup/forget-island.ts';
@@ -13,14 +14,13 @@ import { serviceEnvironment } from '../../provider/setup/service-environment.ts'
 import { siteText } from '../../provider/setup/site-text.ts';
 import { changeMode, readSiteFile } from '../../provider/site-file.ts';
 import { readSiteStatus } from '../../provider/status-file.ts';
-import { engineArguments } from '../../run/engine/options.ts';
-import { checkEngineOptions } from '../../run/engine/select-engine.ts';
-import { selfTestFolder } from '../../run/engine/self-test.ts';
+import { askPage } from '../../provider-page/page-address.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { count } from '../../util/format.ts';
 import { REMOVE_FOLDER } from '../../util/platform/files.ts';
 import { shellWord } from '../../util/platform/shell.ts';
+import { siteFolder, stateFolder } from '../../util/state-folder.ts';
 import { collect, deviceOption, duration, engineOption, pairs, rate, whole } from '../common/arguments.ts';
 import { type CommandContext, colorful, print, printJson, type Registrar, tell } from '../common/context.ts';
 import {

@@ -4,7 +4,7 @@ import { storedJobOf } from '../../config/run-file.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../report/receipts-file.ts';
-import { findRun } from '../../run/folder/run-folder.ts';
+import { findRun } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';

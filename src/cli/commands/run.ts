@@ -1,8 +1,8 @@
 import path from 'node:path';
 import type { Command } from 'commander';
+import type { RunLine } from '../../api-schemas/runs.ts';
 import { readSource } from '../../config/source-file.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
-import type { RunLine } from '../../report/api/runs.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { withJson } from '../common/arguments.ts';

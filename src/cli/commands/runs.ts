@@ -1,8 +1,8 @@
 import path from 'node:path';
+import type { ExportOptions as ArchiveOptions } from '../../artifacts/archive/run-archive.ts';
 import type { Summary } from '../../report/summary.ts';
-import type { ExportOptions as ArchiveOptions } from '../../run/archive/run-archive.ts';
-import { simulationOf } from '../../run/folder/folder-simulation.ts';
-import { latestRun, listRuns } from '../../run/folder/run-folder.ts';
+import { simulationOf } from '../../run-folder/folder-simulation.ts';
+import { latestRun, listRuns } from '../../run-folder/run-folder.ts';
 import { readJson } from '../../util/files.ts';
 import { bytes, duration } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -3,16 +3,16 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { type Command, Option } from 'commander';
 import { storedJobOf } from '../../config/run-file.ts';
-import { quantizationFor } from '../../host/inference/quantization.ts';
-import { generateText, promptIds } from '../../ml/inference/generate.ts';
-import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import {
   type DeviceOption,
   INFERENCE_DEVICES,
   openInference,
   withFullContext,
-} from '../../run/engine/open-inference.ts';
-import { findModel } from '../../run/folder/find-model.ts';
+} from '../../engine-choice/open-inference.ts';
+import { quantizationFor } from '../../host/inference/quantization.ts';
+import { generateText, promptIds } from '../../ml/inference/generate.ts';
+import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
+import { findModel } from '../../run-folder/find-model.ts';
 import { plain, sanitized } from '../../util/terminal-text.ts';
 import { number, whole } from '../common/arguments.ts';
 import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';

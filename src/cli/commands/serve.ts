@@ -5,14 +5,14 @@ import { hostOptions, listenAddress, type ServeOptions, tlsChoice } from '../../
 import { listenAddressOf, runOriginOf, SERVE_DEFAULTS, serveRun } from '../../api/serve.ts';
 import { RunHost } from '../../host/host.ts';
 import { uploadFolderOf } from '../../host/new-run/data-folders.ts';
+import { hostFolder, readHostAddress } from '../../listener/host-address.ts';
 import { isLoopback } from '../../net/address.ts';
 import { describeCode, describeJoinRequest, describeRecord } from '../../report/describe-record.ts';
 import { jsonLog } from '../../report/json-log.ts';
 import type { ServeLine } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
 import { reportLines } from '../../report/summary-text.ts';
-import { resumeCommand } from '../../run/folder/resume-command.ts';
-import { hostFolder, readHostAddress } from '../../run/network/host-address.ts';
+import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { json } from '../../util/terminal-text.ts';

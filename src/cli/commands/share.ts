@@ -4,16 +4,16 @@ import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
 import { fetchResult } from '../../island/node/federation/fetch-result.ts';
-import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
-import { findRun } from '../../run/folder/run-folder.ts';
-import { nameIn } from '../../run/folder/run-identity.ts';
-import { refuseIfHosted } from '../../run/folder/run-lock.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
+import { findRun } from '../../run-folder/run-folder.ts';
+import { nameIn } from '../../run-folder/run-identity.ts';
+import { refuseIfHosted } from '../../run-folder/run-lock.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, readJson, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
+import { stateFolder } from '../../util/state-folder.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
 
 /** Two ways to distribute a run's result: the host copies it into a folder, or a site downloads it. */

@@ -1,5 +1,5 @@
 import { readWorldSource, type SimulateOptions, simulateSource } from '../../api/simulate.ts';
-import { SIMULATED_WORLD } from '../../report/api/simulation-label.ts';
+import { SIMULATED_WORLD } from '../../api-schemas/simulation-label.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import type { LiveRecord } from '../../report/records.ts';
 import { worldLines } from '../../report/simulation-text.ts';

@@ -1,6 +1,6 @@
 import { Option } from 'commander';
+import { ROLES, type Role } from '../../api-schemas/access.ts';
 import { type Grant, Grants, MAX_NAME_CHARS } from '../../host/auth/grants.ts';
-import { ROLES, type Role } from '../../report/api/access.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { duration } from '../common/arguments.ts';

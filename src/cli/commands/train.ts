@@ -10,10 +10,10 @@ import {
   trainRun,
 } from '../../api/train.ts';
 import type { TrainEvent } from '../../api/types.ts';
+import { withoutRepeats } from '../../engine-choice/select-engine.ts';
+import type { LocalRun } from '../../launch/local/local-run.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { reportLines } from '../../report/summary-text.ts';
-import { withoutRepeats } from '../../run/engine/select-engine.ts';
-import type { LocalRun } from '../../run/local/local-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, duration, integer } from '../../util/format.ts';
 import {
@@ -47,7 +47,7 @@ import type { OnMarket } from '../market/train.ts';
 // These modules are loaded lazily, because most runs need none of them.
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
 const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
-const { planRun } = lazyModule(() => import('../../run/estimate/dry-run.ts'));
+const { planRun } = lazyModule(() => import('../../launch/estimate/dry-run.ts'));
 
 export interface TrainOptions extends LocalTraining, Omit<OnMarket, 'islands' | 'resume'> {
   /** Rents the islands instead of starting them on this machine. */

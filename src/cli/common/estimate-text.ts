@@ -1,5 +1,5 @@
+import type { Plan } from '../../launch/estimate/dry-run.ts';
 import { readingLines } from '../../report/column-text.ts';
-import type { Plan } from '../../run/estimate/dry-run.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 
 /** The output of `train --dry-run`. */

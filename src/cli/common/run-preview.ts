@@ -2,10 +2,10 @@ import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import type { readTerms } from '../../island/node/federation/read-terms.ts';
-import { stateFolder } from '../../island/node/storage/state-folder.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink } from '../../protocol/invitation.ts';
 import { VERSION } from '../../util/package.ts';
+import { stateFolder } from '../../util/state-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, tell } from './context.ts';
 

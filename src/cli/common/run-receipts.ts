@@ -1,10 +1,10 @@
 import { storedJobOf } from '../../config/run-file.ts';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
+import { lastServed } from '../../listener/addresses.ts';
 import type { ReceiptOfFile } from '../../report/receipts-file.ts';
-import { runIdentity } from '../../run/folder/run-identity.ts';
-import { runPublicKeyOf } from '../../run/folder/run-key.ts';
-import { openStores } from '../../run/folder/stores.ts';
-import { lastServed } from '../../run/network/addresses.ts';
+import { runIdentity } from '../../run-folder/run-identity.ts';
+import { runPublicKeyOf } from '../../run-folder/run-key.ts';
+import { openStores } from '../../run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
 import { askCoordinator } from './host-client.ts';
 

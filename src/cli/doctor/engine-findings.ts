@@ -1,7 +1,7 @@
 import { availableParallelism } from 'node:os';
 import { describeGpu } from '../../accelerator/gpus/gpu.ts';
-import { MACHINE, selectEngine } from '../../run/engine/select-engine.ts';
-import { describeSelection } from '../../run/engine/selection.ts';
+import { MACHINE, selectEngine } from '../../engine-choice/select-engine.ts';
+import { describeSelection } from '../../engine-choice/selection.ts';
 import type { Finding } from './finding.ts';
 
 const FIX =

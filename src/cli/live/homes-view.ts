@@ -3,7 +3,7 @@ import path from 'node:path';
 import pc from 'picocolors';
 import { clockTime } from '../../energy/policy/index.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
-import type { HomeNow } from '../../run/simulated/simulated-home.ts';
+import type { HomeNow } from '../../launch/simulated/simulated-home.ts';
 import type { HomesFile, SimulatedSite } from '../../simulate/homes/homes-file.ts';
 import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
 import { sanitized } from '../../util/terminal-text.ts';

@@ -1,11 +1,11 @@
 import { X509Certificate } from 'node:crypto';
 import path from 'node:path';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
-import { stateFolder } from '../../island/node/storage/state-folder.ts';
+import { readHostAddress } from '../../listener/host-address.ts';
 import { MarketClient } from '../../market/agents/market-client.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
-import { readHostAddress } from '../../run/network/host-address.ts';
 import { HelioError } from '../../util/errors.ts';
+import { stateFolder } from '../../util/state-folder.ts';
 import { type CommandContext, tell } from '../common/context.ts';
 import { baseUrlOf } from '../common/host-client.ts';
 

@@ -1,5 +1,6 @@
 import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
+import { lastServed, readServed } from '../../listener/addresses.ts';
 import { describeLeaseEnergy, energyByIsland } from '../../market/agents/lease-energy.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import type { SeenIsland } from '../../market/agents/tenant/lease-monitor.ts';
@@ -9,13 +10,12 @@ import type { LeaseEnergy, OrderRequirements } from '../../market/core/model/ter
 import type { LeaseView } from '../../market/server/schema.ts';
 import type { Preference } from '../../protocol/run-file/market.ts';
 import type { Summary } from '../../report/summary.ts';
-import { writeRental } from '../../run/folder/rental-file.ts';
-import { listRuns } from '../../run/folder/run-folder.ts';
-import { runKeyOf } from '../../run/folder/run-key.ts';
 import { invitationTo, islandsOfLease } from '../../run/market/invitations.ts';
 import { refutedIn, verificationNotice } from '../../run/market/verification-summary.ts';
 import { hostedWorkloadOf } from '../../run/market/workload.ts';
-import { lastServed, readServed } from '../../run/network/addresses.ts';
+import { writeRental } from '../../run-folder/rental-file.ts';
+import { listRuns } from '../../run-folder/run-folder.ts';
+import { runKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
 import { count, integer } from '../../util/format.ts';

@@ -1,7 +1,7 @@
 import { hostOptions, listenAddress, type ServeOptions } from '../../api/host-options.ts';
 import { RunHost } from '../../host/host.ts';
+import { readHostAddress, writeHostAddress } from '../../listener/host-address.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
-import { readHostAddress, writeHostAddress } from '../../run/network/host-address.ts';
 import { MARKET_PORT } from '../common/choices.ts';
 import { type CommandContext, onParentGone, print, stopSignal, tell, untilAborted } from '../common/context.ts';
 

@@ -1,9 +1,9 @@
 /** The provider's page as text, for `heliotrope status`. */
 import { watts } from '../../energy/policy/rules.ts';
-import type { HomeOverview } from '../../host/home/types.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { PowerFlow } from '../../provider/overview/live.ts';
 import { type PeriodTotals, totalWhOf } from '../../provider/overview/totals.ts';
+import type { HomeOverview } from '../../provider-page/types.ts';
 import { count, watthours } from '../../util/format.ts';
 
 /** The lines below the status sentence. */

@@ -1,7 +1,8 @@
 /** `heliotrope provide` without answers: serves the provider's page until it is stopped. */
-import { readPageAddress } from '../../host/home/page-address.ts';
-import { LINK_MINUTES, servePage, signInLink } from '../../host/home/serve-page.ts';
-import { type EngineOptions, engineArguments } from '../../run/engine/options.ts';
+
+import { type EngineOptions, engineArguments } from '../../engine-choice/options.ts';
+import { readPageAddress } from '../../provider-page/page-address.ts';
+import { LINK_MINUTES, servePage, signInLink } from '../../provider-page/serve-page.ts';
 import { pagesFolder } from '../../run/views/pages-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';

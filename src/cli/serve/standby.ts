@@ -4,9 +4,9 @@ import type { SharedStores } from '../../api/host-options.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { Cluster } from '../../host/failover/cluster.ts';
 import { standByRun } from '../../host/failover/standby.ts';
-import { findRun } from '../../run/folder/run-folder.ts';
-import { isHosted } from '../../run/folder/run-lock.ts';
 import type { RunOrigin } from '../../run/lifecycle/open-run.ts';
+import { findRun } from '../../run-folder/run-folder.ts';
+import { isHosted } from '../../run-folder/run-lock.ts';
 import { type CommandContext, tell } from '../common/context.ts';
 
 const POLL_MS = 500;

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { placeOfModel } from '../../hub/model.ts';
 import {
   coordinatorBytes,
   islandBytes,
@@ -8,7 +9,6 @@ import {
 } from '../../island/core/memory-need.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { placeOfModel } from '../hub/model.ts';
 
 /** Rejects a run that does not fit in this machine's memory. `folder` is the base of the job's relative paths. */
 

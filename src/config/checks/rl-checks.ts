@@ -1,4 +1,4 @@
-import { isHubDataset } from '../../island/node/data/hub-dataset-files.ts';
+import { isHubDataset } from '../../data-loading/hub-dataset-files.ts';
 import { MAX_BATCH_TOKENS, MAX_GROUP_TOKENS } from '../../protocol/rl.ts';
 import type { RlSettings } from '../../protocol/run-file/rl.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';

@@ -1,9 +1,9 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { OpenAPIHono } from '@hono/zod-openapi';
 import type { Context } from 'hono';
+import type { Session } from '../../api-schemas/access.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import type { KnownNames } from '../../net/origin-check.ts';
-import type { Session } from '../../report/api/access.ts';
 import { noSuchRunError, type RunSource, type Runs } from '../../run/views/run-source.ts';
 import type { Grants } from '../auth/grants.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';

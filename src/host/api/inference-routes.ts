@@ -1,6 +1,5 @@
 import { availableParallelism } from 'node:os';
 import { createRoute, z } from '@hono/zod-openapi';
-import { json } from '../../net/openapi.ts';
 import {
   exampleSchema,
   type Generation,
@@ -10,7 +9,8 @@ import {
   inferenceSchema,
   type Prediction,
   predictionSchema,
-} from '../../report/api/inference.ts';
+} from '../../api-schemas/inference.ts';
+import { json } from '../../net/openapi.ts';
 import type { RunSource, Runs } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';

@@ -1,4 +1,4 @@
-import type { Offer } from '../../report/api/access.ts';
+import type { Offer } from '../../api-schemas/access.ts';
 import { lastKnown, memoized } from '../../run/views/memoize.ts';
 import { lineOf } from '../../run/views/overview.ts';
 import type { RunSource } from '../../run/views/run-source.ts';

@@ -2,9 +2,9 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context, MiddlewareHandler } from 'hono';
 import { stream } from 'hono/streaming';
+import { submissionSchema } from '../../api-schemas/commands.ts';
 import { quoteRequestSchema, quoteSchema } from '../../market/server/schema.ts';
 import { json } from '../../net/openapi.ts';
-import { submissionSchema } from '../../report/api/commands.ts';
 import { HelioError } from '../../util/errors.ts';
 import {
   accountSchema,

@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { AggregatorRegistry, Gauge, Registry } from 'prom-client';
-import { RUN_STATES } from '../../report/api/runs.ts';
+import { RUN_STATES } from '../../api-schemas/runs.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';

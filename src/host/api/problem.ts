@@ -1,6 +1,6 @@
 import type { Context } from 'hono';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
-import type { Problem } from '../../report/api/access.ts';
+import type { Problem } from '../../api-schemas/access.ts';
 import type { ErrorCode, HelioError } from '../../util/errors.ts';
 
 /** Error responses in the RFC 9457 format, extended with the code and remedy of a HelioError. */

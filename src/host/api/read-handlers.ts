@@ -1,5 +1,4 @@
 import { rlViewOf } from '../../rl/view.ts';
-import { readRental } from '../../run/folder/rental-file.ts';
 import { curveOf, energyCurveOf } from '../../run/views/curve.ts';
 import { eventsOf } from '../../run/views/events.ts';
 import { islandsOf, placesOf, replayOf, sitesOf } from '../../run/views/islands.ts';
@@ -7,6 +6,7 @@ import { memoized } from '../../run/views/memoize.ts';
 import { offerOf } from '../../run/views/offer.ts';
 import { runOf } from '../../run/views/overview.ts';
 import { timelineOf } from '../../run/views/timeline.ts';
+import { readRental } from '../../run-folder/rental-file.ts';
 import { mayControlIsland, maySee, maySeeQuality } from '../auth/visitor.ts';
 import { type Api, type ApiOptions, requestedRun, sessionOf } from './context.ts';
 import { islandProgressOf } from './island-progress.ts';

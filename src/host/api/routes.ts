@@ -1,8 +1,4 @@
 import { createRoute, z } from '@hono/zod-openapi';
-import { RECORD_KINDS } from '../../coordinator/store/series.ts';
-import { rentalSchema } from '../../market/server/schema.ts';
-import { json } from '../../net/openapi.ts';
-import { MAX_INVITATION_CHARS } from '../../protocol/invitation.ts';
 import {
   invitationTermsSchema,
   linkSchema,
@@ -11,16 +7,16 @@ import {
   openSchema,
   problemSchema,
   sessionSchema,
-} from '../../report/api/access.ts';
-import { commandSchema, submissionSchema, submittedSchema } from '../../report/api/commands.ts';
+} from '../../api-schemas/access.ts';
+import { commandSchema, submissionSchema, submittedSchema } from '../../api-schemas/commands.ts';
 import {
   checkpointSchema,
   curveSchema,
   energyCurveSchema,
   eventsSchema,
   timelineSchema,
-} from '../../report/api/history.ts';
-import { DOWNLOAD_FORMATS } from '../../report/api/inference.ts';
+} from '../../api-schemas/history.ts';
+import { DOWNLOAD_FORMATS } from '../../api-schemas/inference.ts';
 import {
   ISLAND_SORTS,
   islandDetailSchema,
@@ -29,9 +25,13 @@ import {
   placesSchema,
   replaySchema,
   sitesSchema,
-} from '../../report/api/islands.ts';
-import { rlViewSchema } from '../../report/api/rl.ts';
-import { runLineSchema, runSchema, streamSchema } from '../../report/api/runs.ts';
+} from '../../api-schemas/islands.ts';
+import { rlViewSchema } from '../../api-schemas/rl.ts';
+import { runLineSchema, runSchema, streamSchema } from '../../api-schemas/runs.ts';
+import { RECORD_KINDS } from '../../coordinator/store/series.ts';
+import { rentalSchema } from '../../market/server/schema.ts';
+import { json } from '../../net/openapi.ts';
+import { MAX_INVITATION_CHARS } from '../../protocol/invitation.ts';
 
 /** OpenAPI definitions of the host's routes: parameters, responses and errors. */
 

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Context } from 'hono';
-import type { Run, RunLine } from '../../report/api/runs.ts';
+import type { Run, RunLine } from '../../api-schemas/runs.ts';
 import { runOf } from '../../run/views/overview.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { forViewers, maySee, type Visitor } from '../auth/visitor.ts';

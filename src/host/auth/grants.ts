@@ -2,8 +2,8 @@ import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { chmodSync, readdirSync, readFileSync, rmSync, statSync, unlinkSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { roleSchema } from '../../report/api/access.ts';
-import { hostFolder } from '../../run/network/host-address.ts';
+import { roleSchema } from '../../api-schemas/access.ts';
+import { hostFolder } from '../../listener/host-address.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 

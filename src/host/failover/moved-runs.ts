@@ -1,8 +1,8 @@
 import path from 'node:path';
-import { readHosting } from '../../run/folder/hosting-file.ts';
-import { listRuns } from '../../run/folder/run-folder.ts';
-import { lockFolder } from '../../run/folder/run-lock.ts';
-import { removeRunFolder } from '../../run/folder/run-secrets.ts';
+import { readHosting } from '../../run-folder/hosting-file.ts';
+import { listRuns } from '../../run-folder/run-folder.ts';
+import { lockFolder } from '../../run-folder/run-lock.ts';
+import { removeRunFolder } from '../../run-folder/run-secrets.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import type { Cluster } from './cluster.ts';
 import type { ClusterSnapshot } from './presence.ts';

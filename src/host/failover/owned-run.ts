@@ -3,7 +3,7 @@ import path from 'node:path';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunAssignment } from '../../coordinator/store/fencing.ts';
 import { within } from '../../coordinator/store/retry.ts';
-import type { Hosting } from '../../run/folder/hosting-file.ts';
+import type { Hosting } from '../../run-folder/hosting-file.ts';
 import { FolderCopy, type RestoredFiles } from './folder-copy.ts';
 import { releaseRun, removeRun, type SharedRun, type SqlQuery, writeFile, writeLine, writeStage } from './tables.ts';
 

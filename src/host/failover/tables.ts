@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Row, Value } from '../../coordinator/store/database.ts';
 import { META_TABLE } from '../../coordinator/store/migrations.ts';
-import { type Hosting, hostingSchema } from '../../run/folder/hosting-file.ts';
+import { type Hosting, hostingSchema } from '../../run-folder/hosting-file.ts';
 
 /**
  * The tables that hosts share: live hosts, run ownership and replicated files. Every statement is independent and

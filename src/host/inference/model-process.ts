@@ -1,7 +1,7 @@
 /** The inference process. `model-runner.ts` starts it at a low priority and sends it one task at a time. */
 import { rmSync, writeFileSync } from 'node:fs';
+import { writeModel } from '../../artifacts/model/export-model.ts';
 import { explainAllocationFailure } from '../../ml/engine/machine-memory.ts';
-import { writeModel } from '../../run/model/export-model.ts';
 import { HelioError } from '../../util/errors.ts';
 import { predictExample } from './predict-example.ts';
 import type { Reply, Request, Task } from './tasks.ts';

@@ -1,9 +1,9 @@
 import path from 'node:path';
-import { placeOfModel } from '../../config/hub/model.ts';
 import { openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
-import { tokenizerOf } from '../../island/node/data/preparation.ts';
+import { tokenizerOf } from '../../data-loading/preparation.ts';
+import { placeOfModel } from '../../hub/model.ts';
 import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { readModel } from '../../run/checkpoints/run-checkpoint.ts';

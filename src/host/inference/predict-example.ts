@@ -1,10 +1,10 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import type { Example, Prediction } from '../../api-schemas/inference.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
-import type { Example, Prediction } from '../../report/api/inference.ts';
+import { predictFiles, readPreparation } from '../../predict/predict-files.ts';
+import { interpret, predictedNames } from '../../predict/predictions.ts';
 import { HelioError } from '../../util/errors.ts';
-import { predictFiles, readPreparation } from '../predict/predict-files.ts';
-import { interpret, predictedNames } from '../predict/predictions.ts';
 import { modelFolder } from './open-weights.ts';
 import type { Weights } from './tasks.ts';
 

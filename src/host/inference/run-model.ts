@@ -1,11 +1,11 @@
 import { existsSync, statSync } from 'node:fs';
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import path from 'node:path';
+import type { DownloadFormat, Inference, InputColumn } from '../../api-schemas/inference.ts';
 import type { Column } from '../../data/tables/layout.ts';
-import type { ExamplePreparation } from '../../island/node/data/run-data.ts';
+import type { ExamplePreparation } from '../../data-loading/run-data.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
-import type { DownloadFormat, Inference, InputColumn } from '../../report/api/inference.ts';
 import type { Summary } from '../../report/summary.ts';
 import { hasModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';

@@ -1,5 +1,5 @@
-import type { Example, Generation, GenerationEvent } from '../../report/api/inference.ts';
-import type { ExportOptions } from '../../run/model/export-model.ts';
+import type { Example, Generation, GenerationEvent } from '../../api-schemas/inference.ts';
+import type { ExportOptions } from '../../artifacts/model/export-model.ts';
 import type { PreparedRun } from '../../run/prepare/prepare-run.ts';
 import type { HelioError } from '../../util/errors.ts';
 

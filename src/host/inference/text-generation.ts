@@ -1,10 +1,10 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Tokenizer } from '../../data/tokenizer.ts';
+import { openInference, withFullContext } from '../../engine-choice/open-inference.ts';
 import { type GenerateOptions, generateText, promptIds, weightBytes } from '../../ml/inference/generate.ts';
 import type { InferenceEngine } from '../../ml/inference/inference-engine.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
-import { openInference, withFullContext } from '../../run/engine/open-inference.ts';
 import { openRunWeights } from './open-weights.ts';
 import { quantizationFor } from './quantization.ts';
 import type { Progress, Task, Weights } from './tasks.ts';

@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline';
-import { spawnSelf } from '../../run/local/local-run.ts';
+import { spawnSelf } from '../../launch/local/local-run.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { type Placement, placementSchema } from '../../report/api/commands.ts';
+import { type Placement, placementSchema } from '../../api-schemas/commands.ts';
 import { readJson, writeFileAtomic } from '../../util/files.ts';
 
 /** `placement.json`: where the host gets a submitted run's islands. A run with invited islands has no such file. */

@@ -1,8 +1,8 @@
+import { dataArePrivate } from '../../data-loading/data-access.ts';
 import type { Runtime } from '../../ml/engine/session.ts';
 import { webRuntime } from '../../ml/engine/web-runtime.ts';
 import { readSafetensors, type Safetensors } from '../../ml/tensor/safetensors.ts';
 import { notify } from '../../util/remote-calls.ts';
-import { dataArePrivate } from '../core/data-access.ts';
 import type { DataSizes } from '../core/layout.ts';
 import type { Assignment } from '../core/trainer-interface.ts';
 import { type LoadedData, openDelivered } from '../data/delivered-data.ts';

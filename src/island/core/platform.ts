@@ -1,3 +1,4 @@
+import type { DataAccess } from '../../data-loading/data-access.ts';
 import type { MemoryNeed, Provider } from '../../ml/engine/session.ts';
 import type { EnergyReportMessage } from '../../protocol/energy.ts';
 import type { EngineReport } from '../../protocol/engine-report.ts';
@@ -11,7 +12,6 @@ import type { Role } from '../../protocol/rl.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { Terms } from './contract.ts';
-import type { DataAccess } from './data-access.ts';
 
 /** Everything that an island session needs from the platform it runs on (Node or a browser). */
 

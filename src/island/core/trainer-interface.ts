@@ -1,3 +1,4 @@
+import type { DataAccess } from '../../data-loading/data-access.ts';
 import type { Provider } from '../../ml/engine/session.ts';
 import type { Evaluation, StepResult } from '../../ml/training/trainer.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
@@ -9,7 +10,6 @@ import type { Completion, RlBatch, RlPrompts, RlVerdicts, Role } from '../../pro
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
-import type { DataAccess } from './data-access.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 import type { ExchangeSettings, ExchangeState } from './fragment-exchange.ts';
 

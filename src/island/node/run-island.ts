@@ -1,3 +1,4 @@
+import type { DataAccess } from '../../data-loading/data-access.ts';
 import { cpuFallbackOperators } from '../../ml/engine/capabilities.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Provider } from '../../ml/engine/session.ts';
@@ -14,7 +15,6 @@ import { keepAwakeWhile } from '../../util/platform/sleep-inhibitor.ts';
 import { totalCpuS, totalPeakMemoryBytes } from '../../util/process-usage.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Terms } from '../core/contract.ts';
-import type { DataAccess } from '../core/data-access.ts';
 import { leaveReason } from '../core/leave-reason.ts';
 import type {
   CoordinatorConnection,

@@ -1,10 +1,10 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import path from 'node:path';
+import type { Checkpoint } from '../../api-schemas/history.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { isLanguage, needsPyTorch } from '../../ml/models/model.ts';
-import type { Checkpoint } from '../../report/api/history.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { sampleModel } from './sampler.ts';

@@ -1,6 +1,6 @@
 import { constants, setPriority } from 'node:os';
+import { openInference, withFullContext } from '../../engine-choice/open-inference.ts';
 import { type GenerateOptions, promptAndText } from '../../ml/inference/generate.ts';
-import { openInference, withFullContext } from '../engine/open-inference.ts';
 import { loadLanguageModel } from './trained-model.ts';
 
 /** Low-priority child process that prints a text sample from a model folder. `sampler.ts` starts it. */

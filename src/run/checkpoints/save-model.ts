@@ -1,7 +1,7 @@
 import path from 'node:path';
-import { hubNameOf, placeOfModel } from '../../config/hub/model.ts';
 import { writeRunFile } from '../../config/run-file.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
+import { hubNameOf, placeOfModel } from '../../hub/model.ts';
 import { mergeAdapters, saveAdapter } from '../../ml/models/adapter.ts';
 import { saveWeights, withoutLora } from '../../ml/models/hugging-face.ts';
 import { inOriginalUnits } from '../../ml/models/mlp.ts';

@@ -6,11 +6,11 @@ import type { OpenedModel, SavedModel } from '../../ml/models/hugging-face.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig, withContext } from '../../ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
+import { readHosting } from '../../run-folder/hosting-file.ts';
+import { resumeCommand } from '../../run-folder/resume-command.ts';
+import { findRun } from '../../run-folder/run-folder.ts';
+import { isHosted } from '../../run-folder/run-lock.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readHosting } from '../folder/hosting-file.ts';
-import { resumeCommand } from '../folder/resume-command.ts';
-import { findRun } from '../folder/run-folder.ts';
-import { isHosted } from '../folder/run-lock.ts';
 
 export interface TrainedLanguageModel extends SavedModel, FolderTokenizer {
   readonly folder: string;

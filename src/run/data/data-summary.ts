@@ -1,6 +1,6 @@
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
+import type { Preparation } from '../../data-loading/preparation.ts';
 import type { DataSizes } from '../../island/core/layout.ts';
-import type { Preparation } from '../../island/node/data/preparation.ts';
 import type { RecordSurvey } from './record-survey.ts';
 
 /** Number of loss targets in one epoch, and on average in one step of one island. */

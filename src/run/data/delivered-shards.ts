@@ -2,7 +2,7 @@ import { rmSync } from 'node:fs';
 import { type FileHandle, open, readFile } from 'node:fs/promises';
 import path from 'node:path';
 import type { DataIndex, DataPart, DataSource, PendingPart } from '../../coordinator/server/data-source.ts';
-import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
+import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import { explainSystemError, type HelioError } from '../../util/errors.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import { DatasetStream } from './dataset-stream.ts';

@@ -1,5 +1,5 @@
-import { downloadJobFiles } from '../../island/node/data/data-files.ts';
-import type { Preparation } from '../../island/node/data/preparation.ts';
+import { downloadJobFiles } from '../../data-loading/data-files.ts';
+import type { Preparation } from '../../data-loading/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { preparePrompts } from '../../rl/task.ts';
 import { HelioError } from '../../util/errors.ts';

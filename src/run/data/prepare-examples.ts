@@ -7,9 +7,9 @@ import {
   splitExamples,
 } from '../../data/examples.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
-import { trustedFiles } from '../../island/node/data/data-files.ts';
-import { readExamples } from '../../island/node/data/job-data.ts';
-import type { Preparation } from '../../island/node/data/preparation.ts';
+import { trustedFiles } from '../../data-loading/data-files.ts';
+import { readExamples } from '../../data-loading/job-data.ts';
+import type { Preparation } from '../../data-loading/preparation.ts';
 import { heldOutShare, holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { DataSummary } from './data-summary.ts';

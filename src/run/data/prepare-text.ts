@@ -7,15 +7,10 @@ import { readerVersionFor } from '../../data/text/reader-version.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
 import { targetsIn } from '../../data/token-stream.ts';
 import { type Tokenizer, withEndOfText } from '../../data/tokenizer.ts';
-import { trustedFiles } from '../../island/node/data/data-files.ts';
-import { cachedShareOf } from '../../island/node/data/hub-dataset-files.ts';
-import { checkText, isPacked, openJobCorpus, textNotices } from '../../island/node/data/job-data.ts';
-import {
-  type Preparation,
-  readOptionsOf,
-  type TextPreparation,
-  tokenizerOf,
-} from '../../island/node/data/preparation.ts';
+import { trustedFiles } from '../../data-loading/data-files.ts';
+import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
+import { checkText, isPacked, openJobCorpus, textNotices } from '../../data-loading/job-data.ts';
+import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } from '../../data-loading/preparation.ts';
 import { filesBeside } from '../../ml/models/tokenizer-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';

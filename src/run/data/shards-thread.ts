@@ -1,10 +1,10 @@
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, statSync, writeSync } from 'node:fs';
 import path from 'node:path';
 import type { DataPart } from '../../coordinator/server/data-source.ts';
-import { trustedFiles } from '../../island/node/data/data-files.ts';
-import { isPacked } from '../../island/node/data/job-data.ts';
-import { type Preparation, tokenizerOf } from '../../island/node/data/preparation.ts';
-import { openRunExamples, openRunText } from '../../island/node/data/run-data.ts';
+import { trustedFiles } from '../../data-loading/data-files.ts';
+import { isPacked } from '../../data-loading/job-data.ts';
+import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts';
+import { openRunExamples, openRunText } from '../../data-loading/run-data.ts';
 import type { ShardIndex } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError } from '../../util/errors.ts';

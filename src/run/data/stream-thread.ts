@@ -1,4 +1,4 @@
-import type { Preparation } from '../../island/node/data/preparation.ts';
+import type { Preparation } from '../../data-loading/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';

@@ -5,9 +5,9 @@ import { Telemetry } from '../../coordinator/store/telemetry.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import type { LiveRecord } from '../../report/records.ts';
+import { streamMetrics } from '../../run-folder/metrics-file.ts';
 import { LogFile } from '../../util/log-file.ts';
 import { json } from '../../util/terminal-text.ts';
-import { streamMetrics } from '../folder/metrics-file.ts';
 
 /** Size at which metrics.jsonl and events.log are rotated. At most three files of each are kept. */
 const METRICS_BYTES = 64 * 2 ** 20;

@@ -2,22 +2,22 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
-import { fetchHubModel, placeOfModel } from '../../config/hub/model.ts';
 import { movePaths } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
-import type { Preparation } from '../../island/node/data/preparation.ts';
+import type { Preparation } from '../../data-loading/preparation.ts';
+import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { withCheckedReward } from '../../rl/task.ts';
+import { readRunFileAndBase } from '../../run-folder/find-model.ts';
+import { createRunFolder, type NewRunFolder } from '../../run-folder/run-folder.ts';
+import { lockRun } from '../../run-folder/run-lock.ts';
+import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import { savePreparation } from '../checkpoints/save-model.ts';
-import { readRunFileAndBase } from '../folder/find-model.ts';
-import { createRunFolder, type NewRunFolder } from '../folder/run-folder.ts';
-import { lockRun } from '../folder/run-lock.ts';
-import { separateSecretsOnResume } from '../folder/run-secrets.ts';
 import {
   checkExternal,
   initialModelOf,

@@ -1,6 +1,6 @@
 import type { Traffic } from '../../net/traffic-counter.ts';
-import { streamMetrics } from '../folder/metrics-file.ts';
-import { readSummary } from '../folder/summary-file.ts';
+import { streamMetrics } from '../../run-folder/metrics-file.ts';
+import { readSummary } from '../../run-folder/summary-file.ts';
 import type { Costs } from './costs.ts';
 
 /** Log timestamps may be out of order by this much. A larger step back means that a new process started. */

@@ -1,4 +1,5 @@
 import { availableParallelism } from 'node:os';
+import { pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
 import { quantizationOf } from '../../island/core/layout.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
@@ -7,7 +8,6 @@ import { isLanguage } from '../../ml/models/model.ts';
 import { PyTorchInference } from '../../ml/pytorch/pytorch-inference.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Summary } from '../../report/summary.ts';
-import { pyTorchFor, requireEngineFor, withFullContext } from '../engine/open-inference.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 

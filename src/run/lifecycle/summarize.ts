@@ -10,8 +10,8 @@ import { isLanguage } from '../../ml/models/model.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { energySummary } from '../../report/energy-text.ts';
 import type { IslandDetail, Summary } from '../../report/summary.ts';
+import type { ValidationCurve } from '../../run-folder/metrics-file.ts';
 import { byName, count } from '../../util/format.ts';
-import type { ValidationCurve } from '../folder/metrics-file.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import type { Costs } from './costs.ts';
 

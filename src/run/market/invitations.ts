@@ -1,10 +1,10 @@
+import { inviteTo, newInvitationId, readServed } from '../../listener/addresses.ts';
 import { chanceOfCheck } from '../../market/core/verification-rate.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
+import { recordInvitation } from '../../run-folder/invitations-file.ts';
+import { runKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';
-import { recordInvitation } from '../folder/invitations-file.ts';
-import { runKeyOf } from '../folder/run-key.ts';
-import { inviteTo, newInvitationId, readServed } from '../network/addresses.ts';
 
 /** Validity of a lease's invitation for the first join. Reconnects need no invitation. */
 const INVITATION_VALID_S = 30 * 86_400;

@@ -1,6 +1,7 @@
 import { totalmem } from 'node:os';
 import { LIFECYCLE_G_PER_KWH } from '../../energy/accounting/index.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
+import { BENCHMARK_PARAMETERS } from '../../engine-choice/benchmark.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { type Prices, usualPriceMicro } from '../../market/core/matching/pricing.ts';
 import type { OfferTerms, Window } from '../../market/core/model/terms.ts';
@@ -12,7 +13,6 @@ import {
   type Slot,
   simulateSite,
 } from '../../provider/setup/simulate-site.ts';
-import { BENCHMARK_PARAMETERS } from '../estimate/benchmark.ts';
 
 /** Builds a home's market offer from its measured speed and the hours that its energy policy is expected to allow. */
 

@@ -1,59 +1,23 @@
 import path from 'node:path';
+import type { Preparation } from '../../data-loading/preparation.ts';
+import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../../engine-choice/benchmark.ts';
 import { trainingOf } from '../../island/core/layout.ts';
-import { activeParameters } from '../../island/core/model-cost.ts';
-import type { Preparation } from '../../island/node/data/preparation.ts';
+import { flopPerStep, forwardFlop, positionsPerStep, type Training } from '../../island/core/step-flop.ts';
 import { flopPerTokenOf, type Speeds, type Workload } from '../../market/core/model/throughput.ts';
-import { isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
-import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
-import type { TrainerOptions } from '../../ml/training/trainer.ts';
+import { isLanguage, parametersOf } from '../../ml/models/model.ts';
+import { countParameters } from '../../ml/tensor/parameters.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { bytesPerRound } from '../../outer/shared-momentum.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readJson } from '../../util/files.ts';
-import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../estimate/benchmark.ts';
 import { type BuiltinRun, folderPreparation, prepareRun } from '../prepare/prepare-run.ts';
 
-/** The inputs of the FLOP count, which both sizes tenants' runs and measures the speed of providers' machines. */
-
-type Training = Pick<TrainerOptions, 'model' | 'optimizer' | 'batchSize' | 'microBatches' | 'recompute'>;
+/** A run's cost per paid token, and the speed of a provider's machine in the same unit. */
 
 /** Assumed FLOPs per trained parameter to encode an update and apply a merge. */
 const MERGE_FLOP_PER_PARAMETER = 2_000;
-
-/** Forward FLOPs per token or example: two per weight use, plus attention (PaLM, arXiv 2204.02311, appendix B). */
-function forwardFlop(model: ModelConfig): number {
-  const weights = 2 * activeParameters(model);
-  if (isLanguage(model)) return weights + 4 * model.layers * model.width * model.contextLength;
-  if (model.architecture !== 'cnn') return weights;
-  // A 3 × 3 kernel is used at every pixel, and each stage halves height and width.
-  const pixels = model.height * model.width;
-  return model.stages.reduce(
-    (sum, to, i) => sum + (2 * 9 * (model.stages[i - 1] ?? model.channels) * to * pixels) / 4 ** i,
-    weights,
-  );
-}
-
-/** Tokens or examples per step, including prompts and padding. */
-const positionsPerStep = ({ model, batchSize, microBatches = 1 }: Training): number =>
-  batchSize * microBatches * (isLanguage(model) ? model.contextLength : 1);
-
-export function flopPerStep(training: Training): number {
-  const { model, optimizer, recompute } = training;
-  const specs = parametersOf(model);
-  const trained = trainable(specs);
-  // The backward pass costs twice the forward pass, less the gradients of frozen weights.
-  const frozen = 2 * (activeParameters(model, specs) - activeParameters(model, trained));
-  const passes = ((recompute === true ? 4 : 3) * forwardFlop(model) - frozen) * positionsPerStep(training);
-  if (optimizer.kind !== 'muon') return passes;
-  // A Newton–Schulz iteration on an n × k matrix (n ≤ k) has two products of 2n²k operations and one of 2n³.
-  const iteration = trained
-    .filter(({ role }) => role === 'matrix')
-    .map(({ shape }) => [Math.min(...shape), Math.max(...shape)] as const)
-    .reduce((sum, [n, k]) => sum + 4 * n * n * k + 2 * n ** 3, 0);
-  return passes + (optimizer.newtonSchulzSteps ?? 3) * iteration;
-}
 
 /** Engines do not compute a record's padding. DPO has two records per pair, and a forward pass of the reference model. */
 function stepFlopOf({ job, model, records }: BuiltinRun): number {

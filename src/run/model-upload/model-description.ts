@@ -1,14 +1,14 @@
 import { rmSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
-import { placeOfModel } from '../../config/hub/model.ts';
+import { placeOfModel } from '../../hub/model.ts';
+import { Refused } from '../../listener/refused.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
-import { Refused } from '../network/refused.ts';
 import { descriptionIn } from '../prepare/external/described-model.ts';
 import { matchWeights } from '../prepare/external/match-weights.ts';
 import { openWeightFiles } from '../prepare/external/open-model.ts';

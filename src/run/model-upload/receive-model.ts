@@ -2,9 +2,9 @@ import { createHash } from 'node:crypto';
 import { open, rm, statfs } from 'node:fs/promises';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
+import { Refused } from '../../listener/refused.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
-import { Refused } from '../network/refused.ts';
 
 /** Streams an uploaded model to a file, with limits on size and speed and a hash check. */
 

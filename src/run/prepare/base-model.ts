@@ -1,9 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { placeOfModel } from '../../config/hub/model.ts';
 import { fetchModel, modelChain, openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
+import type { Preparation } from '../../data-loading/preparation.ts';
+import { placeOfModel } from '../../hub/model.ts';
 import { jobModelOf } from '../../island/core/layout.ts';
-import type { Preparation } from '../../island/node/data/preparation.ts';
 import {
   isLanguage,
   type LanguageConfig,

@@ -2,7 +2,7 @@
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
 import { explicitRunFile, resolveAgain } from '../../config/run-file.ts';
-import { cachedShareOf } from '../../island/node/data/hub-dataset-files.ts';
+import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_DPO_BETA, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';

@@ -1,6 +1,6 @@
-import { placeOfModel } from '../../config/hub/model.ts';
 import { openModel } from '../../config/model-chain.ts';
-import { tokenizerOf } from '../../island/node/data/preparation.ts';
+import { tokenizerOf } from '../../data-loading/preparation.ts';
+import { placeOfModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Prepared } from './preparation-thread.ts';

@@ -1,6 +1,6 @@
 import path from 'node:path';
-import { hubNameOf } from '../../config/hub/model.ts';
-import { namedData, withData } from '../../island/core/data-access.ts';
+import { namedData, withData } from '../../data-loading/data-access.ts';
+import { hubNameOf } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
 /** Placeholder for a path on the host. */

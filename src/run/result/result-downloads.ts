@@ -9,11 +9,11 @@ import { storedJobOf } from '../../config/run-file.ts';
 import { joinRejection, totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
+import { Refused } from '../../listener/refused.ts';
 import { RESULT_FILE, resultSigner } from '../../protocol/result.ts';
+import { runIdentity } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson, writeFileAtomic } from '../../util/files.ts';
-import { runIdentity } from '../folder/run-identity.ts';
-import { Refused } from '../network/refused.ts';
 import { type ResultFile, resultFiles } from './result-files.ts';
 
 /** The public keys that may download a run's result. They are in a file because the coordinator has ended by then. */

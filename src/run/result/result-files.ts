@@ -4,9 +4,9 @@ import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { isModelFile } from '../../run-folder/model-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import { requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
-import { isModelFile } from '../folder/model-files.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 
 /** Allowlist of shareable run files. Summaries, reports, logs and the database would reveal each site's scores. */

@@ -2,10 +2,10 @@ import { existsSync, realpathSync } from 'node:fs';
 import path from 'node:path';
 import { loadTask, type TaskOptions } from '../../data/tasks/read-task.ts';
 import { taskError } from '../../data/tasks/task.ts';
+import type { DeviceOption } from '../../engine-choice/open-inference.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
+import { findModel } from '../../run-folder/find-model.ts';
 import { requireRunnableModel } from '../checkpoints/trained-model.ts';
-import type { DeviceOption } from '../engine/open-inference.ts';
-import { findModel } from '../folder/find-model.ts';
 import { TaskScorer } from './task-scorer.ts';
 
 export interface TaskListener {

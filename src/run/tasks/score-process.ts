@@ -1,9 +1,9 @@
 /** Low-priority child process that scores a run's initial or trained model on its tasks. `score-run.ts` starts it. */
 
 import { constants, getPriority, setPriority } from 'node:os';
-import { placeOfModel } from '../../config/hub/model.ts';
 import { loadJobTask } from '../../config/job-tasks.ts';
 import { storedJobOf } from '../../config/run-file.ts';
+import { placeOfModel } from '../../hub/model.ts';
 import type { ScoreMessage } from './score-run.ts';
 import { TaskScorer } from './task-scorer.ts';
 

@@ -2,8 +2,8 @@
 
 import { fork } from 'node:child_process';
 import path from 'node:path';
+import type { TaskScore } from '../../api-schemas/task-scores.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
-import type { TaskScore } from '../../report/api/task-scores.ts';
 import { percent } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 

@@ -2,6 +2,12 @@ import { openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
 import { type EncodedTask, encodeTask } from '../../data/tasks/encode-task.ts';
 import type { Task } from '../../data/tasks/task.ts';
 import { configOf } from '../../data/tokenizer/special-tokens.ts';
+import {
+  type InferenceOptions,
+  openInference,
+  requireEngineFor,
+  withFullContext,
+} from '../../engine-choice/open-inference.ts';
 import type { InferenceEngine } from '../../ml/inference/inference-engine.ts';
 import { scoreTask, type TaskResult } from '../../ml/inference/score-task.ts';
 import type { OpenedModel } from '../../ml/models/hugging-face.ts';
@@ -9,7 +15,6 @@ import { isLanguage, type LanguageConfig, parametersOf, titleOf } from '../../ml
 import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../ml/tensor/parameters.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type InferenceOptions, openInference, requireEngineFor, withFullContext } from '../engine/open-inference.ts';
 
 type ScorerOptions = Pick<InferenceOptions, 'device' | 'notify'>;
 

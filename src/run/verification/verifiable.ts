@@ -1,5 +1,5 @@
+import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import { minParameterCounts } from '../../island/core/memory-need.ts';
-import { streamedDatasetOf } from '../../island/node/data/hub-dataset-files.ts';
 import { MAX_VERIFIED_BASE_PARAMETERS } from '../../market/core/verification-rate.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';

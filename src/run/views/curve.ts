@@ -1,8 +1,8 @@
+import type { Curve, EnergyCurve } from '../../api-schemas/history.ts';
 import { costName } from '../../coordinator/api/run-totals.ts';
 import { joinPoints, type Point, type ResolutionS, RUN_RESOLUTIONS } from '../../coordinator/store/downsample.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
-import type { Curve, EnergyCurve } from '../../report/api/history.ts';
-import { siteClockOf } from '../folder/stored-homes.ts';
+import { siteClockOf } from '../../run-folder/stored-homes.ts';
 import type { RunSource } from './run-source.ts';
 
 /** The run's curves in columns. Any cumulative column can be the x-axis. */

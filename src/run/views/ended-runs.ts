@@ -1,9 +1,9 @@
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import type { RunLine } from '../../report/api/runs.ts';
+import type { RunLine } from '../../api-schemas/runs.ts';
+import { isRunFolder, latestRun, listRuns, newestRuns } from '../../run-folder/run-folder.ts';
+import { isHosted } from '../../run-folder/run-lock.ts';
 import { HelioError } from '../../util/errors.ts';
-import { isRunFolder, latestRun, listRuns, newestRuns } from '../folder/run-folder.ts';
-import { isHosted } from '../folder/run-lock.ts';
 import { openEndedRun } from './ended-run.ts';
 import { lineOf } from './overview.ts';
 import type { RunSource, Runs } from './run-source.ts';

@@ -1,9 +1,9 @@
+import type { Events, EventView } from '../../api-schemas/history.ts';
+import { isRoutine } from '../../api-schemas/routine-events.ts';
+import type { Run } from '../../api-schemas/runs.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { RECORD_KINDS, type RecordKind, type StoredRecord } from '../../coordinator/store/series.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
-import type { Events, EventView } from '../../report/api/history.ts';
-import { isRoutine } from '../../report/api/routine-events.ts';
-import type { Run } from '../../report/api/runs.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import type { RunSource } from './run-source.ts';
 

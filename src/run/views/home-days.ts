@@ -1,6 +1,6 @@
-import type { IslandDetail } from '../../report/api/islands.ts';
+import type { IslandDetail } from '../../api-schemas/islands.ts';
+import { readHomeRecords } from '../../run-folder/stored-homes.ts';
 import type { HomeRecord } from '../../simulate/homes/home-records.ts';
-import { readHomeRecords } from '../folder/stored-homes.ts';
 import type { IslandHome } from './run-source.ts';
 
 /** The island name becomes part of a file path, so it must be validated. */

@@ -1,4 +1,4 @@
-import type { ISLAND_SORTS, IslandView } from '../../report/api/islands.ts';
+import type { ISLAND_SORTS, IslandView } from '../../api-schemas/islands.ts';
 
 export interface IslandsQuery {
   readonly search?: string | undefined;

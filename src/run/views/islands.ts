@@ -1,7 +1,7 @@
+import type { IslandView, Places, Replay, Site } from '../../api-schemas/islands.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
-import type { IslandView, Places, Replay, Site } from '../../report/api/islands.ts';
 import { worstFirst } from '../../report/site-text.ts';
-import { siteClockOf } from '../folder/stored-homes.ts';
+import { siteClockOf } from '../../run-folder/stored-homes.ts';
 import { type IslandPage, type IslandsQuery, islandPage } from './island-page.ts';
 import type { RunSource } from './run-source.ts';
 

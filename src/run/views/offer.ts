@@ -1,13 +1,13 @@
+import type { Offer } from '../../api-schemas/access.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec } from '../../outer/settings.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
 import { isExternal, onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
-import type { Offer } from '../../report/api/access.ts';
+import { runIdentity } from '../../run-folder/run-identity.ts';
+import { runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';
 import { VERSION } from '../../util/package.ts';
-import { runIdentity } from '../folder/run-identity.ts';
-import { runPublicKeyOf } from '../folder/run-key.ts';
 import type { RunSource } from './run-source.ts';
 
 /** Estimated download per batch row before training can start. Each row comes from its own compressed chunk. */

@@ -1,12 +1,12 @@
-import { nameOfModel } from '../../config/hub/model.ts';
+import type { Run, RunLine } from '../../api-schemas/runs.ts';
+import { nameOfModel } from '../../hub/model.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
-import type { Run, RunLine } from '../../report/api/runs.ts';
 import { questionSentence } from '../../report/question-text.ts';
 import { heldOutRewardOf } from '../../rl/view.ts';
+import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { count, duration, roughly, watthours } from '../../util/format.ts';
-import { simulationOf } from '../folder/folder-simulation.ts';
 import { lastKnown } from './memoize.ts';
 import type { RunSource } from './run-source.ts';
 

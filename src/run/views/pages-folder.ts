@@ -9,7 +9,7 @@ import { pathToFileURL } from 'node:url';
  * have changed, so that runs do not wait.
  */
 export function pagesFolder(packageFolder: string): string {
-  const script = path.join(packageFolder, 'scripts/build-web.mjs');
+  const script = path.join(packageFolder, 'scripts/build/build-web.mjs');
   if (existsSync(script)) void buildIfStale(script);
   return path.join(packageFolder, 'dist/web');
 }
@@ -17,7 +17,7 @@ export function pagesFolder(packageFolder: string): string {
 /** Like {@link pagesFolder}, but waits for the build if there is none yet. */
 export async function builtPages(packageFolder: string): Promise<string> {
   const folder = path.join(packageFolder, 'dist/web');
-  const script = path.join(packageFolder, 'scripts/build-web.mjs');
+  const script = path.join(packageFolder, 'scripts/build/build-web.mjs');
   if (existsSync(path.join(folder, 'report.html')) || !existsSync(script)) return folder;
   await once(spawn(process.execPath, [script], { stdio: 'ignore', windowsHide: true }), 'close').catch(() => {});
   return folder;

@@ -11,7 +11,7 @@ import { SqlRunStore } from '../../coordinator/store/sql-store.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { agreementPoints } from '../../coordinator/store/telemetry.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { streamMetrics } from '../folder/metrics-file.ts';
+import { streamMetrics } from '../../run-folder/metrics-file.ts';
 
 /** The part of an island's state that can be rebuilt from its records. */
 export interface ReplayedIsland extends Pick<Island, 'status' | 'progress' | 'past' | 'energy' | 'measured'> {

@@ -1,12 +1,12 @@
 import type { Registry } from 'prom-client';
+import type { RunCommand } from '../../api-schemas/commands.ts';
+import type { Checkpoint } from '../../api-schemas/history.ts';
+import type { IslandDetail, IslandView, Site } from '../../api-schemas/islands.ts';
+import type { Run, RunLine } from '../../api-schemas/runs.ts';
 import type { Submission } from '../../config/submitted-run.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { RunCommand } from '../../report/api/commands.ts';
-import type { Checkpoint } from '../../report/api/history.ts';
-import type { IslandDetail, IslandView, Site } from '../../report/api/islands.ts';
-import type { Run, RunLine } from '../../report/api/runs.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 

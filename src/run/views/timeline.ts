@@ -1,6 +1,6 @@
+import type { Activity, Timeline } from '../../api-schemas/history.ts';
 import { RESOLUTIONS } from '../../coordinator/store/downsample.ts';
 import type { SeriesPoint } from '../../coordinator/store/series.ts';
-import type { Activity, Timeline } from '../../report/api/history.ts';
 import type { RunSource } from './run-source.ts';
 
 type Span = Timeline['islands'][number]['spans'][number];

@@ -1,10 +1,10 @@
+import type { IslandView } from '../../api-schemas/islands.ts';
 import { type RunEnergy, withHost } from '../../coordinator/features/energy/run-energy.ts';
 import type { SeriesPoint } from '../../coordinator/store/series.ts';
 import { type EnergyInterval, NO_TOTALS, sumOfTotals, totalOf, totalsOfRecord } from '../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
-import type { IslandView } from '../../report/api/islands.ts';
+import { readHomeIntervals, readStoredHomes, type StoredHomes } from '../../run-folder/stored-homes.ts';
 import { siteMs } from '../../simulate/homes/site-clock.ts';
-import { readHomeIntervals, readStoredHomes, type StoredHomes } from '../folder/stored-homes.ts';
 import type { RunSource } from './run-source.ts';
 
 export const ENERGY_SERIES = [

@@ -1,9 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { rlViewOf } from '../../rl/view.ts';
+import { readRental } from '../../run-folder/rental-file.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
-import { readRental } from '../folder/rental-file.ts';
 import { curveOf, energyCurveOf } from './curve.ts';
 import { openEndedRun } from './ended-run.ts';
 import { placesOf, replayOf, sitesOf } from './islands.ts';

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
+import { commandSchema } from '../../../src/api-schemas/commands.ts';
 import { parseMode } from '../../../src/cli/provide/quantities.ts';
 import { policySchema } from '../../../src/energy/policy/policy-schema.ts';
-import { commandSchema } from '../../../src/report/api/commands.ts';
 
 it.each([
   ['off', 'off'],

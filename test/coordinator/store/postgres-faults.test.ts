@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { FaultProxy } from '../../../bench/chaos/fault-proxy.ts';
-import { findPostgres } from '../../../scripts/postgres.mjs';
+import { findPostgres } from '../../../scripts/install/postgres.mjs';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { openPostgres } from '../../../src/coordinator/store/postgres.ts';
 import type { RetryPolicy } from '../../../src/coordinator/store/retry.ts';

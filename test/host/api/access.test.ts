@@ -1,9 +1,9 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
+import type { RunCommand } from '../../../src/api-schemas/commands.ts';
+import type { Run } from '../../../src/api-schemas/runs.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
-import type { RunCommand } from '../../../src/report/api/commands.ts';
-import type { Run } from '../../../src/report/api/runs.ts';
 
 import { apiOver, newRuns, writeRun } from './fixtures.ts';
 

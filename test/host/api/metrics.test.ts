@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { parse } from 'yaml';
-import { findPrometheus } from '../../../scripts/prometheus.mjs';
+import { findPrometheus } from '../../../scripts/install/prometheus.mjs';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { prometheus } from '../../services/prometheus.ts';

@@ -1,8 +1,8 @@
 import { appendFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
+import type { Site } from '../../../src/api-schemas/islands.ts';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
-import type { Site } from '../../../src/report/api/islands.ts';
 import { apiOver, newRuns, WALL_S, writeRun } from './fixtures.ts';
 
 const site = (island: string, loss: number, accuracy: number) => ({ island, loss, accuracy, examples: 10 });

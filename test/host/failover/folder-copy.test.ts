@@ -4,9 +4,9 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { FolderCopy, requireParsableRunFile, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
-import { writeHosting } from '../../../src/run/folder/hosting-file.ts';
-import { secretFile, secretsInFolder, separateSecrets } from '../../../src/run/folder/run-secrets.ts';
-import { readSecret } from '../../run/folder/secrets.ts';
+import { writeHosting } from '../../../src/run-folder/hosting-file.ts';
+import { secretFile, secretsInFolder, separateSecrets } from '../../../src/run-folder/run-secrets.ts';
+import { readSecret } from '../../run-folder/secrets.ts';
 
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-copy-'));
 const LARGE = 5 * 2 ** 20;

@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { type GenerationEvent, generationEventSchema } from '../../../src/api-schemas/inference.ts';
 import { resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
-import { type GenerationEvent, generationEventSchema } from '../../../src/report/api/inference.ts';
 import { savePreparation, saveTrained } from '../../../src/run/checkpoints/save-model.ts';
 import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';

@@ -3,13 +3,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { extract } from 'tar';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { predictFiles } from '../../../src/host/predict/predict-files.ts';
-import { jsonRows } from '../../../src/host/predict/predictions.ts';
+import { inferenceSchema, type Prediction, predictionSchema } from '../../../src/api-schemas/inference.ts';
+import { writeModel } from '../../../src/artifacts/model/export-model.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { generate } from '../../../src/ml/inference/generate.ts';
-import { inferenceSchema, type Prediction, predictionSchema } from '../../../src/report/api/inference.ts';
+import { predictFiles } from '../../../src/predict/predict-files.ts';
+import { jsonRows } from '../../../src/predict/predictions.ts';
 import { loadLanguageModel } from '../../../src/run/checkpoints/trained-model.ts';
-import { writeModel } from '../../../src/run/model/export-model.ts';
 import { apiOver, writeRun } from '../api/fixtures.ts';
 import { eventsIn, imageFile, textOf, writeImageRun, writeLanguageRuns, writeTableRun } from './models.ts';
 

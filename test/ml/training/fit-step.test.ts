@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
+import { BENCHMARK_TRAINING, randomBatch } from '../../../src/engine-choice/benchmark.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { activationBytes, fitStep, withFewRows } from '../../../src/ml/training/fit-step.ts';
 import { Trainer, type TrainerOptions } from '../../../src/ml/training/trainer.ts';
-import { BENCHMARK_TRAINING, randomBatch } from '../../../src/run/estimate/benchmark.ts';
 
 const model = { ...BENCHMARK_TRAINING.model, vocabularySize: 32, contextLength: 8, width: 16, layers: 2 };
 const step: Omit<TrainerOptions, 'runtime' | 'threads'> = { ...BENCHMARK_TRAINING, model, batchSize: 6 };

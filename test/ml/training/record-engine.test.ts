@@ -1,13 +1,13 @@
 import { expect, it } from 'vitest';
 import { tokenBatch } from '../../../src/data/batches.ts';
 import { MASKED } from '../../../src/data/token-stream.ts';
+import { BENCHMARK_TRAINING } from '../../../src/engine-choice/benchmark.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { type LanguageConfig, parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { lengthClasses } from '../../../src/ml/training/fit-step.ts';
 import { RecordEngine } from '../../../src/ml/training/record-engine.ts';
 import { Trainer, type TrainerOptions } from '../../../src/ml/training/trainer.ts';
-import { BENCHMARK_TRAINING } from '../../../src/run/estimate/benchmark.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 
 /**

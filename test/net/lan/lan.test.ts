@@ -8,12 +8,12 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { WebSocketServer } from 'ws';
 import { openWebSocket } from '../../../src/island/node/transport/web-socket-wire.ts';
 import { CoordinatorSocket } from '../../../src/island/transport/coordinator-socket.ts';
+import { type Tls, tlsOf } from '../../../src/listener/tls.ts';
 import { type Candidate, linkByCode, postJson } from '../../../src/net/lan/join-by-code.ts';
 import { joinerBegins, joinerFinishes } from '../../../src/net/lan/opaque-messages.ts';
 import { type CodeTried, OpaqueServer } from '../../../src/net/lan/opaque-server.ts';
 import { unseal } from '../../../src/net/lan/sealed.ts';
 import { type InvitationLink, readLink, writeLink } from '../../../src/protocol/invitation.ts';
-import { type Tls, tlsOf } from '../../../src/run/network/tls.ts';
 import { type Hosted, hosted, Puppet, RUN } from '../../coordinator/hosted.ts';
 
 /** Join codes with real coordinators and sockets, including man-in-the-middle attacks. */

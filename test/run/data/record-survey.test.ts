@@ -3,7 +3,7 @@ import { documentBatchesOf } from '../../../src/data/batches.ts';
 import { trainBpe } from '../../../src/data/bpe-training.ts';
 import type { Document } from '../../../src/data/text/corpus.ts';
 import { tokenize } from '../../../src/data/text/tokenized-text.ts';
-import { tokenizerOf } from '../../../src/island/node/data/preparation.ts';
+import { tokenizerOf } from '../../../src/data-loading/preparation.ts';
 import { sampleRecords } from '../../../src/run/data/record-sample.ts';
 import {
   contextFor,

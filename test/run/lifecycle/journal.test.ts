@@ -17,8 +17,8 @@ import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
 import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
 import { describeRecord } from '../../../src/report/describe-record.ts';
 import type { LiveRecord } from '../../../src/report/records.ts';
-import { readValidation, streamMetrics } from '../../../src/run/folder/metrics-file.ts';
 import { Journal, type JournalOptions } from '../../../src/run/lifecycle/journal.ts';
+import { readValidation, streamMetrics } from '../../../src/run-folder/metrics-file.ts';
 import { LogFile, logParts } from '../../../src/util/log-file.ts';
 
 const folders: string[] = [];

@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import { readRunFile } from '../../../src/config/run-file.ts';
-import { BENCHMARK_TRAINING } from '../../../src/run/estimate/benchmark.ts';
-import { flopPerStep, workloadOf } from '../../../src/run/market/workload.ts';
+import { BENCHMARK_TRAINING } from '../../../src/engine-choice/benchmark.ts';
+import { flopPerStep } from '../../../src/island/core/step-flop.ts';
+import { workloadOf } from '../../../src/run/market/workload.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { scratch, tinyRun } from '../../e2e/command.ts';
 

@@ -9,10 +9,10 @@ import { saveWeights } from '../../../src/ml/models/hugging-face.ts';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { requireWeights } from '../../../src/run/checkpoints/trained-model.ts';
-import { lockRun } from '../../../src/run/folder/run-lock.ts';
 import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
+import { lockRun } from '../../../src/run-folder/run-lock.ts';
 
 const NOVEL = readFileSync(path.resolve(import.meta.dirname, '../../../data/austen/persuasion.txt'), 'utf8');
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-prepare-'));

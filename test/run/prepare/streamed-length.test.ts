@@ -5,8 +5,8 @@ import { getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
-import { parquetOf, startDatasetHub, textsOf } from '../../config/hub/dataset-hub.ts';
 import { writeTinyBase } from '../../host/new-run/fixtures.ts';
+import { parquetOf, startDatasetHub, textsOf } from '../../hub/dataset-hub.ts';
 
 it('a fine-tune makes one estimated pass over a streamed data set, not over its cached sample', async () => {
   const [home, authorities] = [mkdtempSync(path.join(tmpdir(), 'heliotrope-epochs-')), getCACertificates()];

@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it, vi } from 'vitest';
 import { offerForTextReader, requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
-import { trustedFiles } from '../../../src/island/node/data/data-files.ts';
-import { tokenizerOf } from '../../../src/island/node/data/preparation.ts';
-import { openOwnText, openRunText } from '../../../src/island/node/data/run-data.ts';
+import { trustedFiles } from '../../../src/data-loading/data-files.ts';
+import { tokenizerOf } from '../../../src/data-loading/preparation.ts';
+import { openOwnText, openRunText } from '../../../src/data-loading/run-data.ts';
 import type { DataOffer } from '../../../src/protocol/delivery.ts';
 import { type OpenedRun, openRun, type RunOrigin } from '../../../src/run/lifecycle/open-run.ts';
 

@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { beforeEach, expect, it, onTestFinished } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
-import { recordInvitation } from '../../../src/run/folder/invitations-file.ts';
 import type { PreparedRun } from '../../../src/run/prepare/prepare-run.ts';
 import { findingsIn, writeFindings } from '../../../src/run/verification/findings-file.ts';
 import { basisOf, startVerification } from '../../../src/run/verification/start-verification.ts';
 import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
+import { recordInvitation } from '../../../src/run-folder/invitations-file.ts';
 
 let folder: string;
 const said: string[] = [];

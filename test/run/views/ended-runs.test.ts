@@ -1,8 +1,8 @@
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { lockRun } from '../../../src/run/folder/run-lock.ts';
 import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
+import { lockRun } from '../../../src/run-folder/run-lock.ts';
 import { newRuns, writeRun } from '../../host/api/fixtures.ts';
 
 it('rereads a run of another process periodically, not on every write', async () => {

@@ -1,4 +1,4 @@
-import type { Curve } from '../../../src/report/api/history.ts';
+import type { Curve } from '../../../src/api-schemas/history.ts';
 import {
   bytes,
   compact,

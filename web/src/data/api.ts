@@ -1,5 +1,5 @@
-import type { Problem } from '../../../src/report/api/access.ts';
-import type { RunCommand } from '../../../src/report/api/commands.ts';
+import type { Problem } from '../../../src/api-schemas/access.ts';
+import type { RunCommand } from '../../../src/api-schemas/commands.ts';
 import { afterExit, saved, savedResponse } from './saved.ts';
 
 export type { Problem };

@@ -1,6 +1,6 @@
-import type { Events } from '../../../src/report/api/history.ts';
-import type { IslandView } from '../../../src/report/api/islands.ts';
-import { isRoutine } from '../../../src/report/api/routine-events.ts';
+import type { Events } from '../../../src/api-schemas/history.ts';
+import type { IslandView } from '../../../src/api-schemas/islands.ts';
+import { isRoutine } from '../../../src/api-schemas/routine-events.ts';
 import { type IslandsQuery, islandPage } from '../../../src/run/views/island-page.ts';
 import type { Saved } from '../../../src/run/views/write-report.ts';
 

@@ -1,4 +1,4 @@
-import type { RunLine } from '../../../src/report/api/runs.ts';
+import type { RunLine } from '../../../src/api-schemas/runs.ts';
 
 type Shown = Pick<RunLine, 'run' | 'simulation'>;
 

@@ -1,6 +1,6 @@
+import type { IslandView } from '../../../src/api-schemas/islands.ts';
+import type { RunLine } from '../../../src/api-schemas/runs.ts';
 import { stepText } from '../../../src/protocol/run-file/endless.ts';
-import type { IslandView } from '../../../src/report/api/islands.ts';
-import type { RunLine } from '../../../src/report/api/runs.ts';
 import { describeEngine } from '../../../src/report/engine-text.ts';
 import { shownRunState, stateLabel } from '../../../src/report/state-text.ts';
 import { isOver, reasonText } from '../design/states.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/host/home/types.ts';
+  import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import { watthours } from '../../../src/util/format.ts';
   import { hours, power } from './units.ts';
 

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/host/home/types.ts';
+  import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import Icon from '../design/Icon.svelte';
   import Controls from './Controls.svelte';
   import Flow from './Flow.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/host/home/types.ts';
+  import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import type { PeriodTotals } from '../../../src/provider/overview/totals.ts';
   import { count, percent, watthours } from '../../../src/util/format.ts';
   import { credits } from './units.ts';

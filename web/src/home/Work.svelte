@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { HomeOverview } from '../../../src/host/home/types.ts';
+  import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import type { Problem } from '../data/api.ts';
   import Choice from '../design/Choice.svelte';
   import Message from '../design/Message.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Offer } from '../../../src/report/api/access.ts';
+  import type { Offer } from '../../../src/api-schemas/access.ts';
   import Sparkline from '../charts/Sparkline.svelte';
 
   /** The model that the visitor helps to train: its validation loss and its newest text. */

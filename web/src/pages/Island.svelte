@@ -1,7 +1,7 @@
 <script lang="ts">
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
-  import type { IslandDetail } from '../../../src/report/api/islands.ts';
-  import type { Timeline as Spans } from '../../../src/report/api/history.ts';
+  import type { IslandDetail } from '../../../src/api-schemas/islands.ts';
+  import type { Timeline as Spans } from '../../../src/api-schemas/history.ts';
   import { describeLinkQuality } from '../../../src/report/link-text.ts';
   import { bytes, compact, duration, gramsCO2e, integer, watthours } from '../charts/curves.ts';
   import DayCurve from '../charts/DayCurve.svelte';

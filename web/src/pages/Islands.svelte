@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Places } from '../../../src/report/api/islands.ts';
+  import type { Places } from '../../../src/api-schemas/islands.ts';
   import WorldMap from '../charts/WorldMap.svelte';
   import { integer } from '../charts/curves.ts';
   import { runPath } from '../data/api.ts';

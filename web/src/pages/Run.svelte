@@ -1,8 +1,8 @@
 <script lang="ts">
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
-  import type { Checkpoint, Curve, Timeline as Spans } from '../../../src/report/api/history.ts';
-  import type { Inference } from '../../../src/report/api/inference.ts';
-  import type { Site } from '../../../src/report/api/islands.ts';
+  import type { Checkpoint, Curve, Timeline as Spans } from '../../../src/api-schemas/history.ts';
+  import type { Inference } from '../../../src/api-schemas/inference.ts';
+  import type { Site } from '../../../src/api-schemas/islands.ts';
   import type { Rental } from '../../../src/market/server/schema.ts';
   import { compact, duration, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Timeline from '../charts/Timeline.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { RunLine } from '../../../src/report/api/runs.ts';
+  import type { RunLine } from '../../../src/api-schemas/runs.ts';
   import { shownRunState } from '../../../src/report/state-text.ts';
   import { isEndless } from '../../../src/protocol/run-file/endless.ts';
   import { compact, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';

@@ -1,3 +1,4 @@
+import { dataArePrivate } from '../../../data-loading/data-access.ts';
 import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { countFragments } from '../../../outer/shared-momentum.ts';
 import type { Transfer } from '../../../protocol/frame.ts';
@@ -6,7 +7,6 @@ import type { CoordinatorMessage } from '../../../protocol/messages.ts';
 import { readJob, unitOf } from '../../../protocol/run-file/job.ts';
 import { type Floats, release } from '../../../util/floats.ts';
 import { requireSameTerms, type Terms } from '../contract.ts';
-import { dataArePrivate } from '../data-access.ts';
 import { helloOf, readWelcome } from '../handshake.ts';
 import { islandMemoryNeed } from '../memory-need.ts';
 import type { IslandEffect, Welcome } from '../state.ts';

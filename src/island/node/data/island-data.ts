@@ -12,18 +12,11 @@ import {
 } from '../../../data/batches.ts';
 import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../../data/examples.ts';
 import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
-import type { DataOffer, WebFile } from '../../../protocol/delivery.ts';
-import { holdsOutOwn } from '../../../protocol/run-file/job.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../../util/errors.ts';
-import { integer } from '../../../util/format.ts';
-import { type DataAccess, dataArePrivate } from '../../core/data-access.ts';
-import type { DataPlatform } from '../../data/data-port.ts';
-import { type LoadedData, openDelivered, openDeliveredHeldOut } from '../../data/delivered-data.ts';
-import { ownFiles, trustedFiles } from './data-files.ts';
-import { streamedDatasetOf } from './hub-dataset-files.ts';
-import { isPacked } from './job-data.ts';
-import type { Preparation } from './preparation.ts';
+import { type DataAccess, dataArePrivate } from '../../../data-loading/data-access.ts';
+import { ownFiles, trustedFiles } from '../../../data-loading/data-files.ts';
+import { streamedDatasetOf } from '../../../data-loading/hub-dataset-files.ts';
+import { isPacked } from '../../../data-loading/job-data.ts';
+import type { Preparation } from '../../../data-loading/preparation.ts';
 import {
   type ExampleSubset,
   openOwnExamples,
@@ -32,8 +25,15 @@ import {
   openRunText,
   type Shard,
   type TextOptions,
-} from './run-data.ts';
-import { fetchWebFiles } from './web-files.ts';
+} from '../../../data-loading/run-data.ts';
+import { fetchWebFiles } from '../../../data-loading/web-files.ts';
+import type { DataOffer, WebFile } from '../../../protocol/delivery.ts';
+import { holdsOutOwn } from '../../../protocol/run-file/job.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../../util/errors.ts';
+import { integer } from '../../../util/format.ts';
+import type { DataPlatform } from '../../data/data-port.ts';
+import { type LoadedData, openDelivered, openDeliveredHeldOut } from '../../data/delivered-data.ts';
 
 interface TrainingData {
   readonly batches: BatchSource;

@@ -1,10 +1,10 @@
+import { dataArePrivate } from '../../../data-loading/data-access.ts';
 import type { Evaluation, StepResult } from '../../../ml/training/trainer.ts';
 import { measuresOf, noiseOf } from '../../../privacy/federated-analytics/measures.ts';
 import { withNoise } from '../../../privacy/federated-analytics/tally.ts';
 import { toPairs } from '../../../privacy/secure-sum/whole-numbers.ts';
 import { isQuestion } from '../../../protocol/run-file/job.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { dataArePrivate } from '../../core/data-access.ts';
 import type { Assignment, IslandTrainer } from '../../core/trainer-interface.ts';
 import { addAnswered, describeAnswered, readAnswered, requireEpsilon } from './answer-log.ts';
 import { ownNumbers } from './question-data.ts';

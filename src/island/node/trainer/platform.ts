@@ -1,6 +1,9 @@
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { stringify } from 'yaml';
+import { namedData, withData, withOwnData } from '../../../data-loading/data-access.ts';
+import { type Preparation, tokenizerOf } from '../../../data-loading/preparation.ts';
+import { isWebFile } from '../../../data-loading/web-files.ts';
 import { physicalMemoryBytes } from '../../../ml/engine/machine-memory.ts';
 import { nodeRuntime } from '../../../ml/engine/node-runtime.ts';
 import type { Provider, Runtime } from '../../../ml/engine/session.ts';
@@ -19,7 +22,6 @@ import { pyTorchReason } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { writeFileAtomic, writePiecesAtomic } from '../../../util/files.ts';
-import { namedData, withData, withOwnData } from '../../core/data-access.ts';
 import type { DataSizes } from '../../core/layout.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';
 import type { LoadedData } from '../../data/delivered-data.ts';
@@ -29,8 +31,6 @@ import type { DecoderRequest, OpenedDecoder, RolloutPlatform } from '../../train
 import type { Route } from '../../transport/route-search.ts';
 import { openIslandData } from '../data/island-data.ts';
 import { PieceFiles, piecesIn } from '../data/piece-files.ts';
-import { type Preparation, tokenizerOf } from '../data/preparation.ts';
-import { isWebFile } from '../data/web-files.ts';
 import { DataRequests } from '../transport/data-requests.ts';
 import { pyTorchDecoderFor, pyTorchEngineFor } from './pytorch-engine.ts';
 

@@ -5,8 +5,8 @@ import { weightFiles } from '../../../ml/models/shards.ts';
 import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
+import { isModelCompanionFile } from '../../../run-folder/model-files.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { isModelCompanionFile } from '../../folder/model-files.ts';
 import { type Exchanged, exchangedTensors, type Origin } from './exchanged-tensors.ts';
 
 /** An external (PyTorch) model on disk. Tensors are read lazily. */

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { checkEnergyPlan } from '../../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../../config/checks/outer-checks.ts';
-import { placeOfModel } from '../../../config/hub/model.ts';
+import { placeOfModel } from '../../../hub/model.ts';
 import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import { LazyArrays } from '../../../ml/tensor/tensor-source.ts';

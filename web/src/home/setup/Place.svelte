@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { SiteForm } from '../../../../src/host/home/site-form.ts';
+  import type { SiteForm } from '../../../../src/provider-page/site-form.ts';
   import type { Town } from '../../../../src/provider/setup/towns.ts';
   import { get, queryOf } from '../../data/api.ts';
   import { problemOf } from '../home.svelte.ts';

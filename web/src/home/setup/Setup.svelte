@@ -1,6 +1,6 @@
 <script lang="ts">
   import { tick } from 'svelte';
-  import type { SetupResponse, SiteForm } from '../../../../src/host/home/site-form.ts';
+  import type { SetupResponse, SiteForm } from '../../../../src/provider-page/site-form.ts';
   import { get, type Problem, send } from '../../data/api.ts';
   import Forecast from '../Forecast.svelte';
   import { home, problemOf } from '../home.svelte.ts';

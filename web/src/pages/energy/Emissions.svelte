@@ -1,7 +1,7 @@
 <script lang="ts">
   import type { RunEnergy } from '../../../../src/coordinator/features/energy/run-energy.ts';
   import { qualityOfTotal } from '../../../../src/energy/figure.ts';
-  import type { Run } from '../../../../src/report/api/runs.ts';
+  import type { Run } from '../../../../src/api-schemas/runs.ts';
   import { gramsCO2e } from '../../charts/curves.ts';
   import QualityBadge from '../../design/QualityBadge.svelte';
 

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { untrack } from 'svelte';
-  import type { ISLAND_SORTS, Islands, IslandView } from '../../../../src/report/api/islands.ts';
+  import type { ISLAND_SORTS, Islands, IslandView } from '../../../../src/api-schemas/islands.ts';
   import { compact, integer, UNITS, watthours } from '../../charts/curves.ts';
   import { router } from '../../data/router.svelte.ts';
   import { ApiError, get, type Problem, queryOf, runPath } from '../../data/api.ts';

@@ -1,5 +1,5 @@
+import type { RunLine } from '../../../../src/api-schemas/runs.ts';
 import type { Account, DataList, Draft, DraftRequest, Preview } from '../../../../src/host/new-run/schema.ts';
-import type { RunLine } from '../../../../src/report/api/runs.ts';
 import type { Problem } from '../../data/api.ts';
 import { Resource } from '../../data/resource.svelte.ts';
 import { ask, problemIn, problemOf } from './client.ts';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Checkpoint } from '../../../../src/report/api/history.ts';
+  import type { Checkpoint } from '../../../../src/api-schemas/history.ts';
   import { integer } from '../../charts/curves.ts';
   import { runPath } from '../../data/api.ts';
   import { live } from '../../data/live.svelte.ts';

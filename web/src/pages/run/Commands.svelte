@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/report/api/runs.ts';
+  import type { Run } from '../../../../src/api-schemas/runs.ts';
   import { router } from '../../data/router.svelte.ts';
   import { command } from '../../data/api.ts';
   import ConfirmButton from '../../design/ConfirmButton.svelte';

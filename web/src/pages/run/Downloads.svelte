@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { DownloadFormat } from '../../../../src/report/api/inference.ts';
+  import type { DownloadFormat } from '../../../../src/api-schemas/inference.ts';
   import { runPath } from '../../data/api.ts';
   import Icon from '../../design/Icon.svelte';
 

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { DownloadFormat } from '../../../../src/report/api/inference.ts';
-  import type { Run } from '../../../../src/report/api/runs.ts';
+  import type { DownloadFormat } from '../../../../src/api-schemas/inference.ts';
+  import type { Run } from '../../../../src/api-schemas/runs.ts';
   import { shownRunState } from '../../../../src/report/state-text.ts';
   import { isEndless, stepText } from '../../../../src/protocol/run-file/endless.ts';
   import { asSentence, clockOf, dateOf, utcOf } from '../../data/text.ts';

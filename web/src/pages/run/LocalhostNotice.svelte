@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/report/api/runs.ts';
+  import type { Run } from '../../../../src/api-schemas/runs.ts';
   import Command from '../../design/Command.svelte';
 
   /** Explains that a host bound to localhost cannot accept other machines, and how to restart it. */

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import type { Curve } from '../../../../src/report/api/history.ts';
-  import type { Run } from '../../../../src/report/api/runs.ts';
+  import type { Curve } from '../../../../src/api-schemas/history.ts';
+  import type { Run } from '../../../../src/api-schemas/runs.ts';
   import Chart from '../../charts/Chart.svelte';
   import { X_AXES, type XAxis, selectXAxis, xAxesOf, canBeAxis, pick, rowsWith, smooth, compact, duration, gramsCO2e, integer, watthours } from '../../charts/curves.ts';
   import Lines, { type Line } from '../../charts/Lines.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Site } from '../../../../src/report/api/islands.ts';
+  import type { Site } from '../../../../src/api-schemas/islands.ts';
   import { integer } from '../../charts/curves.ts';
   import Scroll from '../../design/Scroll.svelte';
 

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { TaskScore } from '../../../../src/report/api/task-scores.ts';
+  import type { TaskScore } from '../../../../src/api-schemas/task-scores.ts';
   import { scoreText, taskSetupText } from '../../../../src/report/task-text.ts';
   import Scroll from '../../design/Scroll.svelte';
 

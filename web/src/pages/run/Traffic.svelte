@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Run } from '../../../../src/report/api/runs.ts';
+  import type { Run } from '../../../../src/api-schemas/runs.ts';
   import { bytes } from '../../charts/curves.ts';
   import { trafficText } from '../../data/text.ts';
 

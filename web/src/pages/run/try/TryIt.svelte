@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { Inference } from '../../../../../src/report/api/inference.ts';
+  import type { Inference } from '../../../../../src/api-schemas/inference.ts';
   import { integer } from '../../../charts/curves.ts';
   import TryImage from './TryImage.svelte';
   import TryRow from './TryRow.svelte';

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { InputColumn } from '../../../../../src/report/api/inference.ts';
+  import type { InputColumn } from '../../../../../src/api-schemas/inference.ts';
   import Prediction from './Prediction.svelte';
   import { Predicted } from './prediction.svelte.ts';
 

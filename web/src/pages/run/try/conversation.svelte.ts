@@ -1,4 +1,4 @@
-import type { ChatMessage, Generation, GenerationEvent } from '../../../../../src/report/api/inference.ts';
+import type { ChatMessage, Generation, GenerationEvent } from '../../../../../src/api-schemas/inference.ts';
 import { ApiError, postLines, runPath } from '../../../data/api.ts';
 
 export type Model = Generation['model'];

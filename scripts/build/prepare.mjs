@@ -1,0 +1,94 @@
+/**
+ * npm's `prepare` script: builds `dist/` for `npm pack` and for an install from a git URL. npm also runs it after
+ * `npm ci` and `npm install` in a clone, where it does nothing, because a clone runs its sources.
+ */
+import { spawnSync } from 'node:child_process';
+import {
+  copyFileSync,
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import path from 'node:path';
+import { findNode, installNode, ROOT, runNpm } from '../../bin/runtime.mjs';
+import { removeForwarding, writeForwarding } from '../forwarding.mjs';
+
+const { env } = process;
+const isRoot = (folder) => folder !== undefined && existsSync(folder) && realpathSync(folder) === realpathSync(ROOT);
+
+/**
+ * To prepare a git dependency, npm runs `npm install` in a temporary clone. That command inherits `--global`, so it
+ * installs no dependencies and replaces the package's global folder with a link to the temporary clone. The package
+ * is then unpacked through the link and deleted with the clone ("spawn sh ENOENT"). This restores the empty folder.
+ * Nothing else is lost with it, because all dependencies are bundled.
+ */
+function removeGlobalLink() {
+  const prefix = env.npm_config_global_prefix;
+  if (prefix === undefined) return;
+  const installed = path.join(prefix, process.platform === 'win32' ? '' : 'lib', 'node_modules/heliotrope');
+  if (!isRoot(installed) || !lstatSync(installed).isSymbolicLink()) return;
+  unlinkSync(installed);
+  mkdirSync(installed);
+}
+
+function check({ status, error }, step) {
+  if (status === 0) return;
+  process.stderr.write(`error: ${step} failed${error === undefined ? '; see above' : ` (${error.message})`}.\n`);
+  process.exit(1);
+}
+
+/** Large development dependencies that the build does not use. */
+const NOT_FOR_BUILD = [
+  ...['@20minutes/s3rver', '@biomejs/biome', '@huggingface/gguf', '@swc/core', 'assemblyscript', 'axe-core'],
+  ...['dependency-cruiser', 'modbus-serial', 'node', 'onnxruntime-node', 'playwright-core', 'vitest'],
+];
+/** Nothing is written to stdout, where `npm pack` prints the tarball's name. */
+const stdio = ['ignore', 2, 2];
+
+/** Installs the dependencies and the build tools at their locked versions, through a reduced copy of package.json. */
+function installBuildTools() {
+  const { workspaces: _, ...manifest } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
+  for (const name of NOT_FOR_BUILD) delete manifest.devDependencies[name];
+  const staging = mkdtempSync(path.join(ROOT, '.build-tools-'));
+  process.on('exit', () => rmSync(staging, { recursive: true, force: true }));
+  writeFileSync(path.join(staging, 'package.json'), JSON.stringify(manifest));
+  copyFileSync(path.join(ROOT, 'package-lock.json'), path.join(staging, 'package-lock.json'));
+  const flags = ['--include=dev', '--include=optional', '--ignore-scripts', '--package-lock', '--dry-run=false'];
+  const quiet = ['--prefer-offline', '--no-audit', '--no-fund', '--loglevel=error'];
+  check(runNpm(['install', '--prefix=.', ...flags, ...quiet], { cwd: staging, stdio }), 'installing the build tools');
+  rmSync(path.join(ROOT, 'node_modules'), { recursive: true, force: true });
+  renameSync(path.join(staging, 'node_modules'), path.join(ROOT, 'node_modules'));
+}
+
+async function build() {
+  if (!existsSync(path.join(ROOT, 'node_modules/vite'))) installBuildTools();
+  // Vite needs `require()` of ES modules: Node 20.19, 22.12 or later.
+  if (process.features.require_module !== true) await installNode();
+  // The output of a source file that no longer exists must not be packed.
+  const dist = path.join(ROOT, 'dist');
+  for (const name of existsSync(dist) ? readdirSync(dist) : [])
+    if (!name.startsWith('web')) rmSync(path.join(dist, name), { recursive: true });
+  const node = findNode() ?? process.execPath;
+  // Types are checked by `npm test`.
+  const compile = ['node_modules/typescript/bin/tsc', '--project', 'tsconfig.build.json', '--noCheck'];
+  check(spawnSync(node, ['scripts/build/build-web.mjs'], { cwd: ROOT, stdio }), 'building the dashboard');
+  writeForwarding(ROOT);
+  const compiled = spawnSync(node, compile, { cwd: ROOT, stdio });
+  // `postpack` cleans up after `npm pack`, and npm deletes its clone of a git URL. A linked clone must stay unchanged.
+  const isPacked = /^(pack|publish)$/.test(env.npm_command ?? '') || path.basename(ROOT).startsWith('git-clone');
+  if (!isPacked || compiled.status !== 0) removeForwarding(ROOT);
+  check(compiled, 'compiling src/');
+}
+
+const isOwnInstall = isRoot(env.npm_config_local_prefix) && /^(ci|install|update|rebuild)/.test(env.npm_command ?? '');
+// Set for the `npm install` in the temporary clone. npm runs this script again before it packs that clone.
+if (isOwnInstall && env._PACOTE_NO_PREPARE_ !== undefined) removeGlobalLink();
+if (!isOwnInstall) await build();

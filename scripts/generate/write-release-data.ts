@@ -1,0 +1,180 @@
+/**
+ * Writes test/fixtures/releases/COMMIT/data.tar.gz by running a released commit's own commands on loopback.
+ * `expected.json` inside holds what that commit reported about the data. All keys in it are throwaway.
+ *
+ * Usage: node scripts/generate/write-release-data.ts [COMMIT...]. The cluster tables need PostgreSQL.
+ */
+import { execFileSync } from 'node:child_process';
+import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { homedir, tmpdir } from 'node:os';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { gunzipSync } from 'node:zlib';
+import pg from 'pg';
+import { create } from 'tar';
+import { s3Options } from '../../src/coordinator/store/s3-blobs.ts';
+import { S3Client } from '../../src/coordinator/store/s3-client.ts';
+import { CliProcess, tinyRunFile } from '../../test/compat/cli-process.ts';
+import {
+  checkOut,
+  FOLDER_PLACEHOLDER,
+  fixturesOf,
+  MOVE_RUN_FILES,
+  RELEASES,
+  ROOT,
+} from '../../test/compat/releases.ts';
+import { startPostgres } from '../../test/services/postgres.ts';
+import { startS3 } from '../../test/services/s3.ts';
+import { findPostgres } from '../install/postgres.mjs';
+
+/** Long enough to be interrupted in the middle. */
+const INTERRUPTED_STEPS = 300;
+/** Omitted from the fixture: large, and regenerated from the other files. */
+const LEFT_OUT = ['**/report.html', '**/trace.json', '**/*-shm', '**/latest'];
+/** Preloaded, so that no fixture holds the name of the machine. */
+const RENAME_HOST = `import os from 'node:os'; import m from 'node:module'; os.hostname = () => 'fixture'; m.syncBuiltinESMExports();`;
+const HOME = ['--yes', '--lat', '48', '--lon', '8', '--time-zone', 'Europe/Berlin', '--mode', 'always'];
+
+class Writer {
+  readonly folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-fixture-'));
+  readonly #checkout: string;
+  readonly #started: CliProcess[] = [];
+
+  constructor(commit: string) {
+    this.#checkout = checkOut(commit);
+    this.write('text.txt', readFileSync(path.join(ROOT, 'data/austen/persuasion.txt'), 'utf8').slice(0, 12_000));
+  }
+
+  write(file: string, content: string | Uint8Array): string {
+    mkdirSync(path.dirname(path.join(this.folder, file)), { recursive: true });
+    writeFileSync(path.join(this.folder, file), content);
+    return file;
+  }
+
+  remove(...patterns: string[]): void {
+    for (const file of globSync(patterns, { cwd: this.folder }))
+      rmSync(path.join(this.folder, file), { recursive: true, force: true });
+  }
+
+  start(args: readonly string[], environment: NodeJS.ProcessEnv = {}): CliProcess {
+    const NODE_OPTIONS = `--import data:text/javascript,${encodeURIComponent(RENAME_HOST)}`;
+    const started = new CliProcess(this.#checkout, this.folder, args, { NODE_OPTIONS, ...environment });
+    this.#started.push(started);
+    return started;
+  }
+
+  async json(args: readonly string[], environment: NodeJS.ProcessEnv = {}) {
+    return JSON.parse(await this.start([...args, '--json'], environment).succeeds());
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.#started.map((each) => each.stop()));
+    rmSync(this.folder, { recursive: true, force: true });
+  }
+}
+
+/** A finished run, an interrupted run with the state of its island, and an archive of the interrupted run. */
+async function writeRuns(writer: Writer, hasServices: boolean) {
+  const finished = await writer.json(['train', writer.write('finished.yaml', tinyRunFile(40))]);
+  if (hasServices) await writer.start(['provide', ...HOME, '--roof', '8kW', '--battery', '10kWh']).succeeds();
+  const file = writer.write('interrupted.yaml', tinyRunFile(INTERRUPTED_STEPS));
+  const host = writer.start(['serve', file, '--port', '0', '--no-lan', '--tls', 'self-signed', '--jsonl']);
+  const link = await host.link();
+  const site = hasServices ? ['--site', 'home/site/site.yaml'] : [];
+  const island = writer.start(['join', link, '--name', 'attic', '--threads', '1', '--state', 'attic', ...site]);
+  await host.prints(/"kind":"checkpoint"/);
+  await host.stop('SIGINT');
+  await island.stop('SIGINT');
+  const interrupted = JSON.parse(readFileSync(path.join(writer.folder, 'runs/interrupted/summary.json'), 'utf8'));
+  if (interrupted.status !== 'interrupted') throw new Error('The run ended before it was interrupted. Try again.');
+  writer.remove('**/report.html');
+  await writer.start(['runs', 'export', 'interrupted', '--with-keys', '--out', 'archive.tar.gz']).succeeds();
+  const receipts = hasServices ? await writer.json(['receipts', 'interrupted']) : [];
+  return { finished, interrupted, link, receipts, evaluation: await writer.json(['eval', 'finished']) };
+}
+
+/** A market on which a tenant has paid a provider for one run. */
+async function writeMarket(writer: Writer) {
+  const market = writer.start(['market', 'serve', '--port', '0', '--runs', 'market']);
+  const url = ['--market', await market.prints(/--market '([^']+)'/)];
+  const as = (who: string) => ({ HELIOTROPE_HOME: path.join(writer.folder, who) });
+  const offer = ['--threads', '1', '--price', '5', '--notice', '1s', '--roof', 'none'];
+  const provider = writer.start(['provide', ...url, ...HOME, ...offer], as('provider'));
+  await provider.prints(/offered as/);
+  const { key } = await writer.json(['market', 'status', ...url], as('tenant'));
+  await writer.start(['ledger', 'top-up', `funds:${key}`, '5', '--runs', 'market']).succeeds();
+  const file = writer.write('rented.yaml', tinyRunFile(40));
+  await writer.json(['train', file, '--on', 'market', ...url, '--port', '0', '--budget', '2'], as('tenant'));
+  await provider.stop('SIGINT');
+  const statements = {
+    tenant: await writer.json(['ledger', 'statement', ...url], as('tenant')),
+    provider: await writer.json(['ledger', 'statement', ...url], as('provider')),
+  };
+  await market.stop('SIGINT');
+  return statements;
+}
+
+/** The database and the bucket of a host that was shut down in the middle of a run. */
+async function writeCluster(writer: Writer) {
+  const database = await startPostgres();
+  if (database === undefined) throw new Error('The cluster tables need PostgreSQL. `npm test` installs it.');
+  const s3 = await startS3();
+  const client = new pg.Client(database.url);
+  try {
+    const stores = ['--store', database.url, '--blobs', 's3://runs/all', '--runs', 'cluster-host'];
+    const host = writer.start(['serve', ...stores, '--port', '0', '--no-lan', '--data-root', '.'], s3.environment);
+    await host.prints(/hosting the runs/);
+    const file = writer.write('shared.yaml', tinyRunFile(INTERRUPTED_STEPS));
+    const { invitation } = await writer.json(['run', 'submit', file, '--runs', 'cluster-host']);
+    const island = writer.start(['join', invitation, '--name', 'barn', '--threads', '1', '--state', 'barn']);
+    await client.connect();
+    const query = 'SELECT 1 FROM helio_checkpoints WHERE committed = 1';
+    for (const deadlineMs = Date.now() + 300_000; (await client.query(query)).rows.length === 0; await sleep(10))
+      if (Date.now() > deadlineMs) throw new Error(`The run made no checkpoint:\n${island.stderr}`);
+    await host.stop('SIGTERM');
+    await island.stop('SIGINT');
+    await client.query(MOVE_RUN_FILES, [writer.folder, FOLDER_PLACEHOLDER]);
+    const dump = execFileSync(path.join(findPostgres()!, 'pg_dump'), ['--inserts', '--no-owner', database.url]);
+    // Without comments, psql commands and session settings, which differ between PostgreSQL versions.
+    writer.write('cluster/tables.sql', dump.toString().replace(/^(?:--|\\|SET |SELECT pg_catalog).*\n/gm, ''));
+    const bucket = new S3Client(s3Options('s3://runs', s3.environment), {});
+    const get = async (at: string) => Buffer.from((await bucket.request({ method: 'GET', at })).bytes);
+    for (const [, key] of (await get('?list-type=2')).toString().matchAll(/<Key>([^<]+)</g))
+      writer.write(`cluster/bucket/${key}`, await get(`/${key}`));
+    writer.remove('cluster-host');
+    return { link: invitation };
+  } finally {
+    await client.end();
+    await Promise.all([database.stop(), s3.stop()]);
+  }
+}
+
+/** Replaces the working folder in status files, and refuses a fixture that names any other folder of this machine. */
+function removeMachinePaths(folder: string): void {
+  const forbidden = [`${tmpdir()}/`, `${homedir()}/`, ROOT];
+  for (const name of globSync(['**/*', '**/.*/**'], { cwd: folder })) {
+    const file = path.join(folder, name);
+    if (!statSync(file).isFile()) continue;
+    if (name.endsWith('.json')) writeFileSync(file, readFileSync(file, 'utf8').replaceAll(folder, FOLDER_PLACEHOLDER));
+    const content = name.endsWith('.gz') ? gunzipSync(readFileSync(file)) : readFileSync(file);
+    const found = forbidden.find((text) => content.includes(text));
+    if (found !== undefined) throw new Error(`${name} holds the path ${found}.`);
+  }
+}
+
+const wanted = process.argv.slice(2);
+for (const { commit, hasServices } of RELEASES.filter((each) => wanted.length === 0 || wanted.includes(each.commit))) {
+  const writer = new Writer(commit);
+  try {
+    const runs = await writeRuns(writer, hasServices);
+    const services = hasServices ? { statements: await writeMarket(writer), cluster: await writeCluster(writer) } : {};
+    writer.write('expected.json', JSON.stringify({ ...runs, ...services }, null, 2));
+    writer.remove(...LEFT_OUT);
+    removeMachinePaths(writer.folder);
+    const file = path.join(fixturesOf(commit), 'data.tar.gz');
+    await create({ cwd: writer.folder, file, gzip: { level: 9 }, portable: true }, ['.']);
+    console.log(`${commit}: ${statSync(file).size} bytes`);
+  } finally {
+    await writer.close();
+  }
+}

@@ -1,0 +1,34 @@
+/**
+ * Generates schema/*.schema.json from the Zod schemas of user-written files. With `--check`, only verifies that they
+ * are current.
+ */
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { z } from 'zod';
+import { runFileSchema } from '../../src/config/run-file.ts';
+import { siteSchema } from '../../src/energy/site/site-schema.ts';
+import { templateSchema } from '../../src/meters/template/schema.ts';
+import { islandsSchema } from '../../src/plan/islands-file.ts';
+import { homesSchema } from '../../src/simulate/homes/homes-file.ts';
+import { worldSchema } from '../../src/simulate/world-file.ts';
+
+const SCHEMAS = {
+  'run.schema.json': { title: 'Heliotrope run file', schema: runFileSchema, reused: 'inline' },
+  'site.schema.json': { title: 'Heliotrope site file', schema: siteSchema, reused: 'inline' },
+  'homes.schema.json': { title: 'Heliotrope homes file', schema: homesSchema, reused: 'inline' },
+  'islands.schema.json': { title: 'Heliotrope islands file', schema: islandsSchema, reused: 'inline' },
+  'world.schema.json': { title: 'Heliotrope world file', schema: worldSchema, reused: 'inline' },
+  // Use references: the term schema recurs in the sums, products and alternatives of five source types.
+  'meter-template.schema.json': { title: 'Heliotrope meter template', schema: templateSchema, reused: 'ref' },
+} as const;
+
+for (const [name, { title, schema, reused }] of Object.entries(SCHEMAS)) {
+  const file = path.resolve(import.meta.dirname, '../../schema', name);
+  const text = `${JSON.stringify({ title, ...z.toJSONSchema(schema, { io: 'input', reused }) }, null, 2)}\n`;
+  if (!process.argv.includes('--check')) writeFileSync(file, text);
+  else if (existsSync(file) && readFileSync(file, 'utf8') === text) console.log(`schema/${name} is current`);
+  else {
+    console.log(`schema/${name} is stale: npm run schema`);
+    process.exitCode = 1;
+  }
+}

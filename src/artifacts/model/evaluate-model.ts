@@ -1,0 +1,279 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import path from 'node:path';
+import { refuseRl } from '../../config/checks/rl-checks.ts';
+import { openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
+import { storedJobOf } from '../../config/run-file.ts';
+import type { Batch, BatchList } from '../../data/batches.ts';
+import { exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
+import { isClassOf } from '../../data/images/image-folder.ts';
+import { findClassRoot, isFolder } from '../../data/images/listing.ts';
+import { namedData } from '../../data-loading/data-access.ts';
+import { ownFiles, trustedFiles } from '../../data-loading/data-files.ts';
+import { classesOf } from '../../data-loading/image-data.ts';
+import type { Preparation } from '../../data-loading/preparation.ts';
+import { type ExampleSubset, openOwnExamples, openRunExamples } from '../../data-loading/run-data.ts';
+import { type DeviceOption, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
+import { trainingOf } from '../../island/core/layout.ts';
+import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
+import type { SavedModel } from '../../ml/models/hugging-face.ts';
+import { isLanguage, isRegression, type LanguageConfig, modelForContext } from '../../ml/models/model.ts';
+import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
+import { Trainer } from '../../ml/training/trainer.ts';
+import { holdsOutOwn } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
+import { WITHHELD } from '../../run/prepare/shared-job.ts';
+import { findModel } from '../../run-folder/find-model.ts';
+import { HelioError } from '../../util/errors.ts';
+import { count, integer } from '../../util/format.ts';
+import { sanitized } from '../../util/terminal-text.ts';
+import { evaluateText, type PreferenceScores } from './evaluate-text.ts';
+import { type EvaluationText, heldOutText, type TextOptions, targetsOfText, textOfFiles } from './evaluation-text.ts';
+
+export interface EvalOptions extends TextOptions, DeviceOption {
+  readonly data?: readonly string[];
+}
+
+/** The examples of one file, which are also scored separately. */
+interface Part {
+  readonly file: string | undefined;
+  readonly batches: BatchList;
+}
+
+export interface ModelEvaluation {
+  /** The model's folder. */
+  readonly run: string;
+  /** Mean cross-entropy in nats or, for regression, mean squared error. */
+  readonly loss: number;
+  readonly perplexity?: number;
+  readonly bitsPerCharacter?: number;
+  readonly r2?: number;
+  readonly accuracy?: number;
+  readonly tokens: number;
+  readonly preferences?: PreferenceScores;
+  readonly data: readonly string[] | string;
+  /** The score of each file, if there are several. */
+  readonly files?: readonly { file: string | undefined; loss: number; accuracy?: number; tokens: number }[];
+}
+
+type Notify = (notice: string) => void;
+
+/** Evaluates a model on its run's held-out data or other data. Calls `onDataReady` before the forward passes. */
+export async function evaluateModel(
+  runs: string,
+  run: string,
+  options: EvalOptions,
+  notify: Notify,
+  onDataReady: () => void,
+  onProgress: (share: number) => void = () => {},
+): Promise<ModelEvaluation> {
+  const folder = await findModel(runs, run);
+  requireRunnableModel(folder);
+  const opened = openModel(folder);
+  try {
+    const { model } = opened;
+    const say: Notify = (notice) => notify(sanitized(notice, 2_000));
+    for (const notice of opened.notices ?? []) say(notice);
+    checkTextOptions(options, isLanguage(model));
+    const job = existsSync(path.join(folder, 'run.yaml')) ? storedJobOf(folder) : undefined;
+    if (job === undefined && !(isLanguage(model) && options.data !== undefined))
+      throw new HelioError(
+        'HELIO-1006',
+        `${folder} is not the folder of a run, so it has no held-out data.`,
+        'Pass the text to evaluate on: --data other.txt.',
+      );
+    if (options.data === undefined) {
+      refuseRl(job!, 'The held-out loss', "The run's summary.json has its held-out reward. Or pass --task or --data.");
+      requireDataHere(job!, run);
+    }
+    const isHostSample = options.data === undefined && holdsOutOwn(job!);
+    const data = options.data ?? 'held-out data of the run';
+    if (!isLanguage(model)) {
+      const parts = await heldOutExamples(job!, folder, options, notify);
+      if (isHostSample)
+        checkHostExamples(
+          job!,
+          run,
+          [...parts[0]!.batches].reduce((sum, batch) => sum + batch.count, 0),
+          notify,
+        );
+      onDataReady();
+      return { run: folder, ...(await evaluateExamples(job!, opened, parts)), data };
+    }
+    const text = await textFor(model, job, folder, options);
+    for (const notice of text.notices) say(notice);
+    if (isHostSample) checkHostExamples(job!, run, targetsOfText(text), notify);
+    onDataReady();
+    const { loss, ...counts } = await evaluateText(opened, text, job, folder, {
+      device: options.device,
+      notify: say,
+      onProgress,
+    });
+    const bitsPerCharacter = (loss / Math.LN2) * text.tokensPerCharacter;
+    return { run: folder, loss, perplexity: Math.exp(loss), bitsPerCharacter, ...counts, data };
+  } finally {
+    opened.close();
+  }
+}
+
+function checkTextOptions(options: EvalOptions, isText: boolean): void {
+  const given = (['context', 'field'] as const).find((name) => options[name] !== undefined);
+  if (given === undefined || (isText && options.data !== undefined)) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `--${given} applies only to text that is given with --data.`,
+    isText ? 'Add --data FILE, or remove it.' : 'Remove it.',
+  );
+}
+
+function textFor(
+  model: LanguageConfig,
+  job: Job | undefined,
+  folder: string,
+  options: EvalOptions,
+): Promise<EvaluationText> {
+  const { data, context = data === undefined ? job!.context : 1 } = options;
+  requireEngineFor(modelForContext(model, context));
+  const { tokenizer } = loadFolderTokenizer(tokenizerFolderOf(folder));
+  if (data === undefined) return heldOutText(job!, folder, tokenizer, options.tokens);
+  const positions = withFullContext(model).contextLength;
+  if (context > positions)
+    throw new HelioError(
+      'HELIO-1006',
+      `--context ${context} exceeds the model's context of ${positions} tokens.`,
+      `Pass at most ${positions}.`,
+    );
+  return textOfFiles(data, tokenizer, positions, options, job && 'field' in job.data ? job.data.field : undefined);
+}
+
+async function evaluateExamples(
+  job: Job,
+  { model, parameters }: SavedModel,
+  parts: readonly Part[],
+): Promise<Omit<ModelEvaluation, 'run' | 'data'>> {
+  const evaluator = await Trainer.create(
+    { ...trainingOf(job, model), precision: 'float32', runtime: nodeRuntime(), threads: availableParallelism() },
+    parameters,
+  );
+  const files = [];
+  let [lossSum, tokens, correct]: [number, number, number | undefined] = [0, 0, undefined];
+  for (const { file, batches } of parts) {
+    const part = await evaluator.evaluate(batches);
+    lossSum += part.lossSum;
+    tokens += part.tokens;
+    if (part.correct !== undefined) correct = (correct ?? 0) + part.correct;
+    files.push({
+      file,
+      loss: part.lossSum / part.tokens,
+      ...(part.correct === undefined ? {} : { accuracy: part.correct / part.tokens }),
+      tokens: part.tokens,
+    });
+  }
+  await evaluator.release();
+  const loss = lossSum / tokens;
+  const r2 = isRegression(model) ? 1 - loss / varianceOf(parts.flatMap(({ batches }) => [...batches])) : null;
+  return {
+    loss,
+    ...(r2 === null ? {} : { r2 }),
+    ...(correct === undefined ? {} : { accuracy: correct / tokens }),
+    tokens,
+    ...(files.length === 1 ? {} : { files }),
+  };
+}
+
+/** Throws if the model was shared without its data paths, because the data exist only on the original host. */
+function requireDataHere(job: Job, run: string): void {
+  if (!namedData(job).includes(WITHHELD)) return;
+  throw new HelioError(
+    'HELIO-1006',
+    `${run} is a shared model, which holds no data to evaluate it on.`,
+    `Pass your own data: \`heliotrope eval ${run} --data FILE\`.`,
+  );
+}
+
+/** With fewer held-out examples, a federation host's data file is taken to be only a sample of the columns. */
+const MIN_HOST_EXAMPLES = 10;
+
+/** In a federation the held-out data are at the sites, and the host's own file may be synthetic. */
+function checkHostExamples(job: Job, run: string, examples: number, notify: Notify): void {
+  const source = `${count(examples, 'example')} held out from the host's ${namedData(job)
+    .map((file) => path.basename(file))
+    .join(', ')}`;
+  const remedy = `For the sites' scores: \`heliotrope status ${run}\`. For data on this machine: \`heliotrope eval ${run} --data FILE\`.`;
+  if (examples < MIN_HOST_EXAMPLES)
+    throw new HelioError(
+      'HELIO-1006',
+      `The data of ${run} are private, and ${source} cannot measure its model.`,
+      remedy,
+    );
+  notify(sanitized(`Evaluating on ${source}, not on the sites' data. ${remedy}`));
+}
+
+/** The variance of the targets, averaged over outputs: the mean squared error of always predicting the mean. */
+function varianceOf(batches: readonly Batch[]): number {
+  const outputs = batches[0]!.targetShape[1] ?? 1;
+  const columns = Array.from({ length: outputs }, (_, j) =>
+    batches.flatMap(({ targets, count }) =>
+      Array.from({ length: count }, (_, row) => Number(targets[row * outputs + j])),
+    ),
+  );
+  const average = (values: readonly number[]): number => values.reduce((sum, x) => sum + x, 0) / values.length;
+  return average(
+    columns.map((column) => {
+      const mean = average(column);
+      return average(column.map((x) => (x - mean) ** 2));
+    }),
+  );
+}
+
+/** The run's held-out examples, or all examples of other files. */
+async function heldOutExamples(
+  job: Job,
+  folder: string,
+  { data, tokens = job.evaluation.tokens }: EvalOptions,
+  notify: Notify,
+): Promise<readonly Part[]> {
+  // The saved model predicts in the targets' original units, so they are not scaled.
+  const file = path.join(folder, 'preparation.json');
+  if (!existsSync(file))
+    throw new HelioError('HELIO-3001', `${folder} has no preparation.json.`, 'Restore the folder from a backup.');
+  const { targetScaling: _, ...preparation } = JSON.parse(readFileSync(file, 'utf8')) as Preparation & {
+    readonly kind: 'table';
+  };
+  const batch = job.batch / job.inner.microBatches;
+  const partOf = ({ set, rows }: ExampleSubset, file?: string): Part => {
+    if (rows.length > tokens)
+      notify(
+        `Evaluating a sample: ${integer(tokens)} of ${count(rows.length, 'example')}. For all, pass --tokens ${rows.length}.`,
+      );
+    return { file, batches: exampleEvaluationBatches(rowsOfSet(set), rows, batch, tokens) };
+  };
+  if (data === undefined) {
+    const run = await openRunExamples(job, preparation, trustedFiles(job, folder));
+    return [partOf(run.heldOut())];
+  }
+  const parts = [];
+  for (const paths of partsOf(job, preparation, data, notify)) {
+    const examples = await openOwnExamples(job, preparation, ownFiles(job, { kind: 'own', paths }));
+    for (const notice of examples.notices ?? []) notify(notice);
+    parts.push(partOf(examples, paths[0]));
+  }
+  return parts;
+}
+
+/** Each table or image folder is scored separately. A folder with splits contributes its test split. */
+function partsOf(
+  job: Job,
+  preparation: Preparation,
+  data: readonly string[],
+  notify: Notify,
+): readonly (readonly string[])[] {
+  if ('table' in job.data) return data.map((file) => [file]);
+  if (preparation.kind !== 'images' || !data.every(isFolder)) return [data];
+  return data.map((folder) => {
+    const { root, notices } = findClassRoot(folder, 'test', isClassOf(classesOf(preparation)));
+    for (const notice of notices) notify(notice);
+    return [root];
+  });
+}

@@ -1,0 +1,188 @@
+import { copyFileSync, existsSync, readdirSync } from 'node:fs';
+import path from 'node:path';
+import { changedBaseNotices, openModel } from '../../config/model-chain.ts';
+import { storedJobOf } from '../../config/run-file.ts';
+import { hubNameOf, placeOfModel } from '../../hub/model.ts';
+import { encodeGguf, type GgufType } from '../../ml/gguf/gguf.ts';
+import { ggufDifferences } from '../../ml/gguf/gguf-tokenizer.ts';
+import { baseReference } from '../../ml/models/adapter.ts';
+import { ADAPTER_CONFIG, ADAPTER_WEIGHTS } from '../../ml/models/adapter-config.ts';
+import { configReader } from '../../ml/models/config-reader.ts';
+import { saveWeights } from '../../ml/models/hugging-face.ts';
+import { isLanguage, needsPyTorch } from '../../ml/models/model.ts';
+import { isAdapterFolder } from '../../ml/models/model-folder.ts';
+import { saveOnnx } from '../../ml/models/onnx-file.ts';
+import { readText } from '../../ml/models/shards.ts';
+import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
+import { openSafetensors, writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
+import { outputsGraph } from '../../ml/training/training-graph.ts';
+import {
+  isExternalRun,
+  openLanguageModel,
+  requireOwnModel,
+  requireWeights,
+  type TrainedLanguageModel,
+  withTrainedContext,
+} from '../../run/checkpoints/trained-model.ts';
+import { isModelFile } from '../../run-folder/model-files.ts';
+import { findRun } from '../../run-folder/run-folder.ts';
+import { HelioError } from '../../util/errors.ts';
+import { makeFolder, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
+
+export type ExportFormat = 'transformers' | 'onnx' | 'gguf' | 'peft';
+
+export interface ExportOptions {
+  readonly format: ExportFormat;
+  readonly type: GgufType;
+  readonly out?: string;
+}
+
+/** Copies the files of an external PyTorch model as the run saved them. */
+export function copyExternal(folder: string, out: string | undefined): string {
+  requireWeights(folder);
+  const place = path.resolve(out ?? path.join(folder, 'transformers'));
+  makeFolder(place);
+  for (const name of readdirSync(folder).filter(isModelFile))
+    copyFileSync(path.join(folder, name), path.join(place, name));
+  return place;
+}
+
+function copyExternalAdapter(folder: string, out: string | undefined): string {
+  requireWeights(folder);
+  const files = [ADAPTER_CONFIG, ADAPTER_WEIGHTS];
+  if (!files.every((name) => existsSync(path.join(folder, name))))
+    throw new HelioError(
+      'HELIO-1006',
+      `${folder} has no adapter: its first island had no PEFT model, or an earlier version of the Python package.`,
+      'Export the trained tensors with --format transformers.',
+    );
+  const place = path.resolve(out ?? path.join(folder, 'adapter'));
+  makeFolder(place);
+  for (const name of files) copyFileSync(path.join(folder, name), path.join(place, name));
+  return place;
+}
+
+/** Converts a run's model to another library's format. Returns the output path. */
+export function writeModel(
+  run: string,
+  { format, type, out }: ExportOptions,
+  runs: string,
+  notify: (notice: string) => void,
+): string {
+  switch (format) {
+    case 'onnx':
+      return writeOnnx(findRun(runs, run), out);
+    case 'transformers':
+      return withOpened(runs, run, (trained) => writeTransformers(trained, out, notify));
+    case 'gguf':
+      return withOpened(runs, run, (trained) => writeGguf(trained, type, out, notify));
+    case 'peft':
+      return writePeft(findRun(runs, run), out, notify);
+  }
+}
+
+/** Opens a model lazily, so that only the tensor being written is in memory. */
+function withOpened(runs: string, run: string, work: (trained: TrainedLanguageModel) => string): string {
+  const trained = openLanguageModel(runs, run);
+  try {
+    return work(trained);
+  } finally {
+    trained.close();
+  }
+}
+
+function writeOnnx(folder: string, out: string | undefined): string {
+  requireWeights(folder);
+  requireOwnModel(folder);
+  const opened = openModel(folder);
+  try {
+    const model = withTrainedContext(folder, opened.model);
+    if (needsPyTorch(model))
+      throw new HelioError(
+        'HELIO-1006',
+        `Heliotrope writes ONNX only for models that its embedded engine computes, and this ${model.modelType} model needs PyTorch.`,
+        'Export with --format transformers, and convert that folder with `optimum-cli export onnx` if Optimum supports the model.',
+      );
+    const file = path.resolve(out ?? path.join(folder, 'model.onnx'));
+    const names = isLanguage(model) ? ONNX_NAMES : undefined;
+    saveOnnx(file, outputsGraph(model, 1, names), path.basename(folder), opened.parameters);
+    return file;
+  } finally {
+    opened.close();
+  }
+}
+
+/** The conventional input and output names of a language model. */
+const ONNX_NAMES = { input: 'input_ids', outputs: 'logits' };
+
+function writeTransformers(
+  trained: TrainedLanguageModel,
+  out: string | undefined,
+  notify: (notice: string) => void,
+): string {
+  const folder = path.resolve(out ?? path.join(trained.folder, 'transformers'));
+  saveWeights(folder, trained, tokenIdsOf(trained.tokenizer));
+  saveTokenizer(folder, trained.model, trained);
+  if (needsPyTorch(trained.model))
+    notify(`for a GGUF file, run in a clone of llama.cpp: ${conversionCommand(folder, 'bf16')}`);
+  return folder;
+}
+
+const conversionCommand = (folder: string, type: string): string =>
+  `python convert_hf_to_gguf.py "${folder}" --outtype ${type}`;
+
+function writeGguf(
+  trained: TrainedLanguageModel,
+  type: GgufType,
+  out: string | undefined,
+  notify: (notice: string) => void,
+): string {
+  const { folder, model, parameters } = trained;
+  const name = path.basename(folder);
+  const file = path.resolve(out ?? path.join(folder, `${name}-${type}.gguf`));
+  try {
+    writePiecesAtomic(file, encodeGguf(model, parameters, trained, name, type));
+  } catch (error) {
+    if (!(error instanceof HelioError) || error.code !== 'HELIO-1006') throw error;
+    const convert = `${conversionCommand(path.resolve(folder, 'transformers'), type)} --outfile "${file}"`;
+    const commands = `To use llama.cpp's converter, run \`heliotrope export "${folder}"\`, then in a clone of llama.cpp: \`${convert}\`.`;
+    throw new HelioError(error.code, error.what, needsPyTorch(model) ? commands : `${error.remedy} ${commands}`);
+  }
+  for (const difference of ggufDifferences(trained)) notify(difference);
+  return file;
+}
+
+/** Exports a run's LoRA adapters, with a reference to their base model. */
+function writePeft(folder: string, out: string | undefined, notify: (notice: string) => void): string {
+  if (isExternalRun(folder)) return copyExternalAdapter(folder, out);
+  const adapter = path.join(folder, 'adapter');
+  if (!existsSync(path.join(adapter, 'adapter_config.json'))) {
+    throw new HelioError(
+      'HELIO-1006',
+      `${folder} has no adapters: it did not train with model.lora.`,
+      'Export the whole model with --format transformers.',
+    );
+  }
+  const named = storedJobOf(folder).model.base!;
+  const base = placeOfModel(named, folder);
+  for (const notice of changedBaseNotices(adapter, base)) notify(notice);
+  // The base may have moved with the run. If it is an adapter, the saved config names the model below it.
+  const reference = existsSync(base) && !isAdapterFolder(base) ? baseReference(hubNameOf(named) ?? base) : {};
+  const configFile = path.join(adapter, ADAPTER_CONFIG);
+  const { json } = configReader(readText(configFile), configFile);
+  const target = path.resolve(out ?? adapter);
+  const { tensors, close } = openSafetensors(path.join(adapter, ADAPTER_WEIGHTS));
+  try {
+    // Earlier releases also listed targets that were not trained.
+    const names = [...tensors.keys()];
+    const targets = [json.target_modules]
+      .flat()
+      .filter((each) => names.some((name) => name.includes(`.${String(each)}.lora_`)));
+    if (target !== path.resolve(adapter)) writeSafetensors(path.join(target, ADAPTER_WEIGHTS), tensors);
+    const config = { ...json, ...reference, target_modules: targets };
+    writeFileAtomic(path.join(target, ADAPTER_CONFIG), `${JSON.stringify(config, null, 2)}\n`);
+  } finally {
+    close();
+  }
+  return target;
+}

@@ -1,0 +1,96 @@
+/** Publishes an exported model and its card on the Hugging Face Hub. */
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { storedJobOf } from '../../config/run-file.ts';
+import { namedData } from '../../data-loading/data-access.ts';
+import { type UploadFile, type UploadTarget, uploadToHub } from '../../hub/upload.ts';
+import { isModelFile } from '../../run-folder/model-files.ts';
+import { readJson } from '../../util/files.ts';
+import { markdownCode } from '../../util/markdown.ts';
+import type { ExportFormat } from './export-model.ts';
+
+export interface Push {
+  /** The run's folder. */
+  readonly folder: string;
+  readonly format: ExportFormat;
+  /** The exported file or folder. */
+  readonly out: string;
+  readonly isPublic: boolean;
+  readonly say: (sentence: string) => void;
+}
+
+/** Libraries would load weights of an earlier upload, sharded differently, instead of the new ones. */
+const FULL_WEIGHTS = /^model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
+
+/** @returns the repository's URL @throws HelioError HELIO-3008 */
+export function pushModel(target: UploadTarget, { folder, format, out, isPublic, say }: Push): Promise<string> {
+  const card = cardFor(folder, format, target.repo, path.basename(out));
+  const files = exportedFiles(folder, format, out).map((each) => withoutLocalBase(each, say));
+  return uploadToHub(target, {
+    files: [...files, ...(card === undefined ? [] : [{ name: 'README.md', text: card }])],
+    title: `Upload ${path.basename(folder)} (${format})`,
+    supersedes: (name) => format === 'transformers' && FULL_WEIGHTS.test(name),
+    isPublic,
+    say,
+  });
+}
+
+/** Lists model files only: `--out` may name a folder that holds anything else. */
+function exportedFiles(folder: string, format: ExportFormat, out: string): readonly UploadFile[] {
+  const inFolder = (name: string): boolean => isModelFile(name) && (format !== 'peft' || name.startsWith('adapter_'));
+  const files = statSync(out).isDirectory()
+    ? readdirSync(out).flatMap((name) => (inFolder(name) ? [path.join(out, name)] : []))
+    : [out, ...(format === 'onnx' ? [`${out}.data`, ...onnxCompanions(folder)] : [])].filter((file) =>
+        existsSync(file),
+      );
+  return files.map((file) => ({ name: path.basename(file), file }));
+}
+
+/** An adapter of a local base names it by an absolute path, which is private and of no use on another machine. */
+function withoutLocalBase(upload: UploadFile, say: Push['say']): UploadFile {
+  if (upload.name !== 'adapter_config.json' || !('file' in upload)) return upload;
+  const config = readJson<Readonly<Record<string, unknown>>>(upload.file);
+  const base = config?.base_model_name_or_path;
+  if (typeof base !== 'string' || !path.isAbsolute(base)) return upload;
+  const name = path.basename(base);
+  say(`the base model ${base} is not uploaded; the adapter's users need a copy, which its config calls "${name}"`);
+  return { name: upload.name, text: `${JSON.stringify({ ...config, base_model_name_or_path: name }, null, 2)}\n` };
+}
+
+/** An ONNX graph takes encoded inputs, so its user needs the tokenizer or the table and image preprocessing. */
+const onnxCompanions = (folder: string): readonly string[] =>
+  ['tokenizer.json', 'preparation.json'].map((name) => path.join(folder, name));
+
+const USAGE: Readonly<Record<Exclude<ExportFormat, 'transformers'>, (repo: string, file: string) => string>> = {
+  peft: (repo) =>
+    `\`\`\`python\nfrom peft import AutoPeftModelForCausalLM\nmodel = AutoPeftModelForCausalLM.from_pretrained("${repo}")\n\`\`\``,
+  gguf: (repo) => `\`\`\`sh\nllama-cli -hf ${repo}\n\`\`\``,
+  onnx: (_, file) => `Load ${markdownCode(file)} with ONNX Runtime.`,
+};
+
+function adapterUsage(usage: string, repo: string): string {
+  const loader = /AutoModel\w*/.exec(usage)![0];
+  return `\`\`\`python\nfrom transformers import ${loader}\nmodel = ${loader}.from_pretrained("${repo}")  # needs peft\n\`\`\``;
+}
+
+/** The run's model card, adapted to the repository and format, and without paths of this machine. */
+function cardFor(folder: string, format: ExportFormat, repo: string, file: string): string | undefined {
+  const source = path.join(folder, 'README.md');
+  if (!existsSync(source)) return undefined;
+  let card = readFileSync(source, 'utf8').replaceAll('from_pretrained(".")', `from_pretrained("${repo}")`);
+  // `AutoPeftModelForCausalLM` cannot load a base that needs another class, but that class loads adapters too.
+  if (format !== 'transformers')
+    card = card
+      .replace(/^library_name: .*$/m, `library_name: ${format}`)
+      .replace(/; they are merged into these weights and also saved separately in `adapter\/`/, '')
+      .replace(/```python\nfrom transformers .*?```/s, (usage) =>
+        format === 'peft' && !usage.includes('AutoModelForCausalLM')
+          ? adapterUsage(usage, repo)
+          : USAGE[format](repo, file),
+      );
+  if (!existsSync(path.join(folder, 'run.yaml'))) return card;
+  const job = storedJobOf(folder);
+  for (const place of [...namedData(job), job.model.base ?? ''])
+    if (path.isAbsolute(place)) card = card.replaceAll(markdownCode(place), () => markdownCode(path.basename(place)));
+  return card;
+}

@@ -1,0 +1,57 @@
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { HelioError } from '../util/errors.ts';
+
+/**
+ * Where an island's training data comes from:
+ * - `delivered`: downloaded from the coordinator.
+ * - `own`: the owner's local files.
+ * - `shared`: the run's files, on a disk shared with the coordinator. `train` passes the paths to the islands that it
+ * starts; a coordinator message never names a file.
+ */
+export type DataAccess =
+  | { readonly kind: 'delivered' }
+  | {
+      readonly kind: 'own';
+      readonly paths: readonly string[];
+      /** The log of answered analytics queries, and the owner's total privacy budget. */
+      readonly answers?: { readonly file: string; readonly mostEpsilon?: number | undefined };
+    }
+  | { readonly kind: 'shared'; readonly data: Job['data']; readonly folder: string };
+
+/** A job's files, folders and globs. For images: a folder, or images and then labels. Empty for external models. */
+export function namedData({ data }: Pick<Job, 'data'>): readonly string[] {
+  if ('paths' in data) return data.paths;
+  if ('table' in data) return data.table;
+  if (!('images' in data)) return [];
+  return data.labels === undefined ? [data.images] : [data.images, data.labels];
+}
+
+/** A copy of the job with different files, in the order of {@link namedData}. */
+export function withData(job: Job, files: readonly string[]): Job {
+  if ('paths' in job.data) return { ...job, data: { ...job.data, paths: [...files] } };
+  if ('table' in job.data) return { ...job, data: { ...job.data, table: [...files] } };
+  if (!('images' in job.data)) return job;
+  const [images, labels] = files;
+  const { labels: _, ...data } = job.data;
+  return { ...job, data: { ...data, images: images!, ...(labels === undefined ? {} : { labels }) } };
+}
+
+/** A copy of the job that uses the owner's files instead of the run's. */
+export function withOwnData(job: Job, paths: readonly string[]): Job {
+  if ('images' in job.data && (paths.length < 1 || paths.length > 2)) {
+    throw new HelioError(
+      'HELIO-1006',
+      `The run trains on images, but --data lists ${paths.length} paths.`,
+      'Pass one folder with a subfolder of PNG or JPEG images for each class. For IDX files, pass --data twice: the images, then their labels.',
+    );
+  }
+  return withData(job, paths);
+}
+
+/** The error for an island without local data in a run that distributes none. */
+export const dataArePrivate = (): HelioError =>
+  new HelioError(
+    'HELIO-1007',
+    'This run does not distribute data: each island trains on its own files, and this island has none.',
+    'Join with your own files: heliotrope join LINK --data ./my-texts',
+  );

@@ -1,0 +1,149 @@
+/** Loads a job's images: class folders of PNG and JPEG files, or a pair of IDX files. */
+import { existsSync } from 'node:fs';
+import { type ExampleSet, isHeldOut, type Scaling } from '../data/examples.ts';
+import { readIdx } from '../data/images/idx.ts';
+import { type ImageFormat, readImageFolders } from '../data/images/image-folder.ts';
+import { isFolder } from '../data/images/listing.ts';
+import type { ImageListing } from '../data/images/original-listing.ts';
+import { quoted } from '../formats/problems.ts';
+import { heldOutShare } from '../protocol/run-file/job.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { HelioError } from '../util/errors.ts';
+
+export interface ImagePreparation {
+  readonly kind: 'images';
+  /** Per-channel mean and standard deviation. */
+  readonly scaling: Scaling;
+  /** [channels, height, width]; their product for an MLP. */
+  readonly shape: readonly number[];
+  readonly outputs: number;
+  /** The images' size and color format. Missing in runs of version 0.1.0. */
+  readonly format?: ImageFormat;
+  /** The files that the run began with, if its images are in folders. */
+  readonly listing?: ImageListing | undefined;
+}
+
+export interface JobImages {
+  /** In the shape of the model's input, not yet standardized. */
+  readonly set: ExampleSet;
+  readonly channels: number;
+  readonly format: ImageFormat | undefined;
+  readonly listing: ImageListing | undefined;
+  readonly notices: readonly string[];
+}
+
+/** Number of CNN stages if the run file does not set them. */
+const DEFAULT_STAGES = 2;
+
+/**
+ * @param files folders, or an IDX image file and an IDX label file
+ * @param given the preprocessing of an existing run
+ * @throws HelioError HELIO-1003 if the images cannot be read or do not match the run
+ */
+export async function readImages(job: Job, files: readonly string[], given?: ImagePreparation): Promise<JobImages> {
+  const { model, data } = job;
+  const size = 'images' in data ? data.size : undefined;
+  const read = files.every(isFolder)
+    ? await readImageFolders(files, {
+        format: given && imageFormatOf(given),
+        listing: given?.listing,
+        size: typeof size === 'number' ? { height: size, width: size } : size,
+        // Each CNN stage halves the height and width.
+        sideMultiple: model.architecture === 'cnn' ? 2 ** (model.stages?.length ?? DEFAULT_STAGES) : 1,
+      })
+    : { ...readIdxPair(files, given, size !== undefined), listing: undefined };
+  const { set, format } = read;
+  return {
+    set: model.architecture === 'mlp' ? { ...set, shape: [productOf(set.shape)] } : set,
+    channels: format.channels,
+    format: given === undefined ? format : given.format,
+    listing: (given ?? read).listing,
+    notices: [...read.notices, ...(given === undefined ? splitNotices(job, set, format) : [])],
+  };
+}
+
+const productOf = (shape: readonly number[]): number => shape.reduce((product, side) => product * side, 1);
+const numbered = (count: number): readonly string[] => Array.from({ length: count }, (_, label) => String(label));
+
+/** Names of the classes, by label. */
+export const classesOf = ({ format, outputs }: ImagePreparation): readonly string[] =>
+  format?.classes ?? numbered(outputs);
+
+/**
+ * The format that new images are converted to.
+ *
+ * @throws HelioError HELIO-1003 for an MLP of version 0.1.0 whose images were not square: it stored only their area
+ */
+export function imageFormatOf({ format, shape, scaling, outputs }: ImagePreparation): ImageFormat {
+  if (format !== undefined) return format;
+  const channels = scaling.mean.length;
+  const area = productOf(shape) / channels;
+  const [height, width] = shape.length === 3 ? shape.slice(1) : [Math.sqrt(area), Math.sqrt(area)];
+  if (Number.isInteger(height)) return { channels, height: height!, width: width!, classes: numbered(outputs) };
+  throw new HelioError(
+    'HELIO-1003',
+    `The run uses images of ${area} pixels, but did not store their height and width.`,
+    'Provide the images as an IDX file, or train the run again with this version.',
+  );
+}
+
+function readIdxPair(files: readonly string[], given: ImagePreparation | undefined, hasSize: boolean) {
+  const [images, labels] = files;
+  if (labels === undefined || files.some(isFolder)) {
+    const missing = files.find((file) => !existsSync(file));
+    throw new HelioError(
+      'HELIO-1003',
+      missing === undefined
+        ? `${files.join(' with ')} is neither a folder of images nor a pair of IDX files.`
+        : `${missing} does not exist.`,
+      'Pass a folder with one subfolder of PNG or JPEG images for each class, or two IDX files: the images, then their labels.',
+    );
+  }
+  if (hasSize && given === undefined)
+    throw new HelioError('HELIO-1003', 'data.size is set, but IDX images cannot be resized.', 'Remove data.size.');
+  const set = readIdx(images!, labels);
+  if (given !== undefined) {
+    if (set.outputs > given.outputs)
+      throw new HelioError(
+        'HELIO-1003',
+        `${labels} has the label ${set.outputs - 1}, but the run has ${given.outputs} classes, 0 to ${given.outputs - 1}.`,
+        "Remove those images, or add that class to the coordinator's data.",
+      );
+    checkIdxShape(images!, set.shape, given);
+  }
+  const [channels, height, width] = set.shape as [number, number, number];
+  const classes = given?.format?.classes ?? numbered(set.outputs);
+  const meanings = classes.slice(0, 10).map((name, label) => `${label} is ${quoted(name)}`);
+  const notices = classes.some((name, label) => name !== String(label))
+    ? [`IDX labels index the run's classes from 0: ${meanings.join(', ')}${classes.length > 10 ? ', …' : '.'}`]
+    : [];
+  return { set, format: { channels, height, width, classes }, notices };
+}
+
+/** @throws HelioError HELIO-1003 if the IDX images differ in shape from the run's */
+export function checkIdxShape(
+  file: string,
+  shape: readonly number[],
+  { format, shape: input }: ImagePreparation,
+): void {
+  const wanted = format === undefined ? input : [format.channels, format.height, format.width];
+  if (wanted.length === 1 ? productOf(shape) === wanted[0] : shape.join() === wanted.join()) return;
+  throw new HelioError(
+    'HELIO-1003',
+    `${file} has images of ${shape.join(' × ')} (channels × height × width), but the run expects ${wanted.join(' × ')}.`,
+    'Provide IDX images of that shape, or PNG or JPEG files, which are resized.',
+  );
+}
+
+/** Warns about a degenerate split. Every n-th image is held out, which removes whole classes if the files alternate. */
+function splitNotices(job: Job, { targets }: ExampleSet, { classes }: ImageFormat): readonly string[] {
+  const share = heldOutShare(job);
+  const [trained, heldOut] = [new Set<number>(), new Set<number>()];
+  for (const [row, label] of targets.entries()) (isHeldOut(row, share) ? heldOut : trained).add(Number(label));
+  const untrained = [...heldOut].find((label) => !trained.has(label));
+  const remedy = 'Change data.heldOut, or add images.';
+  if (untrained !== undefined) return [`All images of the class ${quoted(classes[untrained])} are held out. ${remedy}`];
+  return heldOut.size === 1 && trained.size > 1 && !job.data.private
+    ? [`All held-out images are of the class ${quoted(classes[[...heldOut][0]!])}. ${remedy}`]
+    : [];
+}

@@ -1,0 +1,62 @@
+import { END_OF_TEXT } from '../data/bpe-training.ts';
+import type { Scaling } from '../data/examples.ts';
+import type { TableLayout } from '../data/tables/layout.ts';
+import { type ReadOptions, TEXT_READER_VERSION } from '../data/text/corpus.ts';
+import type { FilesBeside } from '../data/tokenizer/special-tokens.ts';
+import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
+import { HelioError } from '../util/errors.ts';
+import type { ImagePreparation } from './image-data.ts';
+
+/** A run's data preprocessing. The host decides it once, sends it to every island and saves it with the model. */
+export type Preparation =
+  | {
+      readonly kind: 'text';
+      readonly tokenizerJson: string;
+      /** The other tokenizer files, such as tokenizer_config.json, verbatim. */
+      readonly beside?: FilesBeside;
+      readonly endOfText?: string;
+      /** The text reader version that the run started with. Default: 1. */
+      readonly reader?: number;
+    }
+  | {
+      readonly kind: 'table';
+      readonly layout: TableLayout;
+      readonly scaling: Scaling;
+      readonly shape: readonly number[];
+      readonly outputs: number;
+      /** For regression: how targets are scaled in training. Saved models predict in the original units. */
+      readonly targetScaling?: Scaling;
+    }
+  | ImagePreparation;
+
+export type TextPreparation = Preparation & { readonly kind: 'text' };
+
+export const tokenizerOf = ({ tokenizerJson, beside, endOfText }: TextPreparation): Tokenizer =>
+  loadTokenizer(tokenizerJson, "the run's tokenizer", {
+    ...(beside === undefined ? {} : { beside }),
+    ...(endOfText === undefined ? {} : { endOfText }),
+  });
+
+/**
+ * The options with which a run reads text.
+ *
+ * @param reader version, from the run's preparation
+ * @param tokenizer undefined before it is trained
+ * @throws HelioError HELIO-4006 if the reader version is newer than this program's
+ */
+export function readOptionsOf(reader: number | undefined, tokenizer: Tokenizer | undefined): ReadOptions {
+  const version = reader ?? 1;
+  if (version > TEXT_READER_VERSION)
+    throw new HelioError(
+      'HELIO-4006',
+      `The run reads its text with reader ${version}, and this Heliotrope has ${TEXT_READER_VERSION}.`,
+      'Install the version that the host has.',
+    );
+  if (tokenizer === undefined) return { version, addedTokens: { end: END_OF_TEXT } };
+  const begin = tokenizer.before.length === 1 ? tokenizer.tokenOf(tokenizer.before[0]!) : undefined;
+  return {
+    version,
+    hasChatTemplate: tokenizer.chatTemplate !== undefined,
+    addedTokens: { begin, end: tokenizer.endOfText },
+  };
+}

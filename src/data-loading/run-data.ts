@@ -1,0 +1,166 @@
+import { createHash } from 'node:crypto';
+import { statSync } from 'node:fs';
+import path from 'node:path';
+import {
+  applyScaling,
+  applyTargetScaling,
+  checkExamples,
+  type ExampleSet,
+  shardOfRows,
+  splitExamples,
+} from '../data/examples.ts';
+import type { Passages } from '../data/text/corpus.ts';
+import { checkPairing } from '../data/text/encode-pairs.ts';
+import { type TokenizedText, tokenizePassages } from '../data/text/tokenized-text.ts';
+import type { Tokenizer } from '../data/tokenizer.ts';
+import { heldOutShare } from '../protocol/run-file/job.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { checkText, openJobCorpus, openOwnPassages, readExamples, textNotices, tokensNeeded } from './job-data.ts';
+import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } from './preparation.ts';
+import type { DownloadOptions } from './web-files.ts';
+
+/** Encodes a run's data and splits it into shards, identically for local islands and for delivery to remote ones. */
+
+export interface Shard {
+  readonly index: number;
+  readonly count: number;
+}
+
+export type ExamplePreparation = Preparation & { readonly kind: 'table' | 'images' };
+
+/** Increment when the same text and tokenizer would produce different tokens. */
+const TOKENS_VERSION = 2;
+
+export interface TextOptions {
+  /** Folder for the tokens of large texts. */
+  readonly cache: string;
+  readonly onProgress: (share: number) => void;
+  /** Folder and size limit for downloading public files. Undefined disables downloads. */
+  readonly downloads?: Pick<DownloadOptions, 'folder' | 'mostBytes'> & Partial<Pick<DownloadOptions, 'down'>>;
+}
+
+export interface RunText {
+  /** Falls back to the whole training text if the shard is too small, as with fewer lines than islands. */
+  training(shard: Shard): TokenizedText;
+  heldOut(): TokenizedText;
+}
+
+/** @throws HelioError HELIO-1003 when the text is too short */
+export async function openRunText(
+  job: Job,
+  preparation: TextPreparation,
+  files: readonly string[],
+  options: TextOptions,
+): Promise<RunText> {
+  const tokenizer = tokenizerOf(preparation);
+  const corpus = await openJobCorpus(job, files, readOptionsOf(preparation.reader, tokenizer));
+  const tokensOf = tokenizing(job, preparation, tokenizer, options);
+  return {
+    training(shard) {
+      const own = tokensOf(corpus.shard(shard.index, shard.count), 'training', [heldOutShare(job), shard]);
+      const tokens =
+        own.tokens.length < tokensNeeded(job) ? tokensOf(corpus.training, 'whole', heldOutShare(job)) : own;
+      checkText(tokens.tokens.length, job, 'The training text');
+      return tokens;
+    },
+    heldOut() {
+      const heldOut = tokensOf(corpus.validation, 'validation', heldOutShare(job));
+      checkText(heldOut.tokens.length, job, 'The held-out text');
+      return heldOut;
+    },
+  };
+}
+
+/** Tokenizes all of an island owner's text. @param say reports what was dropped or guessed */
+export async function openOwnText(
+  job: Job,
+  preparation: TextPreparation,
+  files: readonly string[],
+  options: TextOptions,
+  say?: (notice: string) => void,
+): Promise<TokenizedText> {
+  const tokenizer = tokenizerOf(preparation);
+  const reading = readOptionsOf(preparation.reader, tokenizer);
+  const passages = await openOwnPassages(job, files, reading);
+  if (say !== undefined) for (const notice of textNotices(job, passages, reading)) say(notice);
+  const own = tokenizing(job, preparation, tokenizer, options)(passages, 'training', 'own');
+  checkText(own.tokens.length, job, 'The text of --data');
+  return own;
+}
+
+function tokenizing(job: Job, preparation: TextPreparation, tokenizer: Tokenizer, { cache, onProgress }: TextOptions) {
+  return (passages: Passages, part: string, of: unknown): TokenizedText => {
+    const key = JSON.stringify([
+      TOKENS_VERSION,
+      createHash('sha256').update(JSON.stringify(preparation)).digest('hex'),
+      'paths' in job.data ? (job.data.field ?? null) : null,
+      passages.files.map(({ file, bytes }) => [file, bytes, statSync(file).mtimeMs]),
+      of,
+    ]);
+    const checked: Passages = {
+      ...passages,
+      *documents() {
+        for (const document of passages.documents()) yield checkPairing(document, job.dpo !== undefined);
+      },
+    };
+    return tokenizePassages(tokenizer, checked, { folder: path.join(cache, part), key, onProgress });
+  };
+}
+
+export interface ExampleSubset {
+  readonly set: ExampleSet;
+  readonly rows: Uint32Array;
+  /** Warnings about data that was skipped, imputed or guessed while reading the island owner's files. */
+  readonly notices?: readonly string[];
+}
+
+export interface RunExamples {
+  /** Falls back to all training rows if the shard is empty. */
+  training(shard: Shard): ExampleSubset;
+  heldOut(): ExampleSubset;
+  /** Warnings about data that was skipped, imputed or guessed while reading the files. */
+  readonly notices?: readonly string[];
+}
+
+/** Applies the run's feature scaling if `scaled`. Throws HELIO-1003 if there are too few examples. */
+export async function openRunExamples(
+  job: Job,
+  preparation: ExamplePreparation,
+  files: readonly string[],
+  scaled = true,
+): Promise<RunExamples> {
+  const { set, notices = [] } = await (scaled
+    ? scaledExamples(job, preparation, files)
+    : readExamples(job, files, preparation));
+  const { training, validation } = splitExamples(set.count, heldOutShare(job));
+  checkExamples(training, 'The training part of the data');
+  return {
+    training({ index, count }) {
+      const part = shardOfRows(training, index, count);
+      return { set, rows: part.length > 0 ? part : training };
+    },
+    heldOut: () => ({ set, rows: validation }),
+    notices,
+  };
+}
+
+/** All of an island owner's examples, without a validation split. */
+export async function openOwnExamples(
+  job: Job,
+  preparation: ExamplePreparation,
+  files: readonly string[],
+): Promise<ExampleSubset> {
+  const own = preparation.kind === 'images' ? { ...preparation, listing: undefined } : preparation;
+  const { set, notices } = await scaledExamples(job, own, files);
+  const { training } = splitExamples(set.count, 0);
+  checkExamples(training, 'The training part of the data');
+  return { set, rows: training, notices };
+}
+
+async function scaledExamples(job: Job, preparation: ExamplePreparation, files: readonly string[]) {
+  const { set, notices = [] } = await readExamples(job, files, preparation);
+  applyScaling(set, preparation.scaling);
+  if (preparation.kind === 'table' && preparation.targetScaling !== undefined)
+    applyTargetScaling(set, preparation.targetScaling);
+  return { set, notices };
+}

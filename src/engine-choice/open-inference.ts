@@ -1,0 +1,118 @@
+/** Chooses the engine that runs a language model for evaluation, tasks, samples and chat. */
+
+import { availableParallelism } from 'node:os';
+import { findPytorch } from '../accelerator/install/environment.ts';
+import { nodeRuntime } from '../ml/engine/node-runtime.ts';
+import { EmbeddedInference } from '../ml/inference/embedded-inference.ts';
+import type { InferenceEngine } from '../ml/inference/inference-engine.ts';
+import { positionsOf } from '../ml/models/family.ts';
+import {
+  type LanguageConfig,
+  modelForContext,
+  needsPyTorch,
+  parametersOf,
+  titleOf,
+  withContext,
+} from '../ml/models/model.ts';
+import type { Quantization } from '../ml/models/quantization.ts';
+import type { PyTorchChoice } from '../ml/pytorch/engine-choice.ts';
+import { forInference, PyTorchInference } from '../ml/pytorch/pytorch-inference.ts';
+import { countParameters, type ParameterArrays } from '../ml/tensor/parameters.ts';
+import { HelioError } from '../util/errors.ts';
+import { requirePyTorch } from './local-devices.ts';
+import { MACHINE } from './select-engine.ts';
+
+export const INFERENCE_DEVICES = ['auto', 'cpu'] as const;
+
+export interface DeviceOption {
+  readonly device?: (typeof INFERENCE_DEVICES)[number] | undefined;
+}
+
+export interface InferenceOptions extends DeviceOption {
+  /**
+   * `scores` computes in float32, and the weights' files must stay open until the engine is released. `text` may round
+   * to save time and memory, and reads all weights at once.
+   */
+  readonly purpose: 'scores' | 'text';
+  /** Default: all cores. */
+  readonly threads?: number;
+  /** How the embedded engine holds the weights for `text`. Called only if that engine is chosen. Default: float32. */
+  readonly quantization?: () => Quantization;
+  /** Receives what affects the result or its speed, such as rounded weights. */
+  readonly notify?: ((notice: string) => void) | undefined;
+  readonly onLoading?: (() => void) | undefined;
+}
+
+/** From this size on, a GPU saves more time than PyTorch takes to start. */
+const MIN_GPU_PARAMETERS = 300_000_000;
+
+/**
+ * The model with all its positions, whatever length it was fine-tuned on. The embedded engine ends at a sliding
+ * attention window, so PyTorch takes over if `tokens` exceed that and it is installed.
+ */
+export function withFullContext(model: LanguageConfig, tokens = Number.POSITIVE_INFINITY): LanguageConfig {
+  const full = findPytorch(process.env) === undefined ? model : modelForContext(model, tokens);
+  const window = 'slidingWindow' in full ? full.slidingWindow : undefined;
+  return withContext(full, Math.min(positionsOf(full), window ?? Number.POSITIVE_INFINITY));
+}
+
+/** @throws HelioError HELIO-2003 if the model needs PyTorch, and this machine has none */
+export function requireEngineFor(model: LanguageConfig, then = 'try again'): void {
+  if (!needsPyTorch(model) || findPytorch(process.env) !== undefined) return;
+  throw new HelioError(
+    'HELIO-2003',
+    `This ${titleOf(model)}${model.unsupported === undefined ? '' : ` with ${model.unsupported}`} runs only in PyTorch, which is not installed.`,
+    `Run \`heliotrope pytorch install\`, then ${then}.`,
+  );
+}
+
+/** PyTorch for a model that needs it, or for a large one if PyTorch has a GPU. Undefined for the embedded engine. */
+export async function pyTorchFor(
+  model: LanguageConfig,
+  { device = 'auto', notify = () => {} }: Pick<InferenceOptions, 'device' | 'notify'>,
+): Promise<PyTorchChoice | undefined> {
+  requireEngineFor(model);
+  const select = () => requirePyTorch(`the model is a ${titleOf(model)}`, { say: notify }, { device });
+  if (needsPyTorch(model)) return select().catch((error: unknown) => Promise.reject(forInference(error)));
+  const isLarge = countParameters(parametersOf(model)) >= MIN_GPU_PARAMETERS;
+  if (!isLarge || device === 'cpu' || findPytorch(process.env) === undefined) return undefined;
+  if ((await MACHINE.gpus(process.env)).length === 0) return undefined;
+  try {
+    const choice = await select();
+    return choice.device === 'cpu' ? undefined : choice;
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    notify('PyTorch does not work here, so the model runs on the CPU. `heliotrope doctor` shows why.');
+    return undefined;
+  }
+}
+
+/** @throws HelioError HELIO-2003 if a required PyTorch is missing, or the model does not fit in memory */
+export async function openInference(
+  model: LanguageConfig,
+  parameters: ParameterArrays,
+  options: InferenceOptions,
+): Promise<InferenceEngine> {
+  const { purpose, threads = availableParallelism(), notify, onLoading } = options;
+  const choice = await pyTorchFor(model, options);
+  if (choice === undefined) {
+    const engine = new EmbeddedInference(
+      { runtime: nodeRuntime(), threads, model, parameters },
+      options.quantization?.(),
+    );
+    if (purpose === 'text') await engine.loadGenerator();
+    return engine;
+  }
+  const isExact = purpose === 'scores';
+  const engine = await PyTorchInference.create(choice, { model, parameters, threads, isExact, onLoading });
+  const { deviceName, storage } = engine.placement;
+  const isOnCpu = deviceName === 'the CPU';
+  if (isOnCpu && choice.device !== 'cpu')
+    notify?.("The model does not fit in the GPU's free memory, so it runs on the CPU.");
+  if (storage !== 'stored') {
+    const remedy = isOnCpu ? '' : ' `heliotrope eval --device cpu` uses main memory instead.';
+    const effect = isExact ? ` Compare only scores of the same precision.${remedy}` : '';
+    notify?.(`The weights are rounded to ${storage} to fit in the free memory of ${deviceName}.${effect}`);
+  }
+  return engine;
+}

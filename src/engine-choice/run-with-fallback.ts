@@ -1,0 +1,69 @@
+import { minParameterCounts } from '../island/core/memory-need.ts';
+import type { RunPreview } from '../island/core/platform.ts';
+import { type NodeIslandOptions, runIsland } from '../island/node/run-island.ts';
+import type { Ending } from '../island/runtime.ts';
+import { checkPyTorchJob } from '../ml/pytorch/check-job.ts';
+import { type EngineChoice, FALLBACK_NOTICE } from '../ml/pytorch/engine-choice.ts';
+import { pyTorchReason } from '../protocol/run-file/requirements.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { type ErrorCode, HelioError } from '../util/errors.ts';
+import { EMBEDDED_CPU, isEmbeddedCpu, type Selection } from './selection.ts';
+
+/** The engine rejected the model, lacks a device or memory, or crashed. */
+const ENGINE_ERRORS: readonly ErrorCode[] = ['HELIO-2001', 'HELIO-2003', 'HELIO-2005'];
+
+/** A smaller base reaches an island on the host's machine sooner than Python can check it. */
+const MIN_LOCALLY_CHECKED_PARAMETERS = 1e9;
+
+interface Options extends Omit<NodeIslandOptions, 'device' | 'engine' | 'review'> {
+  /** Selects again, for a run that turns out to need PyTorch. */
+  readonly selectPyTorch?: (job: Job) => Promise<Selection>;
+}
+
+const choiceOf = ({ pytorch, mayFallBack }: Selection): EngineChoice | undefined =>
+  pytorch && { kind: 'pytorch', ...pytorch, fallBack: mayFallBack };
+
+function isWorthChecking({ job, role }: RunPreview, { data }: Options): boolean {
+  // The check sizes training, which needs more memory than generation.
+  if (role === 'rollout') return false;
+  const { trained = 0, frozen = 0 } = minParameterCounts(job) ?? {};
+  return data.kind !== 'shared' || trained + frozen >= MIN_LOCALLY_CHECKED_PARAMETERS;
+}
+
+/**
+ * Runs an island on the selected engine. If that fails and was chosen automatically, rejoins on the CPU. A run that
+ * needs PyTorch gets it, and has no fallback.
+ */
+export async function runWithFallback(
+  first: Selection,
+  options: Options,
+  run = runIsland,
+  check = checkPyTorchJob,
+): Promise<Ending> {
+  let selection = first;
+  const review = async (preview: RunPreview): Promise<EngineChoice> => {
+    if (pyTorchReason(preview.job) !== undefined) {
+      selection = { ...selection, mayFallBack: false };
+      if (selection.pytorch === undefined) selection = (await options.selectPyTorch?.(preview.job)) ?? selection;
+    }
+    const choice = choiceOf(selection) ?? { kind: 'embedded' };
+    try {
+      if (choice.kind === 'pytorch' && isWorthChecking(preview, options)) await check(choice, preview.job);
+      return choice;
+    } catch (error) {
+      if (!(error instanceof HelioError) || !selection.mayFallBack) throw error;
+      options.log(`${FALLBACK_NOTICE} ${error.what}`);
+      selection = EMBEDDED_CPU;
+      return { kind: 'embedded' };
+    }
+  };
+  try {
+    const { device, gpus } = first;
+    return await run({ ...options, device, engine: choiceOf(first), gpuMemoryBytes: gpus?.memoryBytes, review });
+  } catch (error) {
+    const isEngineError = error instanceof HelioError && ENGINE_ERRORS.includes(error.code);
+    if (!isEngineError || !selection.mayFallBack || isEmbeddedCpu(selection) || options.signal.aborted) throw error;
+    options.log(`${FALLBACK_NOTICE} ${error.what}`);
+    return run({ ...options, device: 'cpu' });
+  }
+}

@@ -1,0 +1,136 @@
+import { existsSync, rmSync } from 'node:fs';
+import path from 'node:path';
+import type { DownloadOptions } from '../data-loading/web-files.ts';
+import { explainSystemError, HelioError } from '../util/errors.ts';
+import { isLocked, lockFile } from '../util/file-lock.ts';
+import { makeFolder } from '../util/files.ts';
+import { renamePath } from '../util/platform/files.ts';
+import { stateFolder } from '../util/state-folder.ts';
+import { assemble, type ModelSource } from './assemble.ts';
+import { HubClient, HubUnavailable, unusableModel } from './client.ts';
+import { HubCache, isOffline } from './local-cache.ts';
+import { type HubModel, hubModelOf, hubNameOf, parseHubName } from './names.ts';
+
+/** Downloads a Hugging Face Hub model once and caches it in the state folder. */
+
+export { hubModelOf, hubNameOf };
+
+export const nameOfModel = (named: string): string => hubNameOf(named) ?? named;
+
+/** Resolves a model name in a run file: a local folder if one exists, otherwise the `hf://` name. */
+export const resolveModelName = (named: string, folder: string): string =>
+  existsSync(path.resolve(folder, named)) ? named : (hubModelOf(named) ?? named);
+
+/** The folder in which a model is, or will be after its download. @param folder base of relative paths */
+export function placeOfModel(named: string, folder: string): string {
+  const name = hubNameOf(named);
+  if (name === undefined) return path.resolve(folder, named);
+  // Always two levels, so that no model's folder is inside another's. No owner is called "-".
+  const owned = parseHubName(name).repo.includes('/') ? name : `-/${name}`;
+  const flat = owned.replace(/@.*/, (revision) => revision.replaceAll('/', '%2F'));
+  return path.join(downloadFolder(), flat);
+}
+
+const downloadFolder = (): string => path.join(stateFolder(process.env), 'models');
+
+/** Whether a folder holds a model that came from the Hub. */
+export const isDownloadedModel = (folder: string): boolean =>
+  path.resolve(folder, '..', '..') === path.resolve(downloadFolder());
+
+export interface HubOptions extends Partial<Pick<DownloadOptions, 'say' | 'ca'>> {
+  readonly environment?: NodeJS.ProcessEnv;
+  /** Accept any PyTorch model, not only those that the built-in engine can train. */
+  readonly isExternal?: boolean;
+}
+
+/**
+ * Downloads a Hub model unless it is cached; does nothing for a folder. An interrupted download resumes.
+ *
+ * @throws HelioError HELIO-3001 when the model does not exist or cannot be used; HELIO-4009 when a download fails
+ */
+export async function fetchHubModel(model: string, options: HubOptions = {}): Promise<void> {
+  const named = hubNameOf(model);
+  const place = placeOfModel(model, '');
+  if (named === undefined || existsSync(place)) return;
+  const say = options.say ?? ((sentence) => process.stderr.write(`${sentence}\n`));
+  // Lock, because two processes that write the same file would corrupt each other's download.
+  makeFolder(path.dirname(place));
+  const unlock = await acquireDownloadLock(place, () => say(`another process is fetching ${named}; waiting for it`));
+  try {
+    if (!existsSync(place)) await fetchInto(place, parseHubName(named), { ...options, say });
+  } finally {
+    unlock();
+  }
+}
+
+async function acquireDownloadLock(place: string, onWait: () => void): Promise<() => void> {
+  for (let hasWaited = false; ; hasWaited = true) {
+    try {
+      return lockFile(`${place}.lock`);
+    } catch (error) {
+      if (!isLocked(error)) throw explainSystemError(error, `store ${place}`);
+      if (!hasWaited) onWait();
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+  }
+}
+const POLL_MS = 500;
+
+type FetchOptions = HubOptions & Pick<DownloadOptions, 'say'>;
+
+async function fetchInto(place: string, model: HubModel, options: FetchOptions): Promise<void> {
+  const { environment = process.env, isExternal = false, say } = options;
+  const cache = new HubCache(model, environment);
+  const part = `${place}.part`;
+  try {
+    if (isOffline(environment))
+      throw new HubUnavailable(
+        model.name,
+        `is missing or incomplete in ${cache.folder}, and offline mode is on`,
+        `Unset HF_HUB_OFFLINE and TRANSFORMERS_OFFLINE, or run \`hf download ${model.repo}\` while online.`,
+      );
+    const client = new HubClient(model, environment, options);
+    const source: ModelSource = {
+      name: model.name,
+      files: await client.list(part),
+      localCopies: (file) => cache.candidates(file),
+      download: (file, to, isRight) => client.download(file, to, isRight),
+    };
+    const reused = await assemble(source, part, isExternal);
+    if (reused > 0) say(`reused ${reused} of the files of ${model.name} from ${cache.folder}`);
+    renamePath(part, place);
+  } catch (error) {
+    if (!(error instanceof HubUnavailable) || !(await copyFromCache(place, model, cache, options))) throw error;
+    say(`the Hub is not available for ${model.name}: using the copy in ${cache.folder}, which may be older`);
+    rmSync(part, { recursive: true, force: true });
+  }
+}
+
+/** @returns false when the cache lacks a file that the model needs, or has a damaged one */
+async function copyFromCache(place: string, model: HubModel, cache: HubCache, options: FetchOptions): Promise<boolean> {
+  const { isExternal = false } = options;
+  const files = cache.snapshot();
+  // `AutoModel` downloads no tokenizer, and an incomplete copy in our cache would never be completed.
+  // An adapter can use the tokenizer of its base.
+  const isUsable = files.some((file) => file.path === 'tokenizer.json' || file.path === 'adapter_config.json');
+  if (files.length === 0 || !(isExternal || isUsable)) return false;
+  const source: ModelSource = {
+    name: model.name,
+    files,
+    localCopies: (wanted) => files.filter((file) => file.path === wanted.path).map((file) => file.source),
+    download: (file) => Promise.reject(unusableModel(model.name, `has a damaged ${file.path}`, 'Download it again.')),
+  };
+  const staging = `${place}.cached`;
+  rmSync(staging, { recursive: true, force: true });
+  try {
+    await assemble(source, staging, isExternal);
+    renamePath(staging, place);
+    return true;
+  } catch (error) {
+    if (!(error instanceof HelioError) || error.code !== 'HELIO-3001') throw error;
+    options.say(`the copy in ${cache.folder} cannot be used: ${error.what}`);
+    return false;
+  } finally {
+    rmSync(staging, { recursive: true, force: true });
+  }
+}

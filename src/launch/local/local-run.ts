@@ -1,0 +1,383 @@
+/** Behind `train`: supervises a local `serve` process and one `join` process per island, and restarts crashed ones. */
+
+import { type ChildProcess, spawn } from 'node:child_process';
+import { availableParallelism } from 'node:os';
+import path from 'node:path';
+import { createInterface } from 'node:readline';
+import { pythonEnvironment } from '../../accelerator/install/environment.ts';
+import { joinTraces } from '../../island/node/storage/trace-file.ts';
+import { FALLBACK_NOTICE } from '../../ml/pytorch/engine-choice.ts';
+import type { LiveRecord, ServeLine } from '../../report/records.ts';
+import type { Summary } from '../../report/summary.ts';
+import { secretFile } from '../../run-folder/run-secrets.ts';
+import { tryParseJson } from '../../util/attempt.ts';
+import { ENTRY } from '../../util/cli-entry.ts';
+import { type ErrorCode, HelioError } from '../../util/errors.ts';
+import { makeFolder } from '../../util/files.ts';
+import { LogFile } from '../../util/log-file.ts';
+import { tryOptionalOutput } from '../../util/optional-output.ts';
+import { mayBeKilled } from '../../util/platform/processes.ts';
+
+type Serving = ServeLine & { readonly kind: 'serving' };
+
+export interface LocalRunOptions {
+  /** Arguments of `serve`: a run file, or `--resume RUN`. */
+  readonly serveArguments: readonly string[];
+  /** The embedded engine's device, unless `engineArguments` is given. Default: `cpu`. */
+  readonly device?: string;
+  /** `join` arguments that name the engine and device. The islands take the lists in turn. */
+  readonly engineArguments?: readonly (readonly string[])[] | undefined;
+  /** Called once the run is prepared. A result replaces `engineArguments`. */
+  readonly reselect?: (line: Serving) => Promise<LocalRunOptions['engineArguments']>;
+  /** Name and extra `join` arguments of each island. Default: island-1, island-2 and so on. */
+  readonly homes?: readonly { readonly name: string; readonly joinArguments: readonly string[] }[];
+  /** The last `islands` islands train with PyTorch, using this interpreter. */
+  readonly torch?: { readonly islands: number; readonly python: string };
+  /** Threads per island. Default: an equal share of the CPU cores. */
+  readonly threads?: number;
+  readonly onServing: (line: Serving) => void;
+  readonly onRecord: (record: LiveRecord) => void;
+  readonly onNotice: (sentence: string) => void;
+  readonly signal: AbortSignal;
+}
+
+/** Errors that a restart would not fix: all except unexpected, engine, connection and timeout errors. */
+const FATAL_ERROR = /error HELIO-(?!0000|2001|4002|4004|5001)/;
+const DIVERGED = /error HELIO-2002/;
+const DISK_FULL = /error HELIO-3002 (.+)/;
+const MAX_RESTARTS = 20;
+/** Maximum size of an island's log file. Rotation keeps at most three files. */
+const ISLAND_LOG_BYTES = 4 * 2 ** 20;
+/** An island that exits with the same error this many times in a row is not restarted. */
+const MAX_SAME_ERRORS = 3;
+const RESTART_MS = 500;
+/** How long islands may take to exit after the run ends, before they are killed. */
+const SHUTDOWN_MS = 10_000;
+
+export interface LocalRun {
+  /** Undefined if the run was stopped while paused. */
+  readonly summary: Summary | undefined;
+  readonly folder: string;
+}
+
+/** @throws HelioError the error of `serve`, or HELIO-5002 if an island or the coordinator keeps failing */
+export async function runLocally(options: LocalRunOptions): Promise<LocalRun> {
+  const islands = new IslandSupervisor(options);
+  const coordinator = new CoordinatorSupervisor(options, islands);
+  const onStop = (): void => {
+    islands.noMoreRestarts();
+    coordinator.stop();
+  };
+  options.signal.addEventListener('abort', onStop);
+  if (options.signal.aborted) onStop();
+  const hopeless = islands.hopeless.then((error) => {
+    coordinator.kill();
+    throw error;
+  });
+  let result: LocalRun;
+  try {
+    result = await Promise.race([coordinator.run(), hopeless]);
+  } finally {
+    options.signal.removeEventListener('abort', onStop);
+    await islands.shutDown();
+    coordinator.shutDown();
+  }
+  if (result.summary === undefined) return result;
+  const traces = result.summary.islandDetails.map(({ island }) =>
+    path.join(result.folder, 'islands', island, 'trace.json'),
+  );
+  await tryOptionalOutput('the trace', options.onNotice, () =>
+    joinTraces(traces, path.join(result.folder, 'trace.json')),
+  );
+  return result;
+}
+
+/** Starts the coordinator, and restarts it from its committed state if it is killed. */
+class CoordinatorSupervisor {
+  readonly #options: LocalRunOptions;
+  readonly #islands: IslandSupervisor;
+  #serve: ChildProcess | undefined;
+  #served: Serving | undefined;
+  #stopping = false;
+
+  constructor(options: LocalRunOptions, islands: IslandSupervisor) {
+    this.#options = options;
+    this.#islands = islands;
+  }
+
+  async run(): Promise<LocalRun> {
+    for (let restarts = 0; ; restarts++) {
+      const { summary, failure, how, killed, isInOrder: isCleanExit } = await this.#once();
+      const folder = this.#served?.folder;
+      if (failure !== undefined)
+        throw failure.code === 'HELIO-3002' && folder !== undefined ? diskFull(failure.what, folder) : failure;
+      if (summary !== undefined || (folder !== undefined && this.#stopping && isCleanExit))
+        return { summary, folder: folder! };
+      const again = killed && folder !== undefined && !this.#stopping && restarts < MAX_RESTARTS;
+      if (!again) throw ended(how, folder);
+      this.#options.onNotice(`the coordinator ended (${how}); restarting it while the islands keep training`);
+    }
+  }
+
+  stop(): void {
+    this.#stopping = true;
+    // Closing stdin, unlike a signal, also works before the process has installed its handlers.
+    this.#serve?.stdin?.end();
+  }
+
+  kill(): void {
+    this.#stopping = true;
+    this.#serve?.kill('SIGKILL');
+  }
+
+  shutDown(): void {
+    this.#serve?.stdin?.end();
+  }
+
+  #arguments(): readonly string[] {
+    if (this.#served === undefined) return [...this.#options.serveArguments, '--host', '127.0.0.1', '--port', '0'];
+    // Restart on the same port, where the islands reconnect.
+    const { folder, port } = this.#served;
+    return ['--resume', folder, '--host', '127.0.0.1', '--port', String(port)];
+  }
+
+  /** Runs one coordinator process until it exits. */
+  async #once() {
+    const serve = spawnSelf(['serve', ...this.#arguments(), '--jsonl', '--parent'], 'inherit');
+    this.#serve = serve;
+    if (this.#stopping) serve.stdin?.end();
+    let summary: Summary | undefined;
+    let failure: HelioError | undefined;
+    const exited = new Promise<{ how: string; killed: boolean; isInOrder: boolean }>((resolve) => {
+      serve.once('exit', (code, signal) => {
+        const how = signal === null ? `exit status ${code}` : `signal ${signal}`;
+        resolve({ how, killed: mayBeKilled(code, signal), isInOrder: code === 0 });
+      });
+    });
+    for await (const text of createInterface({ input: serve.stdout! })) {
+      const line = parseLine(text);
+      switch (line?.kind) {
+        case 'serving':
+          if (this.#served === undefined) {
+            const engineArguments = await this.#options.reselect?.(line);
+            this.#options.onServing(line);
+            this.#islands.start(line, engineArguments);
+          }
+          this.#served = line;
+          break;
+        case 'record':
+          if (line.record.kind === 'phase' && ['finished', 'interrupted', 'failed'].includes(line.record.phase))
+            this.#islands.noMoreRestarts();
+          this.#options.onRecord(line.record);
+          break;
+        case 'notice':
+          this.#options.onNotice(line.sentence);
+          break;
+        case 'result':
+          summary = line.summary;
+          break;
+        case 'error':
+          failure = new HelioError(line.code as ErrorCode, line.what, line.remedy);
+          break;
+      }
+    }
+    return { summary, failure, ...(await exited) };
+  }
+}
+
+/** Parses a line of the coordinator's output. Undefined for a partial line, which a killed process may leave. */
+function parseLine(text: string): ServeLine | undefined {
+  return tryParseJson(text) as ServeLine | undefined;
+}
+
+/** The remedy is to resume: repeating the original command would start a new run. */
+const diskFull = (what: string, folder: string): HelioError =>
+  new HelioError('HELIO-3002', what, `Free some space, then \`heliotrope train --resume ${path.basename(folder)}\`.`);
+
+const ended = (how: string, folder: string | undefined): HelioError =>
+  new HelioError(
+    'HELIO-5002',
+    `The coordinator ended unexpectedly (${how}).`,
+    folder === undefined
+      ? 'Run `heliotrope doctor`.'
+      : `Resume from its last committed state: \`heliotrope train --resume ${path.basename(folder)}\`.`,
+  );
+
+/** What islands need to know about the run that they join. */
+type JoinedRun = Pick<Serving, 'islands' | 'folder' | 'invitation'>;
+
+/** Starts the islands, and restarts them when they crash. */
+export class IslandSupervisor {
+  readonly #engineArguments: readonly (readonly string[])[];
+  readonly #threads: number | undefined;
+  readonly #homes: LocalRunOptions['homes'];
+  readonly #torch: LocalRunOptions['torch'];
+  readonly #notice: (sentence: string) => void;
+  readonly #running = new Map<string, ChildProcess>();
+  readonly #fatalError = Promise.withResolvers<HelioError>();
+  #restarts = 0;
+  readonly #lastErrors = new Map<string, { readonly words: string; readonly times: number }>();
+  #restarting = true;
+
+  constructor({
+    device = 'cpu',
+    engineArguments = [['--device', device]],
+    threads,
+    homes,
+    torch,
+    onNotice,
+  }: Pick<LocalRunOptions, 'device' | 'engineArguments' | 'threads' | 'homes' | 'torch' | 'onNotice'>) {
+    this.#engineArguments = engineArguments;
+    this.#threads = threads;
+    this.#homes = homes;
+    this.#torch = torch;
+    this.#notice = onNotice;
+  }
+
+  /** Resolves when an island exits with an error that a restart cannot fix. */
+  get hopeless(): Promise<HelioError> {
+    return this.#fatalError.promise;
+  }
+
+  start(serving: JoinedRun, engineArguments = this.#engineArguments): void {
+    const threads = this.#threads ?? Math.max(1, Math.floor(availableParallelism() / serving.islands));
+    const inNode = Math.max(0, serving.islands - (this.#torch?.islands ?? 0));
+    const plain = Array.from({ length: serving.islands }, (_, i) =>
+      i < inNode
+        ? { name: `island-${i + 1}`, joinArguments: [] }
+        : { name: `torch-${i + 1 - inNode}`, joinArguments: undefined },
+    );
+    for (const [i, { name, joinArguments }] of (this.#homes ?? plain).entries()) {
+      const engine = engineArguments[i % engineArguments.length]!;
+      this.#launch(name, serving, threads, joinArguments && [...engine, ...joinArguments]);
+    }
+  }
+
+  noMoreRestarts(): void {
+    this.#restarting = false;
+  }
+
+  async shutDown(): Promise<void> {
+    this.#restarting = false;
+    const timer = setTimeout(() => {
+      for (const child of this.#running.values()) child.kill('SIGKILL');
+    }, SHUTDOWN_MS);
+    for (const child of this.#running.values()) child.stdin?.end();
+    await Promise.all(
+      [...this.#running.values()].map((child) => new Promise((resolve) => child.once('exit', resolve))),
+    );
+    clearTimeout(timer);
+  }
+
+  /** @param extraArguments extra arguments of `join`, or undefined for a PyTorch island */
+  #launch(name: string, serving: JoinedRun, threads: number, extraArguments: readonly string[] | undefined): void {
+    const { invitation, folder } = serving;
+    const state = path.join(folder, 'islands', name);
+    makeFolder(state);
+    const commonArguments = [
+      'join',
+      '--name',
+      name,
+      '--threads',
+      String(threads),
+      '--state',
+      state,
+      '--parent',
+      '--quiet',
+    ];
+    const secret = {
+      HELIOTROPE_INVITATION: invitation,
+      // One role for all islands would leave the other unfilled.
+      HELIOTROPE_ROLE: undefined,
+      HELIOTROPE_KEY_FILE: secretFile(folder, `islands/${name}/island.key`),
+    };
+    const child =
+      extraArguments === undefined
+        ? spawnDetached([this.#torch!.python, '-m', 'heliotrope', ...commonArguments], 'pipe', {
+            ...pythonEnvironment(process.env),
+            ...secret,
+          })
+        : spawnSelf(
+            [
+              ...commonArguments,
+              '--trace',
+              path.join(state, 'trace.json'),
+              // The run file is local and trusted, so islands read its data files directly.
+              '--run-folder',
+              folder,
+              ...extraArguments,
+            ],
+            'pipe',
+            secret,
+          );
+    this.#running.set(name, child);
+    const log = new LogFile(state, 'island.log', ISLAND_LOG_BYTES, (sentence) => this.#notice(sentence));
+    let stderrTail = '';
+    child.stderr!.on('data', (data: Buffer) => {
+      stderrTail = (stderrTail + data.toString()).slice(-4_000);
+      log.append(data.toString().trimEnd());
+      for (const line of data.toString().split('\n')) if (line.includes(FALLBACK_NOTICE)) this.#notice(line);
+    });
+    child.stdout!.resume();
+    child.once('exit', (code, signal) => {
+      this.#running.delete(name);
+      if (!this.#restarting || code === 0) return;
+      const how = signal === null ? `exit status ${code}` : `signal ${signal}`;
+      const giveUp = (why: string): void => this.#giveUp(name, `${why}: ${stderrTail.trim()}`, folder);
+      const full = DISK_FULL.exec(stderrTail)?.[1];
+      if (full !== undefined) return this.#fatalError.resolve(diskFull(`${name} cannot run: ${full}`, folder));
+      if (DIVERGED.test(stderrTail)) {
+        this.#notice(`${name} stopped because its training diverged`);
+        // The coordinator ends a run whose islands have all diverged, and saves its best model.
+        if (this.#running.size === 0) setTimeout(() => this.#restarting && giveUp(`${how})`), SHUTDOWN_MS).unref();
+        return;
+      }
+      if (FATAL_ERROR.test(stderrTail)) return giveUp(`${how})`);
+      if (this.#repeated(name, stderrTail.trim()) >= MAX_SAME_ERRORS)
+        return giveUp(`${how}, ${MAX_SAME_ERRORS} times)`);
+      if (++this.#restarts > MAX_RESTARTS) return giveUp(`${how}) after ${MAX_RESTARTS} restarts`);
+      this.#notice(`${name} crashed (${how}); restarting it while the run continues`);
+      setTimeout(() => {
+        if (this.#restarting) this.#launch(name, serving, threads, extraArguments);
+      }, RESTART_MS);
+    });
+  }
+
+  /** Counts an island's consecutive exits with the same error. Returns 0 if it printed none, as when it was killed. */
+  #repeated(name: string, words: string): number {
+    const before = this.#lastErrors.get(name);
+    const times = !words.includes('error HELIO-') ? 0 : before?.words === words ? before.times + 1 : 1;
+    this.#lastErrors.set(name, { words, times });
+    return times;
+  }
+
+  #giveUp(name: string, how: string, folder: string): void {
+    this.#fatalError.resolve(
+      new HelioError(
+        'HELIO-5002',
+        `${name} cannot run (${how}`,
+        `Fix that, and resume: \`heliotrope train --resume ${path.basename(folder)}\`.`,
+      ),
+    );
+  }
+}
+
+export const spawnSelf = (
+  args: readonly string[],
+  stderr: 'inherit' | 'pipe',
+  environment?: NodeJS.ProcessEnv,
+): ChildProcess => spawnDetached([process.execPath, ...process.execArgv, ENTRY, ...args], stderr, environment);
+
+/** Starts a process in its own group, so that Ctrl-C reaches only the supervisor. */
+function spawnDetached(
+  [program, ...args]: readonly string[],
+  stderr: 'inherit' | 'pipe',
+  environment: NodeJS.ProcessEnv = {},
+): ChildProcess {
+  return spawn(program!, args, {
+    env: { ...process.env, ...environment },
+    stdio: ['pipe', 'pipe', stderr],
+    detached: true,
+    windowsHide: true,
+  });
+}

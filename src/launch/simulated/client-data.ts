@@ -1,0 +1,104 @@
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import type { BatchList } from '../../data/batches.ts';
+import { type ExampleSet, exampleEvaluationBatches, rowsOfSet, splitExamples } from '../../data/examples.ts';
+import { encodeTargets } from '../../data/tables/encode-rows.ts';
+import { labelKey, labelText } from '../../data/tables/labels.ts';
+import { listed, openTable, requireColumn } from '../../data/tables/table-parts.ts';
+import type { TokenizedText } from '../../data/text/tokenized-text.ts';
+import { openRunExamples, openRunText } from '../../data-loading/run-data.ts';
+import { exampleBatches, heldOutBatches, textBatches } from '../../island/node/data/island-data.ts';
+import { heldOutShare } from '../../protocol/run-file/job.ts';
+import type { BuiltinRun } from '../../run/prepare/prepare-run.ts';
+import type { LearningContext } from '../../simulate/learning/learner.ts';
+import { partitionRows as deal, type Partitioning } from '../../simulate/learning/partition.ts';
+import { HelioError } from '../../util/errors.ts';
+
+export interface SimulatedData {
+  readonly dataOf: LearningContext['dataOf'];
+  /** Held-out data in batches of a given size. Undefined for text, whose batches are already large. */
+  readonly heldOut?: (batch: number) => BatchList;
+}
+
+/**
+ * Partitions the training data among simulated clients, which share one copy in memory.
+ *
+ * @param dealing the partitioning scheme; undefined shards the data as a real run does
+ * @throws HelioError HELIO-1011 if the scheme does not fit the data
+ */
+export async function clientData(
+  { job, preparation }: BuiltinRun,
+  files: readonly string[],
+  dealing: Partitioning | undefined,
+): Promise<SimulatedData> {
+  const count = job.islands;
+  if (preparation.kind === 'text') {
+    if (dealing !== undefined && dealing.kind !== 'iid')
+      throw partitionError(`${dealing.kind} needs a table or images, and the run trains on text`, 'Remove `deal`.');
+    const cache = path.join(tmpdir(), 'heliotrope-simulated-tokens');
+    const text = await openRunText(job, preparation, files, { cache, onProgress: () => {} });
+    const heldOut = heldOutBatches(job, text.heldOut(), job.evaluation.tokens);
+    const shards = new Map<number, TokenizedText>();
+    const dataOf: LearningContext['dataOf'] = (index, seed) => {
+      const shard = shards.get(index) ?? text.training({ index, count });
+      shards.set(index, shard);
+      return { ...textBatches(job, shard, seed), heldOut };
+    };
+    return { dataOf };
+  }
+  const examples = await openRunExamples(job, preparation, files);
+  const { set, rows: held } = examples.heldOut();
+  const heldOut = (batch: number): BatchList =>
+    exampleEvaluationBatches(rowsOfSet(set), held, batch, job.evaluation.tokens);
+  const own = heldOut(job.batch / job.inner.microBatches);
+  const partitions = dealing === undefined ? undefined : await partitionRows(dealing, { job, preparation }, files, set);
+  const dataOf: LearningContext['dataOf'] = (index, seed) => {
+    const some = partitions === undefined ? examples.training({ index, count }) : { set, rows: partitions[index]! };
+    return { ...exampleBatches(job, some, seed), heldOut: own };
+  };
+  return { dataOf, heldOut };
+}
+
+async function partitionRows(
+  dealing: Partitioning,
+  run: Pick<BuiltinRun, 'job' | 'preparation'>,
+  files: readonly string[],
+  set: ExampleSet,
+) {
+  const { job, preparation } = run;
+  const { training } = splitExamples(set.count, heldOutShare(job));
+  const groupOf = dealing.kind === 'by' ? await valuesOf(dealing.column, preparation, files) : labelsOf(dealing, set);
+  return deal(dealing, training, groupOf, job.islands, job.seed);
+}
+
+function labelsOf({ kind }: Partitioning, { targets }: ExampleSet): (row: number) => number {
+  if (targets instanceof BigInt64Array) return (row) => Number(targets[row]);
+  if (kind === 'iid') return () => 0;
+  throw partitionError(
+    `${kind} partitions by class label, but the run is a regression`,
+    'Partition iid or by a column.',
+  );
+}
+
+async function valuesOf(column: string, preparation: BuiltinRun['preparation'], files: readonly string[]) {
+  if (preparation.kind !== 'table')
+    throw partitionError(`there is no column ${column}, as the run trains on images`, 'Use shards.');
+  const { layout } = preparation;
+  const parts = await openTable(
+    files,
+    layout.targets.map(({ name }) => name),
+  );
+  if (parts[0]!.column(column) === undefined)
+    throw partitionError(`there is no column ${column}`, `Name one of ${listed(parts[0]!.header, 20)}.`);
+  const cells = parts.flatMap((part) => requireColumn(part, column));
+  const numbers = new Map<string, number>();
+  const groups = encodeTargets(parts, layout).rows.map((row) => {
+    const value = labelKey(labelText(cells[row]));
+    if (!numbers.has(value)) numbers.set(value, numbers.size);
+    return numbers.get(value)!;
+  });
+  return (row: number): number => groups[row]!;
+}
+
+const partitionError = (what: string, remedy: string): HelioError =>
+  new HelioError('HELIO-1011', `The data cannot be partitioned: ${what}.`, remedy);

@@ -1,0 +1,94 @@
+import path from 'node:path';
+import { parseDocument } from 'yaml';
+import { resolveRunFile } from '../../config/run-file.ts';
+import { readSource } from '../../config/source-file.ts';
+import { unitOf } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { savePreparation, saveTrained } from '../../run/checkpoints/save-model.ts';
+import { keyWarnings } from '../../run/prepare/key-warnings.ts';
+import { withTrained } from '../../run/prepare/parameters.ts';
+import { combineSeeds } from '../../simulate/core/random.ts';
+import { trainWorld } from '../../simulate/simulation.ts';
+import type { CurvePoint, WorldOutcome } from '../../simulate/world/description.ts';
+import { type LearningWorld, membersOf } from '../../simulate/world-file.ts';
+import { makeFolder } from '../../util/files.ts';
+import { openLearning } from './open-learning.ts';
+import { surroundingsOf } from './world-surroundings.ts';
+
+/** The default heartbeat timeout of a real host. */
+const LEASE_MS = 15_000;
+
+/** Trains a real model with simulated islands and links. @param out folder for the trained model */
+export async function trainInWorld(
+  world: LearningWorld,
+  file: string,
+  out: string | undefined,
+  {
+    notify,
+    onEvaluation,
+    signal,
+  }: {
+    readonly notify: (message: string) => void;
+    readonly onEvaluation: ((point: CurvePoint) => void) | undefined;
+    /** Returns the signal that stops the run. Called once, after the data is prepared. */
+    readonly signal?: () => AbortSignal;
+  },
+): Promise<WorldOutcome> {
+  const { islands, ...around } = surroundingsOf(world);
+  const names = world.islands.flatMap((group) => membersOf(group).map(({ name }) => name));
+  const { job: written, folder, source } = jobOf(world.train, file, names.length);
+  const job = world.seed === 0 ? written : { ...written, seed: combineSeeds(world.seed, written.seed) };
+  const { learning, run, prepared, close } = await openLearning(job, folder, names, world.dealing, LEASE_MS);
+  for (const notice of [...prepared.notices, ...keyWarnings(source, prepared, 'simulation')]) notify(notice);
+  const { dealing } = world;
+  if (dealing?.kind === 'by')
+    notify(
+      `rows are partitioned by ${dealing.column}, which is also a model input here; real sites may not have this column`,
+    );
+  try {
+    const description = { ...around, run, islands: islands(run.tokensPerStep) };
+    const outcome = await trainWorld(description, learning, {
+      ...(signal === undefined ? {} : { signal: signal() }),
+      ...(onEvaluation === undefined ? {} : { onMeasured: onEvaluation }),
+    });
+    if (out !== undefined) {
+      makeFolder(out);
+      savePreparation(out, prepared);
+      saveTrained(out, prepared, withTrained(prepared, learning.parameters()));
+    }
+    return { ...outcome, unit: unitOf(job) };
+  } finally {
+    await close();
+  }
+}
+
+/** Resolves the world's `train` entry with its number of islands. Relative paths start at the file that has them. */
+function jobOf(
+  train: LearningWorld['train'],
+  file: string,
+  islands: number,
+): { job: Job; folder: string; source: string } {
+  const place = typeof train === 'string' ? path.resolve(path.dirname(file), train) : path.resolve(file);
+  const folder = path.dirname(place);
+  if (typeof train !== 'string')
+    return {
+      job: overlappingIfSet(resolveRunFile(JSON.stringify({ ...train, islands }), `${file}, train`, folder), train),
+      folder,
+      source: JSON.stringify(train),
+    };
+  const source = readSource(place, {
+    code: 'HELIO-1001',
+    what: 'run file',
+    where: 'Check the `train` path in the world file.',
+  });
+  const job = resolveRunFile(source, place, folder);
+  const own = parseDocument(source).toJS({ maxAliasCount: 50 }) as object;
+  const resized = job.islands === islands ? job : resolveRunFile(JSON.stringify({ ...own, islands }), place, folder);
+  return { job: overlappingIfSet(resized, own), folder, source };
+}
+
+/** By default a simulation trains the same model as `heliotrope train`, whatever links it assumes. */
+function overlappingIfSet(job: Job, written: { readonly outer?: { readonly adaptiveOverlap?: unknown } }): Job {
+  if (job.outer.adaptiveOverlap !== true || written.outer?.adaptiveOverlap === true) return job;
+  return { ...job, outer: { ...job.outer, adaptiveOverlap: false } };
+}

@@ -1,0 +1,98 @@
+import { randomBytes } from 'node:crypto';
+import { networkInterfaces } from 'node:os';
+import path from 'node:path';
+import { isLoopback } from '../net/address.ts';
+import type { Identity } from '../protocol/identity.ts';
+import { type Invitation, signInvitation, writeLink } from '../protocol/invitation.ts';
+import { defaultInvitation } from '../run-folder/invitations-file.ts';
+import { HelioError } from '../util/errors.ts';
+import { readJson, writeFileAtomic } from '../util/files.ts';
+
+/** The address of a served run, which `invite` reads from the run's folder. */
+export interface Served {
+  readonly run: string;
+  /** The run's folder name, used in URL paths. Absent for earlier versions, which served a single run. */
+  readonly name?: string;
+  readonly addresses: readonly string[];
+  readonly fingerprint: string | null;
+  readonly secure: boolean;
+  /** The self-signed TLS certificate in PEM, if there is one. */
+  readonly certificate?: string | null;
+  /** The local listening address. */
+  readonly listens: { readonly host: string; readonly port: number };
+}
+
+const fileIn = (folder: string): string => path.join(folder, 'served.json');
+
+export const writeServed = (folder: string, served: Served): void =>
+  writeFileAtomic(fileIn(folder), `${JSON.stringify(served, null, 2)}\n`);
+
+/** Undefined if the run was never served. */
+export const lastServed = (folder: string): Served | undefined => readJson<Served>(fileIn(folder));
+
+/** A warning if a TLS change has invalidated existing invitations, or undefined if they still work. */
+export function invalidatedLinksNotice(before: Served | undefined, now: Served, name: string): string | undefined {
+  if (before === undefined) return undefined;
+  const remedy = `existing invitations no longer work. Send new invitations: \`heliotrope invite ${name}\`.`;
+  if (before.secure !== now.secure)
+    return now.secure ? `The coordinator now uses TLS: ${remedy}` : `The coordinator no longer uses TLS: ${remedy}`;
+  if (before.fingerprint !== now.fingerprint) return `The certificate has changed: ${remedy}`;
+  return undefined;
+}
+
+/** @throws HelioError HELIO-1005 when the run was never served */
+export function readServed(folder: string): Served {
+  const served = lastServed(folder);
+  if (served !== undefined) return served;
+  throw new HelioError(
+    'HELIO-1005',
+    `The run in ${folder} has not been served yet, so there is no address for an invitation.`,
+    'Start it first: `heliotrope serve`.',
+  );
+}
+
+/** Whether all addresses are loopback, so that the run's links work only on this machine. */
+export const isLoopbackOnly = ({ addresses }: Pick<Served, 'addresses'>): boolean =>
+  addresses.every((address) => isLoopback(address.replace(/:\d+$/, '').replace(/^\[|\]$/g, '')));
+
+/** A random invitation ID, used for revocation. */
+export const newInvitationId = (): string => randomBytes(9).toString('base64url');
+
+/** Creates a link that contains a signed invitation and the host's addresses. */
+export async function inviteTo(
+  { run, name, addresses, fingerprint, secure }: Served,
+  host: Identity,
+  { id, uses, expiresAt }: Pick<Invitation, 'id' | 'uses' | 'expiresAt'>,
+): Promise<string> {
+  const invitation = await signInvitation({ run, role: 'island', id, expiresAt, uses }, host);
+  return writeLink({ addresses, run: name, secure, fingerprint: fingerprint ?? undefined, invitation });
+}
+
+/** Saves the run's address for `heliotrope invite`. @returns the link that `serve` prints */
+export async function defaultInvitationLink(
+  folder: string,
+  served: Served,
+  host: Identity,
+  revoked: Readonly<Record<string, true>> = {},
+): Promise<string> {
+  writeServed(folder, served);
+  return inviteTo(served, host, defaultInvitation(folder, revoked, newInvitationId, Date.now() / 1000));
+}
+
+/** The addresses at which clients reach a listener. A wildcard `host` expands to all of this machine's interfaces. */
+export function addressesOf(host: string, port: number, announced: readonly string[]): readonly string[] {
+  if (announced.length > 0) return announced.map((address) => (/:\d+$/.test(address) ? address : `${address}:${port}`));
+  return hostsOf(host).map((each) => `${each.includes(':') ? `[${each}]` : each}:${port}`);
+}
+
+/** The reachable host names or IP addresses of a listener, without the port. */
+export function hostsOf(host: string): readonly string[] {
+  if (host !== '0.0.0.0' && host !== '::') return [host];
+  const own = Object.values(networkInterfaces())
+    .flatMap((list) => list ?? [])
+    .filter(({ internal, family }) => !internal && (family === 'IPv4' || host === '::'))
+    // A link-local address is of no use to others.
+    .filter(({ address }) => !address.startsWith('fe80:'))
+    .map(({ address }) => address);
+  return own.length > 0 ? own : ['localhost'];
+}

@@ -1,0 +1,18 @@
+import path from 'node:path';
+import { makeFolder, readJson, writeFileAtomic } from '../util/files.ts';
+import type { Served } from './addresses.ts';
+
+/** The listening address of the host of a runs directory, for local CLI commands. */
+export type HostAddress = Pick<Served, 'listens' | 'secure' | 'certificate'>;
+
+export const hostFolder = (runs: string): string => path.join(runs, '.host');
+
+/** @param folder the folder of the host or of its market */
+export function writeHostAddress(folder: string, { listens, secure, certificate }: HostAddress): void {
+  makeFolder(folder);
+  writeFileAtomic(path.join(folder, 'address.json'), `${JSON.stringify({ listens, secure, certificate })}\n`);
+}
+
+/** Undefined if no host has run here. */
+export const readHostAddress = (folder: string): HostAddress | undefined =>
+  readJson<HostAddress>(path.join(folder, 'address.json'));

@@ -1,0 +1,35 @@
+import { randomInt } from 'node:crypto';
+import { announce } from '../net/lan/discovery.ts';
+import { newCode } from '../net/lan/join-code.ts';
+import { type CodeTried, OpaqueServer } from '../net/lan/opaque-server.ts';
+import type { Identity } from '../protocol/identity.ts';
+import { hostsOf, inviteTo, newInvitationId, type Served } from './addresses.ts';
+
+/** Advertises a run on the local network by multicast DNS. Islands join with a short code. */
+export interface LanHost {
+  readonly code: string;
+  readonly server: OpaqueServer;
+  /** Announces the run. @returns a function that ends the announcement */
+  begin(served: Served): () => Promise<void>;
+}
+
+/** Lifetime of the single-use invitation that is issued for a correct code. */
+const INVITATION_LIFETIME_S = 3_600;
+
+export async function lanHost(identity: Identity, onTried: (tried: CodeTried) => void): Promise<LanHost> {
+  const code = newCode(randomInt);
+  const served = Promise.withResolvers<Served>();
+  const invite = async () => {
+    const [id, expiresAt] = [newInvitationId(), Math.floor(Date.now() / 1_000) + INVITATION_LIFETIME_S];
+    return { id, link: await inviteTo(await served.promise, identity, { id, uses: 1, expiresAt }) };
+  };
+  const server = await OpaqueServer.open({ code, invite, nowMs: () => performance.now(), onTried });
+  return {
+    code,
+    server,
+    begin(now) {
+      served.resolve(now);
+      return announce({ ...now, port: now.listens.port, hosts: hostsOf(now.listens.host) });
+    },
+  };
+}

@@ -1,0 +1,108 @@
+/** What a model computed for new rows or images, and its two output formats. */
+import { softmax } from '../ml/inference/predictor.ts';
+
+export type InputCell = string | number | boolean | null;
+
+export interface PredictedRow {
+  /** One cell for each of {@link Predictions.columns}. */
+  readonly input: readonly InputCell[];
+  /** Logits or predicted numbers. Undefined when there is no prediction; `warning` then says why. */
+  readonly outputs: Float32Array | undefined;
+  readonly warning: string | undefined;
+}
+
+export type Task =
+  | { readonly kind: 'classification'; readonly target: string; readonly classes: readonly string[] }
+  | { readonly kind: 'regression'; readonly targets: readonly { readonly name: string; readonly isDate: boolean }[] };
+
+export interface Predictions {
+  readonly task: Task;
+  readonly columns: readonly string[];
+  /** One prediction per input row, in input order. */
+  readonly rows: readonly PredictedRow[];
+  readonly notices: readonly string[];
+}
+
+/** Rounds to 7 significant digits, the precision of a float32. */
+const rounded = (value: number): number => Number(value.toPrecision(7));
+const MS_PER_DAY = 86_400_000;
+
+/** Dates are trained as days since 1970. */
+const inOwnUnits = (value: number, isDate: boolean): number | string | null =>
+  isDate ? (new Date(Math.round(value * 1_440) * (MS_PER_DAY / 1_440)).toJSON() as string | null) : rounded(value);
+
+export const predictedNames = (task: Task): readonly string[] =>
+  task.kind === 'classification' ? [task.target] : task.targets.map(({ name }) => name);
+
+/** A value for each target, and a probability for each class. */
+export function interpret(task: Task, outputs: Float32Array) {
+  if (task.kind === 'regression')
+    return { values: task.targets.map(({ isDate }, i) => inOwnUnits(outputs[i]!, isDate)), probabilities: [] };
+  const best = outputs.reduce((top, logit, i) => (logit > outputs[top]! ? i : top), 0);
+  return { values: [task.classes[best]!], probabilities: softmax(outputs).map(rounded) };
+}
+
+/** Makes `name` unique with a numeric suffix if `taken` already has it, and adds the result to `taken`. */
+export function distinctName(name: string, taken: Set<string>): string {
+  let distinct = name;
+  for (let n = 2; taken.has(distinct); n++) distinct = `${name}_${n}`;
+  taken.add(distinct);
+  return distinct;
+}
+
+/** The lines of a CSV file (RFC 4180), each with its line end. */
+export function* csvLines({ task, columns, rows }: Predictions, separator = ','): Generator<string> {
+  const hasWarnings = rows.some(({ warning }) => warning !== undefined);
+  const added = [
+    ...predictedNames(task).map((name) => `predicted_${name}`),
+    ...(task.kind === 'classification' ? task.classes.map((name) => `probability_${name}`) : []),
+  ];
+  const taken = new Set(columns);
+  const line = (cells: readonly InputCell[]): string => `${cells.map(csvCell).join(separator)}\n`;
+  yield line([...columns, ...[...added, ...(hasWarnings ? ['warning'] : [])].map((name) => distinctName(name, taken))]);
+  for (const { input, outputs, warning } of rows) {
+    const result = outputs === undefined ? undefined : interpret(task, outputs);
+    const cells = result === undefined ? added.map(() => null) : [...result.values, ...result.probabilities];
+    yield line([...input, ...cells, ...(hasWarnings ? [warning ?? null] : [])]);
+  }
+}
+
+/** What makes a spreadsheet evaluate a cell, with the full-width forms (OWASP, "CSV Injection"). */
+const FORMULA = /^\s*[=+\-@＝＋－＠]|^[\t\r]/;
+/** A signed number in any notation, or a dash for a missing value. Both are harmless and need no escaping. */
+const SIGNED_NUMBER = /^(?:-+|[+-]\p{Sc}?[\p{Zs}.,]?\d[\d.,'’\p{Zs}]*(?:[eE][+-]?\d+)?[%\p{Sc}]?)$/u;
+
+/** Text that a spreadsheet would run as a formula gets a leading apostrophe. */
+export function csvCell(cell: InputCell): string {
+  const text = String(cell ?? '');
+  const safe = FORMULA.test(text) && !SIGNED_NUMBER.test(text) ? `'${text}` : text;
+  return /[",;\t\r\n]/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
+}
+
+const zip = <T>(names: readonly string[], values: readonly T[]): Record<string, T> =>
+  Object.fromEntries(names.map((name, i) => [name, values[i]!]));
+
+/** One object for each row. `prediction` is an object by target where a regression has several. */
+export function* jsonRows({ task, columns, rows }: Predictions): Generator<object> {
+  const names = predictedNames(task);
+  for (const { input, outputs, warning } of rows) {
+    const result = outputs === undefined ? undefined : interpret(task, outputs);
+    yield {
+      input: zip(columns, input),
+      prediction: result === undefined ? null : names.length === 1 ? result.values[0] : zip(names, result.values),
+      ...(task.kind === 'regression'
+        ? {}
+        : { probabilities: result === undefined ? null : zip(task.classes, result.probabilities) }),
+      warning,
+    };
+  }
+}
+
+/** The top-level fields of the JSON output, other than the predictions. */
+export const jsonSummary = ({ task, rows, notices }: Predictions): object => ({
+  task: task.kind,
+  targets: predictedNames(task),
+  ...(task.kind === 'classification' ? { classes: task.classes } : {}),
+  count: rows.length,
+  notices,
+});

@@ -1,0 +1,149 @@
+/** Predicts the rows of tables. */
+import { readdirSync } from 'node:fs';
+import path from 'node:path';
+import { compareNames, IMAGE_EXTENSION, isFolder } from '../data/images/listing.ts';
+import { inputCount, readCategories } from '../data/tables/encode-rows.ts';
+import { encodeNewRows, type NewRows } from '../data/tables/index.ts';
+import { labelText, MISSING, UNKNOWN } from '../data/tables/labels.ts';
+import type { TableLayout } from '../data/tables/layout.ts';
+import { readNumberColumn } from '../data/tables/number-column.ts';
+import { listed } from '../data/tables/table-parts.ts';
+import type { Preparation } from '../data-loading/preparation.ts';
+import { columnFinder } from '../formats/cells.ts';
+import { counted, quoted } from '../formats/problems.ts';
+import type { Predictor } from '../ml/inference/predictor.ts';
+import { HelioError } from '../util/errors.ts';
+import { distinctName, type InputCell, type PredictedRow, type Predictions, type Task } from './predictions.ts';
+
+/** Matches table file names, except hidden files and Excel's lock files (`~$…`). */
+const TABLE_FILE = /^(?!\.|~\$).*\.(?:[ct]sv(?:\.gz|\.zst)?|xlsx|parquet)$/is;
+
+/** The named files, and the tables directly in the named folders. @throws HelioError HELIO-1003 for an image, or a folder without any */
+export function tableFiles(named: readonly string[]): readonly string[] {
+  return named.flatMap((place) => {
+    if (!isFolder(place) && !IMAGE_EXTENSION.test(place)) return [place];
+    const names = isFolder(place) ? readdirSync(place).filter((name) => TABLE_FILE.test(name)) : [];
+    if (names.length > 0) return names.sort(compareNames).map((name) => path.join(place, name));
+    throw new HelioError(
+      'HELIO-1003',
+      `The run was trained on a table, and ${place} is neither a table nor a folder with tables.`,
+      'Name a CSV, TSV, xlsx or Parquet file.',
+    );
+  });
+}
+
+/** @throws HelioError HELIO-1003 when a column is missing or a cell is invalid */
+export async function predictRows(
+  files: readonly string[],
+  preparation: Preparation & { readonly kind: 'table' },
+  predictor: Predictor,
+): Promise<Predictions> {
+  const encoded = await encodeNewRows(files, preparation);
+  const { parts } = encoded;
+  const { names, spellings } = joinHeaders(parts.map(({ header }) => header));
+  const hasFileColumn = files.length > 1;
+  const inputs = parts.flatMap((part, i) => {
+    const own = spellings[i]!;
+    const columns = names.map((name) => (own.has(name) ? part.column(own.get(name)!) : undefined));
+    return Array.from({ length: part.rowCount }, (_, row) => [
+      ...(hasFileColumn ? [part.file] : []),
+      ...columns.map((cells) => inputCell(cells?.[row])),
+    ]);
+  });
+  const { warnings, notices } = rowWarnings(encoded, preparation.layout);
+  const outputs = await predictor.run(encoded.features);
+  // Blank rows keep their place, so that the output lines up with the input.
+  const rows: PredictedRow[] = [];
+  let row = 0;
+  for (const { file, rowCount, blankRows = [] } of parts) {
+    const input = [...(hasFileColumn ? [file] : []), ...names.map(() => null)];
+    for (let i = 0, blank = 0; i <= rowCount; i++) {
+      for (; blankRows[blank] === i; blank++) rows.push({ input, outputs: undefined, warning: 'the row is empty' });
+      if (i < rowCount) rows.push({ input: inputs[row]!, outputs: outputs[row], warning: warnings.get(row++) });
+    }
+  }
+  const blanks = rows.length === row ? [] : [`No prediction for ${counted(rows.length - row, 'empty row')}.`];
+  return {
+    task: taskOf(preparation.layout),
+    columns: hasFileColumn ? [distinctName('file', new Set(names)), ...names] : names,
+    rows,
+    notices: [...encoded.notices, ...notices, ...blanks],
+  };
+}
+
+/** Merges the files' headers, and maps each file's spellings to them. `Age` matches `age`, unless one file has both. */
+function joinHeaders(headers: readonly (readonly string[])[]) {
+  const names = new Set<string>();
+  const spellings = headers.map((header) => {
+    const earlier = [...names];
+    const [findEarlier, findOwn] = [columnFinder(earlier), columnFinder(header)];
+    return new Map(
+      header.map((own, i) => {
+        const match = earlier[findEarlier(own)];
+        const name = match !== undefined && findOwn(match) === i ? match : own;
+        names.add(name);
+        return [name, own];
+      }),
+    );
+  });
+  return { names: [...names], spellings };
+}
+
+function taskOf({ targets }: TableLayout): Task {
+  const [first] = targets;
+  if (first?.kind === 'category') return { kind: 'classification', target: first.name, classes: first.values };
+  return {
+    kind: 'regression',
+    targets: targets.map((column) => ({ name: column.name, isDate: column.kind === 'number' && column.date === true })),
+  };
+}
+
+/** Parquet has 64-bit integers, timestamps and nested values too. */
+function inputCell(cell: unknown): InputCell {
+  if (typeof cell === 'string' || typeof cell === 'number' || typeof cell === 'boolean') return cell;
+  if (cell === undefined || cell === null) return null;
+  if (typeof cell === 'bigint') return Number.isSafeInteger(Number(cell)) ? Number(cell) : String(cell);
+  if (cell instanceof Date) return cell.toJSON();
+  return JSON.stringify(cell, (_, value) => (typeof value === 'bigint' ? String(value) : value));
+}
+
+/** Standard deviations from the training mean beyond which a value is probably in another unit. */
+const FAR_DEVIATIONS = 10;
+const MAX_WARNINGS_PER_ROW = 8;
+
+/** Which rows have values that are missing, unknown to the run, or far from its data. */
+function rowWarnings({ parts, features, width }: NewRows, layout: TableLayout) {
+  const found = new Map<number, string[]>();
+  const warn = (row: number, warning: string): void => {
+    if (!found.has(row)) found.set(row, []);
+    found.get(row)!.push(warning);
+  };
+  const farColumns: string[] = [];
+  let input = 0;
+  for (const column of layout.features) {
+    const { name } = column;
+    if (column.kind === 'category') {
+      const { cells, indexes } = readCategories(parts, column);
+      for (const [row, index] of indexes.entries()) {
+        if (index === MISSING) warn(row, `${name} is missing`);
+        if (index === UNKNOWN) warn(row, `${name} ${quoted(labelText(cells[row]))} is unknown`);
+      }
+    } else if (column.indicates === undefined) {
+      let far = 0;
+      for (const [row, value] of readNumberColumn(parts, column, layout.format).values.entries()) {
+        if (Number.isNaN(value)) warn(row, `${name} is missing`);
+        else if (Math.abs(features[row * width + input]!) > FAR_DEVIATIONS) {
+          warn(row, `${name} is far from the training data`);
+          far++;
+        }
+      }
+      if (far > 0) farColumns.push(`${name} (${counted(far, 'row')})`);
+    }
+    input += inputCount(column);
+  }
+  const notice = `Values in ${listed(farColumns)} are more than ${FAR_DEVIATIONS} standard deviations from the training mean. Check their units.`;
+  return {
+    warnings: new Map([...found].map(([row, warnings]) => [row, listed(warnings, MAX_WARNINGS_PER_ROW)])),
+    notices: farColumns.length === 0 ? [] : [notice],
+  };
+}

@@ -1,0 +1,158 @@
+/** The HTTP API of the provider's page. It shares the host's guard, sign-in and static pages. */
+import { existsSync } from 'node:fs';
+import { OpenAPIHono } from '@hono/zod-openapi';
+import type { Context } from 'hono';
+import { z } from 'zod';
+import { MODES } from '../energy/policy/index.ts';
+import type { Site } from '../energy/site/site-schema.ts';
+import type { Api, ApiEnvironment } from '../host/api/context.ts';
+import { Guard } from '../host/api/guard.ts';
+import { addPages } from '../host/api/pages.ts';
+import { problem } from '../host/api/problem.ts';
+import { signIn, signOut, visitorOf } from '../host/api/sign-in.ts';
+import type { Grants } from '../host/auth/grants.ts';
+import { writeOverride } from '../provider/inputs/manual-override.ts';
+import { markWatched } from '../provider/overview/live.ts';
+import { suggestTowns, townsAround } from '../provider/setup/towns.ts';
+import { changeMode, readSiteFile } from '../provider/site-file.ts';
+import { HelioError } from '../util/errors.ts';
+import type { ProviderHome } from './home.ts';
+import { joinRequestSchema } from './joined-work.ts';
+import { meterKinds, meterTestSchema, testMeter } from './meter-form.ts';
+import { DEFAULT_PRICE_PER_HOUR } from './overview.ts';
+import { saveSite } from './save-site.ts';
+import { formOf, revisionOf, type SetupResponse, siteFormSchema } from './site-form.ts';
+import type { HomeResponse } from './types.ts';
+
+export interface HomeApiOptions {
+  readonly home: ProviderHome;
+  readonly grants: Grants;
+  /** Accepted host names, besides IP addresses and localhost. */
+  readonly hosts: readonly string[];
+  /** Makes a sign-in link for another device. Undefined if the page is on loopback only. */
+  readonly networkLink: (() => string) | undefined;
+  readonly pages: string;
+  readonly onFault: (error: unknown) => void;
+}
+
+const MAX_PAUSE_S = 31 * 86_400;
+const MAX_METER_TESTS = 2;
+const NEW_LINK = 'Run `heliotrope provide --page` on that machine, and open the link that it prints.';
+
+const degrees = (max: number) => z.coerce.number().min(-max).max(max);
+
+/** @throws HelioError HELIO-1006 naming the invalid field */
+function parsed<T extends z.ZodType>(schema: T, value: unknown): z.output<T> {
+  const result = schema.safeParse(value);
+  if (result.success) return result.data;
+  const { path, message } = result.error.issues[0]!;
+  throw new HelioError('HELIO-1006', `${path.join('.') || 'The request'}: ${message}.`, 'Correct it, and try again.');
+}
+
+const bodyOf = async <T extends z.ZodType>(c: Context, schema: T): Promise<z.output<T>> =>
+  parsed(schema, await c.req.json().catch(() => undefined));
+
+export function homeApi(options: HomeApiOptions): Api {
+  const app: Api = new OpenAPIHono<ApiEnvironment>();
+  app.onError((error, c) => {
+    if (error instanceof HelioError)
+      return problem(c, /^HELIO-3/.test(error.code) ? 500 : 400, error.what, {
+        code: error.code,
+        remedy: error.remedy,
+      });
+    options.onFault(error);
+    return problem(c, 500, 'Internal error. The terminal that runs `heliotrope provide` has the details.');
+  });
+  const guard = new Guard({ hosts: options.hosts, origins: [] }, () => performance.now());
+  const access = { grants: options.grants, folder: options.home.folder, secure: false, isPublic: false };
+  app.use('*', guard.check);
+  app.post('/v1/session', async (c) => {
+    const { code } = await bodyOf(c, z.strictObject({ code: z.string().max(200) }));
+    if (signIn(c, code, access) !== undefined) return c.body(null, 204);
+    return guard.wrong(c) ?? problem(c, 401, 'This link has expired or was already used.', { remedy: NEW_LINK });
+  });
+  app.use('/v1/*', async (c, next) => {
+    const visitor = visitorOf(c, access, guard);
+    if (visitor instanceof Response) return visitor;
+    return visitor === undefined ? problem(c, 401, 'You are not signed in.', { remedy: NEW_LINK }) : next();
+  });
+  app.post('/v1/sign-out', (c) => {
+    signOut(c, access);
+    return c.body(null, 204);
+  });
+  addLiveRoutes(app, options);
+  addSetupRoutes(app, options.home);
+  app.all('/v1/*', (c) => problem(c, 404, 'No such route.'));
+  addPages(app, options.pages, 'home.html');
+  return app;
+}
+
+function addLiveRoutes(app: Api, { home, networkLink }: HomeApiOptions): void {
+  const state = (c: Context): Response => {
+    markWatched(home.folder);
+    const overview = home.overview();
+    const body: HomeResponse = { overview, siteProblem: home.siteProblem, isOnNetwork: networkLink !== undefined };
+    return c.json(body);
+  };
+  app.get('/v1/home', state);
+  app.post('/v1/home/mode', async (c) => {
+    const { mode } = await bodyOf(c, z.strictObject({ mode: z.enum(MODES) }));
+    // Reports a missing file as the reader does.
+    readSiteFile(home.siteFile);
+    changeMode(home.siteFile, mode);
+    return state(c);
+  });
+  app.post('/v1/home/pause', async (c) => {
+    const { forS } = await bodyOf(c, z.strictObject({ forS: z.int().min(1).max(MAX_PAUSE_S).nullable() }));
+    writeOverride(home.folder, { kind: 'pause', untilMs: forS === null ? null : Date.now() + 1000 * forS });
+    return state(c);
+  });
+  app.post('/v1/home/resume', (c) => {
+    writeOverride(home.folder, null);
+    return state(c);
+  });
+  app.post('/v1/home/join', async (c) => {
+    home.join(await bodyOf(c, joinRequestSchema));
+    return state(c);
+  });
+  app.post('/v1/home/leave', (c) => {
+    home.leave();
+    return state(c);
+  });
+  app.post('/v1/home/phone-link', (c) =>
+    networkLink === undefined
+      ? problem(c, 409, 'The page accepts only this machine.', { remedy: 'heliotrope provide --lan' })
+      : c.json({ link: networkLink() }),
+  );
+}
+
+function addSetupRoutes(app: Api, { siteFile, folder }: ProviderHome): void {
+  const site = (): Site | undefined => (existsSync(siteFile) ? readSiteFile(siteFile) : undefined);
+  app.get('/v1/home/setup', (c) => {
+    const now = site();
+    const stored =
+      now === undefined ? { form: null, revision: null } : { form: formOf(now), revision: revisionOf(now) };
+    return c.json({ ...stored, siteFile, defaultPricePerHour: DEFAULT_PRICE_PER_HOUR } satisfies SetupResponse);
+  });
+  app.post('/v1/home/setup', async (c) => {
+    const schema = z.strictObject({ form: siteFormSchema, revision: z.string().max(64).nullable() });
+    const { form, revision } = await bodyOf(c, schema);
+    await saveSite(siteFile, form, revision);
+    return c.body(null, 204);
+  });
+  app.get('/v1/home/towns', (c) => c.json(suggestTowns(parsed(z.string().max(100), c.req.query('name')), 6)));
+  app.get('/v1/home/towns/around', (c) => {
+    const schema = z.object({ latitudeDeg: degrees(90), longitudeDeg: degrees(180), radiusDeg: degrees(360) });
+    const { radiusDeg, ...position } = parsed(schema, c.req.query());
+    return c.json(townsAround(position, radiusDeg, 60));
+  });
+  app.get('/v1/home/meters', (c) => c.json(meterKinds()));
+  let tests = 0;
+  app.post('/v1/home/meters/test', async (c) => {
+    const test = await bodyOf(c, meterTestSchema);
+    const stored = test.meter.index === null ? undefined : site()?.meters[test.meter.index];
+    if (tests >= MAX_METER_TESTS) return problem(c, 429, 'Other meter tests are still running. Try again in a moment.');
+    tests++;
+    return c.json(await testMeter(test, stored, folder).finally(() => tests--));
+  });
+}

@@ -1,0 +1,89 @@
+/** Assembles what the provider's page and `heliotrope status` show. */
+import { clockTime } from '../energy/policy/local-time.ts';
+import type { Site } from '../energy/site/site-schema.ts';
+import { pricesSchema } from '../market/core/matching/pricing.ts';
+import type { ExplainedStatus } from '../protocol/status.ts';
+import { readOverride } from '../provider/inputs/manual-override.ts';
+import { activityOf } from '../provider/overview/activity.ts';
+import { localDate } from '../provider/overview/daily-counts.ts';
+import type { PowerFlow } from '../provider/overview/live.ts';
+import { TotalsReader } from '../provider/overview/totals.ts';
+import { type DayForecast, expectedEndMs, forecastToday } from '../provider/setup/day-forecast.ts';
+import { modeObstacles } from '../provider/site-file.ts';
+import { isRunning, readSiteStatus, type SiteStatus } from '../provider/status-file.ts';
+import { describeEngine } from '../report/engine-text.ts';
+import type { HomeOverview, JoinedView } from './types.ts';
+
+export const DEFAULT_PRICE_PER_HOUR = pricesSchema.parse({}).hour;
+
+/** The status of the site's island; undefined if none is running. */
+export function runningStatus(folder: string, nowMs: number): SiteStatus | undefined {
+  const status = readSiteStatus(folder);
+  return status !== undefined && isRunning(status, nowMs) && status.hasEnded !== true ? status : undefined;
+}
+
+export interface OverviewInput {
+  /** The running island's status. */
+  readonly status: SiteStatus | undefined;
+  /** The page's own readings, used while no island runs. */
+  readonly observed?: { readonly flow: PowerFlow; readonly standing: ExplainedStatus } | undefined;
+  readonly joined?: JoinedView | undefined;
+  readonly warnings?: readonly string[];
+}
+
+/** Describes one version of a site. It simulates the forecast once a day. */
+export class OverviewReader {
+  readonly site: Site;
+  readonly #folder: string;
+  readonly #totals: TotalsReader;
+  readonly #obstacles: HomeOverview['modeObstacles'];
+  #forecast: { readonly date: string; readonly day: DayForecast | null } | undefined;
+
+  constructor(site: Site, folder: string) {
+    this.site = site;
+    this.#folder = folder;
+    this.#totals = new TotalsReader(folder, site.location.timeZone);
+    this.#obstacles = modeObstacles(site);
+  }
+
+  read({ status, observed, joined, warnings = [] }: OverviewInput, nowMs: number): HomeOverview {
+    const { site } = this;
+    const { timeZone } = site.location;
+    const date = localDate(nowMs, timeZone);
+    if (this.#forecast?.date !== date) this.#forecast = { date, day: forecastToday(site, nowMs) };
+    const forecast = this.#forecast.day;
+    const now = status ?? observed;
+    const sought = joined?.state !== 'running' ? 'none' : joined.kind === 'market' ? 'market' : 'connecting';
+    const activity = activityOf({ standing: now?.standing, island: status?.island, work: status ? 'island' : sought });
+    const isByPolicy = activity.state === 'training' && now?.standing.reason === 'at-work';
+    const endMs = isByPolicy && forecast !== null ? expectedEndMs(forecast, nowMs) : undefined;
+    const until =
+      endMs === undefined ? '' : ` until about ${clockTime(Math.round(endMs / 600_000) * 600_000, timeZone)}`;
+    const flow = now?.flow ?? null;
+    const engine = status?.island?.engine;
+    const override = readOverride(this.#folder);
+    return {
+      name: site.name,
+      timeZone,
+      atMs: nowMs,
+      activity: { ...activity, headline: `${activity.headline}${until}` },
+      isPaused:
+        override !== null && override.kind !== 'resume' && (override.untilMs ?? Number.POSITIVE_INFINITY) > nowMs,
+      flow,
+      hasBattery: site.battery !== undefined || (flow?.battery ?? flow?.batteryPercent ?? null) !== null,
+      mode: site.policy.mode,
+      modeObstacles: this.#obstacles,
+      device: engine === undefined ? null : describeEngine(engine),
+      // A run's id is its name and eight hexadecimal digits.
+      run: status?.part?.run.replace(/-[0-9a-f]{8}$/, '') ?? null,
+      isIslandRunning: status !== undefined,
+      joined: joined ?? null,
+      pricePerHour: site.market?.pricePerHour ?? DEFAULT_PRICE_PER_HOUR,
+      forecast,
+      warnings: [...warnings, ...(status?.mqttProblem === undefined ? [] : [mqttWarning(status.mqttProblem)])],
+      ...this.#totals.read(nowMs),
+    };
+  }
+}
+
+export const mqttWarning = (problem: string): string => `MQTT broker: ${problem}.`;

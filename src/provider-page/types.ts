@@ -1,0 +1,72 @@
+/** The responses of the provider's page. The web app imports these types. */
+import type { Mode } from '../energy/policy/index.ts';
+import type { Activity } from '../provider/overview/activity.ts';
+import type { PowerFlow } from '../provider/overview/live.ts';
+import type { HomeTotals } from '../provider/overview/totals.ts';
+import type { DayForecast } from '../provider/setup/day-forecast.ts';
+
+/** The run or market that was joined on the page. It never contains the invitation. */
+export interface JoinedView {
+  readonly kind: 'run' | 'market';
+  /** HOST:PORT. */
+  readonly address: string;
+  readonly run: string | null;
+  readonly state: 'running' | 'leaving' | 'finished' | 'failed';
+  /** The island's latest log line, or the error that ended it. */
+  readonly message: string;
+}
+
+export interface HomeOverview extends HomeTotals {
+  readonly name: string;
+  readonly timeZone: string;
+  readonly atMs: number;
+  readonly activity: Activity;
+  /** Whether the owner has paused training. `activity` follows within seconds. */
+  readonly isPaused: boolean;
+  /** Null while nothing reads the meters. */
+  readonly flow: PowerFlow | null;
+  readonly hasBattery: boolean;
+  readonly mode: Mode;
+  /** For each mode, why this home cannot use it; null if it can. */
+  readonly modeObstacles: Readonly<Record<Mode, string | null>>;
+  /** The engine and device of the running island. */
+  readonly device: string | null;
+  /** The run of the running island, which a service or a terminal may have started. */
+  readonly run: string | null;
+  readonly isIslandRunning: boolean;
+  readonly joined: JoinedView | null;
+  readonly pricePerHour: number;
+  readonly forecast: DayForecast | null;
+  /** Problems that do not stop the page, such as an invalid edit of the site file. */
+  readonly warnings: readonly string[];
+}
+
+export interface HomeResponse {
+  /** Null before the setup, and while the site file is invalid. */
+  readonly overview: HomeOverview | null;
+  /** Why the site file cannot be read. */
+  readonly siteProblem: string | null;
+  /** Whether other devices on the local network can open the page. */
+  readonly isOnNetwork: boolean;
+}
+
+export interface MeterKind {
+  readonly template: string;
+  readonly name: string;
+  readonly about: string;
+  readonly notes: string | null;
+  readonly settings: readonly {
+    readonly key: string;
+    readonly about: string;
+    readonly usual: string | null;
+    readonly isRequired: boolean;
+    readonly isSecret: boolean;
+  }[];
+}
+
+export interface MeterTest {
+  readonly readings: readonly { readonly quantity: string; readonly value: number; readonly unit: string }[];
+  /** Failed and implausible readings, each with its remedy. */
+  readonly problems: readonly string[];
+  readonly notes: readonly string[];
+}

@@ -1,0 +1,37 @@
+import { fetchModel } from '../config/model-chain.ts';
+import { readRunFile } from '../config/run-file.ts';
+import { hubNameOf, placeOfModel, resolveModelName } from '../hub/model.ts';
+import { HelioError } from '../util/errors.ts';
+import { findRun, isRunFolder } from './run-folder.ts';
+
+/** Resolves model names, downloading from the Hugging Face Hub if needed. */
+
+/** The folder of a model given as a run name, a path or a Hub name. */
+export async function findModel(runs: string, named: string): Promise<string> {
+  const model = locate(runs, named);
+  if (!isRunFolder(model)) await fetchModel(model, '');
+  return hubNameOf(model) === undefined ? model : placeOfModel(model, '');
+}
+
+function locate(runs: string, named: string): string {
+  try {
+    return findRun(runs, named);
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    const model = resolveModelName(named, '');
+    if (hubNameOf(model) === undefined) throw withHub(error);
+    return model;
+  }
+}
+
+/** Some Hub models, such as gpt2, are commonly known without their owner. */
+const withHub = ({ code, what, remedy }: HelioError): HelioError =>
+  new HelioError(code, what, `${remedy} A model of the Hugging Face Hub is named OWNER/NAME.`);
+
+/** Like {@link readRunFile}, but first downloads the base model, on which some defaults depend. */
+export async function readRunFileAndBase(file: string, islands?: number): Promise<ReturnType<typeof readRunFile>> {
+  const { job, folder } = readRunFile(file);
+  const { base } = job.model;
+  if (base !== undefined) await fetchModel(base, folder);
+  return readRunFile(file, islands);
+}

@@ -1,0 +1,72 @@
+import { appendFileSync, readFileSync } from 'node:fs';
+import { z } from 'zod';
+import type { Invitation } from '../protocol/invitation.ts';
+import { explainSystemError } from '../util/errors.ts';
+import { secretFile } from './run-secrets.ts';
+
+/** Each invitation is recorded so that it can be revoked before use. The coordinator knows only the used ones. */
+export interface IssuedInvitation extends Pick<Invitation, 'id' | 'uses' | 'expiresAt'> {
+  /** The CLI command that created the invitation. */
+  readonly by: 'serve' | 'invite';
+  /** For paid islands, the probability that an update is verified by recomputation. */
+  readonly checked?: number | undefined;
+}
+
+const FILE = 'invitations.jsonl';
+const issuedSchema = z.object({
+  id: z.string(),
+  uses: z.int(),
+  expiresAt: z.number(),
+  by: z.enum(['serve', 'invite']).default('invite'),
+  checked: z.number().min(0).max(1).optional(),
+});
+
+/** @throws HelioError when it cannot be written */
+export function recordInvitation(folder: string, { id, uses, expiresAt, by, checked }: IssuedInvitation): void {
+  const file = secretFile(folder, FILE);
+  try {
+    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, checked })}\n`, { mode: 0o600 });
+  } catch (error) {
+    throw explainSystemError(error, `write ${file}`);
+  }
+}
+
+/** The issued invitations by ID. Malformed lines, as left by a killed process, are skipped. */
+export function issuedIn(folder: string): ReadonlyMap<string, IssuedInvitation> {
+  let text: string;
+  try {
+    text = readFileSync(secretFile(folder, FILE), 'utf8');
+  } catch {
+    return new Map();
+  }
+  return new Map(
+    text.split('\n').flatMap((line): [string, IssuedInvitation][] => {
+      try {
+        const issued = issuedSchema.parse(JSON.parse(line));
+        return [[issued.id, issued]];
+      } catch {
+        return [];
+      }
+    }),
+  );
+}
+
+/** The link that `serve` prints is valid for thirty days, and is renewed during the last ten. */
+const LIFETIME_S = 30 * 86_400;
+const RENEW_S = 10 * 86_400;
+
+/** The invitation that `serve` prints. It is reused while valid, so that a restart prints the same link. */
+export function defaultInvitation(
+  folder: string,
+  revoked: Readonly<Record<string, true>>,
+  newId: () => string,
+  nowS: number,
+): IssuedInvitation {
+  const before = [...issuedIn(folder).values()].findLast(
+    ({ id, by, expiresAt }) => by === 'serve' && !Object.hasOwn(revoked, id) && expiresAt > nowS + RENEW_S,
+  );
+  if (before !== undefined) return before;
+  const made = { id: newId(), uses: 1_000_000, expiresAt: Math.floor(nowS) + LIFETIME_S, by: 'serve' } as const;
+  recordInvitation(folder, made);
+  return made;
+}

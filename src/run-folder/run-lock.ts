@@ -1,0 +1,100 @@
+import { existsSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { hostname } from 'node:os';
+import path from 'node:path';
+import { DatabaseSync } from 'node:sqlite';
+import { explainSystemError, HelioError } from '../util/errors.ts';
+import { isLocked, lockFile } from '../util/file-lock.ts';
+import { writeFileAtomic } from '../util/files.ts';
+
+/**
+ * Ensures that one process at a time hosts a run folder, through a lock on `run.lock.sqlite` (process IDs get reused).
+ * The file is never deleted, because two processes could then lock different files of that name. `run.lock` only
+ * identifies the holder in messages. Version 0.1 does not take this lock, so its lock on the run's database is checked
+ * too.
+ */
+const lockIn = (folder: string): string => path.join(folder, 'run.lock.sqlite');
+const databaseIn = (folder: string): string => path.join(folder, 'run.sqlite');
+const holderFileIn = (folder: string): string => path.join(folder, 'run.lock');
+
+interface LockHolder {
+  readonly pid: number;
+  readonly host: string;
+  readonly since: string;
+}
+
+/** Rejects a folder that another process hosts, to prevent conflicting writes. @throws HelioError HELIO-1005 */
+export function refuseIfHosted(folder: string): void {
+  refuseIfLocked(lockIn(folder), folder);
+  refuseIfLocked(databaseIn(folder), folder);
+}
+
+export function isHosted(folder: string): boolean {
+  try {
+    refuseIfHosted(folder);
+    return false;
+  } catch {
+    return true;
+  }
+}
+
+/** Probes a file read-only. Errors of the run's database other than a lock are ignored. */
+function refuseIfLocked(file: string, folder: string): void {
+  if (!existsSync(file)) return;
+  let probe: DatabaseSync | undefined;
+  try {
+    probe = new DatabaseSync(file, { readOnly: true });
+    probe.prepare('SELECT COUNT(*) FROM sqlite_master').get();
+  } catch (error) {
+    if (file === lockIn(folder) || isLocked(error)) throw explainLock(error, folder);
+  } finally {
+    probe?.close();
+  }
+}
+
+/** Locks a run folder. @returns the unlock function @throws HelioError HELIO-1005 if another process hosts it */
+export function lockRun(folder: string): () => void {
+  const unlock = lockFolder(folder);
+  const holder: LockHolder = { pid: process.pid, host: hostname(), since: new Date().toISOString() };
+  writeFileAtomic(holderFileIn(folder), JSON.stringify(holder));
+  return () => {
+    rmSync(holderFileIn(folder), { force: true });
+    unlock();
+  };
+}
+
+/** Locks a folder briefly, as for a rename, without recording the holder. */
+export function lockFolder(folder: string): () => void {
+  let unlock: (() => void) | undefined;
+  try {
+    const { ino } = statSync(folder);
+    unlock = lockFile(lockIn(folder));
+    // If the folder was renamed while this process waited, the lock is on the wrong folder.
+    if (statSync(folder).ino !== ino) throw new Error('database is locked: the folder was replaced');
+    refuseIfLocked(databaseIn(folder), folder);
+    return unlock;
+  } catch (error) {
+    unlock?.();
+    throw explainLock(error, folder);
+  }
+}
+
+function explainLock(error: unknown, folder: string): HelioError {
+  if (error instanceof HelioError) return error;
+  if (!isLocked(error)) return explainSystemError(error, `lock the run in ${folder}`);
+  return new HelioError(
+    'HELIO-1005',
+    `The run in ${folder} is being trained right now, by ${hostOf(folder)}.`,
+    'Wait for it or stop it, or give this run another name.',
+    { cause: error },
+  );
+}
+
+function hostOf(folder: string): string {
+  try {
+    const { pid, host, since } = JSON.parse(readFileSync(holderFileIn(folder), 'utf8')) as LockHolder;
+    return `process ${pid} on ${host} since ${since}`;
+  } catch {
+    // The holder has not written `run.lock` yet.
+    return 'another process';
+  }
+}

@@ -1,0 +1,83 @@
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { z } from 'zod';
+import { type EnergyInterval, readInterval } from '../energy/accounting/index.ts';
+import { type HomeRecord, type HomeTotals, homeRecordSchema, totalsOf } from '../simulate/homes/home-records.ts';
+import type { HomesFile } from '../simulate/homes/homes-file.ts';
+import { type SiteClock, siteMs } from '../simulate/homes/site-clock.ts';
+import { readJson, writeFileAtomic } from '../util/files.ts';
+
+/** `homes.json`: the locations and the clock of a run's simulated homes, for the dashboard. */
+
+const storedSchema = z.object({
+  clock: z.object({ realStartMs: z.number(), siteStartMs: z.number(), speed: z.number().min(1) }),
+  homes: z
+    .array(z.object({ name: z.string(), latitudeDeg: z.number(), longitudeDeg: z.number(), timeZone: z.string() }))
+    .max(10_000),
+});
+export type StoredHomes = z.output<typeof storedSchema>;
+
+const FILE = 'homes.json';
+
+export function writeStoredHomes(folder: string, clock: SiteClock, { homes }: HomesFile): void {
+  const stored: StoredHomes = {
+    clock,
+    homes: homes.map(({ name, location: { latitudeDeg, longitudeDeg, timeZone } }) => ({
+      name,
+      latitudeDeg,
+      longitudeDeg,
+      timeZone,
+    })),
+  };
+  writeFileAtomic(path.join(folder, FILE), `${JSON.stringify(stored)}\n`);
+}
+
+/** Undefined for a run without simulated homes. */
+export const readStoredHomes = (folder: string): StoredHomes | undefined =>
+  storedSchema.safeParse(readJson(path.join(folder, FILE))).data;
+
+/** Maps real time to the simulated homes' clock. The identity function if the homes are real. */
+export function siteClockOf({ folder }: { readonly folder: string }): (atS: number) => number {
+  const stored = readStoredHomes(folder);
+  return stored === undefined ? (atS) => atS : (atS) => siteMs(stored.clock, atS * 1000) / 1000;
+}
+
+/** A simulated home's activity in 15-minute records. Truncated lines are skipped. */
+export const readHomeRecords = (folder: string, home: string): readonly HomeRecord[] =>
+  readLines(folder, home, 'day.jsonl', (line) => homeRecordSchema.parse(JSON.parse(line)));
+
+/** A simulated home's energy log. Skips truncated lines, and intervals that overlap because the clock was set back. */
+export function readHomeIntervals(folder: string, home: string): readonly EnergyInterval[] {
+  let untilMs = 0;
+  return readLines(folder, home, 'energy.jsonl', readInterval).filter(({ startMs, endMs }) => {
+    if (startMs < untilMs) return false;
+    untilMs = endMs;
+    return true;
+  });
+}
+
+function readLines<Line>(
+  folder: string,
+  home: string,
+  name: string,
+  read: (line: string, where: string) => Line,
+): readonly Line[] {
+  const file = path.join(folder, 'islands', home, name);
+  let text: string;
+  try {
+    text = readFileSync(file, 'utf8');
+  } catch {
+    return [];
+  }
+  return text.split('\n').flatMap((line, i) => {
+    try {
+      return [read(line, `${file} line ${i + 1}`)];
+    } catch {
+      return [];
+    }
+  });
+}
+
+/** Each home's training time and energy by source. */
+export const totalsOfHomes = (folder: string, { homes }: HomesFile): readonly HomeTotals[] =>
+  homes.map(({ name }) => totalsOf(name, readHomeRecords(folder, name), readHomeIntervals(folder, name)));

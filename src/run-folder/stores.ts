@@ -1,0 +1,126 @@
+import path from 'node:path';
+import type { BlobStore } from '../coordinator/store/blobs.ts';
+import { FileBlobs } from '../coordinator/store/file-blobs.ts';
+import { type AssignedRun, openPostgres } from '../coordinator/store/postgres.ts';
+import type { RetryPolicy } from '../coordinator/store/retry.ts';
+import type { RunStore } from '../coordinator/store/run-store.ts';
+import { S3Blobs, s3Options } from '../coordinator/store/s3-blobs.ts';
+import { SqlRunStore } from '../coordinator/store/sql-store.ts';
+import { openSqlite } from '../coordinator/store/sqlite.ts';
+import { HelioError } from '../util/errors.ts';
+import { readJson, writeFileAtomic } from '../util/files.ts';
+import { findSecrets, secretFile } from './run-secrets.ts';
+
+/** URLs of a run's database and blob store. Each defaults to the run's folder. */
+export interface StorePlaces {
+  readonly store: string | undefined;
+  readonly blobs: string | undefined;
+}
+
+/**
+ * Opens a run's stores at the given URLs, or at those that the run was started with.
+ * @param retry how long to retry an unavailable store, and where to report it
+ * @param given in a cluster, this host's ownership term
+ * @throws HelioError HELIO-1006 for an unsupported URL, HELIO-3001 to HELIO-3006 if a store is unusable
+ */
+export async function openStores(
+  named: StorePlaces,
+  folder: string,
+  run: string,
+  retry: Partial<RetryPolicy> = {},
+  given?: AssignedRun,
+): Promise<{ readonly store: RunStore; readonly blobs: BlobStore }> {
+  const known = readJson<StorePlaces>(placesFile(folder));
+  const places = { store: named.store ?? withCredentials(known?.store, folder), blobs: named.blobs ?? known?.blobs };
+  const blobs = openBlobs(places.blobs, folder, run, retry);
+  if (blobs instanceof S3Blobs) await blobs.requireCredentials();
+  const store = await openStore(places.store, folder, run, retry, given);
+  // Partial files from earlier processes only waste space, so a failed cleanup does not stop the run.
+  await blobs.tidy().catch((error: Error) => retry.say?.(`Could not remove partially written blobs: ${error.message}`));
+  if (places.store !== undefined || places.blobs !== undefined) writePlaces(places, folder);
+  return { store, blobs };
+}
+
+async function openStore(
+  place: string | undefined,
+  folder: string,
+  run: string,
+  retry: Partial<RetryPolicy>,
+  given: AssignedRun | undefined,
+): Promise<RunStore> {
+  if (place === undefined) return SqlRunStore.open(openSqlite(path.join(folder, 'run.sqlite')), run);
+  if (/^postgres(ql)?:\/\//.test(place) && URL.canParse(place))
+    return SqlRunStore.open(await openPostgres(place, run, retry, given), run);
+  throw new HelioError(
+    'HELIO-1006',
+    `--store ${place} is not a database URL.`,
+    'Use postgres://USER@HOST:PORT/DATABASE, or omit the option to use a database in the run folder.',
+  );
+}
+
+/** @param run the prefix under which the blobs are stored @throws HelioError HELIO-1006 for an unsupported URL */
+export function openBlobs(
+  place: string | undefined,
+  folder: string,
+  run: string,
+  retry: Partial<RetryPolicy>,
+): BlobStore {
+  if (place === undefined) return new FileBlobs(path.join(folder, 'blobs'));
+  if (place.startsWith('s3://') && URL.canParse(place)) return new S3Blobs(s3Options(place, process.env), run, retry);
+  throw new HelioError(
+    'HELIO-1006',
+    `--blobs ${place} is not a blob store URL.`,
+    'Use s3://BUCKET/PREFIX, or omit the option to use files in the run folder.',
+  );
+}
+
+const placesFile = (folder: string): string => path.join(folder, 'stores.json');
+
+function writePlaces({ store, blobs }: StorePlaces, folder: string): void {
+  saveCredentials(store, folder);
+  const shareable = { store: withoutCredentials(store), blobs: withoutBlobCredentials(blobs) };
+  writeFileAtomic(placesFile(folder), `${JSON.stringify(shareable, null, 2)}\n`);
+}
+
+/** Query parameters of a database address that hold a secret (libpq: `password`, `sslpassword`). */
+const CREDENTIAL = /password|secret|token/i;
+const credentialsIn = (place: string): [string, string][] =>
+  [...new URL(place).searchParams].filter(([name]) => CREDENTIAL.test(name));
+
+/** The password in `user:password@` is never stored. Set it in PGPASSWORD instead. */
+function withoutCredentials(place: string | undefined): string | undefined {
+  if (place === undefined) return undefined;
+  const url = new URL(place);
+  url.password = '';
+  for (const [name] of credentialsIn(place)) url.searchParams.delete(name);
+  return url.href;
+}
+
+/** S3 credentials come from the environment. Any in the URL are unused. */
+const withoutBlobCredentials = (place: string | undefined): string | undefined =>
+  place?.replace(/^s3:\/\/[^/]*@/, 's3://').replace(/\?.*$/, '');
+
+/** Stores query-parameter credentials with the run's secrets, for a later resume. */
+function saveCredentials(place: string | undefined, folder: string): void {
+  if (place === undefined || credentialsIn(place).length === 0 || findSecrets(folder) === undefined) return;
+  const saved = { store: withoutCredentials(place), parameters: Object.fromEntries(credentialsIn(place)) };
+  writeFileAtomic(secretFile(folder, 'store-credentials.json'), JSON.stringify(saved), 0o600);
+}
+
+function withCredentials(place: string | undefined, folder: string): string | undefined {
+  if (place === undefined || findSecrets(folder) === undefined) return place;
+  const saved = readJson<{ readonly store: string; readonly parameters: Readonly<Record<string, string>> }>(
+    secretFile(folder, 'store-credentials.json'),
+  );
+  // Credentials are only ever sent to the database that they were given for.
+  if (saved?.store !== place) return place;
+  const url = new URL(place);
+  for (const [name, value] of Object.entries(saved.parameters)) url.searchParams.set(name, value);
+  return url.href;
+}
+
+/** Rewrites a `stores.json` of version 0.1.0, which kept credentials in query parameters. */
+export function separateStoreCredentials(folder: string): void {
+  const known = readJson<StorePlaces>(placesFile(folder));
+  if (known !== undefined) writePlaces(known, folder);
+}

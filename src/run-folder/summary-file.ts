@@ -1,0 +1,56 @@
+import path from 'node:path';
+import { z } from 'zod';
+import { taskScoreSchema } from '../api-schemas/task-scores.ts';
+import { siteQualitySchema } from '../coordinator/core/site-quality.ts';
+import { islandShareSchema, runEnergySchema } from '../coordinator/features/energy/run-energy.ts';
+import { readJson } from '../util/files.ts';
+
+/** The displayed fields of `summary.json`. Validated, because the file may be old or from an imported archive. */
+
+const amount = z.number();
+const known = amount.nullable();
+
+const summarySchema = z.object({
+  status: z.enum(['finished', 'interrupted', 'failed']),
+  reason: z.string(),
+  best: z.object({ step: z.int() }).optional().catch(undefined),
+  diverged: z.object({ keptStep: z.int() }).optional().catch(undefined),
+  startedAt: z.string().refine((text) => !Number.isNaN(Date.parse(text))),
+  /** End time on the simulated clock. For a real run, the file's modification time is used. */
+  simulated: z.object({ endedAt: z.iso.datetime() }).optional(),
+  islands: z.int(),
+  parameters: z.int(),
+  steps: z.int(),
+  merges: z.int(),
+  tokens: z.int(),
+  wallS: amount,
+  validationLoss: z.object({ after: known }),
+  trainingLoss: known.optional(),
+  accuracy: z.object({ after: known }).nullish(),
+  tasks: z.array(taskScoreSchema).optional().catch(undefined),
+  bytesPerIsland: amount,
+  bytesPerIslandDataParallel: amount,
+  energy: runEnergySchema.optional().catch(undefined),
+  samples: z.object({ before: z.string(), after: z.string() }).nullish(),
+  islandDetails: z.array(
+    z.object({
+      island: z.string(),
+      steps: z.int(),
+      tokens: z.int(),
+      computeS: amount,
+      waitS: amount,
+      exchangeS: amount,
+      evaluateS: amount,
+      cpuS: amount,
+      sentBytes: amount,
+      receivedBytes: amount,
+      energy: islandShareSchema.optional().catch(undefined),
+      measured: siteQualitySchema.optional().catch(undefined),
+    }),
+  ),
+});
+export type EndedSummary = z.output<typeof summarySchema>;
+
+/** @returns undefined if the file is missing or invalid; the run's records then provide the same information */
+export const readSummary = (folder: string): EndedSummary | undefined =>
+  summarySchema.safeParse(readJson(path.join(folder, 'summary.json'))).data;

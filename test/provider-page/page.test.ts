@@ -1,0 +1,204 @@
+import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { request } from 'node:http';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { findTown, suggestTowns } from '../../src/provider/setup/towns.ts';
+import { readSiteFile } from '../../src/provider/site-file.ts';
+import { checkedRequest } from '../../src/provider-page/joined-work.ts';
+import { servePage, signInLink } from '../../src/provider-page/serve-page.ts';
+import type { SetupResponse, SiteForm } from '../../src/provider-page/site-form.ts';
+import type { HomeResponse } from '../../src/provider-page/types.ts';
+import { httpDevice } from '../services/http-device.ts';
+
+const SITE = `# Our house
+location: { latitudeDeg: 48, longitudeDeg: 8, timeZone: Europe/Berlin, altitudeM: 280 } # the roof
+solar:
+  arrays:
+    - { peakW: 3000, tiltDeg: 30, azimuthDeg: 90 } # garage
+    # Shaded by the oak
+    - { peakW: 5000, tiltDeg: 40, azimuthDeg: 200, horizonDeg: [ 10, 20 ] }
+machine:
+  trainW: 300 # measured at the plug
+policy:
+  mode: sun # for now
+`;
+
+async function opened(site?: string) {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-page-'));
+  const file = path.join(folder, 'site.yaml');
+  if (site !== undefined) writeFileSync(file, site);
+  const options = {
+    folder,
+    port: 0,
+    isOnNetwork: false,
+    pages: folder,
+    islandArguments: [],
+    environment: {},
+    say() {},
+  };
+  const page = (await servePage(options))!;
+  onTestFinished(async () => {
+    await page.close();
+    rmSync(folder, { recursive: true });
+  });
+  const { port, token } = page.address;
+  const ask = (at: string, body?: object, headers: Record<string, string> = { authorization: `Bearer ${token}` }) =>
+    fetch(`http://127.0.0.1:${port}/v1${at}`, {
+      headers: { 'content-type': 'application/json', ...headers },
+      ...(body && { method: 'POST', body: JSON.stringify(body) }),
+    });
+  const setup = async () => (await (await ask('/home/setup')).json()) as SetupResponse;
+  /** Returns the error message, or 'saved'. */
+  const save = async (change: (form: SiteForm) => Partial<SiteForm>): Promise<string> => {
+    const { form, revision } = await setup();
+    const response = await ask('/home/setup', { form: { ...form, ...change(form!) }, revision });
+    return response.ok ? 'saved' : response.text();
+  };
+  const home = async () => (await (await ask('/home')).json()) as HomeResponse;
+  return { options, folder, file, port, token, ask, setup, save, home };
+}
+
+it('needs a sign-in for every route, and a link works once', async () => {
+  const { ask, folder, port } = await opened(SITE);
+  for (const at of ['', '/setup', '/towns?name=a', '/towns/around', '/meters'])
+    expect((await ask(`/home${at}`, undefined, {})).status, at).toBe(401);
+  for (const at of ['setup', 'mode', 'pause', 'resume', 'join', 'leave', 'phone-link', 'meters/test'])
+    expect((await ask(`/home/${at}`, {}, {})).status, at).toBe(401);
+  const code = signInLink(folder, port, 'this-machine').split('#open=')[1];
+  const cookie = (await ask('/session', { code }, {})).headers.get('set-cookie')!.split(';')[0]!;
+  expect((await ask('/home', undefined, { cookie })).status).toBe(200);
+  expect((await ask('/session', { code }, {})).status).toBe(401);
+  expect((await ask('/home/phone-link', {}, { cookie })).status).toBe(409);
+  await ask('/sign-out', {}, { cookie });
+  expect((await ask('/home', undefined, { cookie })).status).toBe(401);
+});
+
+it('checks Origin and Host, bounds its input, and runs once per home', async () => {
+  const { ask, port, token, options, file } = await opened(SITE);
+  const authorization = `Bearer ${token}`;
+  expect((await ask('/home/mode', { mode: 'off' }, { authorization, origin: 'http://other.test' })).status).toBe(403);
+  const status = await new Promise((resolve) =>
+    request({ host: '127.0.0.1', port, path: '/v1/home', headers: { authorization, host: 'other.test' } }, (response) =>
+      resolve(response.resume().statusCode),
+    ).end(),
+  );
+  expect(status).toBe(421);
+  expect((await ask('/home/join', { kind: 'run', link: 'x'.repeat(300_000) })).status).toBe(413);
+  for (const [at, body] of [
+    ['mode', { mode: 'sun-and-battery' }],
+    ['mode', { mode: 'green' }],
+    ['pause', { forS: -1 }],
+    ['join', { kind: 'market', link: '--uninstall' }],
+  ] as const)
+    expect((await ask(`/home/${at}`, body)).status, at).toBe(400);
+  expect(readFileSync(file, 'utf8')).toBe(SITE);
+  expect(await servePage(options)).toBeUndefined();
+});
+
+it.each(['\n', '\r\n'])('keeps comments and other keys when it saves (line end %j)', async (lineEnd) => {
+  const { save, file } = await opened(SITE.replaceAll('\n', lineEnd));
+  expect(await save(({ arrays }) => ({ arrays: [{ ...arrays[1]!, peakW: 6_000 }], trainW: 350 }))).toBe('saved');
+  const expected = SITE.replace(/.*# garage\n/, '')
+    .replace('5000', '6000')
+    .replace('trainW: 300', 'trainW: 350');
+  expect(readFileSync(file, 'utf8')).toBe(expected.replaceAll('\n', lineEnd));
+});
+
+it('adds and removes sections', async () => {
+  const { save, file } = await opened(SITE);
+  const before = readSiteFile(file);
+  const added = { battery: { capacityWh: 9_000, reservePercent: 30 }, tariff: { perKWh: 0.3, currency: 'CHF' } };
+  expect(await save(() => ({ ...added, quietHours: [{ index: null, from: '22:00', to: '06:00' }] }))).toBe('saved');
+  expect(readSiteFile(file)).toMatchObject({
+    battery: added.battery,
+    grid: { tariff: added.tariff },
+    policy: { quietHours: [{ from: '22:00', to: '06:00' }] },
+  });
+  expect(await save(() => ({ battery: null, tariff: null, quietHours: [] }))).toBe('saved');
+  expect(readSiteFile(file)).toEqual(before);
+});
+
+it('writes nothing for invalid values, or over an edit that it has not seen', async () => {
+  const { save, setup, ask, file } = await opened(SITE);
+  expect(await save(() => ({ battery: { capacityWh: 10, reservePercent: 20 } }))).toMatch(/implausibly/);
+  expect(await save(() => ({ meters: [{ index: null, template: 'fronius', settings: {} }] }))).toMatch(/host/);
+  expect(readFileSync(file, 'utf8')).toBe(SITE);
+  const { form, revision } = await setup();
+  writeFileSync(file, SITE.replace('3000', '3300'));
+  expect(await (await ask('/home/setup', { form, revision })).text()).toMatch(/changed elsewhere/);
+  expect(readFileSync(file, 'utf8')).toContain('3300');
+});
+
+it('never returns a secret, reads no file, and keeps a secret with its address', async () => {
+  const device = await httpDevice(() => ({ body: { total_act_power: -500, total_act: 1, total_act_ret: 2 } }));
+  onTestFinished(() => device.stop());
+  const { save, setup, ask, file } = await opened(SITE);
+  const { host } = device;
+  const meter = (index: number | null, settings: Record<string, string>, template = 'shelly-pro-3em') => ({
+    meters: [{ index, template, settings: { host, ...settings } }],
+  });
+  expect(await save(() => meter(null, { password: `@${file}` }))).toMatch(/names a file/);
+  expect(await save(() => meter(null, {}, file))).toMatch(/no meter template/);
+  expect(await save(() => meter(null, { password: '007' }))).toBe('saved');
+  if (process.platform !== 'win32') expect(statSync(file).mode & 0o777).toBe(0o600);
+  expect((await setup()).form!.meters).toEqual(meter(0, {}).meters);
+  expect(await save(() => meter(0, { host: host.replace('127.0.0.1', 'localhost') }))).toMatch(
+    /Enter its password again/,
+  );
+  expect(await save(() => meter(0, { sign: '-1', password: '' }))).toBe('saved');
+  expect(readSiteFile(file).meters).toEqual([{ template: 'shelly-pro-3em', host, password: '007', sign: -1 }]);
+  const test = { meter: meter(0, {}).meters[0], location: { latitudeDeg: 48, longitudeDeg: 8 }, peakW: 0 };
+  expect(await (await ask('/home/meters/test', test)).text()).toContain('{"quantity":"grid-power","value":500,');
+});
+
+it('pauses and changes the mode without a run, and survives an invalid edit', async () => {
+  const { ask, home, file } = await opened(SITE);
+  await ask('/home/pause', { forS: 3_600 });
+  await expect.poll(async () => (await home()).overview?.activity.detail).toMatch(/^Paused by you until \d\d:\d\d/);
+  await ask('/home/resume', {});
+  await ask('/home/mode', { mode: 'off' });
+  expect(readFileSync(file, 'utf8')).toBe(SITE.replace('mode: sun', 'mode: off'));
+  writeFileSync(file, 'location: 5');
+  expect((await home()).overview).toMatchObject({
+    activity: { state: 'off' },
+    warnings: [expect.stringContaining('location')],
+  });
+});
+
+it('cannot join before the setup', async () => {
+  const { ask, folder } = await opened();
+  expect(await (await ask('/home/join', { kind: 'market', link: 'http://127.0.0.1:1' })).text()).toMatch(/not set up/);
+  expect(existsSync(path.join(folder, 'joined.json'))).toBe(false);
+});
+
+it('keeps comments that an editor saved as Windows-1252', async () => {
+  const { file, save } = await opened(SITE);
+  writeFileSync(file, `# Küche\n${SITE}`, 'latin1');
+  expect(await save(() => ({ trainW: 250 }))).toBe('saved');
+  expect(readFileSync(file, 'utf8')).toBe(`# Küche\n${SITE.replace('300 #', '250 #')}`);
+});
+
+it("refuses a broker's address in the page's own terms, without repeating a password", async () => {
+  const { save } = await opened(SITE);
+  const refusal = await save(() => ({ mqtt: { url: 'mqtt://me:hunter2@127.0.0.1:1', user: '', password: '' } }));
+  expect(refusal).toContain('The address of the MQTT broker is not valid.');
+  expect(refusal).not.toContain('hunter2');
+});
+
+it.each([
+  ['Austin TX', 'Austin, TX, US'],
+  ['San Jose Costa Rica', 'San José, CR'],
+  ['10115 Berlin', 'Berlin, DE'],
+  ['Giessen', 'Gießen, DE'],
+  ['Aarhus', 'Århus, DK'],
+  ['Saint Louis, MO', 'St. Louis, MO, US'],
+])('finds the town %s', (typed, label) => {
+  expect([suggestTowns(typed, 1)[0]?.label, findTown(typed, 'UTC')?.label]).toEqual([label, label]);
+});
+
+it.each(['<LINK>', 'Join us at LINK.', '(LINK)', 'heliotrope join ‘LINK’'])('finds the link in %s', (text) => {
+  const link = 'https://127.0.0.1:1/#fingerprint=ab';
+  const request = { kind: 'market', link: text.replace('LINK', link), mayInstallPyTorch: false } as const;
+  expect(checkedRequest(request).link).toBe(link);
+});

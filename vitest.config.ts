@@ -1,5 +1,8 @@
 import { devNull } from 'node:os';
+import path from 'node:path';
 import { defineConfig } from 'vitest/config';
+import { BaseSequencer, type TestSpecification } from 'vitest/node';
+import { REAL, startRank, UNIT } from './scripts/test/test-files.ts';
 
 // Tests that use ONNX Runtime without our engine collect no telemetry either.
 process.env.ORT_DISABLE_TELEMETRY ??= '1';
@@ -12,13 +15,15 @@ Object.assign(process.env, {
   AWS_EC2_METADATA_DISABLED: 'true',
 });
 
-/** Tests that leave no process, timer or global behind. They share workers, so that each module is loaded once. */
-const SHARING = [
-  'test/{accelerator,coordinator,data,energy,island,meters,ml,outer,plan,privacy,protocol,provider,simulate}/**/*.test.ts',
-  'test/market/*.test.ts',
-];
-/** Tests against third-party programs that take long to install: `npm run test:real`. */
-const REAL = 'test/real/**/*.test.ts';
+/** Vitest orders files by the durations of an earlier run, which a fresh clone does not have. */
+class SlowFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const rankOf = ({ moduleId }: TestSpecification): number =>
+      startRank(path.relative(this.ctx.config.root, moduleId));
+    const ranks = new Map(files.map((file) => [file, rankOf(file)]));
+    return (await super.sort(files)).toSorted((a, b) => ranks.get(a)! - ranks.get(b)! || 0);
+  }
+}
 
 export default defineConfig({
   test: {
@@ -29,12 +34,13 @@ export default defineConfig({
     experimental: { viteModuleRunner: false, nodeLoader: false },
     // Twice the cores of a small machine: many tests wait for timers or for other processes.
     maxWorkers: 4,
+    sequence: { sequencer: SlowFirst },
     testTimeout: 120_000,
     expect: { poll: { timeout: 20_000 } },
     hookTimeout: 120_000,
     projects: [
-      { extends: true, test: { name: 'unit', include: SHARING, isolate: false } },
-      { extends: true, test: { name: 'system', include: ['test/**/*.test.ts'], exclude: [...SHARING, REAL] } },
+      { extends: true, test: { name: 'unit', include: [...UNIT], isolate: false } },
+      { extends: true, test: { name: 'system', include: ['test/**/*.test.ts'], exclude: [...UNIT, REAL] } },
       { extends: true, test: { name: 'real', include: [REAL], fileParallelism: false } },
     ],
   },

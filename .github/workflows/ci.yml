@@ -24,7 +24,7 @@ jobs:
       fail-fast: false
       matrix:
         # The slow suites run weekly and on request.
-        script: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test"]' || '["test", "test:soak", "test:real"]') }}
+        script: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test:quick", "test"]' || '["test", "test:soak", "test:real"]') }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -35,8 +35,15 @@ jobs:
         with:
           node-version: 24
           cache: npm
-      # The scripts install what the tests need.
+      # Provides kustomize and actionlint from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      # The scripts install what the tests need. GitHub sets CI=true, so a failed installation or an unexpected skip fails.
       - run: npm run ${{ matrix.script }}
+        env:
+          # The CPU build of PyTorch is a tenth of the download.
+          PIP_EXTRA_INDEX_URL: https://download.pytorch.org/whl/cpu
 
   smoke:
     name: smoke test on ${{ matrix.os }}

@@ -1,5 +1,5 @@
 /**
- * Finds Chromium for the browser tests, and installs Debian's package if it is missing (requires root).
+ * Finds Chromium for the browser tests, and offers to install Debian's package if it is missing.
  *
  * Usage: node scripts/install/chromium.mjs     exit status 0 if it is available, otherwise 1
  */

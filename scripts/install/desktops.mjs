@@ -1,6 +1,6 @@
 /**
  * Desktops for test/real/idle.test.ts: GNOME's Wayland compositor (mutter) with a D-Bus daemon, and an X server (Xvfb)
- * with xprintidle. Installs Debian's packages if they are missing (requires root).
+ * with xprintidle. Offers to install missing Debian packages.
  *
  * Usage: node scripts/install/desktops.mjs     exit status 0 when all are installed
  */

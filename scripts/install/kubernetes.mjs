@@ -34,7 +34,7 @@ export function findKubernetesTools() {
 if (import.meta.main ?? process.argv[1] === import.meta.filename) {
   if (!succeeds('kustomize', 'version') && !succeeds('kubectl', 'kustomize', '--help') && !existsSync(own))
     installFromConda('kustomize');
-  if (!existsSync(validator)) preparePython('', [SCHEMAS]);
+  preparePython([], [SCHEMAS]);
   const found = findKubernetesTools();
   process.stdout.write(
     found === undefined

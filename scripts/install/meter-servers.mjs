@@ -1,6 +1,6 @@
 /**
- * Finds the servers for the meter tests: mosquitto (MQTT) and upsd with its dummy driver (Network UPS Tools). Installs
- * Debian's packages if they are missing (requires root).
+ * Finds the servers for the meter tests: mosquitto (MQTT) and upsd with its dummy driver (Network UPS Tools). Offers to
+ * install missing Debian packages.
  *
  * Usage: node scripts/install/meter-servers.mjs     exit status 0 if both are available, otherwise 1
  */

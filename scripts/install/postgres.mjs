@@ -1,5 +1,5 @@
 /**
- * Finds PostgreSQL for the store tests, and installs Debian's package if it is missing (requires root).
+ * Finds PostgreSQL for the store tests, and offers to install Debian's package if it is missing.
  *
  * Usage: node scripts/install/postgres.mjs     exit status 0 if it is available, otherwise 1
  */

@@ -1,5 +1,5 @@
 /**
- * Finds Prometheus for the metrics test, and installs Debian's package if it is missing (requires root).
+ * Finds Prometheus for the metrics test, and offers to install Debian's package if it is missing.
  *
  * Usage: node scripts/install/prometheus.mjs     exit status 0 if it is available, otherwise 1
  */

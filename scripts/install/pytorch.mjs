@@ -1,13 +1,19 @@
 /**
- * Installs PyTorch and related training libraries from PyPI into `.heliotrope/python` (several GB). They are used by
- * local PyTorch islands, their tests and benchmarks, and as independent references.
+ * Installs PyTorch, related training libraries and the Python test tools from PyPI into `.heliotrope/python` (several
+ * GB). They are used by local islands, tests and benchmarks, and as independent references.
  */
 import { PACKAGES } from '../../src/accelerator/install/builds.ts';
-import { preparePython } from './python.mjs';
+import { PYTHON, preparePython } from './python.mjs';
 
 /** What the tests compare with. */
 const REFERENCES = ['math-verify==0.9.0', 'timm', 'trl==1.20.0'];
+const TOOLS = ['mypy', 'pytest', 'ruff'];
 
-const python = preparePython('[torch,hf,lightning]', [...PACKAGES, ...REFERENCES]);
-if (python === undefined) process.exitCode = 1;
-else process.stdout.write(`PyTorch is in ${python}\n`);
+/** @returns {boolean} whether it succeeded */
+export const installPyTorch = () =>
+  preparePython(['torch', 'hf', 'lightning'], [...PACKAGES, ...REFERENCES, ...TOOLS]) !== undefined;
+
+if (import.meta.main) {
+  if (installPyTorch()) process.stdout.write(`PyTorch is in ${PYTHON}\n`);
+  else process.exitCode = 1;
+}

@@ -9,8 +9,8 @@ import { run, scratch, tinyRun } from './command.ts';
 /** `npm run pytorch` installs it. It is passed on by name, because the command runs with an empty state folder. */
 const python = orUndefined(() => findPython(process.env));
 
-describe('PyTorch islands on this machine', () => {
-  it.skipIf(python === undefined)('train next to a Node island', { timeout: 120_000 }, async () => {
+describe('Python islands on this machine', () => {
+  it.skipIf(python === undefined)('train next to a full island', { timeout: 120_000 }, async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'mixed', { islands: 2, stop: { steps: 40 } });
     const { status, stdout, stderr } = await run(['train', file, '--torch', '1', '--json'], folder, {

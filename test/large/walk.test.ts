@@ -11,7 +11,7 @@ const WALK = path.join(import.meta.dirname, 'walk.ts');
 const LAYERS = '9';
 const MAX_BYTES = 2 ** 30;
 
-describe.runIf(IS_SOAK)('a model too large for a single array, read or write', () => {
+describe.runIf(IS_SOAK)('a model too large for a single array, read or write [soak]', () => {
   it.each([
     ['is hashed as a base', 'hash'],
     ['travels as a base from file to file', 'travel'],

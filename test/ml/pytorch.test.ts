@@ -7,7 +7,7 @@ import { type Frame, FrameReader, frameHead } from '../../src/ml/pytorch/frames.
 import { PythonProcesses } from '../../src/ml/pytorch/python-processes.ts';
 import { jobOf } from '../island/training-reference.ts';
 
-/** The parts of the PyTorch engine that need no Python. test/real/pytorch-engine.test.ts runs the real one. */
+/** The parts of the PyTorch engine that need no Python. test/pytorch/engine.test.ts runs the real one. */
 
 describe('frames', () => {
   const frames: Frame[] = [

@@ -1,8 +1,7 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { hasTorch, preparePython } from '../../scripts/install/python.mjs';
 import { chatEncoder } from '../../src/data/chat/encode-chat.ts';
 import { documentOf } from '../../src/data/text/records.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
@@ -11,6 +10,7 @@ import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts'
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { ROOT, run, scratch, trainInOneProcess } from '../e2e/command.ts';
+import { PYTHON } from '../pytorch/python.ts';
 
 /**
  * A tiny base ends texts with <|endoftext|> and turns with a token whose name llama.cpp does not know. It is trained on
@@ -96,12 +96,9 @@ beforeAll(async () => {
   const { status, stderr } = await trainInOneProcess(path.join(folder, 'chat.yaml'), folder);
   expect(status, stderr).toBe(0);
   await succeed('export', 'chat', '--out', out);
-  const python = hasTorch()
-    ? path.join(ROOT, '.heliotrope/python/bin/python')
-    : preparePython('[torch]', ['transformers'])!;
   const request = { folder: out, template: MARKED, chats: TWINS.map(([, twin]) => twin), question: QUESTION };
   const script = path.join(import.meta.dirname, 'chat_reference.py');
-  reference = JSON.parse(execFileSync(python, [script], { input: JSON.stringify(request), encoding: 'utf8' }));
+  reference = JSON.parse(execFileSync(PYTHON!, [script], { input: JSON.stringify(request), encoding: 'utf8' }));
 }, 1_800_000);
 
 it.each([
@@ -124,7 +121,6 @@ it('transformers stops where sample --chat does', { timeout: 300_000 }, async ()
 
 it('llama.cpp stops there too', { timeout: 900_000 }, async () => {
   const library = path.join(ROOT, '.heliotrope/llama-cpp/node_modules/node-llama-cpp');
-  if (!existsSync(library)) execFileSync(process.execPath, [path.join(ROOT, 'scripts/install/llama-cpp.mjs')]);
   const file = path.join(folder, 'chat.gguf');
   await succeed('export', 'chat', '--format', 'gguf', '--type', 'f32', '--out', file);
   const prompt = `<|im_start|>user\n${QUESTION}${END}\n<|im_start|>assistant\n`;

@@ -3,6 +3,7 @@ import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { scratch } from '../e2e/command.ts';
+import { PYTHON } from '../pytorch/python.ts';
 import {
   CASES,
   expectAgreement,
@@ -11,7 +12,6 @@ import {
   type Reference,
   scoreCase,
 } from '../run/tasks/lm-eval-cases.ts';
-import { PYTHON } from './pytorch.ts';
 
 const HAS_LM_EVAL = 'import importlib.util as u, sys; sys.exit(not u.find_spec("lm_eval"))';
 const isInstalled = PYTHON !== undefined && spawnSync(PYTHON, ['-c', HAS_LM_EVAL]).status === 0;

@@ -17,7 +17,7 @@ import { writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { inStoredPrecision, joinArrays, type LazyArrays, sourceOf } from '../../src/ml/tensor/tensor-source.ts';
 import { modelSchema } from '../../src/protocol/run-file/model.ts';
 import { resolveLora } from '../../src/run/prepare/lora-settings.ts';
-import { PYTHON } from './pytorch.ts';
+import { PYTHON } from '../pytorch/python.ts';
 
 const CASES = [
   ...[...MODEL_TYPES].flatMap(([name, { wrapper }]) => (wrapper === undefined ? [name] : [name, `${name}-wrapped`])),

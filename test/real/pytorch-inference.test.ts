@@ -15,7 +15,7 @@ import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
 import { run, scratch, start } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { eventsIn, textOf } from '../host/inference/models.ts';
-import { PYTHON } from './pytorch.ts';
+import { PYTHON } from '../pytorch/python.ts';
 
 /** Expected values come from transformers and PEFT, one record at a time: see inference_reference.py. */
 

@@ -1,6 +1,6 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import path from 'node:path';
-import { PYTHON } from './pytorch.ts';
+import { PYTHON } from '../pytorch/python.ts';
 
 export const hasPackage = (name: string): boolean =>
   PYTHON !== undefined &&

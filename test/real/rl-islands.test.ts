@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
 import { CliProcess } from '../compat/cli-process.ts';
 import { checkOut, ROOT } from '../compat/releases.ts';
-import { PYTHON } from './pytorch.ts';
+import { PYTHON } from '../pytorch/python.ts';
 import { writeRlRun } from './rl-run.ts';
 
 /** Reinforcement learning through `serve` and `join`, with PyTorch islands and with a released island. */

@@ -11,7 +11,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { checkOut } from '../compat/releases.ts';
 import { type Running, scratch, start } from '../e2e/command.ts';
 import { ALWAYS, openedMarket } from '../e2e/on-market.ts';
-import { PYTHON } from './pytorch.ts';
+import { PYTHON } from '../pytorch/python.ts';
 import { writeRlRun } from './rl-run.ts';
 
 const LINK = /heliotrope join '(https?:[^']+)'/;

@@ -9,7 +9,7 @@ import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { ROOT, run, scratch } from '../e2e/command.ts';
-import { PYTHON } from './pytorch.ts';
+import { PYTHON } from '../pytorch/python.ts';
 
 /** Runs train from files with the default packing and context. `transformers` and TRL then score their exports. */
 

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { parametersOf } from '../../../src/ml/models/model.ts';
+import { PYTHON } from '../../pytorch/python.ts';
 import {
   BASE_NAMES,
   expectedOf,
@@ -58,16 +59,13 @@ const GGUF_NAME =
   /^(token_embd|position_embd|output_norm|output|blk\.\d+\.(attn_norm|ffn_norm|attn_(q|k|v|qkv|output|q_norm|k_norm)|ffn_(gate|up|down)))\.(weight|bias)$/;
 
 describe('transformers and PEFT', () => {
-  const python = [process.env.HELIOTROPE_PYTHON, path.join(ROOT, '.heliotrope/python/bin/python')].find(
-    (p) => p !== undefined && spawnSync(p, ['-c', 'import transformers, peft'], { stdio: 'ignore' }).status === 0,
-  );
-  it.skipIf(python === undefined)(
+  it.skipIf(PYTHON === undefined)(
     'reproduce the logits from the bases and adapters that we saved',
     () => {
       const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-bases-'));
       for (const name of BASE_NAMES) saveForTransformers(name, path.join(folder, name));
       const script = path.join(FIXTURES, 'check_bases.py');
-      const { status, stdout, stderr } = spawnSync(python!, ['-W', 'ignore', script, folder], { encoding: 'utf8' });
+      const { status, stdout, stderr } = spawnSync(PYTHON!, ['-W', 'ignore', script, folder], { encoding: 'utf8' });
       rmSync(folder, { recursive: true });
       expect(status, stderr).toBe(0);
       const lines = stdout.split('\n').filter((line) => line.startsWith('{'));

@@ -1,10 +1,11 @@
 import { describe } from 'vitest';
 import { itMatchesTrl } from '../ml/rl/learner-contract.ts';
-import { PYTHON } from './pytorch.ts';
+import { IS_SOAK } from '../soak.ts';
+import { PYTHON } from './python.ts';
 
 const ON_CPU = { kind: 'pytorch', python: PYTHON ?? '', device: 'cpu' } as const;
 
 describe.skipIf(PYTHON === undefined)('a learner on the PyTorch engine', { timeout: 300_000 }, () => {
-  itMatchesTrl(ON_CPU);
-  describe('with two ranks', () => itMatchesTrl({ ...ON_CPU, gpus: 2 }, ['stale']));
+  itMatchesTrl(ON_CPU, IS_SOAK ? undefined : ['stale']);
+  describe.runIf(IS_SOAK)('with two ranks [soak]', () => itMatchesTrl({ ...ON_CPU, gpus: 2 }, ['stale']));
 });

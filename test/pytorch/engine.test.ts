@@ -19,7 +19,8 @@ import type { TrainingEngine } from '../../src/ml/training/training-engine.ts';
 import { writePiecesAtomic } from '../../src/util/files.ts';
 import { childPids, totalCpuS, totalPeakMemoryBytes } from '../../src/util/process-usage.ts';
 import { dataOf, jobOf, RUNS, specsOf } from '../island/training-reference.ts';
-import { cpuSecondsOf, engineProcesses, isRunning, listeningAddressesOf, PYTHON, peakBytesOf } from './pytorch.ts';
+import { IS_SOAK } from '../soak.ts';
+import { cpuSecondsOf, engineProcesses, isRunning, listeningAddressesOf, PYTHON, peakBytesOf } from './python.ts';
 
 /** The embedded engine is the reference: its results are checked against PyTorch and transformers elsewhere. */
 
@@ -49,6 +50,8 @@ const CASES = [
     run: { ...MLP, model: { architecture: 'mlp', hidden: [1100, 1000] }, inner: { optimizer: 'sgd' } },
   },
 ];
+/** Each case starts PyTorch. These cover every architecture of our own, every optimizer and the transformers path. */
+const CORE_CASES = /^(llama, adamw|gpt2, muon|qwen3 with adapters|cnn|mlp, SCAFFOLD|mlp, a tensor)/;
 
 function scratch(): string {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-engine-'));
@@ -162,7 +165,10 @@ async function expectParity(run: object, choice: Partial<PyTorchChoice> = {}): P
 }
 
 describe.skipIf(PYTHON === undefined)('the PyTorch engine', { timeout: 180_000 }, () => {
-  it.each(CASES)('matches the embedded engine: $name', ({ run }) => expectParity(run));
+  it.each(CASES.filter(({ name }) => IS_SOAK || CORE_CASES.test(name)))(
+    'matches the embedded engine: $name',
+    ({ run }) => expectParity(run),
+  );
 
   it('matches the embedded engine with two ranks under torchrun', () =>
     expectParity({ model: TINY, inner: { dropout: 0.1, microBatches: 2 } }, { gpus: 2 }));
@@ -231,7 +237,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', { timeout: 180_000 }
     await expect.poll(() => pids.filter(isRunning), { timeout: 10_000 }).toEqual([]);
   });
 
-  it.each([1, 2])('ends with a parent that is killed (%i ranks)', async (gpus) => {
+  it.each(IS_SOAK ? [1, 2] : [1])('ends with a parent that is killed (%i ranks)', async (gpus) => {
     const source = (file: string): string => JSON.stringify(new URL(file, import.meta.url).href);
     const program = `
       const { createPyTorchEngine } = await import(${source('../../src/island/node/trainer/pytorch-engine.ts')});

@@ -11,7 +11,8 @@ import { PyTorchDecoder } from '../../src/ml/rl/pytorch-decoder.ts';
 import type { ParameterArrays } from '../../src/ml/tensor/parameters.ts';
 import { folderOf, openBase, withAdapters } from '../ml/models/bases.ts';
 import { decoderContract, errorAgainstTransformers, REQUEST } from '../ml/rl/decoder-contract.ts';
-import { PYTHON } from './pytorch.ts';
+import { firstVariants } from '../soak.ts';
+import { PYTHON } from './python.ts';
 
 async function open(model: LanguageConfig, parameters: ParameterArrays, base: string, quantization?: 'int8') {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-decoder-'));
@@ -30,7 +31,7 @@ async function open(model: LanguageConfig, parameters: ParameterArrays, base: st
 }
 
 describe.skipIf(PYTHON === undefined)('the PyTorch decoder', { timeout: 180_000 }, () => {
-  decoderContract(open, ['gpt2-by-layer', 'qwen3']);
+  decoderContract(open, firstVariants(1, ['qwen3', 'gpt2-by-layer']));
 
   it('samples the same tokens as the embedded engine from the same seeds', async () => {
     const { model, parameters } = openBase('llama');

@@ -7,7 +7,8 @@ import { LazyArrays } from '../../src/ml/tensor/tensor-source.ts';
 import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { ROOT, run, scratch, start, tinyRun } from '../e2e/command.ts';
 import { ALWAYS, openedMarket, type Trained } from '../e2e/on-market.ts';
-import { cpuSecondsOf, engineProcesses, isRunning, PYTHON } from './pytorch.ts';
+import { firstVariants, IS_SOAK } from '../soak.ts';
+import { cpuSecondsOf, engineProcesses, isRunning, PYTHON } from './python.ts';
 
 /** Islands that train with PyTorch, started by the real commands. */
 
@@ -123,7 +124,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', { tim
     expect(median(steps.slice(1).map(({ ts }, i) => steps[i]!.dur / (ts - steps[i]!.ts)))).toBeLessThan(0.55);
   });
 
-  it('is rented beside an embedded island, passes verification and is paid', async () => {
+  it.runIf(IS_SOAK)('is rented beside an embedded island, passes verification and is paid [soak]', async () => {
     const { folder, mine, provide, fund, train } = await openedMarket();
     const homes = { attic: PYTORCH, barn: EMBEDDED };
     await Promise.all(
@@ -159,7 +160,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', { tim
     context: undefined,
     evaluation: undefined,
   };
-  it('keeps a personalized last layer on the site', async () => {
+  it.runIf(IS_SOAK)('keeps a personalized last layer on the site [soak]', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'personal', {
       ...IRIS,
@@ -185,7 +186,11 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', { tim
     expect((await serving.done).status).toBe(0);
   });
 
-  it.each([
+  const FEATURES = [
+    {
+      name: 'shared momentum',
+      more: { outer: { innerSteps: 5, shareMomentumEvery: 1, upCodec: 'f32', downCodec: 'f32' } },
+    },
     {
       name: 'secure aggregation',
       more: {
@@ -199,11 +204,8 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', { tim
       name: 'SCAFFOLD',
       more: { ...IRIS, inner: { optimizer: 'sgd' }, outer: { strategy: 'scaffold', innerSteps: 5 } },
     },
-    {
-      name: 'shared momentum',
-      more: { outer: { innerSteps: 5, shareMomentumEvery: 1, upCodec: 'f32', downCodec: 'f32' } },
-    },
-  ])('trains the same model as the embedded engine with $name', async ({ more }) => {
+  ];
+  it.each(firstVariants(1, FEATURES))('trains the same model as the embedded engine with $name', async ({ more }) => {
     const folder = scratch();
     const trained = async (name: string, engine: readonly string[]) => {
       const file = tinyRun(folder, name, {

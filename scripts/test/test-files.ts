@@ -1,0 +1,30 @@
+/** Which test files share a worker, which start first, and which make up the quick suite. */
+import { globSync } from 'node:fs';
+import path from 'node:path';
+
+/** Tests that leave no process, timer or global behind. They share workers, so that each module is loaded once. */
+export const UNIT: readonly string[] = [
+  'test/{accelerator,coordinator,data,energy,island,meters,ml,outer,plan,privacy,protocol,provider,simulate}/**/*.test.ts',
+  'test/market/*.test.ts',
+];
+
+/** Tests against third-party programs that take long to install: `npm run test:real`. */
+export const REAL = 'test/real/**/*.test.ts';
+
+/** The slow tests, roughly the slowest first. They start first, so that no run ends with one long file on one core. */
+const SLOW: readonly string[] = [
+  'test/{install,pytorch,compat}/**',
+  'test/e2e/**',
+  'test/coordinator/{store,features,server}/**',
+  'test/coordinator/{seeds,core/leases}.test.ts',
+  'test/island/{routes,connection-inbox}.test.ts',
+  'test/ml/{engine,training,rl,gguf,models}/**',
+];
+
+/** The position of a file in the order of starting; Infinity for a file that is not slow. */
+export function startRank(file: string): number {
+  const rank = SLOW.findIndex((pattern) => path.matchesGlob(file, pattern));
+  return rank < 0 ? Number.POSITIVE_INFINITY : rank;
+}
+
+export const quickFiles = (): string[] => globSync(UNIT).filter((file) => !Number.isFinite(startRank(file)));

@@ -120,7 +120,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
       when: ({ roof, meter, homeAssistant, evcc }) =>
         roof === undefined ? [meter, homeAssistant, evcc].some(isSet) : !/[1-9]/.test(String(roof)),
       why: 'without the peak power of the solar panels',
-      or: 'set --roof',
+      or: 'set --pv-peak',
     },
   ],
   sample: [
@@ -154,10 +154,22 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
   'ledger receipts': [CSV],
 };
 
-/** Warnings for a command line. @param given the options that the user set, as opposed to defaults */
-export const flagWarnings = (command: string, call: Call, given: readonly string[]): readonly string[] =>
-  noEffectWarnings(OPTION_RULES[command] ?? [], given, call, (name) =>
-    flagOf(call[name] === false ? `no-${name}` : name),
+/**
+ * Warnings for a command line.
+ * @param given the options that the user set, as opposed to defaults
+ * @param flags the flags that are spelled differently from the keys of their values, by key
+ */
+export const flagWarnings = (
+  command: string,
+  call: Call,
+  given: readonly string[],
+  flags: Readonly<Record<string, string>> = {},
+): readonly string[] =>
+  noEffectWarnings(
+    OPTION_RULES[command] ?? [],
+    given,
+    call,
+    (name) => flags[name] ?? flagOf(call[name] === false ? `no-${name}` : name),
   );
 
 const namesSetIn = (options: object): readonly string[] =>

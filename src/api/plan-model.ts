@@ -41,7 +41,7 @@ export function sizeOf(model: string, { lora, quantization, context }: ModelOpti
     if (!isLora && context === undefined) return { parameters: parseAmount(model) };
     throw new HelioError(
       'HELIO-1006',
-      `--lora, --quantization and --context need the model's shapes, but ${model} is only a size.`,
+      `--lora, --quantization and --sequence-length need the model's shapes, but ${model} is only a size.`,
       'Give the path of its config.json.',
     );
   }
@@ -49,7 +49,7 @@ export function sizeOf(model: string, { lora, quantization, context }: ModelOpti
   if (context !== undefined && context > read.contextLength)
     throw new HelioError(
       'HELIO-1006',
-      `--context is ${context}, but the model has only ${read.contextLength} positions.`,
+      `--sequence-length is ${context}, but the model has only ${read.contextLength} positions.`,
       'Use a shorter context.',
     );
   const config = withContext(read, context ?? Math.min(read.contextLength, isLora ? FINE_TUNE.context : Infinity));

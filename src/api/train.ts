@@ -81,12 +81,12 @@ export function checkLocalTraining(file: string, options: LocalTraining): void {
     throw new HelioError(
       'HELIO-1006',
       '--torch is given with --homes.',
-      'Remove one of them: simulated homes cannot run PyTorch islands.',
+      'Remove one of them: simulated homes cannot run Python islands.',
     );
   if (!existsSync(file)) return;
   const { islands, dryRun, homes, torch = 0 } = options;
   const { job, folder } = readRunFile(file, islands);
-  // Count one island for a dry run or simulated homes, and skip PyTorch islands, which may use GPU memory.
+  // Count one island for a dry run or simulated homes, and skip Python islands, which may use GPU memory.
   const local = islands === undefined && usesIslandPerDevice(job) ? 1 : job.islands;
   checkLocalRunMemory(job, folder, dryRun === true || homes !== undefined ? 1 : local - torch);
 }

@@ -26,13 +26,13 @@ export const HELP_GROUPS: readonly HelpGroup[] = [
       predict: 'write a prediction for each new row or image',
       eval: 'measure loss and accuracy on held-out or other data',
       export: 'write the model for transformers, PEFT, ONNX or llama.cpp',
-      runs: 'list runs; export or import a whole run',
+      runs: 'list, export and import runs; submit and control hosted runs',
       dashboard: 'show runs in a browser',
     },
   },
   {
     heading: 'Train on spare energy at home:',
-    example: 'heliotrope provide --roof 8kW --battery 10kWh',
+    example: 'heliotrope provide --pv-peak 8kW --battery 10kWh',
     commands: {
       provide: 'set up this machine to train when its energy policy allows',
       status: 'show the status of this machine, or of a run',
@@ -57,7 +57,6 @@ export const HELP_GROUPS: readonly HelpGroup[] = [
     example: 'heliotrope serve run.yaml --host 0.0.0.0',
     commands: {
       serve: 'host one run, or all runs that are submitted',
-      run: 'submit, list, pause, resume and stop the runs of a host',
       invite: 'create or revoke invitation links',
       admit: 'accept or refuse an island that asks to join',
       token: 'create, list and revoke API tokens',
@@ -88,7 +87,7 @@ export const HELP_GROUPS: readonly HelpGroup[] = [
       cache: 'list, clear or limit the cached base models',
       pytorch: 'install, check or remove the PyTorch that trains on GPUs',
       path: 'print where the included examples and docs are',
-      rules: "stream the energy policy's decisions to another program",
+      policy: "stream the energy policy's decisions to another program",
       completion: 'print a shell completion script',
       help: 'show the options and examples of a command',
     },

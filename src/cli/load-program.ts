@@ -12,7 +12,9 @@ import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { JSON_OPTION, withJson } from './common/arguments.ts';
 import { type Registrar, tell } from './common/context.ts';
 import { warnOfIgnoredOptions } from './common/option-warnings.ts';
+import { isOldCommand, refuseBothNames } from './common/renamed.ts';
 import { groupCommands } from './help-groups.ts';
+import { groupOptions } from './help-options.ts';
 
 /** Options whose value is a file that is read. */
 const INPUT_OPTIONS = ['homes', 'islands'];
@@ -55,7 +57,7 @@ const COMMAND_FILES: readonly (readonly [names: readonly string[], load: () => P
   [['relay'], async () => (await import('./commands/relay.ts')).registerRelay],
   [['pause', 'resume', 'drain'], async () => (await import('./commands/owner.ts')).registerOwner],
   [['status', 'admit'], async () => (await import('./commands/status.ts')).registerStatus],
-  [['rules'], async () => (await import('./commands/rules.ts')).registerRules],
+  [['policy', 'rules'], async () => (await import('./commands/rules.ts')).registerRules],
   [['sample'], async () => (await import('./commands/sample.ts')).registerSample],
   [['export'], async () => (await import('./commands/export.ts')).registerExport],
   [['simulate'], async () => (await import('./commands/simulate.ts')).registerSimulate],
@@ -82,7 +84,7 @@ export function loadCommands(args?: readonly string[]): Promise<readonly Registe
     COMMAND_FILES.map(async ([names, load]): Promise<Register> => {
       if (isAll || names.some((name) => name === invoked)) return load();
       return ({ program }) => {
-        for (const name of names) program.command(name);
+        for (const name of names) program.command(name, { hidden: isOldCommand(name) });
       };
     }),
   );
@@ -108,6 +110,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
       visibleGlobalOptions: (self) => (self === program ? [] : program.options.filter(({ long }) => long !== '--json')),
     })
     .configureOutput({ writeOut: (text) => process.stdout.write(withCommandPrefix(text)) })
+    .hook('preAction', refuseBothNames)
     .hook('preAction', useIncludedExamples)
     .exitOverride();
   const isJson = (): void => void program.setOptionValue('json', true);
@@ -124,6 +127,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
   };
   for (const register of commands) register(registrar);
   warnOfIgnoredOptions(program);
+  groupOptions(program);
   groupCommands(program);
   return program;
 }

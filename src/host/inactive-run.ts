@@ -48,7 +48,7 @@ export function inactiveRunSource(
 }
 
 function remedyFor(run: string, possible: readonly RunAction[], state: string): string {
-  if (possible.includes('resume')) return `To resume the run: \`heliotrope run resume ${run}\`.`;
+  if (possible.includes('resume')) return `To resume the run: \`heliotrope runs resume ${run}\`.`;
   if (state === 'finished')
     return 'The run has finished. To train its model further, set model.base to its folder in a new run file.';
   return `Check its status: \`heliotrope status ${run}\`.`;
@@ -85,7 +85,7 @@ export function inactiveRunStatus(run: string, stage: Stage): Partial<Pick<RunNo
           'suspended',
           'paused-by-operator',
           'The islands are waiting and continue when the run is resumed.',
-          `heliotrope run resume ${run}`,
+          `heliotrope runs resume ${run}`,
         ),
       };
     case 'failed':

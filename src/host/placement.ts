@@ -111,7 +111,7 @@ export class Placements {
     signal: AbortSignal,
   ): Promise<void> {
     const { run } = hosted;
-    const args = ['market', 'order', run, '--budget', budget, '--stand', '--runs', this.#runs];
+    const args = ['market', 'order', run, '--budget', budget, '--keep-open', '--runs', this.#runs];
     await runCommandProcess(args, (line) => this.#say(run, line), signal, { HELIOTROPE_MARKET: marketUrl });
     // The budget is used up. The run ends with a checkpoint, from which it can be resumed.
     if (!signal.aborted) hosted.stop();

@@ -334,7 +334,7 @@ export class RunRegistry implements Runs {
       throw new HelioError(
         'HELIO-1005',
         `The run ${run} is no longer on this host: another host owns it or has removed it.`,
-        'List the runs with `heliotrope run list`.',
+        'List the runs with `heliotrope runs status`.',
       );
     // Another request or host may have removed or resumed the run since this request found it.
     if (this.#removals.has(run) || !isRunFolder(path.join(this.#options.runs, run))) throw noSuchRunError(run);
@@ -437,7 +437,7 @@ const hostFullError = (mostRuns: number): HelioError =>
     `This host accepts at most ${mostRuns} runs, and no other host has capacity.`,
     mostRuns === 0
       ? "Check the host's log: its disk is full, or a newer version of Heliotrope has migrated its database."
-      : 'Wait for a run to end, raise --most-runs, or start another host.',
+      : 'Wait for a run to end, raise --max-runs, or start another host.',
   );
 
 /** The stage to persist for the next process. A run that is waiting for its model is stored as live and waits again. */

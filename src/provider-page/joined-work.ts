@@ -40,7 +40,7 @@ const RETRY_MS = 15_000;
 const MAX_CRASHES = 5;
 /** A process that ran this long before it crashed is not in a crash loop. */
 const STABLE_MS = 600_000;
-/** The longest `--patience`. A host may be away for days. */
+/** The longest `--reconnect-timeout`. A host may be away for days. */
 const PATIENCE_S = 10_000_000;
 const MAX_OUTPUT_CHARS = 16_384;
 
@@ -149,8 +149,16 @@ export class JoinedWork {
     const { siteFile, islandArguments, environment, say, onExit } = this.#options;
     const { kind, link, mayInstallPyTorch } = this.#request!;
     const command =
-      kind === 'run' ? ['join', '--site', siteFile, '--patience', String(PATIENCE_S)] : ['provide', '--market', link];
-    const args = [...command, ...islandArguments, ...(mayInstallPyTorch ? ['--yes'] : []), '--parent', '--json'];
+      kind === 'run'
+        ? ['join', '--site', siteFile, '--reconnect-timeout', String(PATIENCE_S)]
+        : ['provide', '--market', link];
+    const args = [
+      ...command,
+      ...islandArguments,
+      ...(mayInstallPyTorch ? ['--yes'] : []),
+      '--exit-on-stdin-close',
+      '--json',
+    ];
     // Other users of a machine can see a command line, but not the environment.
     const child = spawnSelf(args, 'pipe', { ...environment, ...(kind === 'run' && { HELIOTROPE_INVITATION: link }) });
     const startedMs = performance.now();

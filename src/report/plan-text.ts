@@ -108,7 +108,7 @@ function remedyLines({ remedies }: Verdict): readonly string[] {
   return ways.map((way, i) => fact(i === 0 ? 'would work' : '', way));
 }
 
-const HOST_OPTIONS = '(--host-speed, --host-link)';
+const HOST_OPTIONS = '(--host-merge-speed, --host-bandwidth)';
 
 const lossText = ({ gap, exchange }: FoundPlan): string =>
   exchange.kind === 'alone'
@@ -217,7 +217,7 @@ function obstacleText(obstacle: Obstacle, { model, groups, deadlineS }: Question
       const remedy =
         model.adapter === undefined
           ? 'Omit --devices to see how many devices it needs.'
-          : 'Use --quantization nf4, a shorter --context or a larger device.';
+          : 'Use --quantization nf4, a shorter --sequence-length or a larger device.';
       return `The model does not fit: it needs ${bytes(needs)} on each device, which has ${bytes(has)}. ${remedy}`;
     }
     case 'late':

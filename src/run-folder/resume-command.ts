@@ -6,7 +6,7 @@ export function resumeCommand(folder: string): string {
   const run = path.basename(folder);
   const hosting = readHosting(folder);
   // A multi-run host resumes its live runs when it restarts.
-  if (hosting !== undefined) return hosting.stage === 'live' ? 'heliotrope serve' : `heliotrope run resume ${run}`;
+  if (hosting !== undefined) return hosting.stage === 'live' ? 'heliotrope serve' : `heliotrope runs resume ${run}`;
   // A run with local islands is resumed with `train`, any other with `serve`.
   return `heliotrope ${existsSync(path.join(folder, 'islands')) ? 'train' : 'serve'} --resume ${run}`;
 }

@@ -23,6 +23,7 @@ export const COMMANDS = [
   'resume',
   'drain',
   'status',
+  'policy',
   'rules',
   'admit',
   'sample',

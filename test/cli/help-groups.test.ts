@@ -1,7 +1,10 @@
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
+import type { Command } from 'commander';
 import { describe, expect, it } from 'vitest';
+import { isOldCommand } from '../../src/cli/common/renamed.ts';
 import { HELP_GROUPS } from '../../src/cli/help-groups.ts';
+import { OPTION_SECTIONS } from '../../src/cli/help-options.ts';
 import { buildProgram } from '../../src/cli/program.ts';
 
 describe('heliotrope --help', () => {
@@ -10,7 +13,8 @@ describe('heliotrope --help', () => {
 
   it('lists every command in exactly one group', () => {
     const grouped = HELP_GROUPS.flatMap(({ commands }) => Object.keys(commands));
-    expect(grouped.toSorted()).toEqual([...program.commands.map((command) => command.name()), 'help'].toSorted());
+    const names = program.commands.map((command) => command.name()).filter((name) => !isOldCommand(name));
+    expect(grouped.toSorted()).toEqual([...names, 'help'].toSorted());
   });
 
   it.each(HELP_GROUPS)(
@@ -33,6 +37,40 @@ describe('heliotrope --help', () => {
       'review [options] <link>',
     );
   });
+});
+
+describe('heliotrope COMMAND --help', () => {
+  const MAX_OPTIONS_IN_ONE_LIST = 12;
+  const commandsOf = (parent: Command, prefix = ''): { name: string; command: Command }[] =>
+    parent.commands.flatMap((command) => [
+      { name: prefix + command.name(), command },
+      ...commandsOf(command, `${prefix}${command.name()} `),
+    ]);
+  const commands = commandsOf(buildProgram(() => {}));
+  const flagsOf = (command: Command): string[] =>
+    command.options.filter(({ hidden, long }) => !hidden && long !== '--json').map((option) => option.name());
+
+  it('has sections for every command with many options', () => {
+    const long = commands.filter(({ command }) => flagsOf(command).length > MAX_OPTIONS_IN_ONE_LIST);
+    expect(Object.keys(OPTION_SECTIONS)).toEqual(expect.arrayContaining(long.map(({ name }) => name)));
+  });
+
+  it.each(Object.entries(OPTION_SECTIONS))(
+    '%s shows each option in its section, everyday ones first',
+    (name, sections) => {
+      const { command } = commands.find((each) => each.name === name)!;
+      const shown = command
+        .helpInformation()
+        .split('\n\n')
+        .filter((text) => /^ {2}--/m.test(text) && !text.startsWith('Global'))
+        .map((text) => [
+          text.split('\n')[0],
+          [...text.matchAll(/^ {2}--(?!json\b)(\S+)/gm)].map(([, flag]) => flag).join(' '),
+        ]);
+      expect(shown).toEqual(Object.entries(sections));
+      expect(shown[0]![0]).toBe('Options:');
+    },
+  );
 });
 
 describe('start-up', () => {

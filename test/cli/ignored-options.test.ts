@@ -39,7 +39,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
     rent hours lora quantization context`,
   eval: 'data tokens task limit fewshot chat context field device',
   predict: 'data out',
-  runs: 'out withKeys',
+  runs: 'out withKeys host name',
   dashboard: 'port public',
   token: 'role name expires run island',
   market: `${ADDRESS} ${CONDITIONS} store fee silence parent market islands budget stand byHand keep all`,
@@ -95,14 +95,14 @@ it.each([
   ['--islands 2', 'train a.yaml --homes h.yaml', 'train a.yaml'],
   ['--linger 1h', 'serve', 'serve --resume run'],
   ['--continue', 'serve --resume run', 'serve a.yaml'],
-  ['--most-runs 2', 'serve --store a', 'serve --store a --blobs b'],
+  ['--max-runs 2', 'serve --store a', 'serve --store a --blobs b'],
   ['--tls none', 'market serve --tls-cert a', 'market serve'],
   ['--threads 2', 'join', 'join amber-fox-42'],
   ['--no-fetch', 'join amber-fox-42', 'join amber-fox-42 --data a'],
   ['--at localhost:1', 'join https://localhost/join', 'join amber-fox-42'],
   ['--keep-key', 'provide', 'provide --uninstall'],
   ['--threads 2', 'provide --install', 'provide --port 0'],
-  ['--tilt 20', 'provide --roof none', 'provide --roof 8kW'],
+  ['--tilt 20', 'provide --pv-peak none', 'provide --pv-peak 8kW'],
   ['--top-p 0.5', 'sample run --temperature 0', 'sample run'],
   ['--uses 2', 'invite run --list', 'invite run'],
   ['--json', 'ledger statement --csv', 'ledger statement'],
@@ -121,7 +121,7 @@ it('reports options from --config, but not from the environment', () => {
   vi.stubEnv('HELIOTROPE_ISLANDS', '2');
   const file = path.join(folder, 'serve.yaml');
   writeFileSync(file, 'linger: 1h\ncontinue: true\nstore: a\nblobs: b');
-  expect(printedFor('serve --most-runs 5 --config', file)).toEqual([
+  expect(printedFor('serve --max-runs 5 --config', file)).toEqual([
     '--linger and --continue have no effect without a run file. Remove them.\n',
   ]);
 });

@@ -111,7 +111,7 @@ it('the service restarts the market offer with the same options', () => {
   })!;
   const text = files.map(({ content }) => content).join('\n');
   expect(text).toContain(
-    '"provide" "--market" "https://market:7440/#fingerprint=ab" "--price" "0.1" "--notice" "30s" "--uplink" "40Mbit/s" "--attribute" "tier=gold"',
+    '"provide" "--market" "https://market:7440/#fingerprint=ab" "--price" "0.1" "--grace-period" "30s" "--uplink" "40Mbit/s" "--attribute" "tier=gold"',
   );
   expect(text).toContain("HELIOTROPE_MARKET='https://market:7440/#fingerprint=ab'");
 });

@@ -91,7 +91,7 @@ describe('answers to provide', () => {
 describe('other commands', () => {
   it.each([
     ['ledger top-up KEY 20', 'must have the form funds:KEY'],
-    ['ledger decide payment maybe', 'must be paid or unpaid'],
+    ['ledger resolve payment maybe', 'must be paid or unpaid'],
     [`ledger top-up funds:${'a'.repeat(43)} 0`, 'Use an amount above 0'],
     ['meters check shelly-plug --host 127.0.0.1:1 --set quantity=pv', 'compute-power, pv-power'],
     ['meters check enphase-envoy --host 127.0.0.1:1 --set token=“abc”', 'Copy it again, without quotes'],

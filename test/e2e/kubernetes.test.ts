@@ -112,7 +112,7 @@ describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () =>
     const here = args.map((arg) => ({ '7420': '0', '/data/texts': folder })[arg] ?? arg);
     const { data } = manifestsOf('one').find(({ kind }) => kind === 'ConfigMap')!;
     const coordinator = start(here, folder, data);
-    await coordinator.said('submit one: heliotrope run submit');
+    await coordinator.said('submit one: heliotrope runs submit');
     const port = /on 0\.0\.0\.0:(\d+)/.exec(coordinator.stderr())![1]!;
     expect(await answersOf(port, [livenessProbe!, readinessProbe!])).toEqual([200, 200]);
     coordinator.child.kill('SIGTERM');

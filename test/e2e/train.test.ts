@@ -237,7 +237,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     }
     // The command goes to the run's own host, which reports the pause on its terminal.
     expect((await run(['run', 'pause', 'busy'], folder)).status).toBe(0);
-    await first.said('paused: islands are waiting. To resume: `heliotrope run resume busy`');
+    await first.said('paused: islands are waiting. To resume: `heliotrope runs resume busy`');
     first.child.kill('SIGINT');
     expect(await first.done).toMatchObject({
       status: 130,

@@ -37,9 +37,14 @@ describe('of two runs on one host, one', { timeout: 300_000 }, () => {
   it.for<[string, Fault, RegExp, RegExp]>([
     ['fills its disk', 'full disk', /No space left/, /Free some space/],
     ['loses its store', 'store gone', /Could not (write|delete) .*victim.blobs/, /Fix the cause/],
-    ['has a state machine that throws', 'state machine throws', /unexpected error \(TypeError/, /run resume victim/],
-    ['has a bug in a callback', 'uncaught error', /unexpected error \(Error: a bug in a callback/, /run resume victim/],
-    ['is paused', 'pause', /The islands are waiting/, /run resume victim/],
+    ['has a state machine that throws', 'state machine throws', /unexpected error \(TypeError/, /runs resume victim/],
+    [
+      'has a bug in a callback',
+      'uncaught error',
+      /unexpected error \(Error: a bug in a callback/,
+      /runs resume victim/,
+    ],
+    ['is paused', 'pause', /The islands are waiting/, /runs resume victim/],
   ])(
     '%s: it reports the cause and can be resumed, while the other keeps training',
     async ([, fault, what, fix], { skip }) => {

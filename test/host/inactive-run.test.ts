@@ -16,5 +16,5 @@ it('a paused run can be stopped directly', async () => {
 it('an ended run cannot be stopped, and the error suggests resuming it', async () => {
   const run = inactiveRunSource(resting('interrupted'), undefined, async () => {});
   expect(run.possible()).toEqual(['resume', 'remove']);
-  await expect(run.act({ kind: 'stop' })).rejects.toMatchObject({ remedy: expect.stringContaining('run resume sun') });
+  await expect(run.act({ kind: 'stop' })).rejects.toMatchObject({ remedy: expect.stringContaining('runs resume sun') });
 });

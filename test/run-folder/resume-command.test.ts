@@ -21,7 +21,7 @@ it('the resume command matches how the run was started', () => {
   // A multi-run host resumes live runs on restart, and others on request.
   expect(resumeCommand(folderOf({ hosting: { stage: 'live' } }))).toBe('heliotrope serve');
   for (const stage of ['paused', 'over'] as const)
-    expect(resumeCommand(folderOf({ hosting: { stage } }))).toBe('heliotrope run resume sun');
+    expect(resumeCommand(folderOf({ hosting: { stage } }))).toBe('heliotrope runs resume sun');
 });
 
 it('the command that opens a host to the network keeps a multi-run host multi-run', () => {

@@ -38,7 +38,7 @@ def main() -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="heliotrope-island",
-        description="PyTorch island (worker) for a Heliotrope run. Use torchrun for multiple ranks.",
+        description="Python island (worker) for a Heliotrope run. Use torchrun for multiple ranks.",
     )
     parser.add_argument("--version", action="version", version=VERSION)
     join = parser.add_subparsers(required=True, metavar="COMMAND").add_parser(
@@ -69,13 +69,15 @@ def _parser() -> argparse.ArgumentParser:
     join.add_argument(
         "--state", type=Path, metavar="FOLDER", help="folder for the island's key and checkpoints"
     )
-    join.add_argument(
-        "--patience",
+    timeout = join.add_mutually_exclusive_group()
+    timeout.add_argument(
+        "--reconnect-timeout",
         type=_positive_int,
         default=3600,
         metavar="SECONDS",
         help="how long to retry an unreachable host (default: 3600)",
     )
+    timeout.add_argument("--patience", dest="reconnect_timeout", type=_positive_int, help=argparse.SUPPRESS)
     join.add_argument("--no-evaluate", action="store_true", help="do not evaluate the model on held-out data")
     join.add_argument(
         "--compile",
@@ -85,7 +87,9 @@ def _parser() -> argparse.ArgumentParser:
     join.add_argument(
         "--exact", action="store_true", help="use the run's precision and never quantize the base model"
     )
-    join.add_argument("--parent", action="store_true", help="stop when stdin is closed")
+    stdin = join.add_mutually_exclusive_group()
+    stdin.add_argument("--exit-on-stdin-close", action="store_true", help="stop when stdin is closed")
+    stdin.add_argument("--parent", dest="exit_on_stdin_close", action="store_true", help=argparse.SUPPRESS)
     join.add_argument("--quiet", action="store_true", help="print only errors")
     return parser
 
@@ -108,7 +112,7 @@ def _stop_with_parent() -> None:
 
 
 def _join(arguments: argparse.Namespace) -> int:
-    if arguments.parent:
+    if arguments.exit_on_stdin_close:
         _stop_with_parent()
     try:
         from heliotrope.builtin.run import Request, run_island
@@ -123,7 +127,7 @@ def _join(arguments: argparse.Namespace) -> int:
             data=arguments.data,
             site=arguments.site,
             state=arguments.state,
-            patience_s=arguments.patience,
+            patience_s=arguments.reconnect_timeout,
             evaluates=not arguments.no_evaluate,
             compile=arguments.compile,
             quiet=arguments.quiet,

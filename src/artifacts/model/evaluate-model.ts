@@ -122,7 +122,7 @@ function checkTextOptions(options: EvalOptions, isText: boolean): void {
   if (given === undefined || (isText && options.data !== undefined)) return;
   throw new HelioError(
     'HELIO-1006',
-    `--${given} applies only to text that is given with --data.`,
+    `${given === 'context' ? '--sequence-length' : '--field'} applies only to text that is given with --data.`,
     isText ? 'Add --data FILE, or remove it.' : 'Remove it.',
   );
 }
@@ -141,7 +141,7 @@ function textFor(
   if (context > positions)
     throw new HelioError(
       'HELIO-1006',
-      `--context ${context} exceeds the model's context of ${positions} tokens.`,
+      `--sequence-length ${context} exceeds the model's context of ${positions} tokens.`,
       `Pass at most ${positions}.`,
     );
   return textOfFiles(data, tokenizer, positions, options, job && 'field' in job.data ? job.data.field : undefined);

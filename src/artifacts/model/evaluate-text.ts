@@ -48,7 +48,7 @@ export async function evaluateText(
     throw new HelioError(
       'HELIO-1003',
       'The text has no token to predict.',
-      'Pass other text with --data, or raise --context.',
+      'Pass other text with --data, or raise --sequence-length.',
     );
   const { logLikelihood, margins } = await score(saved, text, options);
   const loss = -logLikelihood / tokens;

@@ -135,7 +135,7 @@ export async function textOfFiles(
       kind === 'text' ? records.flatMap(([span]) => windowsOf(span!, context)) : fitted(records, limit, notices),
     );
     if (kind === 'text' && all.length > records.length)
-      notices.push(`Plain text is scored in windows of ${integer(context)} tokens (--context).`);
+      notices.push(`Plain text is scored in windows of ${integer(context)} tokens (--sequence-length).`);
     targets += targetsIn(text.tokens);
     characters += text.characters;
   }
@@ -254,7 +254,9 @@ function fitted(
   });
   const share = (some: number): string => `${integer(some)} of ${count(records.length, 'record')}`;
   const remedy =
-    context < positions ? `--context raises the limit, up to ${positions}.` : "The limit is the model's context.";
+    context < positions
+      ? `--sequence-length raises the limit, up to ${positions}.`
+      : "The limit is the model's context.";
   if (split > 0) notices.push(`Scored in windows of ${integer(context)} tokens: ${share(split)}. ${remedy}`);
   if (truncated > 0)
     notices.push(

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { HelioError } from '../../util/errors.ts';
 import { print, type Registrar } from '../common/context.ts';
+import { isOldCommand } from '../common/renamed.ts';
 
 const SHELLS = ['bash', 'zsh', 'fish', 'powershell'] as const;
 
@@ -13,17 +14,25 @@ export function registerCompletion({ command, finish, program }: Registrar): voi
 }
 
 export function completion(shell: string, program: Command): number {
-  const commands = program.commands.map((c) => ({
-    name: c.name(),
-    description: c.description(),
-    options: c.options.flatMap((o) => (o.long ? [o.long] : [])),
-  }));
+  const commands = program.commands
+    .filter((c) => !isOldCommand(c.name()))
+    .map((c) => ({
+      name: c.name(),
+      description: c.description(),
+      options: c.options.flatMap((o) => (o.long && !o.hidden ? [o.long] : [])),
+      subcommands: c
+        .createHelp()
+        .visibleCommands(c)
+        .map((each) => each.name()),
+    }));
   const names = commands.map((c) => c.name).join(' ');
   const global = program.options.flatMap((o) => (o.long ? [o.long] : [])).join(' ');
   switch (shell) {
     case 'bash':
     case 'zsh': {
-      const cases = commands.map((c) => `    ${c.name}) words="${c.options.join(' ')} ${global}" ;;`).join('\n');
+      const cases = commands
+        .map((c) => `    ${c.name}) words="${[...c.subcommands, ...c.options].join(' ')} ${global}" ;;`)
+        .join('\n');
       const head = shell === 'zsh' ? 'autoload -U +X bashcompinit && bashcompinit\n' : '';
       print(`${head}_heliotrope() {
   local current="\${COMP_WORDS[COMP_CWORD]}" words
@@ -44,6 +53,8 @@ complete -o filenames -F _heliotrope heliotrope`);
         print(
           `complete -c heliotrope -n __fish_use_subcommand -a ${c.name} -d '${c.description.replaceAll("'", "\\'")}'`,
         );
+        if (c.subcommands.length > 0)
+          print(`complete -c heliotrope -n '__fish_seen_subcommand_from ${c.name}' -a '${c.subcommands.join(' ')}'`);
         for (const option of c.options)
           print(`complete -c heliotrope -n '__fish_seen_subcommand_from ${c.name}' -l ${option.slice(2)}`);
       }

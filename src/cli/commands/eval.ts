@@ -11,6 +11,7 @@ import { count, integer, percent } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, STOP_SIGNALS, tell } from '../common/context.ts';
+import { RenamedOption } from '../common/renamed.ts';
 
 export interface EvalCommandOptions extends EvalOptions, TaskOptions {
   readonly task?: readonly string[];
@@ -24,10 +25,12 @@ export function registerEval({ command, finish, context }: Registrar): void {
   )
     .option('--data <path>', "data to evaluate on instead of the run's held-out data; may be repeated", collect)
     .option('--tokens <n>', 'maximum tokens or examples to evaluate', whole(1, 1e9))
-    .option(
-      '--context <n>',
-      'with --data: maximum tokens per record (default 16384) or text window (1024)',
-      whole(1, 2 ** 24),
+    .addOption(
+      new RenamedOption(
+        'context',
+        '--sequence-length <n>',
+        'with --data: maximum tokens per record (default 16384) or text window (1024)',
+      ).argParser(whole(1, 2 ** 24)),
     )
     .option('--field <name>', 'with --data: the field or column that holds the text')
     .option('--task <file>', 'task to score: lm-eval YAML, JSON Lines or CSV; may be repeated', collect)
@@ -71,9 +74,10 @@ function checkOptions(options: EvalCommandOptions): void {
   const others = hasTask ? (['data', 'tokens', 'context', 'field'] as const) : (['limit', 'fewshot', 'chat'] as const);
   const given = others.find((name) => options[name] !== undefined);
   if (given === undefined) return;
+  const flag = given === 'context' ? '--sequence-length' : `--${given}`;
   throw hasTask
-    ? new HelioError('HELIO-1006', `--${given} cannot be combined with --task.`, 'Remove it; --limit shortens a task.')
-    : new HelioError('HELIO-1006', `--${given} applies only to tasks.`, 'Add --task FILE, or remove it.');
+    ? new HelioError('HELIO-1006', `${flag} cannot be combined with --task.`, 'Remove it; --limit shortens a task.')
+    : new HelioError('HELIO-1006', `${flag} applies only to tasks.`, 'Add --task FILE, or remove it.');
 }
 
 const PROGRESS_INTERVAL_MS = 15_000;

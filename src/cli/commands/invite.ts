@@ -13,6 +13,7 @@ import { integer } from '../../util/format.ts';
 import { duration, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { askCoordinator, askOtherHost } from '../common/host-client.ts';
+import { RenamedOption } from '../common/renamed.ts';
 
 export interface InviteOptions {
   readonly role: 'island';
@@ -43,7 +44,7 @@ export function registerInvite({ command, finish, context }: Registrar): void {
     .option('--uses <n>', 'maximum number of islands that may use the invitation', whole(1, 1_000_000), 1)
     .option('--list', 'list all invitations and how many islands joined with each')
     .option('--revoke <id>', 'revoke an invitation')
-    .option('--and-islands', 'with --revoke: also remove the islands that joined with it')
+    .addOption(new RenamedOption('andIslands', '--evict', 'with --revoke: also remove the islands that joined with it'))
     .action(async (run: string, options: InviteOptions) => finish(await invite(run, options, context())));
 }
 

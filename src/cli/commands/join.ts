@@ -8,9 +8,10 @@ import {
   collect,
   deviceOption,
   engineOption,
+  exitOnStdinCloseOption,
   linkCap,
   number,
-  retryOption,
+  reconnectTimeoutOption,
   STREAMS_OPTION,
   whole,
   YES_OPTION,
@@ -26,6 +27,7 @@ import {
   stopSignal,
   tell,
 } from '../common/context.ts';
+import { RenamedOption } from '../common/renamed.ts';
 
 export function registerJoin({ command, finish, context }: Registrar): void {
   command(
@@ -68,7 +70,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
       'HOST:PORT of the host, to use a join code on a network without multicast; may be repeated',
       collect,
     )
-    .option(...retryOption(JOIN_DEFAULTS.patience))
+    .addOption(reconnectTimeoutOption(JOIN_DEFAULTS.patience))
     .option('--no-evaluate', 'do not run validation on this island')
     .addOption(
       new Option('--role <role>', 'role in reinforcement learning (default: chosen by the host)')
@@ -76,11 +78,17 @@ export function registerJoin({ command, finish, context }: Registrar): void {
         .env('HELIOTROPE_ROLE'),
     )
     .option('--no-fetch', 'do not download the trained model when a run on private data finishes')
-    .option('--parent', 'stop when stdin is closed')
+    .addOption(exitOnStdinCloseOption())
     .option('--quiet', 'print errors only')
     .option('--trace <file>', "write a trace of this island's activity, for ui.perfetto.dev")
     .option('--config <file>', 'YAML file with these options; environment variables (HELIOTROPE_NAME …) override it')
-    .option('--uplink <address>', 'local address to connect from; repeat it to fail over between uplinks', collect)
+    .addOption(
+      new RenamedOption(
+        'uplink',
+        '--bind-address <address>',
+        'local address to connect from; repeat it to fail over between uplinks',
+      ).argParser(collect),
+    )
     .option(
       '--listen <port>',
       'port for connections from other islands when outer.topology is butterfly; default: any free port',

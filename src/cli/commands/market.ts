@@ -1,8 +1,19 @@
 import type { Command } from 'commander';
-import { duration, like, number, STAND, whole, withAddress, withConditions, withJson } from '../common/arguments.ts';
+import {
+  exitOnStdinCloseOption,
+  keepOpenOption,
+  like,
+  number,
+  seconds,
+  whole,
+  withAddress,
+  withConditions,
+  withJson,
+} from '../common/arguments.ts';
 import { MARKET_PORT } from '../common/choices.ts';
 import type { CommandCallbacks, Registrar } from '../common/context.ts';
 import { lazyModule } from '../common/lazy-module.ts';
+import { oldCommandName, RenamedOption } from '../common/renamed.ts';
 import type { MarketOptions } from '../market/open.ts';
 import type { MarketServeOptions } from '../market/serve.ts';
 
@@ -46,8 +57,14 @@ export function addMarketCommands(market: Command, around: CommandCallbacks): vo
   withAddress(market.command('serve').description('host a market for offering and renting islands'), MARKET_PORT)
     .option('--store <url>', 'postgres://USER@HOST:PORT/DATABASE for the ledger; default: a local file')
     .option('--fee <percent>', "the market's fee on each payment for work; default: 0", number(0, 50))
-    .option('--silence <time>', 'heartbeat timeout after which a provider is replaced; default: 5m', duration)
-    .option('--parent', 'stop when stdin is closed')
+    .addOption(
+      new RenamedOption(
+        'silence',
+        '--heartbeat-timeout <seconds>',
+        'time without a heartbeat after which a provider is replaced; default: 5m',
+      ).argParser(seconds(1, 3.2e9)),
+    )
+    .addOption(exitOnStdinCloseOption())
     .action(async (options: MarketServeOptions) => finish(await serveMarket(options, context())));
   withConditions(add('plan <run.yaml>', 'show which offers match a run, and why the others do not'))
     .option(...ISLANDS)
@@ -64,9 +81,9 @@ export function addMarketCommands(market: Command, around: CommandCallbacks): vo
   withConditions(add('order <run>', 'rent islands for a run on this machine until the run ends'))
     .requiredOption('--budget <credits>', 'maximum cost of the order')
     .option(...ISLANDS)
-    .option(...STAND)
-    .option('--by-hand', 'accept bids manually, with `heliotrope market accept BID`')
-    .option('--parent', 'stop when stdin is closed')
+    .addOption(keepOpenOption())
+    .addOption(new RenamedOption('byHand', '--manual', 'accept bids manually, with `heliotrope market accept BID`'))
+    .addOption(exitOnStdinCloseOption())
     .action(async (run: string, options: Parameters<typeof order>[1]) => finish(await order(run, options, context())));
   add('accept <bid>', 'accept a bid')
     .option(...ISLANDS)
@@ -159,18 +176,20 @@ export function addLedgerCommands(ledger: Command, around: CommandCallbacks): vo
   operate('refuse <payout>', 'refuse a payout and refund its credits').action(async (id: string) =>
     finish(await endPayout(id, false, context())),
   );
-  operate('decide <payment> <paid|unpaid>', 'resolve a dispute').action(async (payment: string, how: string) =>
-    finish(
-      await decide(payment, like(/^(un)?paid$/, 'The decision must be paid or unpaid.')(how) === 'paid', context()),
-    ),
-  );
+  for (const name of ['resolve', oldCommandName('ledger resolve')])
+    operate(`${name} <payment> <paid|unpaid>`, 'resolve a dispute', name !== 'resolve').action(
+      async (payment: string, how: string) =>
+        finish(
+          await decide(payment, like(/^(un)?paid$/, 'The decision must be paid or unpaid.')(how) === 'paid', context()),
+        ),
+    );
 }
 
 const adder =
   (group: Command, { isJson, isOperators = false }: CommandCallbacks & { readonly isOperators?: boolean }) =>
-  (name: string, description: string): Command => {
+  (name: string, description: string, hidden = false): Command => {
     const command = withJson(
-      group.command(name).description(isOperators ? `${description} (operators)` : description),
+      group.command(name, { hidden }).description(isOperators ? `${description} (operators)` : description),
       isJson,
     );
     return isOperators

@@ -4,12 +4,13 @@ import { DEVICE_NAMES } from '../../plan/index.ts';
 import { planLines } from '../../report/plan-text.ts';
 import { amount, duration, number, rate, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { RenamedOption } from '../common/renamed.ts';
 
 export function registerPlan({ command, finish, context }: Registrar): void {
   command(
     'plan <model>',
     'estimate the feasibility, settings, time and cost of training a model on a set of islands',
-    '  heliotrope plan 107B --islands 20 --up 1Gbit/s\n  heliotrope plan ./my-model/config.json --islands islands.yaml --for carbon --deadline 30d',
+    '  heliotrope plan 107B --islands 20 --up 1Gbit/s\n  heliotrope plan ./my-model/config.json --islands islands.yaml --objective carbon --deadline 30d',
   )
     .requiredOption('--islands <n>', 'number of islands, or a file that describes them: examples/islands.yaml')
     .addOption(new Option('--device <name>', 'accelerator type; default: h100').choices(DEVICE_NAMES))
@@ -19,15 +20,18 @@ export function registerPlan({ command, finish, context }: Registrar): void {
     .option('--down <rate>', 'download bandwidth of each island; default: the same as --up', rate)
     .option('--latency <ms>', 'round-trip time to the coordinator; default: 80', number(0, 60_000))
     .addOption(
-      new Option('--host-link <rate>', "the coordinator's bandwidth in each direction")
+      new RenamedOption('hostLink', '--host-bandwidth <rate>', "the coordinator's bandwidth in each direction")
         .argParser(rate)
         .default(PLAN_DEFAULTS.hostLink, '10Gbit/s'),
     )
-    .option(
-      '--host-speed <times>',
-      "the coordinator's merge throughput relative to the two-core reference machine",
-      number(0.01, 1e6),
-      PLAN_DEFAULTS.hostSpeed,
+    .addOption(
+      new RenamedOption(
+        'hostSpeed',
+        '--host-merge-speed <times>',
+        "the coordinator's merge throughput relative to the two-core reference machine",
+      )
+        .argParser(number(0.01, 1e6))
+        .default(PLAN_DEFAULTS.hostSpeed),
     )
     .option('--lora <rank>', 'plan a LoRA fine-tune of this rank; needs --tokens', whole(1, 1_024))
     .addOption(
@@ -37,16 +41,20 @@ export function registerPlan({ command, finish, context }: Registrar): void {
         'none',
       ]),
     )
-    .option(
-      '--context <tokens>',
-      "sequence length; default: the model's maximum, with LoRA at most 2048",
-      whole(1, 1e8),
+    .addOption(
+      new RenamedOption(
+        'context',
+        '--sequence-length <tokens>',
+        "tokens per sequence; default: the model's maximum, with LoRA at most 2048",
+      ).argParser(whole(1, 1e8)),
     )
     .option('--tokens <n>', 'training tokens; default: 20 per parameter', amount)
     .option('--loss <nats>', 'target loss, instead of --tokens', number(0, 100))
     .option('--deadline <duration>', 'maximum training time: 30d', duration)
     .addOption(
-      new Option('--for <goal>', 'quantity to minimize').choices(['time', 'cost', 'carbon']).default(PLAN_DEFAULTS.for),
+      new RenamedOption('for', '--objective <goal>', 'quantity to minimize')
+        .choices(['time', 'cost', 'carbon'])
+        .default(PLAN_DEFAULTS.for),
     )
     .option(
       '--carbon <g/kWh>',

@@ -21,8 +21,18 @@ import { count } from '../../util/format.ts';
 import { REMOVE_FOLDER } from '../../util/platform/files.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { siteFolder, stateFolder } from '../../util/state-folder.ts';
-import { collect, deviceOption, duration, engineOption, pairs, rate, whole } from '../common/arguments.ts';
+import {
+  collect,
+  deviceOption,
+  duration,
+  engineOption,
+  exitOnStdinCloseOption,
+  pairs,
+  rate,
+  whole,
+} from '../common/arguments.ts';
 import { type CommandContext, colorful, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { RenamedOption } from '../common/renamed.ts';
 import {
   DEFAULT_NOTICE_S,
   offerArguments,
@@ -102,7 +112,7 @@ export function registerProvide({ command, finish, context }: Registrar): void {
   command(
     'provide [link]',
     'set up this machine to train on spare energy: on a page in your browser, or with the options below',
-    "  heliotrope provide          # prints the link of the page\n  heliotrope provide --lan    # also for a phone at home\n  heliotrope provide --town Berlin --roof 8kW --battery 10kWh --quiet 22:00-06:00\n  heliotrope provide --home-assistant http://homeassistant.local:8123 --token-file token.txt\n  heliotrope provide --market URL --price 0.10\n  heliotrope provide 'https://…' --install    # as a service that starts with this machine",
+    "  heliotrope provide          # prints the link of the page\n  heliotrope provide --lan    # also for a phone at home\n  heliotrope provide --town Berlin --pv-peak 8kW --battery 10kWh --quiet-hours 22:00-06:00\n  heliotrope provide --home-assistant http://homeassistant.local:8123 --token-file token.txt\n  heliotrope provide --market URL --price 0.10\n  heliotrope provide 'https://…' --install    # as a service that starts with this machine",
   )
     .option('--page', "serve the provider's page; the default in a terminal without other options")
     .option('--lan', 'serve the page to the local network too, over plain HTTP; each device signs in with a link')
@@ -113,13 +123,13 @@ export function registerProvide({ command, finish, context }: Registrar): void {
     .option('--lat <degrees>', 'instead of --town: latitude; north is positive')
     .option('--lon <degrees>', 'instead of --town: longitude; east is positive')
     .option('--time-zone <zone>', "time zone, such as Europe/Berlin; default: this machine's")
-    .option('--roof <power>', 'peak power of the solar panels: 8kW, or none')
+    .addOption(new RenamedOption('roof', '--pv-peak <power>', 'peak power of the solar panels: 8kW, or none'))
     .option('--tilt <degrees>', 'tilt of the panels from horizontal; default: 30')
     .option('--facing <direction>', 'direction that the panels face: south, east and west, 200')
-    .option('--export-limit <power>', 'most solar power that the home may export: 4kW, 70% or 0; default: unlimited')
+    .option('--export-limit <power>', 'maximum solar power that the home may export: 4kW, 70% or 0; default: unlimited')
     .option('--battery <energy>', 'battery capacity: 10kWh, or none')
     .option('--reserve <percent>', 'battery charge that training never uses; default: 20')
-    .option('--quiet <hours>', 'quiet hours without training: 22:00-06:00, or none')
+    .addOption(new RenamedOption('quiet', '--quiet-hours <hours>', 'hours without training: 22:00-06:00, or none'))
     .option('--power <power>', 'power draw of this machine under full load: 300W')
     .option('--mode <mode>', 'off, sun, sun-and-battery, always or waste; on its own, updates an existing site file')
     .option('--idle-only', 'train only while this machine is idle')
@@ -134,16 +144,18 @@ export function registerProvide({ command, finish, context }: Registrar): void {
     .option('--market <url>', 'offer this machine for rent on a market')
     .option('--price <credits>', 'with --market: price per hour of training; default: 0.05')
     .option('--prices <file>', 'with --market: pricing rules based on electricity, wear, demand or your own program')
-    .option(
-      '--notice <time>',
-      'with --market: how long training continues after you stop the command; default: 60s',
-      duration,
+    .addOption(
+      new RenamedOption(
+        'notice',
+        '--grace-period <time>',
+        'with --market: how long training continues after you stop the command; default: 60s',
+      ).argParser(duration),
     )
     .option('--threads <n>', 'with --market or --page: CPU threads to use; default: all', whole(1, 1_024))
     .option('--region <name>', "with --market: region of this machine; default: the site's grid zone")
     .option('--uplink <rate>', 'with --market: upload bandwidth to advertise: 40Mbit/s', rate)
     .option('--attribute <name=value>', 'with --market: attribute that tenants can filter by; may be repeated', pairs)
-    .option('--parent', 'with --market: stop when stdin is closed')
+    .addOption(exitOnStdinCloseOption('with --market: stop when stdin is closed'))
     .addOption(deviceOption())
     .addOption(engineOption())
     .option('--yes', 'accept the default answers without prompting, and download PyTorch if it is needed')

@@ -16,7 +16,7 @@ import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder } from '../../util/files.ts';
 import { VERSION } from '../../util/package.ts';
 import { stateFolder } from '../../util/state-folder.ts';
-import { number, retryOption, STREAMS_OPTION, whole, withAddress } from '../common/arguments.ts';
+import { number, reconnectTimeoutOption, STREAMS_OPTION, whole, withAddress } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';
 
 export interface RelayOptions extends TlsOptions {
@@ -46,7 +46,7 @@ export function registerRelay({ command, finish, context }: Registrar): void {
     )
     .option('--merges <n>', 'merges per round within the region, including the global merge', whole(1, 100), 1)
     .option('--data-cache <GB>', "size of the disk cache for the run's data", number(0, 1e6), 20)
-    .option(...retryOption(3_600))
+    .addOption(reconnectTimeoutOption(3_600))
     .option(...STREAMS_OPTION)
     .action(async (link: string | undefined, options: RelayOptions) => finish(await relay(link, options, context())));
 }

@@ -4,7 +4,9 @@ import { gridPlanSchema } from '../../protocol/forecast.ts';
 import { explainedStatusSchema } from '../../protocol/status.ts';
 import { type OpenHome, openHomeOf } from '../../provider/home.ts';
 import { HelioError } from '../../util/errors.ts';
+import { withJson } from '../common/arguments.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';
+import { oldCommandName } from '../common/renamed.ts';
 
 /**
  * Messages on stdin from a non-Node island, one JSON object per line:
@@ -23,12 +25,21 @@ type IslandMessage = z.output<typeof messageSchema>;
 
 const ENERGY_POLL_MS = 1_000;
 
-export function registerRules({ command, finish, context }: Registrar): void {
-  command(
-    'rules <site.yaml>',
-    "stream the energy policy's decisions, one per line, to another program such as a PyTorch island",
-    '  heliotrope rules site.yaml',
-  ).action(async (site: string) => finish(await rules(site, context())));
+/** Registers `policy watch`, and its earlier name `rules`. */
+export function registerRules({ program, command, finish, context, isJson }: Registrar): void {
+  const policy = command(
+    'policy',
+    "apply a site's energy policy to another program",
+    '  heliotrope policy watch site.yaml',
+  );
+  for (const watch of [
+    policy.command('watch'),
+    withJson(program.command(oldCommandName('policy watch'), { hidden: true }), isJson),
+  ])
+    watch
+      .argument('<site.yaml>')
+      .description("stream the energy policy's decisions, one per line, to another program such as a Python island")
+      .action(async (site: string) => finish(await rules(site, context())));
 }
 
 /**

@@ -6,26 +6,39 @@ import { stepText } from '../../protocol/run-file/endless.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { withJson } from '../common/arguments.ts';
-import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import {
+  type CommandCallbacks,
+  type CommandContext,
+  print,
+  printJson,
+  type Registrar,
+  tell,
+} from '../common/context.ts';
 import { askHost } from '../common/host-client.ts';
+import { oldCommandName } from '../common/renamed.ts';
 
-/** The `run` commands, which manage the runs of a multi-run host. */
+/** The subcommands of `runs` that manage the runs of a multi-run host. */
 
 export interface RunOptions {
   /** The URL of a remote host; default: the host of the runs folder. */
   readonly host?: string;
 }
 
-export function registerRun({ command, finish, context, isJson }: Registrar): void {
-  const run = command(
-    'run',
-    'manage the runs of a multi-run host (`heliotrope serve` without a run file)',
-    '  heliotrope run submit my-run.yaml\n  heliotrope run list\n  heliotrope run stop my-run',
-  );
+/** Registers `run`, the earlier group of these subcommands. */
+export function registerRun(registrar: Registrar): void {
+  const run = registrar.program.command('run', { hidden: true }).description('the earlier name of `heliotrope runs`');
+  addHostCommands(withJson(run, registrar.isJson), registrar, (name) => oldCommandName(`runs ${name}`));
+}
+
+export function addHostCommands(
+  group: Command,
+  { finish, context, isJson }: CommandCallbacks,
+  nameOf = (name: string): string => name,
+): void {
   const subcommand = (name: string, description: string): Command =>
     withJson(
-      run
-        .command(name)
+      group
+        .command(nameOf(name))
         .description(description)
         .option(
           '--host <url>',
@@ -33,11 +46,12 @@ export function registerRun({ command, finish, context, isJson }: Registrar): vo
         ),
       isJson,
     );
-  subcommand('submit <run.yaml>', "submit a run; its data must be in one of the host's --data-root folders")
+  subcommand('submit', "submit a run to a multi-run host; its data must be in one of the host's --data-root folders")
+    .argument('<run.yaml>')
     .option('--name <name>', 'name of the run if the run file sets none; default: the file name')
     .action(async (file: string, options: RunOptions) => finish(await submit(file, options, context())));
-  subcommand('list', "list the host's runs, newest first").action(async (options: RunOptions) =>
-    finish(await list(options, context())),
+  subcommand('status', "list a host's runs with their state and progress, newest first").action(
+    async (options: RunOptions) => finish(await list(options, context())),
   );
   for (const [kind, description] of [
     ['stop', 'end a run with a checkpoint and a report'],
@@ -45,9 +59,9 @@ export function registerRun({ command, finish, context, isJson }: Registrar): vo
     ['resume', 'resume a paused, stopped or failed run'],
     ['remove', 'delete a run that is not active'],
   ] as const)
-    subcommand(`${kind} <run>`, description).action(async (name: string, options: RunOptions) =>
-      finish(await change(kind, name, options, context())),
-    );
+    subcommand(kind, description)
+      .argument('<run>')
+      .action(async (name: string, options: RunOptions) => finish(await change(kind, name, options, context())));
 }
 
 export async function submit(
@@ -85,7 +99,7 @@ export async function submit(
 export async function list({ host }: RunOptions, context: CommandContext): Promise<number> {
   const runs = await askHost<readonly RunLine[]>(host, context, 'GET', '/v1/runs');
   if (context.json) printJson(runs);
-  else if (runs.length === 0) print('This host has no run yet. Submit one: heliotrope run submit RUN.yaml');
+  else if (runs.length === 0) print('This host has no run yet. Submit one: heliotrope runs submit RUN.yaml');
   for (const { run, state, runStep, steps, islands, validationLoss, standing, simulation } of context.json
     ? []
     : runs) {
@@ -114,7 +128,11 @@ export async function change(
   context: CommandContext,
 ): Promise<number> {
   if (!/^[A-Za-z0-9][A-Za-z0-9._-]{0,95}$/.test(run))
-    throw new HelioError('HELIO-1006', `${run} is not a valid run name.`, 'List the runs with `heliotrope run list`.');
+    throw new HelioError(
+      'HELIO-1006',
+      `${run} is not a valid run name.`,
+      'List the runs with `heliotrope runs status`.',
+    );
   await askHost(host, context, 'POST', `/v1/runs/${run}/commands`, { kind }, run);
   if (context.json) printJson({ run, done: kind });
   else print(`${run} ${DONE[kind]}`);

@@ -9,20 +9,23 @@ import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 import { lazyModule } from '../common/lazy-module.ts';
 import type { ImportOptions } from './archive.ts';
+import { addHostCommands } from './run.ts';
 import type { ShareOptions } from './share.ts';
 
 const { exportRun, importRun } = lazyModule(() => import('./archive.ts'));
 const { runSecrets } = lazyModule(() => import('./run-secrets.ts'));
 const { shareRun } = lazyModule(() => import('./share.ts'));
 
-export function registerRuns({ command, finish, context }: Registrar): void {
+export function registerRuns(registrar: Registrar): void {
+  const { command, finish, context } = registrar;
   const list = async (): Promise<void> => finish(await runs(context()));
   const group = command(
     'runs',
-    'list the runs in the runs folder; export or import one',
-    '  heliotrope runs --json\n  heliotrope runs export my-run\n  heliotrope runs import my-run.heliotrope.tar.gz',
+    'list, export and import the runs in the runs folder; submit and control the runs of a host',
+    '  heliotrope runs --json\n  heliotrope runs export my-run\n  heliotrope runs import my-run.heliotrope.tar.gz\n  heliotrope runs submit my-run.yaml    # to `heliotrope serve` without a run file\n  heliotrope runs status\n  heliotrope runs stop my-run',
   ).action(list);
-  group.command('list').description('list the runs (the default)').action(list);
+  group.commandsGroup('In the runs folder:');
+  group.command('list').description('list the runs in the runs folder (the default)').action(list);
   group
     .command('export <run>')
     .description('write a run to one archive, to resume it on another machine')
@@ -43,6 +46,7 @@ export function registerRuns({ command, finish, context }: Registrar): void {
     .command('secrets <run>')
     .description("print the folder with a run's keys and token, after moving them out of an older run folder")
     .action(async (run: string) => finish(await runSecrets(run, context())));
+  addHostCommands(group.commandsGroup('On a running host:'), registrar);
 }
 
 export async function runs(context: CommandContext): Promise<number> {

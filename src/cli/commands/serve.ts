@@ -16,7 +16,16 @@ import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { json } from '../../util/terminal-text.ts';
-import { collect, duration, ISLANDS_OPTION, linkCap, number, whole, withAddress } from '../common/arguments.ts';
+import {
+  collect,
+  duration,
+  exitOnStdinCloseOption,
+  ISLANDS_OPTION,
+  linkCap,
+  seconds,
+  whole,
+  withAddress,
+} from '../common/arguments.ts';
 import { configure } from '../common/config.ts';
 import {
   type CommandContext,
@@ -30,6 +39,7 @@ import {
   untilAborted,
 } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
+import { RenamedOption } from '../common/renamed.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { announceMarket } from '../market/serve.ts';
 import { joinCluster, standBy } from '../serve/standby.ts';
@@ -38,18 +48,25 @@ export function registerServe({ command, finish, context }: Registrar): void {
   const serving = command(
     'serve [run.yaml]',
     'host a run for islands to join; without a run file, start and host runs from a browser',
-    '  heliotrope serve                            # then open the link, and choose New run\n  heliotrope serve run.yaml\n  heliotrope serve --data-root /srv/texts     # then: heliotrope run submit run.yaml\n  heliotrope serve run.yaml --host 0.0.0.0 --port 7420 --islands 8',
+    '  heliotrope serve                            # then open the link, and choose New run\n  heliotrope serve run.yaml\n  heliotrope serve --data-root /srv/texts     # then: heliotrope runs submit run.yaml\n  heliotrope serve run.yaml --host 0.0.0.0 --port 7420 --islands 8',
   );
   withAddress(serving, 7_420)
     .option(...ISLANDS_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
-    .option('--wait <seconds>', 'how long to wait while no island is connected', number(1, 1e7), SERVE_DEFAULTS.wait)
+    .addOption(
+      new RenamedOption('wait', '--idle-timeout <seconds>', 'how long to wait while no island is connected')
+        .argParser(seconds(1, 1e7))
+        .default(SERVE_DEFAULTS.wait),
+    )
     .option('--linger <time>', 'keep serving the result and dashboard after the run ends: 30m, 24h', duration)
-    .option(
-      '--lease <seconds>',
-      'heartbeat timeout after which an island is dropped',
-      number(1, 3_600),
-      SERVE_DEFAULTS.lease,
+    .addOption(
+      new RenamedOption(
+        'lease',
+        '--heartbeat-timeout <seconds>',
+        'time without a heartbeat after which an island is dropped',
+      )
+        .argParser(seconds(1, 3_600))
+        .default(SERVE_DEFAULTS.lease),
     )
     .option('--no-lan', 'do not announce the run on the local network')
     .option(
@@ -57,24 +74,32 @@ export function registerServe({ command, finish, context }: Registrar): void {
       "postgres://USER@HOST:PORT/DATABASE for the run's event log; default: a file in the run folder",
     )
     .option('--blobs <url>', 's3://BUCKET/PREFIX for checkpoints and merges; default: files in the run folder')
-    .option(
-      '--store-patience <seconds>',
-      'how long to retry while --store or --blobs is unreachable',
-      number(1, 86_400),
-      SERVE_DEFAULTS.storePatience,
+    .addOption(
+      new RenamedOption(
+        'storePatience',
+        '--store-timeout <seconds>',
+        'how long to retry while --store or --blobs is unreachable',
+      )
+        .argParser(seconds(1, 86_400))
+        .default(SERVE_DEFAULTS.storePatience),
     )
     .option('--max-up <rate>', 'limit on total upload bandwidth to all islands: 100Mbit/s', linkCap)
     .option('--data-root <folder>', 'folder from which submitted runs may read data; may be repeated', collect)
-    .option(
-      '--most-runs <n>',
-      'maximum runs on this host when several hosts share --store and --blobs',
-      whole(1, 10_000),
-      1_000,
+    .addOption(
+      new RenamedOption(
+        'mostRuns',
+        '--max-runs <n>',
+        'maximum runs on this host when several hosts share --store and --blobs',
+      )
+        .argParser(whole(1, 10_000))
+        .default(1_000),
     )
-    .option(
-      '--reached-at <host:port>',
-      'address at which other hosts with the same --store reach this one; default: its network addresses',
-      collect,
+    .addOption(
+      new RenamedOption(
+        'reachedAt',
+        '--peer-address <host:port>',
+        'address at which other hosts with the same --store reach this one; default: its network addresses',
+      ).argParser(collect),
     )
     .option('--with-market', 'also host a market for offering and renting islands')
     .option('--market <url>', "market on which submitted runs rent islands; default: this host's own")
@@ -86,7 +111,7 @@ export function registerServe({ command, finish, context }: Registrar): void {
     .option('--config <file>', 'YAML file with these options; environment variables (HELIOTROPE_PORT …) override it')
     .addOption(new Option('--log <format>', 'write structured logs to stderr').choices(['json']))
     .option('--jsonl', 'print every event as a line of JSON on stdout')
-    .option('--parent', 'stop when stdin is closed')
+    .addOption(exitOnStdinCloseOption())
     .addOption(new Option('--local-islands').hideHelp())
     .hook('preAction', (_, self) => configure(self, process.env))
     .action(async (file: string | undefined, options: ServeOptions) => finish(await serve(file, options, context())));
@@ -122,7 +147,7 @@ export async function serve(file: string | undefined, options: ServeOptions, con
       'Host the market separately with `heliotrope market serve`, or omit the run file and submit the run.',
     );
   }
-  // With --parent, `train` started this host and its islands, and stops the islands itself.
+  // With --exit-on-stdin-close, `train` started this host and its islands, and stops the islands itself.
   const parentGone = new AbortController();
   if (options.parent === true) onParentGone(() => parentGone.abort());
   const interrupt = stopSignal(['SIGINT', 'SIGHUP', 'SIGBREAK']);
@@ -215,7 +240,7 @@ async function serveMany(options: ServeOptions, context: CommandContext, signal:
   tell(
     options.dataRoot === undefined
       ? 'to let runs read data that are already on this machine, restart with --data-root FOLDER'
-      : 'submit one: heliotrope run submit RUN.yaml',
+      : 'submit one: heliotrope runs submit RUN.yaml',
   );
   if (options.withMarket === true) announceMarket(host, context);
   await resumed;

@@ -28,8 +28,9 @@ import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
-import { collect, number, retryOption, whole } from '../common/arguments.ts';
+import { collect, reconnectTimeoutOption, seconds, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, stopSignal } from '../common/context.ts';
+import { RenamedOption } from '../common/renamed.ts';
 import { type PreviewOptions, previewConnection, previewIdentity } from '../common/run-preview.ts';
 import { type FetchOptions, fetchRun } from './share.ts';
 
@@ -50,7 +51,7 @@ export function registerSite({ command, finish, context }: Registrar): void {
       collect,
     )
     .option('--out <file>', 'contract file to write', 'contract.json')
-    .option(...retryOption(60))
+    .addOption(reconnectTimeoutOption(60))
     .option(...keyFolder)
     .action(async (link: string, options: Omit<ReviewOptions, 'link'>) =>
       finish(await review({ link, ...options }, context())),
@@ -62,7 +63,7 @@ export function registerSite({ command, finish, context }: Registrar): void {
     .requiredOption('--data <path>', 'train on these files; may be repeated', collect)
     .option('--out <folder>', 'folder for the update', 'dry-run')
     .option('--threads <n>', 'CPU threads to use; default: all', whole(1, 1_024))
-    .option(...retryOption(60))
+    .addOption(reconnectTimeoutOption(60))
     .option(...keyFolder)
     .action(async (link: string, options: Omit<DryRunOptions, 'link'>) =>
       finish(await dryRun({ link, ...options }, context())),
@@ -82,7 +83,11 @@ export function registerSite({ command, finish, context }: Registrar): void {
     .command('fetch <link>')
     .description('download the result of an ended run that this site took part in')
     .option('--out <folder>', 'folder to create; default: NAME-result')
-    .option('--patience <seconds>', 'how long to wait for a run that has not ended', number(0, 1e7), 10)
+    .addOption(
+      new RenamedOption('patience', '--timeout <seconds>', 'how long to wait for a run that has not ended')
+        .argParser(seconds(0, 1e7))
+        .default(10),
+    )
     .option(...keyFolder)
     .action(async (link: string, options: FetchOptions) => finish(await fetchRun(link, options, context())));
   site

@@ -5,6 +5,7 @@ import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { duration } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { oldCommandName } from '../common/renamed.ts';
 
 export interface TokenOptions {
   readonly role: Role;
@@ -21,17 +22,18 @@ export function registerToken({ command, finish, context }: Registrar): void {
   const token = command(
     'token',
     'create, list and revoke API tokens',
-    '  heliotrope token make --role viewer --name grafana\n  heliotrope token make --role owner --run my-run --island attic\n  heliotrope token list\n  heliotrope token revoke ID',
+    '  heliotrope token create --role viewer --name grafana\n  heliotrope token create --role owner --run my-run --island attic\n  heliotrope token list\n  heliotrope token revoke ID',
   );
-  token
-    .command('make')
-    .description('create a token and print it once')
-    .addOption(new Option('--role <role>', 'role that the token grants').choices(ROLES).default('viewer'))
-    .option('--name <name>', 'label for the token')
-    .option('--expires <time>', 'how long the token is valid: 24h, 90d; default: 90d', duration)
-    .option('--run <run>', 'restrict the token to this run')
-    .option('--island <name>', 'with --role owner: the island that the token may control')
-    .action((options: TokenOptions) => finish(makeToken(options, context())));
+  for (const name of ['create', oldCommandName('token create')])
+    token
+      .command(name, { hidden: name !== 'create' })
+      .description('create a token and print it once')
+      .addOption(new Option('--role <role>', 'role that the token grants').choices(ROLES).default('viewer'))
+      .option('--name <name>', 'label for the token')
+      .option('--expires <time>', 'how long the token is valid: 24h, 90d; default: 90d', duration)
+      .option('--run <run>', 'restrict the token to this run')
+      .option('--island <name>', 'with --role owner: the island that the token may control')
+      .action((options: TokenOptions) => finish(makeToken(options, context())));
   token
     .command('list')
     .description('list tokens, browser sessions and sign-in links')
@@ -48,7 +50,7 @@ export function makeToken(options: TokenOptions, context: CommandContext): numbe
     throw new HelioError(
       'HELIO-1006',
       `--role ${role} ${island === null ? 'is given without --island' : 'is given with --island'}${run === null ? ' and without --run' : ''}.`,
-      'Only the owner role takes an island, and it needs both options: `heliotrope token make --role owner --run RUN --island NAME`.',
+      'Only the owner role takes an island, and it needs both options: `heliotrope token create --role owner --run RUN --island NAME`.',
     );
   if (name.length > MAX_NAME_CHARS)
     throw new HelioError(
@@ -70,7 +72,7 @@ export function listTokens(context: CommandContext): number {
   if (context.json) printJson(grants.map(shown));
   else if (grants.length === 0)
     print(
-      'No tokens or sessions. Create a token with `heliotrope token make`, or a sign-in link with `heliotrope dashboard`.',
+      'No tokens or sessions. Create a token with `heliotrope token create`, or a sign-in link with `heliotrope dashboard`.',
     );
   for (const { id, kind, role, run, island, name, expiresS } of context.json ? [] : grants) {
     const what = island === null ? (run ?? 'all runs') : `${island} of ${run}`;

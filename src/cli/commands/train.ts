@@ -19,8 +19,9 @@ import { count, duration, integer } from '../../util/format.ts';
 import {
   deviceOption,
   engineOption,
+  exitOnStdinCloseOption,
   ISLANDS_OPTION,
-  STAND,
+  keepOpenOption,
   whole,
   withAddress,
   withConditions,
@@ -74,13 +75,12 @@ export function registerTrain({ command, finish, context }: Registrar): void {
       whole(1, 1_000),
     )
     .option('--dry-run', 'estimate memory, network traffic, time and energy instead of training')
-    .addOption(new Option('--parent', 'with --dry-run: stop when stdin is closed').hideHelp())
-    .action(async (file: string | undefined, options: TrainOptions) => finish(await train(file, options, context())))
-    .optionsGroup('On rented islands:')
+    .addOption(exitOnStdinCloseOption('with --dry-run: stop when stdin is closed').hideHelp())
     .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
     .option('--budget <credits>', 'maximum cost of the run')
-    .option(...STAND)
-    .option('--market <url>', 'address of the market; default: HELIOTROPE_MARKET');
+    .addOption(keepOpenOption())
+    .option('--market <url>', 'address of the market; default: HELIOTROPE_MARKET')
+    .action(async (file: string | undefined, options: TrainOptions) => finish(await train(file, options, context())));
   withAddress(withConditions(training), 7_420);
 }
 

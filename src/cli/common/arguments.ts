@@ -4,6 +4,7 @@ import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../../engine-choice/options.ts';
 import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { MAX_STREAMS } from '../../protocol/streams.ts';
 import { parseAmount } from '../../util/format.ts';
+import { RenamedOption } from './renamed.ts';
 
 /** Argument parsers and shared options. Commander prefixes a parser's error with the option and its value. */
 
@@ -69,13 +70,25 @@ export const linkCap = (text: string): number => {
     throw new InvalidArgumentError('It must be 50kbit/s or more: at lower rates, transfers time out.');
   return bitsPerS;
 };
+const DURATION = /^(\d+(?:\.\d+)?)\s*([smhd])$/;
+const UNIT_S: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 };
 /** Parses a duration such as 30m into seconds. */
 export const duration = (text: string): number => {
-  const [, value, unit] = /^(\d+(?:\.\d+)?)\s*([smhd])$/.exec(text) ?? [];
-  const seconds = Number(value) * { s: 1, m: 60, h: 3_600, d: 86_400 }[unit as 's' | 'm' | 'h' | 'd'];
-  if (!(seconds >= 1 && seconds <= 3.2e9)) throw new InvalidArgumentError('It must be like 30m, 24h or 7d.');
-  return seconds;
+  const [, count, unit = 's'] = DURATION.exec(text) ?? [];
+  const value = Number(count) * UNIT_S[unit]!;
+  if (!(value >= 1 && value <= 3.2e9)) throw new InvalidArgumentError('It must be like 30m, 24h or 7d.');
+  return value;
 };
+/** Parses a timeout into seconds, from a number of seconds or a duration such as 30m. */
+export const seconds =
+  (low: number, high: number) =>
+  (text: string): number => {
+    const [, count = text, unit = 's'] = DURATION.exec(text) ?? [];
+    const value = Number(count) * UNIT_S[unit]!;
+    if (text.trim() === '' || !(value >= low && value <= high))
+      throw new InvalidArgumentError(`It must be from ${low} to ${high} seconds, written like 90, 90s or 5m.`);
+    return value;
+  };
 export const collect = (value: string, before: readonly string[] | undefined): readonly string[] => [
   ...(before ?? []),
   value,
@@ -119,6 +132,17 @@ export const STREAMS_OPTION = [
   'parallel TCP connections to the host, for fast links with high latency; default: 1',
   whole(1, MAX_STREAMS),
 ] as const;
+export const reconnectTimeoutOption = (defaultS: number): Option =>
+  new RenamedOption(
+    'patience',
+    '--reconnect-timeout <seconds>',
+    'how long to retry while the coordinator is unreachable',
+  )
+    .argParser(seconds(0, 1e7))
+    .default(defaultS);
+export const exitOnStdinCloseOption = (description = 'stop when stdin is closed'): Option =>
+  new RenamedOption('parent', '--exit-on-stdin-close', description);
+/** @deprecated Use `reconnectTimeoutOption`. */
 export const retryOption = (defaultS: number) =>
   ['--patience <seconds>', 'how long to retry while the coordinator is unreachable', number(0, 1e7), defaultS] as const;
 export const deviceOption = (): Option =>
@@ -164,6 +188,9 @@ export const withAddress = (command: Command, port: number): Command =>
     .option('--tls-key <file>', 'private key of --tls-cert (PEM)');
 
 /** Keeps an order open, for runs that can wait until providers have solar power. */
+export const keepOpenOption = (): Option =>
+  new RenamedOption('stand', '--keep-open', 'keep the order open until the run ends; default: two minutes');
+/** @deprecated Use `keepOpenOption`. */
 export const STAND = ['--stand', 'keep the order open until the run ends; default: two minutes'] as const;
 
 /** Adds the options for a tenant's requirements on rented islands. */

@@ -4,6 +4,7 @@ import { parse } from 'yaml';
 import { decodeYaml } from '../../formats/yaml-text.ts';
 import { booleanOf } from '../../formats/yaml-values.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { givenTwice, RenamedOption } from './renamed.ts';
 
 /**
  * Fills in the options that the command line omits: first from the environment (`HELIOTROPE_PORT` for `--port`), then
@@ -18,12 +19,24 @@ export function configure(command: Command, environment: NodeJS.ProcessEnv): voi
   const file = command.opts<{ config?: string }>().config ?? environment.HELIOTROPE_CONFIG;
   const settings = file === undefined ? {} : readSettings(file, command);
   for (const option of unset) {
-    const variable = `HELIOTROPE_${option.name().replaceAll('-', '_').toUpperCase()}`;
-    const fromEnvironment = environment[variable];
-    const fromFile = settings[option.name()];
-    if (fromEnvironment !== undefined && fromEnvironment !== '') set(command, option, fromEnvironment, variable, 'env');
-    else if (fromFile !== undefined) set(command, option, fromFile, `${file}: ${option.name()}`, 'config');
+    const variables = namesOf(option).map((name) => `HELIOTROPE_${name.replaceAll('-', '_').toUpperCase()}`);
+    const variable = onlyOne(variables.filter((name) => Boolean(environment[name])));
+    const key = onlyOne(
+      namesOf(option).filter((name) => settings[name] !== undefined),
+      `${file}: `,
+    );
+    if (variable !== undefined) set(command, option, environment[variable], variable, 'env');
+    else if (key !== undefined) set(command, option, settings[key], `${file}: ${key}`, 'config');
   }
+}
+
+/** The option's name without dashes, and its earlier name if it has one. */
+const namesOf = (option: Option): readonly string[] =>
+  option instanceof RenamedOption ? [option.name(), option.oldFlag.slice(2)] : [option.name()];
+
+function onlyOne([name, old]: readonly string[], place?: string): string | undefined {
+  if (name !== undefined && old !== undefined) throw givenTwice(name, old, place);
+  return name;
 }
 
 function readSettings(file: string, command: Command): Readonly<Record<string, unknown>> {
@@ -44,7 +57,7 @@ function readSettings(file: string, command: Command): Readonly<Record<string, u
     const remedy = 'Write one option per line, for example `port: 7420`.';
     throw new HelioError('HELIO-1006', `${file} is not a mapping of options.`, remedy);
   }
-  const unknown = Object.keys(settings).find((key) => !known.includes(key));
+  const unknown = Object.keys(settings).find((key) => !command.options.flatMap(namesOf).includes(key));
   if (unknown === undefined) return settings as Readonly<Record<string, unknown>>;
   throw new HelioError(
     'HELIO-1006',

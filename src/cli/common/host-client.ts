@@ -166,7 +166,7 @@ async function remoteTarget(named: string, { HELIOTROPE_TOKEN: token }: NodeJS.P
     throw new HelioError(
       'HELIO-1006',
       `HELIOTROPE_TOKEN is not set, and ${named.slice(0, 100)} requires a token.`,
-      'Create one on that host: `heliotrope token make --role operator`.',
+      'Create one on that host: `heliotrope token create --role operator`.',
     );
   const address = await addressOfUrl(named, '--host');
   return { ...address, token, remedy: 'Check that the host is running and that no firewall blocks it.' };

@@ -117,7 +117,9 @@ export async function listOperatorQueue(kind: 'payouts' | 'disputes', context: C
       print(`    the tenant: ${sanitized(`${objection?.check}: ${objection?.evidence}`, 1_000)}`);
       if (answer !== null) print(`    the provider: ${sanitized(answer, 1_000)}`);
     }
-    print(disputes.length === 0 ? 'No open disputes.' : 'To decide one: heliotrope ledger decide PAYMENT paid|unpaid');
+    print(
+      disputes.length === 0 ? 'No open disputes.' : 'To resolve one: heliotrope ledger resolve PAYMENT paid|unpaid',
+    );
   }
   return 0;
 }

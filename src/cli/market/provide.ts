@@ -191,7 +191,7 @@ export const offerArguments = ({
     market,
     price,
     prices: prices && path.resolve(prices),
-    notice: notice && `${notice}s`,
+    'grace-period': notice && `${notice}s`,
     threads,
     region,
     uplink: uplink && `${uplink}Mbit/s`,
@@ -216,7 +216,7 @@ const islandStarter =
       siteFile,
       '--threads',
       String(threads),
-      '--parent',
+      '--exit-on-stdin-close',
       ...selectionArguments(selection),
     ];
     const child = spawnSelf(args, 'pipe', { HELIOTROPE_INVITATION: invitation });

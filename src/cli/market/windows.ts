@@ -74,7 +74,7 @@ export async function takeOver(
     throw new HelioError(
       'HELIO-7005',
       order === undefined ? 'You have no open order.' : `You have no order ${order}.`,
-      'Place an order first: `heliotrope market order RUN --budget CREDITS --by-hand`.',
+      'Place an order first: `heliotrope market order RUN --budget CREDITS --manual`.',
     );
   const { run, id: asked } = asking;
   // An order's id is its group's id followed by a number.

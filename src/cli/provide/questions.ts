@@ -128,7 +128,7 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
     metered.power && flags.roof === undefined
       ? 0
       : await answer(
-          '--roof',
+          '--pv-peak',
           flags.roof,
           'Peak power of the solar panels (such as 8 kW, or none)',
           defaultRoof,
@@ -167,7 +167,7 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
           parsePercent,
         );
   const quiet = await answer(
-    '--quiet',
+    '--quiet-hours',
     flags.quiet,
     'Quiet hours without training (such as 22:00-06:00, or none)',
     'none',
@@ -230,14 +230,14 @@ function exportLimitOf({ exportLimit }: Flags, roofW: number): number | undefine
     throw new HelioError(
       'HELIO-1006',
       '--export-limit needs the size of the solar panels.',
-      'Add --roof, such as 8kW.',
+      'Add --pv-peak, such as 8kW.',
     );
   if (/^\s*0\s*(k?w)?\s*$/i.test(exportLimit)) return 0;
   const refusal = (why: string): HelioError =>
     new HelioError(
       'HELIO-1006',
       `--export-limit ${exportLimit} ${why}.`,
-      'Use a value such as 4 kW, a share of --roof such as 70%, or 0 if the home may not export.',
+      'Use a value such as 4 kW, a share of --pv-peak such as 70%, or 0 if the home may not export.',
     );
   // `none` could mean no limit or no export.
   if (!/\d/.test(exportLimit)) throw refusal('is not a power');
@@ -252,5 +252,5 @@ const missing = (flag: string): HelioError =>
     'HELIO-1006',
     `${flag} is missing, and no questions are asked without a terminal or with --yes.`,
     // List all required options at once.
-    'Pass the location (--town Berlin, or --lat and --lon) and the size of the panels (--roof 8kW, or --roof none). Every other option has a default.',
+    'Pass the location (--town Berlin, or --lat and --lon) and the size of the panels (--pv-peak 8kW, or --pv-peak none). Every other option has a default.',
   );

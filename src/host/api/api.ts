@@ -57,7 +57,7 @@ export function hostApi(options: ApiOptions): HostApi {
     if (visitor instanceof Response) return visitor;
     if (visitor === undefined)
       return problem(c, 401, c.req.header('authorization') === undefined ? NOT_SIGNED_IN : NOT_VALID, {
-        remedy: 'Open the link that `heliotrope dashboard` prints. Programs need a token: `heliotrope token make`.',
+        remedy: 'Open the link that `heliotrope dashboard` prints. Programs need a token: `heliotrope token create`.',
       });
     c.set('visitor', visitor);
     const socket = socketOf(c);
@@ -78,7 +78,7 @@ export function hostApi(options: ApiOptions): HostApi {
     type: 'http',
     scheme: 'bearer',
     description:
-      'A token from `heliotrope token make`. For a single run, the content of its `run.admin` file also works (`heliotrope runs secrets RUN`).',
+      'A token from `heliotrope token create`. For a single run, the content of its `run.admin` file also works (`heliotrope runs secrets RUN`).',
   });
   app.openAPIRegistry.registerComponent('securitySchemes', 'cookie', {
     type: 'apiKey',
@@ -100,7 +100,7 @@ export function hostApi(options: ApiOptions): HostApi {
   // Fallback: the coordinator of a live run handles these paths itself.
   app.all('/v1/runs/:run/coordinator/*', (c) => {
     const run = c.req.param('run');
-    const remedy = `To resume the run: \`heliotrope run resume ${run}\`.`;
+    const remedy = `To resume the run: \`heliotrope runs resume ${run}\`.`;
     return problem(c, 404, `${run} is not running on this host.`, { code: 'HELIO-1005', remedy });
   });
   app.all('/v1/*', (c) => problem(c, 404, 'No such route. See /v1/openapi.json.'));

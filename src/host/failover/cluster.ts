@@ -398,5 +398,5 @@ const nameTakenError = (name: string, peer: Peer | undefined): HelioError =>
   new HelioError(
     'HELIO-1006',
     `A run named ${name} already exists in this database${peer === undefined ? '' : `, at ${peer.name}`}.`,
-    `Rename the new run, or stop and remove the existing one: \`heliotrope run stop ${name}\`, \`heliotrope run remove ${name}\`.`,
+    `Rename the new run, or stop and remove the existing one: \`heliotrope runs stop ${name}\`, \`heliotrope runs remove ${name}\`.`,
   );

@@ -50,7 +50,7 @@ export function configMismatches(own: HostInfo, all: readonly Peer[]): readonly 
     ...(same === undefined
       ? []
       : [
-          `This host and ${same.name} both advertise ${own.addresses.join(', ')}, so neither can reach the other's runs. Give each host its own address: --reached-at HOST:PORT.`,
+          `This host and ${same.name} both advertise ${own.addresses.join(', ')}, so neither can reach the other's runs. Give each host its own address: --peer-address HOST:PORT.`,
         ]),
   ];
 }

@@ -123,7 +123,7 @@ async function connectTo({ addresses, fingerprint, name }: Peer): Promise<Socket
   throw new HelioError(
     'HELIO-3005',
     `The run is on another host, ${name}, which does not respond at ${addresses.join(', ')} (${why}).`,
-    'If that host is down, another takes over within seconds, so try again. If it is running, set its address there: `heliotrope serve --reached-at HOST:PORT`.',
+    'If that host is down, another takes over within seconds, so try again. If it is running, set its address there: `heliotrope serve --peer-address HOST:PORT`.',
   );
 }
 

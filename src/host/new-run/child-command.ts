@@ -7,7 +7,7 @@ import { type ErrorCode, HelioError } from '../../util/errors.ts';
 const STOP_TIMEOUT_MS = 30_000;
 
 /**
- * Runs a CLI command with `--json --parent` in its own process.
+ * Runs a CLI command with `--json --exit-on-stdin-close` in its own process.
  * @param say receives the lines of its standard error
  * @returns its result, or undefined if `signal` stopped it
  * @throws HelioError the command's error
@@ -19,7 +19,7 @@ export async function runCommandProcess(
   environment: NodeJS.ProcessEnv = {},
 ): Promise<object | undefined> {
   if (signal.aborted) return undefined;
-  const child = spawnSelf([...args, '--json', '--parent'], 'pipe', environment);
+  const child = spawnSelf([...args, '--json', '--exit-on-stdin-close'], 'pipe', environment);
   let killer: NodeJS.Timeout | undefined;
   const stop = (): void => {
     child.stdin!.end();

@@ -49,7 +49,7 @@ const MAX_LISTED = 8;
 
 /**
  * Failover and backoff policy: which route to try next, when, and with what timeout. Every address is tried on every
- * uplink, and only the coordinator itself can refuse for good. `--patience` counts from its last message.
+ * uplink, and only the coordinator itself can refuse for good. `--reconnect-timeout` counts from its last message.
  */
 export class RouteSearch {
   readonly #routes: readonly Route[];

@@ -143,7 +143,7 @@ class CoordinatorSupervisor {
 
   /** Runs one coordinator process until it exits. */
   async #once() {
-    const serve = spawnSelf(['serve', ...this.#arguments(), '--jsonl', '--parent'], 'inherit');
+    const serve = spawnSelf(['serve', ...this.#arguments(), '--jsonl', '--exit-on-stdin-close'], 'inherit');
     this.#serve = serve;
     if (this.#stopping) serve.stdin?.end();
     let summary: Summary | undefined;
@@ -282,7 +282,7 @@ export class IslandSupervisor {
       String(threads),
       '--state',
       state,
-      '--parent',
+      '--exit-on-stdin-close',
       '--quiet',
     ];
     const secret = {

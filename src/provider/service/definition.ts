@@ -90,7 +90,7 @@ export const commandFile = (
   paths: typeof path.posix,
 ): ServiceFile => ({
   file: paths.join(folder, SUPERVISOR_FILES.command),
-  content: `${JSON.stringify({ command: [...command, '--parent'], environment, stopTimeoutS }, null, 2)}\n`,
+  content: `${JSON.stringify({ command: [...command, '--exit-on-stdin-close'], environment, stopTimeoutS }, null, 2)}\n`,
   mode: 0o600,
 });
 

@@ -40,7 +40,8 @@ export function expectedEndMs({ slots }: DayForecast, nowMs: number): number | u
 
 export const usesSun = ({ policy: { mode } }: Site): boolean => mode === 'sun' || mode === 'sun-and-battery';
 export const isMeteredOnly = (site: Site): boolean => site.solar === undefined && usesSun(site);
-export const METERED_ONLY = 'the meters decide when it trains, and a simulation needs the size of the panels (--roof)';
+export const METERED_ONLY =
+  'the meters decide when it trains, and a simulation needs the size of the panels (--pv-peak)';
 
 /** Why the policy did not train even at the moment with the most solar power to spare. */
 export function whyNot({ best }: SiteSimulation, site: Site): string {

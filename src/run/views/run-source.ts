@@ -91,4 +91,4 @@ export interface Runs {
 }
 
 export const noSuchRunError = (run: string): HelioError =>
-  new HelioError('HELIO-1005', `There is no run ${run}.`, 'List the runs with `heliotrope run list`.');
+  new HelioError('HELIO-1005', `There is no run ${run}.`, 'List the runs with `heliotrope runs status`.');

@@ -33,7 +33,7 @@ export interface SimulatedRun {
   /** Number of model parameters, split into equal fragments. */
   readonly parameters: number;
   readonly tokensPerStep: number;
-  /** `serve --lease`: the longest time that a merge waits for an update. */
+  /** `serve --heartbeat-timeout`: the longest time that a merge waits for an update. */
   readonly leaseMs: number;
   /** Overrides for the stop conditions, the evaluation schedule and the sampling seed. */
   readonly more?: Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed'>> | undefined;

@@ -1,6 +1,6 @@
 /**
  * Process differences. On Windows `child.kill` always terminates at once, so a parent stops a child by closing its
- * stdin (`--parent`).
+ * stdin (`--exit-on-stdin-close`).
  */
 
 /** Signals that ask a process to stop. Windows sends SIGBREAK for Ctrl-Break, and SIGHUP when the console closes. */

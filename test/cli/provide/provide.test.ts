@@ -37,7 +37,7 @@ describe('parsing quantities as users type them', () => {
     ['7,5 kW', 7_500],
     ['800 W', 800],
     ['none', 0],
-  ])('parses the peak power %s', (text, powerW) => expect(parsePower('--roof', text)).toBe(powerW));
+  ])('parses the peak power %s', (text, powerW) => expect(parsePower('--pv-peak', text)).toBe(powerW));
   it.each([
     ['300 W', 300],
     ['60', 60],
@@ -70,8 +70,8 @@ describe('parsing quantities as users type them', () => {
     ['none', []],
   ])('parses the hours %s', (text, hours) => expect(parseHours('--quiet', text)).toEqual(hours));
   it.each([
-    () => parsePower('--roof', 'big'),
-    () => parsePower('--roof', '-3 kW'),
+    () => parsePower('--pv-peak', 'big'),
+    () => parsePower('--pv-peak', '-3 kW'),
     () => parseWatts('--power', 'none'),
     () => parseEnergy('--battery', 'Tesla'),
     () => parseFacing('--facing', 'up'),
@@ -211,7 +211,7 @@ describe('the service', () => {
       PATH: `${bin}:${process.env.PATH}`,
     };
     const installed = await run(
-      ['provide', link, '--yes', '--lat', '48', '--lon', '8', '--roof', '8kW', '--install'],
+      ['provide', link, '--yes', '--lat', '48', '--lon', '8', '--pv-peak', '8kW', '--install'],
       folder,
       env,
     );
@@ -245,7 +245,7 @@ describe('the service', () => {
     const env = { HOME: folder, HELIOTROPE_HOME: path.join(folder, 'state') };
     const islands = path.join(folder, 'state/islands');
     const set = await run(
-      ['provide', '--yes', '--lat', '48', '--lon', '8', '--roof', '8kW', '--name', 'attic'],
+      ['provide', '--yes', '--lat', '48', '--lon', '8', '--pv-peak', '8kW', '--name', 'attic'],
       folder,
       env,
     );
@@ -269,9 +269,9 @@ describe('the service', () => {
 });
 
 it.each([
-  [['--roof', '8kW'], /--lat is missing/],
+  [['--pv-peak', '8kW'], /--lat is missing/],
   [['--lat', '100', '--lon', '1'], /--lat 100 cannot be read/],
-  [['--lat', '1', '--lon', '1', '--roof', '8kW', '--mode', 'green'], /--mode green is not a valid mode/],
+  [['--lat', '1', '--lon', '1', '--pv-peak', '8kW', '--mode', 'green'], /--mode green is not a valid mode/],
   [['--home-assistant', 'ha.local:8123', '--lat', '1', '--lon', '1'], /long-lived access token/],
   [['not-a-link', '--lat', '1', '--lon', '1'], /invitation|link/i],
 ])(

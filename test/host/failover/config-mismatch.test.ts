@@ -24,7 +24,7 @@ it.each([
     host('b', 'b:1'),
     /encrypted, but those to .* b are not,/,
   ],
-  ['announces the same address', host('a', 'a:1'), host('b', 'a:1'), /both advertise a:1.*--reached-at/],
+  ['announces the same address', host('a', 'a:1'), host('b', 'a:1'), /both advertise a:1.*--peer-address/],
   [
     'uses another blob store',
     { ...host('a', 'a:1'), blobs: 's3://one' },

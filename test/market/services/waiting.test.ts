@@ -34,7 +34,7 @@ it('the budget that it names is enough', async () => {
 
 it.each([
   [{}, TOO_LOW, /at least 0\.1 credits/],
-  [{ bids: false }, /Offers matched the order, but no bid/, /--stand/],
+  [{ bids: false }, /Offers matched the order, but no bid/, /--keep-open/],
   [{ offers: false }, /No offer matched/, /market plan/],
 ])('an order that expires names the cause: %j', async (providers, what, remedy) => {
   const { market, ended } = await ordered({ budgetMicro: 1_000 }, providers);

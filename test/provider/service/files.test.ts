@@ -76,7 +76,17 @@ it('Task Scheduler gets a task for this user’s logon and one for boot', () => 
     'Exec.Command': `"${program[0]}"`,
   });
   expect(JSON.parse(command!.content)).toEqual({
-    command: [...program, 'join', '--name', 'home', '--site', '/state/site.yaml', '--device', 'cpu', '--parent'],
+    command: [
+      ...program,
+      'join',
+      '--name',
+      'home',
+      '--site',
+      '/state/site.yaml',
+      '--device',
+      'cpu',
+      '--exit-on-stdin-close',
+    ],
     environment: { ...INPUT.environment, HELIOTROPE_INVITATION: LINK },
     stopTimeoutS: 90,
   });

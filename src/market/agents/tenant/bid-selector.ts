@@ -53,7 +53,7 @@ export class BidSelector {
     if (!this.#hasDeclined) return undefined;
     return {
       what: 'Every bid also charges for idle hours, so none was accepted automatically.',
-      remedy: 'To accept such a bid, use `heliotrope market order RUN --by-hand`.',
+      remedy: 'To accept such a bid, use `heliotrope market order RUN --manual`.',
     };
   }
 

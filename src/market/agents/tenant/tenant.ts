@@ -33,11 +33,11 @@ const WAITING_ORDER: ReadonlySet<string> = new Set(['nobody-fits', 'replacing', 
 
 const NO_OFFER: Obstacle = {
   what: `No offer matched the order within ${BIDDING_S / 60} minutes.`,
-  remedy: 'Run `heliotrope market plan RUN.yaml` to see why offers do not match, or use --stand to keep waiting.',
+  remedy: 'Run `heliotrope market plan RUN.yaml` to see why offers do not match, or use --keep-open to keep waiting.',
 };
 const NO_BID: Obstacle = {
   what: `Offers matched the order, but no bid was accepted within ${BIDDING_S / 60} minutes. Their providers may be rented out or paused.`,
-  remedy: 'Try again later, or use --stand to keep waiting.',
+  remedy: 'Try again later, or use --keep-open to keep waiting.',
 };
 
 /** A tenant's agent: orders islands for a run, accepts bids, and confirms merged work. */

@@ -256,7 +256,7 @@ function verbOf(condition: Condition, offers: number): string {
 
 /** `3 of 40 offers fit. 30 lack at least 500 tokens/s; 7 would fit without that.` */
 export function screeningSentences({ offers, fit, excluded }: Screening, wants: OrderRequirements): readonly string[] {
-  if (offers === 0) return ['No islands are on offer now. Use --stand to keep the order open until some are.'];
+  if (offers === 0) return ['No islands are on offer now. Use --keep-open to keep the order open until some are.'];
   const first = `${fit.length} of ${offers} offer${offers === 1 ? '' : 's'} fit${fit.length === 1 || offers === 1 ? 's' : ''}.`;
   const others = excluded
     .toSorted((a, b) => b.alone - a.alone || b.offers - a.offers)

@@ -1,0 +1,101 @@
+import { type Command, Help, type Option } from 'commander';
+
+/** Flags without their dashes, separated by spaces, by heading. */
+type Sections = Readonly<Record<string, string>>;
+
+const EVERYDAY = 'Options:';
+const ADDRESS = 'announce allow-origin tls tls-cert tls-key';
+const REQUIREMENTS =
+  'prefer min-speed min-uplink min-reliability gpu min-gpu-memory region attribute signed-by hours sdl';
+const MARKET_QUERY: Sections = { [EVERYDAY]: 'islands max-price max-carbon market', 'Island selection:': REQUIREMENTS };
+
+/**
+ * The sections of `heliotrope COMMAND --help` for commands with many options, in the order in which they are shown.
+ * Options that are not listed, such as `--json`, come last in the first section.
+ */
+export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
+  train: {
+    [EVERYDAY]: 'islands resume dry-run device yes',
+    'Engines:': 'engine torch',
+    'Simulated homes:': 'homes speed',
+    'On rented islands:': 'on budget max-price max-carbon keep-open market',
+    'Selection of rented islands:': REQUIREMENTS,
+    'Address for rented islands:': `host port ${ADDRESS}`,
+  },
+  serve: {
+    [EVERYDAY]: 'host port islands resume continue',
+    'Network and TLS:': `${ADDRESS} no-lan max-up`,
+    'Timeouts:': 'idle-timeout heartbeat-timeout linger',
+    'Multi-run host:': 'data-root with-market market',
+    'Shared storage and failover:': 'store blobs store-timeout standby peer-address max-runs',
+    'Automation:': 'config log jsonl exit-on-stdin-close',
+  },
+  join: {
+    [EVERYDAY]: 'name device threads site yes',
+    'Private data:': 'data contract epsilon no-fetch',
+    'Training:': 'engine role no-evaluate',
+    'Storage:': 'state data-cache',
+    'Network:': 'at reconnect-timeout max-up max-down streams bind-address listen no-listen',
+    'Automation:': 'config quiet trace exit-on-stdin-close',
+  },
+  provide: {
+    [EVERYDAY]: 'name town pv-peak battery mode install uninstall yes',
+    'Setup:': 'page lan port terminal force keep-key',
+    'Location and panels:': 'lat lon time-zone tilt facing export-limit',
+    'Energy policy:': 'reserve quiet-hours idle-only',
+    'Meters:': 'meter home-assistant token-file evcc',
+    'Hardware:': 'device engine threads power',
+    'On a market:': 'market price prices grace-period region uplink attribute exit-on-stdin-close',
+  },
+  plan: {
+    [EVERYDAY]: 'islands device up tokens deadline objective',
+    'Model and training:': 'lora quantization sequence-length loss',
+    'Islands:': 'devices tokens-per-s down latency hours',
+    'Coordinator:': 'host-bandwidth host-merge-speed',
+    'Cost and emissions:': 'rent power-price carbon',
+  },
+  relay: {
+    [EVERYDAY]: 'host port name merges',
+    'Network and TLS:': `${ADDRESS} reconnect-timeout streams`,
+    'Storage:': 'state data-cache',
+  },
+  'market serve': {
+    [EVERYDAY]: 'host port fee',
+    'Network and TLS:': ADDRESS,
+    'Operation:': 'store heartbeat-timeout exit-on-stdin-close',
+  },
+  'market plan': MARKET_QUERY,
+  'market quote': MARKET_QUERY,
+  'market depth': MARKET_QUERY,
+  'market order': {
+    [EVERYDAY]: 'budget islands max-price max-carbon keep-open manual market',
+    'Island selection:': REQUIREMENTS,
+    'Automation:': 'exit-on-stdin-close',
+  },
+};
+
+/** Applies `OPTION_SECTIONS` to the commands below `parent`. Call it after all commands were added. */
+export function groupOptions(parent: Command, path: readonly string[] = []): void {
+  for (const command of parent.commands) {
+    const names = [...path, command.name()];
+    const sections = OPTION_SECTIONS[names.join(' ')];
+    if (sections !== undefined) showInSections(command, sections);
+    groupOptions(command, names);
+  }
+}
+
+function showInSections(command: Command, sections: Sections): void {
+  const listed = Object.entries(sections).flatMap(([heading, names]) =>
+    names.split(' ').map((name) => ({ heading, name })),
+  );
+  const indexOf = (option: Option): number => listed.findIndex(({ name }) => name === option.name());
+  const rankOf = (option: Option): number => (indexOf(option) < 0 ? listed.length : indexOf(option));
+  for (const option of command.options) option.helpGroup(listed[indexOf(option)]?.heading ?? EVERYDAY);
+  const standard = new Help();
+  command.configureHelp({
+    ...command.configureHelp(),
+    visibleOptions: (self) => standard.visibleOptions(self).toSorted((a, b) => rankOf(a) - rankOf(b)),
+    // Commander orders sections by the registration of their first option; here the table decides.
+    groupItems: (_, visible, headingOf) => Map.groupBy(visible, headingOf),
+  });
+}

@@ -163,7 +163,9 @@ describe('a chat template', () => {
   });
 
   it('that produces unbounded output is stopped', () => {
-    const endless = "{% for a in range(100000) %}{{ 'abcdefghij' * 1000 }}{% endfor %}";
-    expect(() => chatEncoder(templated(endless))(HELLO, 'x:7')).toThrow(/applied to x:7/);
+    const endless = `{% for a in range(2000) %}${'abcdefghij'.repeat(1000)}{% endfor %}`;
+    expect(() => chatEncoder(templated(endless))(HELLO, 'x:7')).toThrow(
+      /applied to x:7.*too long \(20000000 characters\)/,
+    );
   });
 });

@@ -101,9 +101,10 @@ it('an island reconnects during a step that outlasts the handshake timeout', asy
   });
   const host = fakeHost({ name: 'slow', invitation: await run.invite() });
   let steps = 0;
+  const stepEnds = Promise.withResolvers<void>();
   const step = async () => {
     steps++;
-    await sleep(25_000);
+    await stepEnds.promise;
     return { loss: 1, gradNorm: 1, tokens: 10, skipped: false };
   };
   const session = new IslandSession(host, connection, fakeTrainer({ step }), idleExchange).run().catch(() => {});
@@ -119,6 +120,7 @@ it('an island reconnects during a step that outlasts the handshake timeout', asy
     expect(steps).toBe(1);
   } finally {
     connection.close();
+    stepEnds.resolve();
     way.close();
     await run.close();
   }

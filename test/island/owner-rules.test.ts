@@ -102,7 +102,7 @@ it('a paused island stops stepping, uploads its work and disconnects', async () 
     const others = run.mergedOf('island-1');
     await sleep(3_000);
     expect(run.island()).toMatchObject({ status: 'away', told: { reason: 'policy' } });
-    expect(run.mergedOf('island-1')).toBeGreaterThan(others);
+    await expect.poll(() => run.mergedOf('island-1')).toBeGreaterThan(others);
     run.owner.allows();
     await expect.poll(() => run.island()?.status, { timeout: 10_000 }).toBe('training');
     await expect.poll(() => run.mergedOf('island-2') - mergedBefore, { timeout: 10_000 }).toBeGreaterThan(20);

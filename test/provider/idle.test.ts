@@ -1,8 +1,8 @@
 import { spawn } from 'node:child_process';
-import { mkdirSync, mkdtempSync, utimesSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
 import { IdleWatch } from '../../src/provider/inputs/idle.ts';
 
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-idle-'));
@@ -75,18 +75,46 @@ it('the load of the island’s PyTorch process does not count as use, even when 
   expect(sample(2_300, 1_700)).toBe(used);
 });
 
-it('detects a real busy process within seconds', async () => {
-  const watch = new IdleWatch({ ...NOTHING, proc: '/proc' });
-  watch.idleSinceMs();
+it.runIf(process.platform === 'linux')('reads the CPU times of this machine', () => {
+  let nowMs = 0;
+  const watch = new IdleWatch({ ...NOTHING, proc: '/proc', nowMs: () => nowMs });
+  expect(watch.idleSinceMs()).toBeUndefined();
+  // Spread over a day, the load between two samples is negligible.
+  nowMs += 86_400_000;
+  expect(watch.idleSinceMs()).toBe(0);
+});
+
+it.runIf(process.platform === 'linux')('counts a real busy process as use, unless it trains for us', async () => {
   const busy = spawn(process.execPath, ['-e', 'for (;;);']);
-  try {
-    await expect
-      .poll(() => watch.idleSinceMs(), { timeout: 10_000, interval: 1_100 })
-      .toSatisfy((ms) => typeof ms === 'number' && Date.now() - ms < 3_000);
-  } finally {
-    busy.kill('SIGKILL');
-  }
-}, 20_000);
+  onTestFinished(() => void busy.kill('SIGKILL'));
+  // A machine that runs only this process and the busy one, so that other tests add no load.
+  const proc = scratch();
+  const sample = (): number => {
+    const [own, child] = [process.pid, busy.pid].map((pid) => {
+      // Other programs count at the normal priority only.
+      const fields = readFileSync(`/proc/${pid}/stat`, 'utf8').split(' ').with(18, '0');
+      mkdirSync(path.join(proc, String(pid)), { recursive: true });
+      writeFileSync(path.join(proc, String(pid), 'stat'), fields.join(' '));
+      return fields.slice(13, 17).reduce((sum, ticks) => sum + Number(ticks), 0);
+    });
+    writeFileSync(
+      path.join(proc, 'stat'),
+      `cpu  ${own! + child!} 0 0 0
+`,
+    );
+    return child!;
+  };
+  let nowMs = 1_000;
+  const watches = [[], [busy.pid!]].map(
+    (pids) => new IdleWatch({ ...NOTHING, proc, nowMs: () => nowMs, childPids: () => pids }),
+  );
+  const before = sample();
+  for (const watch of watches) watch.idleSinceMs();
+  // Sixty ticks within one second of the injected clock are 0.6 cores.
+  await expect.poll(sample, { timeout: 100_000 }).toBeGreaterThan(before + 60);
+  nowMs += 1_000;
+  expect(watches.map((watch) => watch.idleSinceMs())).toEqual([2_000, 0]);
+});
 
 it('uses the desktop’s idle time, and assumes use until the first response', async () => {
   const watch = new IdleWatch({ ...NOTHING, desktopIdleMs: async () => 60_000, nowMs: () => 1_000_000 });

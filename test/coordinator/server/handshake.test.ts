@@ -222,7 +222,7 @@ it('unreadable base weights close only the joining island’s connection', async
   const first = puppet('first');
   await first.hello(run.invite());
   await first.hears('welcome');
-  await sleep(300);
+  await first.until(() => first.frames.reduce((sum, frame) => sum + frame.length, 0) > bytes);
   broken = true;
   const second = puppet('second');
   await second.hello(run.invite());

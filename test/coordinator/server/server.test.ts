@@ -211,9 +211,7 @@ describe('an update', () => {
     const attic = puppet(name);
     await attic.untilPulled(run.invite());
     await attic.contribute(six(2));
-    await attic.until(() => run.server.state.merges === 1 || attic.closed);
-    await sleep(300);
-    expect(run.server.state.merges).toBe(1);
+    await expect.poll(() => run.server.state.merges).toBe(1);
     expect(islandOf(run.server.state.islands, name)!.merged).toEqual([1]);
   });
 
@@ -291,11 +289,13 @@ describe('an update', () => {
     const attic = puppet('attic');
     await attic.untilPulled(run.invite());
     await attic.contribute(six(2));
-    await sleep(300);
-    const { merges, mergedTokens } = run.server.state;
+    await expect.poll(() => run.server.state).toMatchObject({ merges: 1, mergedTokens: 50 });
+    // The copy arrives while the coordinator waits for the next update, which has fewer tokens.
+    attic.say({ kind: 'due', fragment: 0, version: 1, slackMs: 0 });
+    await attic.until(() => attic.told.some((message) => message.kind === 'pull' && message.version === 1));
     await attic.contribute(six(2));
-    await sleep(300);
-    expect(run.server.state).toMatchObject({ merges, mergedTokens });
+    await attic.contribute(six(3), { version: 1, round: 2, steps: 4, tokens: 40 }, true);
+    await expect.poll(() => run.server.state).toMatchObject({ merges: 2, mergedTokens: 90 });
   });
 
   it('leads to a ban at the third violation, under any name', async () => {
@@ -404,8 +404,7 @@ describe('network input', () => {
     const attic = puppet('attic');
     await attic.untilPulled(run.invite({ id: 'other' }));
     await attic.contribute(six(2));
-    await sleep(300);
-    expect(run.server.state.merges).toBe(1);
+    await expect.poll(() => run.server.state.merges).toBe(1);
   });
 
   it('is rate-limited: a flooding island is disconnected', async () => {

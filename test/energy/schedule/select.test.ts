@@ -23,7 +23,7 @@ describe.each(Object.entries(KINDS))('values: %s', (_, value) => {
     }
   });
 
-  it('the price bracket contains the marginal price', () => {
+  it('the price bracket contains the marginal price, and is narrow', () => {
     const random = seeded(4);
     for (const count of [1, 10, 3000]) {
       const price = Float64Array.from({ length: count }, (_, k) => value(random, k));
@@ -38,6 +38,11 @@ describe.each(Object.entries(KINDS))('values: %s', (_, value) => {
         })!;
         const { below, upTo } = marginalPriceBracket(price, amount, share * all);
         expect([below <= price[edge]!, price[edge]! <= upTo]).toEqual([true, true]);
+        // The caller sorts the slots inside. No bracket can separate slots of equal price.
+        const others = price.filter((its) => below <= its && its <= upTo && its !== price[edge]);
+        // Otherwise the search ends after four rounds, each of which keeps two of 4,096 buckets.
+        const minWidth = (Math.max(...price) - Math.min(...price)) / 2048 ** 4;
+        if (others.length > 256) expect(upTo - below).toBeLessThanOrEqual(minWidth);
       }
     }
   });

@@ -3,7 +3,7 @@ import { allIslands } from '../coordinator/core/roster.ts';
 import type { HostPort } from '../listener/port.ts';
 import { Refused } from '../listener/refused.ts';
 import { MODEL_AWAITED, RefusedForNow } from '../protocol/refusal.ts';
-import { isExternal } from '../protocol/run-file/external.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
 import { countFromNow, type SharedCpu } from '../run/lifecycle/costs.ts';
@@ -174,7 +174,7 @@ export class RunSupervisor {
     if (this.#isBeingDescribed || this.#described !== undefined) throw uploadInProgressError();
     const isOpen = (): boolean =>
       this.#stage === stage &&
-      isExternal(job) &&
+      runKindOf(job).name === 'external' &&
       job.model.weights !== undefined &&
       prepared.described === undefined &&
       life.server.state.fragments.every(({ version }) => version === 0) &&

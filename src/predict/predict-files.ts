@@ -8,8 +8,8 @@ import { nodeRuntime } from '../ml/engine/node-runtime.ts';
 import { Predictor } from '../ml/inference/predictor.ts';
 import { openWeights } from '../ml/models/hugging-face.ts';
 import { isLanguage } from '../ml/models/model.ts';
-import { isQuestion } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { requireRunnableModel } from '../run/checkpoints/trained-model.ts';
 import { HelioError } from '../util/errors.ts';
 import { count } from '../util/format.ts';
@@ -49,7 +49,7 @@ export async function predictFiles(
 
 async function openPredictor(folder: string, job: Job | undefined, threads: number): Promise<Predictor> {
   const name = path.basename(folder);
-  if (job !== undefined && isQuestion(job))
+  if (job !== undefined && runKindOf(job).name === 'analytics')
     throw new HelioError('HELIO-1006', `${name} is a federated query, and has no model.`, 'Name a training run.');
   requireRunnableModel(folder);
   const { model, parameters, close } = openWeights(folder);

@@ -11,6 +11,7 @@ import type { Route } from '../island/transport/route-search.ts';
 import type { Served } from '../listener/addresses.ts';
 import { HostPort, type PortOptions } from '../listener/port.ts';
 import { fragmentsIn } from '../outer/fragments/fragments.ts';
+import { unmergedProgressSetting } from '../outer/round-properties.ts';
 import { contentHash } from '../protocol/hash.ts';
 import { helloText, type Identity } from '../protocol/identity.ts';
 import { runInvitedTo } from '../protocol/invitation.ts';
@@ -287,7 +288,7 @@ export class Relay {
 
 /** @throws HelioError HELIO-1006 if the run depends on each island's own trajectory, which regional averaging alters */
 function requireRegional(merges: number, { strategy, ...outer }: Job['outer']): void {
-  const keeps = (['carryOver', 'exactOverlap', 'oneStepDelay'] as const).find((name) => outer[name]);
+  const keeps = unmergedProgressSetting(outer);
   if (merges === 1 || (keeps === undefined && strategy !== 'scaffold')) return;
   throw new HelioError(
     'HELIO-1006',

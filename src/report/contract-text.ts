@@ -2,8 +2,9 @@ import type { Terms } from '../island/core/contract.ts';
 import { roundsIn } from '../outer/settings.ts';
 import { reachOf } from '../privacy/secure-sum/ring.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import { type AnalyticsJob, heldOutShare, holdsOutOwn, isQuestion, unitOf } from '../protocol/run-file/job.ts';
+import { heldOutShare, holdsOutOwn, unitOf } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { MAX_COMMITTEE, MAX_COMPLETE_SITES, type ShareHolders } from '../protocol/secure-sum.ts';
 import { bytes, count, duration, integer, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
@@ -32,7 +33,8 @@ function endOf(job: Job): string {
 export function contractLines({ run, hostKey, parameters, columns, job }: Terms): readonly string[] {
   const { model, outer, inner, islands, stop } = job as Job;
   const host = ['run', `${run}, hosted by the key ${hostKey}`] as const;
-  if (isQuestion(job as Job)) return [host, ...questionTerms(job as AnalyticsJob)].map(lineOf);
+  const kind = runKindOf(job as Job);
+  if (kind.name === 'analytics') return [host, ...questionTerms(kind.job)].map(lineOf);
   const { secureAggregation: secure, differentialPrivacy: noisy } = outer;
   const merges = roundsIn(stop.steps, outer) * outer.fragments;
   const minSites = secure?.minSites ?? 1;

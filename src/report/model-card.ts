@@ -7,6 +7,7 @@ import { isLanguage, type ModelConfig, needsPyTorch, titleOf } from '../ml/model
 import { innerStepsAt } from '../outer/settings.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { bytes, count, duration, gramsCO2e, integer, watthours } from '../util/format.ts';
 import { markdownCode, markdownText } from '../util/markdown.ts';
 import { PACKAGE_FOLDER } from '../util/package.ts';
@@ -128,7 +129,8 @@ function dataOf(job: Job): string {
 
 function heldOutOf(job: Job): string {
   const share = `${(100 * heldOutShare(job)).toFixed(0)} %`;
-  if (job.rl === undefined) return share;
-  const { heldOut, heldOutPrompts } = job.rl;
+  const kind = runKindOf(job);
+  if (kind.name !== 'rl') return share;
+  const { heldOut, heldOutPrompts } = kind.rl;
   return heldOut === undefined ? `${share}, at most ${count(heldOutPrompts, 'prompt')},` : markdownCode(heldOut);
 }

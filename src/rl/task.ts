@@ -15,6 +15,7 @@ import { trustedFiles } from '../data-loading/data-files.ts';
 import { type TextPreparation, tokenizerOf } from '../data-loading/preparation.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { HelioError } from '../util/errors.ts';
 import { count } from '../util/format.ts';
 import { chooseHeldOut, type Prompt, readPrompts, textOf, withoutHeldOut } from './prompts.ts';
@@ -208,9 +209,10 @@ export interface OpenRlTask extends RlTask {
  */
 export async function openRlTask(run: RlRun, say: (sentence: string) => void): Promise<OpenRlTask | undefined> {
   const { job, dataFolder, tokenizer, preparation } = run;
-  if (job.rl === undefined || tokenizer === undefined) return undefined;
+  const kind = runKindOf(job);
+  if (kind.name !== 'rl' || tokenizer === undefined) return undefined;
   const { training, heldOut } = await readSplit(run);
-  const reward = { ...job.rl.reward!, isBeforeV4: isBeforeV4(readerOf(preparation)) };
+  const reward = { ...kind.rl.reward!, isBeforeV4: isBeforeV4(readerOf(preparation)) };
   const scorer = new Scorer(reward, dataFolder);
   const encode = promptEncoder(job, tokenizer);
   const stopTokens = chatStopIds(tokenizer);
@@ -224,7 +226,7 @@ export async function openRlTask(run: RlRun, say: (sentence: string) => void): P
     return tokens && { text, tokens, score: (completions) => scorer.score(completions.map(inputOf), prompt.where) };
   };
   return {
-    settings: job.rl,
+    settings: kind.rl,
     vocabularySize: Math.max(tokenizer.vocabularySize, Number(job.model.config?.vocab_size ?? 0)),
     stopTokens,
     heldOut: heldOut.flatMap((prompt) => forCoordinator(prompt) ?? []),

@@ -4,6 +4,7 @@ import { mean, type StepRecord } from '../coordinator/features/rl/groups.ts';
 import type { RunStore } from '../coordinator/store/run-store.ts';
 import { roleSchema } from '../protocol/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 
 /** The dashboard's data for a live or ended run. */
 
@@ -17,14 +18,15 @@ const MAX_ROWS = 500;
 
 /** The latest held-out reward: null before the first validation, and undefined for other kinds of runs. */
 export async function heldOutRewardOf({ job, history }: Source): Promise<number | null | undefined> {
-  if (job.rl === undefined) return undefined;
+  if (runKindOf(job).name !== 'rl') return undefined;
   const [latest] = await history.records({ kinds: ['rl-validation'], most: 1 });
   return latest?.record.kind === 'rl-validation' ? latest.record.reward : null;
 }
 
 export async function rlViewOf(source: Source): Promise<RlView | null> {
   const { job, history } = source;
-  if (job.rl === undefined) return null;
+  const runKind = runKindOf(job);
+  if (runKind.name !== 'rl') return null;
   const read = async (kind: 'rl-step' | 'rl-validation') =>
     (await history.records({ kinds: [kind] })).map(({ record }) => record);
   const steps = (await read('rl-step')).filter((record) => record.kind === 'rl-step');
@@ -34,7 +36,7 @@ export async function rlViewOf(source: Source): Promise<RlView | null> {
   const first = validations.length > 1 && validations[0]!.version === 0 ? validations[0]!.samples : [];
   const islands = source.islands();
   return {
-    maxStaleness: job.rl.maxStaleness,
+    maxStaleness: runKind.rl.maxStaleness,
     steps: stepColumns(steps),
     heldOut: { step: validations.map(({ runStep }) => runStep), reward: validations.map(({ reward }) => reward) },
     samples: (validations.at(-1)?.samples ?? []).map((sample) => ({

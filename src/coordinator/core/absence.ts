@@ -1,3 +1,4 @@
+import { isAsynchronous } from '../../outer/round-properties.ts';
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
 import { startingAt } from './claims.ts';
 import { releaseEvaluation, wakeEvaluation } from './evaluation.ts';
@@ -71,7 +72,7 @@ function comeBack(tx: Transition, { name, paces, rest: _, ...island }: Island): 
 
 /** Adds a returning island to the open requests for updates (pulls), or those merges would overwrite its new work. */
 export function joinOpenPulls(tx: Transition, name: string): void {
-  if (tx.settings.outer.pull === 'due' || !takesPart(tx.islandOf(name))) return;
+  if (isAsynchronous(tx.settings.outer) || !takesPart(tx.islandOf(name))) return;
   for (const [fragment, { stage, late }] of tx.state.fragments.entries()) {
     // An island cannot join a secure aggregation round late: it shares no masks with the other participants.
     if (stage.kind !== 'pulling' || stage.sum !== undefined || has(stage.asked, name)) continue;

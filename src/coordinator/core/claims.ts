@@ -1,3 +1,4 @@
+import { isAsynchronous } from '../../outer/round-properties.ts';
 import { maxInnerSteps } from '../../outer/settings.ts';
 import { type NormSample, normBoundFor } from './norm-outliers.ts';
 import type { FragmentState, Pace, RunSettings } from './state.ts';
@@ -104,7 +105,7 @@ export function dueFromMs(
   nowMs: number,
 ): number {
   if (usual === null || receivedMs === null) return nowMs;
-  const sooner = outer.pull === 'due' ? MAX_SPEEDUP : MAX_SYNC_SPEEDUP;
+  const sooner = isAsynchronous(outer) ? MAX_SPEEDUP : MAX_SYNC_SPEEDUP;
   return Math.max(nowMs, receivedMs + planned / (sooner * usual));
 }
 

@@ -1,3 +1,4 @@
+import { isAsynchronous, keepsUnmergedProgress } from '../../outer/round-properties.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import { MAX_UPLOAD_MERGES, type SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { Event } from './events.ts';
@@ -24,8 +25,8 @@ import type { Transition } from './transition.ts';
  * Whether the run's settings permit late updates. They do not with asynchronous merges or a fixed schedule, nor when
  * islands carry unmerged work over, which would merge it twice.
  */
-export const allowsLateUpdates = ({ pull, exactOverlap, oneStepDelay, carryOver }: OuterSettings): boolean =>
-  pull === 'present' && !exactOverlap && !oneStepDelay && !carryOver;
+export const allowsLateUpdates = (outer: OuterSettings): boolean =>
+  !isAsynchronous(outer) && !keepsUnmergedProgress(outer);
 
 /**
  * Whether any island that times out may deliver for the next merge. Not if updates are full parameters, which would

@@ -1,3 +1,4 @@
+import { isAsynchronous } from '../../outer/round-properties.ts';
 import { applyMerge } from './apply-merge.ts';
 import { countEarly } from './due-reports.ts';
 import { hasArrivedLate, reopenLate, withLate } from './late-updates.ts';
@@ -121,7 +122,7 @@ export function aggregateUpdates(tx: Transition, index: number, stage: Collectin
 
 /** Decides the merge: the weight of each update, and the step that the run reaches. */
 export function merge(tx: Transition, index: number, stage: Collecting): void {
-  const progress = (tx.settings.outer.pull === 'due' ? progressAfterAsyncMerge : progressAfterSyncMerge)(
+  const progress = (isAsynchronous(tx.settings.outer) ? progressAfterAsyncMerge : progressAfterSyncMerge)(
     tx,
     index,
     stage,

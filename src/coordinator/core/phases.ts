@@ -1,3 +1,4 @@
+import { isAsynchronous } from '../../outer/round-properties.ts';
 import { countFragments, isMomentum } from '../../outer/shared-momentum.ts';
 import { isAnyoneExpectedBack, joinOpenPulls } from './absence.ts';
 import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
@@ -202,7 +203,7 @@ export function afterMerge(tx: Transition): void {
  * would do little but validate. A power of two changes rarely, so its multiples are reached.
  */
 const minRounds = ({ settings, state }: Transition): number =>
-  settings.outer.pull === 'due' ? 2 ** Math.max(0, Math.ceil(Math.log2(countTraining(state) / 4))) : 1;
+  isAsynchronous(settings.outer) ? 2 ** Math.max(0, Math.ceil(Math.log2(countTraining(state) / 4))) : 1;
 
 const hasValidation = ({ settings }: Transition): boolean => settings.evaluation.parts > 0;
 

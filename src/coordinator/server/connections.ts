@@ -7,7 +7,7 @@ import { messageLimit } from '../../net/limits.ts';
 import type { Reception } from '../../protocol/frame.ts';
 import { type IslandMessage, MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { refusal } from '../../protocol/refusal.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { LEFT_AFTER_REVIEW } from '../../protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import { returnDelay } from '../core/absence.ts';
@@ -93,7 +93,7 @@ export class RunConnections {
     };
     const peer = newPeer(socket, wire, address, { isLocal, nonce, reception, up, nowMs: nowMs() });
     const timer = setTimeout(() => socket.close(1008, 'no hello'), HELLO_TIMEOUT_MS);
-    const model = isExternal(job) ? { model: 'external' } : {};
+    const model = runKindOf(job).name === 'external' ? { model: 'external' } : {};
     const secure = settings.outer.secureAggregation === undefined ? {} : ({ secure: true } as const);
     peer.channel.send({ kind: 'challenge', ...OWN_VERSIONS, nonce, run, relays: true, ...model, ...secure });
     const receive = (data: Buffer, isBinary: boolean): void => {

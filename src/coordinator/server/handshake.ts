@@ -1,7 +1,7 @@
 import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { explainedStatus } from '../../protocol/status.ts';
 import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -225,7 +225,8 @@ export class Handshake {
     peer.key = hello.key;
     // With private data, only islands that share the host's disk or hold out their own data can validate.
     const hasOwn = holdsOutOwn(job) && hello.capabilities.includes('holds-out');
-    const hasHeldOut = data !== undefined || isExternal(job) || hasOwn || hello.capabilities.includes('files');
+    const loadsOwnData = runKindOf(job).name === 'external';
+    const hasHeldOut = data !== undefined || loadsOwnData || hasOwn || hello.capabilities.includes('files');
     peer.evaluates = hello.evaluates && hasHeldOut;
     peer.masking = settings.outer.secureAggregation === undefined ? undefined : hello.masking;
     const { host, engine, threads, place } = hello;

@@ -1,5 +1,6 @@
 import type { DataOffer } from '../../protocol/delivery.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSource } from './data-source.ts';
 
@@ -14,7 +15,7 @@ interface Run {
 
 /** The reader version that islands need. In reinforcement learning, only the host reads the prompts. */
 function readerOf({ job, preparation }: Run): number | undefined {
-  if (!('paths' in job.data) || job.rl !== undefined || !preparation.includes('"reader"')) return undefined;
+  if (!('paths' in job.data) || runKindOf(job).name === 'rl' || !preparation.includes('"reader"')) return undefined;
   return (JSON.parse(preparation) as { readonly reader?: number }).reader;
 }
 

@@ -4,8 +4,7 @@ import path from 'node:path';
 import type { DownloadFormat, Inference, InputColumn } from '../../api-schemas/inference.ts';
 import type { Column } from '../../data/tables/layout.ts';
 import type { ExamplePreparation } from '../../data-loading/run-data.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { isQuestion } from '../../protocol/run-file/job.ts';
+import { runKindOf, trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import type { Summary } from '../../report/summary.ts';
 import { hasModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
@@ -27,11 +26,11 @@ export async function inferenceOf(source: RunSource): Promise<Inference> {
 }
 
 const isLanguageRun = ({ folder, job }: RunSource): boolean =>
-  !isExternal(job) && existsSync(path.join(folder, 'tokenizer.json'));
+  runKindOf(job).name !== 'external' && existsSync(path.join(folder, 'tokenizer.json'));
 
 export function inputOf(source: RunSource): Inference['input'] {
   const { job, folder } = source;
-  if (isExternal(job) || isQuestion(job) || job.model.personal !== undefined) return null;
+  if (!trainsBuiltinModel(job) || job.model.personal !== undefined) return null;
   if (isLanguageRun(source)) {
     const { chat, prompt = '' } = job.sample;
     return { kind: chat === true ? 'chat' : 'text', prompt, isPretrained: job.model.base !== undefined };
@@ -57,7 +56,7 @@ export const adapterFolder = (folder: string): string | undefined =>
 /** The export formats that apply to the final model. */
 export function formatsOf(source: RunSource): DownloadFormat[] {
   // GGUF and ONNX files are written only for the embedded engine's families.
-  const isEmbedded = !isExternal(source.job) && source.job.model.tensors === undefined;
+  const isEmbedded = runKindOf(source.job).name !== 'external' && source.job.model.tensors === undefined;
   return [
     'hf',
     ...(isEmbedded && isLanguageRun(source) ? (['gguf', 'gguf-q8_0'] as const) : []),

@@ -10,9 +10,8 @@ import { classesOf, type ImagePreparation, imageFormatOf } from '../../data-load
 import { isPacked, openJobCorpus, readExamples } from '../../data-loading/job-data.ts';
 import { readOptionsOf } from '../../data-loading/preparation.ts';
 import { wantsFor } from '../../market/agents/tenant/requirements.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import { openRlTask } from '../../rl/task.ts';
 import { workloadOf } from '../../run/market/workload.ts';
 import { keyWarnings } from '../../run/prepare/key-warnings.ts';
@@ -32,7 +31,7 @@ const MAX_IMAGE_SIDE = 64;
 
 /** @throws HelioError HELIO-1006 if the built-in islands cannot train the job */
 export function requireBuiltin(job: Job): void {
-  if (!isQuestion(job) && !isExternal(job)) return;
+  if (trainsBuiltinModel(job)) return;
   throw new HelioError(
     'HELIO-1006',
     `The run ${job.name} is a federated query or trains an external model, so only invited islands can work on it.`,

@@ -5,6 +5,7 @@ import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { Role } from '../../protocol/rl.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
 import { DEFAULT_SPILL_MB } from '../../util/floats.ts';
 import { type DataSizes, modelOf, quantizationOf } from './layout.ts';
@@ -27,7 +28,7 @@ export const NF4_BYTES = 0.5625;
  */
 export function minParameterCounts(job: Job): ParameterCounts | undefined {
   const { architecture, base, config, stages = [], task } = job.model;
-  if (architecture === 'external' || architecture === 'question') return undefined;
+  if (!trainsBuiltinModel(job)) return undefined;
   if (base !== undefined && config === undefined) return undefined;
   const side = architecture === 'cnn' ? 2 ** (stages.length || 2) : 1;
   const sizes: DataSizes =

@@ -1,3 +1,4 @@
+import { isAsynchronous } from '../../outer/round-properties.ts';
 import { innerStepsAt } from '../../outer/settings.ts';
 import {
   isDue,
@@ -162,7 +163,7 @@ export const isNewerVersion = (
 
 /** The schedule step to resume at. With asynchronous merges, `runStep` is a mean, so a faster island keeps its own. */
 function nextPlace({ work, place, newest, clocks }: IslandState, runStep: number): number {
-  if (work!.outer.pull === 'due') return Math.max(place, runStep);
+  if (isAsynchronous(work!.outer)) return Math.max(place, runStep);
   const places = clocks.map(({ version, steps }, fragment) => {
     const known = newest[fragment]!;
     // A fragment received only for evaluation does not count: its steps are relative to an earlier version.

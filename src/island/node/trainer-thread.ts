@@ -1,4 +1,5 @@
 import type { EngineChoice } from '../../ml/pytorch/engine-choice.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import type { IslandTrainer } from '../core/trainer-interface.ts';
@@ -18,7 +19,7 @@ platform.started = (report) => notify(port, report);
 let trainer: IslandTrainer = new LocalTrainer(platform);
 const chosen: Required<IslandTrainer> = {
   prepare(assignment, fragments) {
-    if (assignment.job.question !== undefined) trainer = new QuestionTrainer(post);
+    if (runKindOf(assignment.job).name === 'analytics') trainer = new QuestionTrainer(post);
     if (assignment.role === 'rollout') trainer = new RolloutTrainer(platform);
     if (assignment.role === 'learner') trainer = new LearnerTrainer(platform);
     return trainer.prepare(assignment, fragments);

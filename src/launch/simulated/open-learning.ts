@@ -15,10 +15,9 @@ import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { readSafetensors } from '../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { pack } from '../../outer/fragments/fragments.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { isQuestion } from '../../protocol/run-file/job.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { settingsOf } from '../../run/prepare/coordinator-settings.ts';
 import { frozenFile, initialParameters } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
@@ -121,8 +120,10 @@ function simulated(job: Job, islands: number): Job {
   const refuse = (what: string, remedy: string): never => {
     throw new HelioError('HELIO-1011', `The run cannot be simulated: ${what}.`, remedy);
   };
-  if (isExternal(job)) refuse('it trains an external PyTorch model', 'Simulate a built-in architecture.');
-  if (isQuestion(job)) refuse('it is a federated query and trains no model', 'Host it: heliotrope serve FILE.');
+  const kind = runKindOf(job);
+  if (kind.name === 'external') refuse('it trains an external PyTorch model', 'Simulate a built-in architecture.');
+  if (kind.name === 'analytics')
+    refuse('it is a federated query and trains no model', 'Host it: heliotrope serve FILE.');
   if (job.model.personal !== undefined)
     refuse('each island keeps a personalized model (model.personal)', 'Remove model.personal.');
   if (differentialPrivacy !== undefined || job.inner.differentialPrivacy !== undefined)

@@ -1,13 +1,16 @@
 import { HelioError } from '../../util/errors.ts';
-import { isExternal } from './external.ts';
 import type { Question } from './question.ts';
 import { type Job, jobSchema } from './run-file.ts';
+import { runKindOf } from './run-kind.ts';
 
 /** The unit in which a run counts training data. */
 export type Unit = 'tokens' | 'examples';
 
-export const unitOf = ({ data, model }: Pick<Job, 'data' | 'model'>): Unit =>
-  isExternal({ model }) ? (model.unit ?? 'tokens') : 'paths' in data ? 'tokens' : 'examples';
+export function unitOf(job: Pick<Job, 'data' | 'model'>): Unit {
+  const kind = runKindOf(job);
+  if (kind.name === 'external') return kind.unit;
+  return 'paths' in job.data ? 'tokens' : 'examples';
+}
 
 /** The fraction of the data held out for validation; 0 for an external model. */
 export const heldOutShare = ({ data }: Pick<Job, 'data'>): number => ('heldOut' in data ? data.heldOut : 0);

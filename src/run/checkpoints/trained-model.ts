@@ -5,7 +5,7 @@ import { storedJobOf } from '../../config/run-file.ts';
 import type { OpenedModel, SavedModel } from '../../ml/models/hugging-face.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig, withContext } from '../../ml/models/model.ts';
 import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { readHosting } from '../../run-folder/hosting-file.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
@@ -74,7 +74,7 @@ export const hasModel = (folder: string): boolean =>
 
 export function isExternalRun(folder: string): boolean {
   const file = path.join(folder, 'run.yaml');
-  return existsSync(file) && isExternal(storedJobOf(folder));
+  return existsSync(file) && runKindOf(storedJobOf(folder)).name === 'external';
 }
 
 /** @throws HelioError HELIO-1006 for an external model, which the built-in engine cannot run */

@@ -1,6 +1,7 @@
 import { downloadJobFiles } from '../../data-loading/data-files.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { preparePrompts } from '../../rl/task.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
@@ -33,7 +34,7 @@ export async function prepareData(
     );
   }
   await downloadJobFiles(job, (sentence) => process.stderr.write(`${sentence}\n`));
-  if (job.rl !== undefined)
+  if (runKindOf(job).name === 'rl')
     return preparePrompts(job, folder, given?.kind === 'text' ? given : namedTokenizer(job, folder), isNew);
   if ('paths' in data) return prepareText(job, folder, given, isNew, settle);
   if (job.model.architecture === 'cnn' && 'table' in data)

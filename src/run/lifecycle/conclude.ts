@@ -6,7 +6,8 @@ import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type Answer, answerOf } from '../../privacy/federated-analytics/answer.ts';
 import { SITES } from '../../privacy/federated-analytics/measures.ts';
 import { fromPairs } from '../../privacy/secure-sum/whole-numbers.ts';
-import { type AnalyticsJob, isQuestion } from '../../protocol/run-file/job.ts';
+import type { AnalyticsJob } from '../../protocol/run-file/job.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { answerPage } from '../../report/answer-page.ts';
 import { modelCard } from '../../report/model-card.ts';
 import { answerCsv } from '../../report/question-text.ts';
@@ -48,8 +49,9 @@ export async function conclude(
 ): Promise<Summary> {
   const kept = 'parameters' in trained ? trained : { parameters: trained };
   const parameters = withTrained(prepared, kept.parameters);
-  if (isQuestion(prepared.job)) {
-    const answer = concludeQuestion(folder, prepared.job, parameters, say);
+  const kind = runKindOf(prepared.job);
+  if (kind.name === 'analytics') {
+    const answer = concludeQuestion(folder, kind.job, parameters, say);
     const summary = summarize(prepared, server, ending, null, costs.now(), []);
     const answered = { ...summary, ...(answer === undefined ? {} : { answer }) };
     await closeStore();

@@ -6,9 +6,8 @@ import { movePaths } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { withCheckedReward } from '../../rl/task.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { createRunFolder, type NewRunFolder } from '../../run-folder/run-folder.ts';
@@ -101,8 +100,20 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
  * @returns undefined if the first island must upload the model
  */
 async function prepare(job: Job, dataFolder: string, inThread: boolean): Promise<PreparedRun | undefined> {
-  if (isQuestion(job)) return prepareQuestion(job, dataFolder);
-  if (!isExternal(job)) return withCheckedReward(await (inThread ? prepareInThread : prepareRun)(job, dataFolder));
+  const kind = runKindOf(job);
+  switch (kind.name) {
+    case 'built-in':
+    case 'rl':
+      return withCheckedReward(await (inThread ? prepareInThread : prepareRun)(job, dataFolder));
+    case 'external':
+      return prepareFromWeights(job, dataFolder);
+    case 'analytics':
+      return prepareQuestion(kind.job, dataFolder);
+  }
+}
+
+/** Prepares an external run from `model.weights`. @returns undefined if the run file names none */
+async function prepareFromWeights(job: Job, dataFolder: string): Promise<PreparedRun | undefined> {
   checkRl(job);
   checkExternal(job);
   const { weights } = job.model;
@@ -113,7 +124,7 @@ async function prepare(job: Job, dataFolder: string, inThread: boolean): Promise
 
 async function reopen(folder: string, awaitedIslands: number | undefined): Promise<OpenedRun | AwaitedRun> {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
-  const opened = isExternal(job) ? reopenExternal(job, folder) : await reopenPrepared(job, folder);
+  const opened = await reopenJob(job, folder);
   try {
     // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.
     if (job.stop.epochs !== undefined && 'prepared' in opened)
@@ -126,10 +137,22 @@ async function reopen(folder: string, awaitedIslands: number | undefined): Promi
   }
 }
 
-async function reopenPrepared(job: Job, folder: string): Promise<OpenedRun> {
-  const prepared = isQuestion(job)
-    ? prepareQuestion(job, folder)
-    : await withCheckedReward(await prepareRun(job, folder, storedPreparation(folder, 'paths' in job.data)));
+async function reopenJob(job: Job, folder: string): Promise<OpenedRun | AwaitedRun> {
+  const kind = runKindOf(job);
+  switch (kind.name) {
+    case 'built-in':
+    case 'rl': {
+      const prepared = await prepareRun(job, folder, storedPreparation(folder, 'paths' in job.data));
+      return lockResumed(await withCheckedReward(prepared), folder);
+    }
+    case 'external':
+      return reopenExternal(job, folder);
+    case 'analytics':
+      return lockResumed(prepareQuestion(kind.job, folder), folder);
+  }
+}
+
+function lockResumed(prepared: PreparedRun, folder: string): OpenedRun {
   return { prepared, folder, keptAs: undefined, unlock: lockRun(folder), isResumed: true };
 }
 

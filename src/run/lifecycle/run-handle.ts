@@ -20,9 +20,9 @@ import type { HostPort } from '../../listener/port.ts';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Identity } from '../../protocol/identity.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
 import { type OpenRlTask, openRlTask } from '../../rl/task.ts';
@@ -288,7 +288,7 @@ async function openParts(
     port: port.listener.port,
     folder,
     isPrivate: job.data.private,
-    isExternal: isExternal(job),
+    isExternal: runKindOf(job).name === 'external',
     islands: opened.awaitedIslands ?? prepared.job.islands,
     steps: prepared.job.stop.steps,
     fromStep: runStepOf(state),

@@ -8,9 +8,8 @@ import { isLanguage, parametersOf } from '../../ml/models/model.ts';
 import { countParameters } from '../../ml/tensor/parameters.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { bytesPerRound } from '../../outer/shared-momentum.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import { readJson } from '../../util/files.ts';
 import { type BuiltinRun, folderPreparation, prepareRun } from '../prepare/prepare-run.ts';
 
@@ -50,7 +49,7 @@ export function workloadOf(run: BuiltinRun): Workload {
 
 /** The workload of a hosted run; undefined for federated analytics and external models. */
 export async function hostedWorkloadOf(job: Job, folder: string): Promise<Workload | undefined> {
-  if (isExternal(job) || isQuestion(job)) return undefined;
+  if (!trainsBuiltinModel(job)) return undefined;
   const preparation =
     'paths' in job.data ? folderPreparation(folder) : readJson<Preparation>(path.join(folder, 'preparation.json'));
   return workloadOf(await prepareRun(job, folder, preparation));

@@ -1,8 +1,8 @@
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { holdsOutOwn, isQuestion } from '../../protocol/run-file/job.ts';
+import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { type RunKind, runKindOf } from '../../protocol/run-file/run-kind.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
 const RESUME_GATHER_MS = 300_000;
@@ -11,26 +11,26 @@ export function settingsOf(
   { job, heldOutTokens, records, fragments, trainedCount }: PreparedRun,
   { gatherS, leaseS }: { readonly gatherS: number; readonly leaseS: number },
 ): RunSettings {
+  const kind = runKindOf(job);
   // `evaluation.tokens` counts a whole record as `context` tokens, however short it is.
   const isWhole = records !== undefined && 'packing' in job.data && !job.data.packing;
   const heldOut = isWhole ? records.heldOutCount * job.context : heldOutTokens;
+  const hasLoss = kind.name === 'built-in' || kind.name === 'external';
   return {
     outer: job.outer,
     steps: job.stop.steps,
     // A preference pair has two sequences.
-    tokensPerStep: tokensPerBatch(job) * (job.dpo === undefined ? 1 : 2),
-    expectedIslands: job.rl?.learners ?? job.islands,
-    ...(job.rl === undefined ? {} : { rl: true }),
+    tokensPerStep: tokensPerBatch(kind, job) * (job.dpo === undefined ? 1 : 2),
+    expectedIslands: kind.name === 'rl' ? kind.rl.learners : job.islands,
+    ...(kind.name === 'rl' ? { rl: true } : {}),
     stop: job.stop,
     evaluation: {
       everyMerges: job.evaluation.everyMerges,
-      parts: evaluationParts(job, heldOut),
+      parts: evaluationParts(kind, job, heldOut),
       own: holdsOutOwn(job),
     },
     checkpointEveryMerges: job.checkpoints.everyMerges,
-    ...(isQuestion(job) || job.rl !== undefined || job.stop.divergence === false
-      ? {}
-      : { divergence: divergenceOf(job, trainedCount) }),
+    ...(hasLoss && job.stop.divergence !== false ? { divergence: divergenceOf(job, trainedCount) } : {}),
     ...(job.stop.divergence === false ? { skipsOverflow: true } : {}),
     ...(job.checkpoints.keepBest === true ? { keepsBest: true } : {}),
     leaseMs: leaseS * 1000,
@@ -65,21 +65,34 @@ const divergenceOf = ({ outer, inner }: Job, trainedCount: number): NonNullable<
 });
 
 /** Maximum tokens (or examples) per batch. A user's own loop has an unknown batch size, so its bound is generous. */
-function tokensPerBatch(job: Job): number {
-  if (isExternal(job)) return job.model.tokensPerStep ?? 2 ** 24;
-  // In a federated query, a site reveals only that it has answered.
-  if (isQuestion(job)) return 1;
-  return job.batch * ('paths' in job.data ? job.context : 1);
+function tokensPerBatch(kind: RunKind, job: Job): number {
+  switch (kind.name) {
+    case 'built-in':
+    case 'rl':
+      return job.batch * ('paths' in job.data ? job.context : 1);
+    case 'external':
+      return kind.tokensPerStep ?? 2 ** 24;
+    case 'analytics':
+      // A site reveals only that it has answered.
+      return 1;
+  }
 }
 
 /**
  * One validation part per island, with at least one batch each and at most MAX_PARTS in total. An island with its own
  * evaluation function evaluates all of its held-out data at once.
  */
-function evaluationParts(job: Job, heldOutTokens: number): number {
-  if (isExternal(job)) return 1;
-  if (isQuestion(job) || job.rl !== undefined) return 0;
-  const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(job));
-  return Math.max(1, Math.min(MAX_PARTS, job.islands, batches));
+function evaluationParts(kind: RunKind, job: Job, heldOutTokens: number): number {
+  switch (kind.name) {
+    case 'built-in': {
+      const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(kind, job));
+      return Math.max(1, Math.min(MAX_PARTS, job.islands, batches));
+    }
+    case 'external':
+      return 1;
+    case 'rl':
+    case 'analytics':
+      return 0;
+  }
 }
 const MAX_PARTS = 256;

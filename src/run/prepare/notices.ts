@@ -1,7 +1,7 @@
 import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
 import { examplePrivacyNotices } from '../../config/checks/example-privacy-checks.ts';
 import { outerNotices } from '../../config/checks/outer-checks.ts';
-import { isQuestion } from '../../protocol/run-file/job.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { questionNotices } from '../../report/question-text.ts';
 import { linkNotices, privacyNotices } from '../../report/run-notices.ts';
 import type { PreparedRun } from './prepare-run.ts';
@@ -11,7 +11,8 @@ export function noticesOf(
   { job, notices, fragments, trainedCount }: PreparedRun,
   upBitsPerS: number | null,
 ): readonly string[] {
-  if (isQuestion(job)) return [...notices, ...questionNotices(job)];
+  const kind = runKindOf(job);
+  if (kind.name === 'analytics') return [...notices, ...questionNotices(kind.job)];
   return [
     ...notices,
     ...outerNotices(job),

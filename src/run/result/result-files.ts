@@ -1,9 +1,8 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { isQuestion } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf, trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import { requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
@@ -23,7 +22,7 @@ export function resultFiles(folder: string): readonly ResultFile[] {
     const file = path.join(folder, name);
     return { name, file, bytes: statSync(file).size };
   };
-  if (isQuestion(job)) {
+  if (runKindOf(job).name === 'analytics') {
     const names = ['answer.json', 'answer.csv'].filter((name) => existsSync(path.join(folder, name)));
     if (names.length > 0) return names.map(onDisk);
     throw new HelioError('HELIO-1005', `${job.name} has no answer yet.`, 'Wait until enough sites have answered.');
@@ -49,7 +48,7 @@ export function resultFiles(folder: string): readonly ResultFile[] {
 
 /** The command that evaluates a shared result, or undefined if no Heliotrope command can. */
 export const usageOf = (job: Job, folder: string): string | undefined =>
-  isQuestion(job) || isExternal(job) ? undefined : `heliotrope eval ${folder} --data YOUR_DATA`;
+  trainsBuiltinModel(job) ? `heliotrope eval ${folder} --data YOUR_DATA` : undefined;
 
 function readme(job: Job): string {
   const usage = usageOf(job, '.');

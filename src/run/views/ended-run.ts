@@ -11,8 +11,8 @@ import { islandShare, type RunEnergy, runEnergy } from '../../coordinator/featur
 import type { Machine } from '../../coordinator/server/peer.ts';
 import { readStore, type StoredHistory } from '../../coordinator/store/read-only.ts';
 import { NO_PROGRESS } from '../../protocol/messages.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
@@ -139,7 +139,7 @@ async function checkpointsOf({
 }): Promise<readonly Checkpoint[]> {
   const earlier = await checkpointsIn(history, () => []);
   if (!hasModel(folder)) return earlier;
-  const isLanguage = existsSync(path.join(folder, 'tokenizer.json')) && !isExternal(job);
+  const isLanguage = existsSync(path.join(folder, 'tokenizer.json')) && runKindOf(job).name !== 'external';
   const { prompt = '' } = job.sample;
   const text = summary?.samples?.after.slice(prompt.length);
   const finalStep = summary?.diverged?.keptStep ?? now.bestStep ?? now.runStep;
@@ -162,7 +162,8 @@ async function checkpointsOf({
 function useOf(folder: string, job: Job, { simulated }: EndedSummary): string | null {
   if (simulated !== undefined) return null;
   const writes = existsSync(path.join(folder, 'tokenizer.json'));
-  return `heliotrope ${isExternal(job) ? 'export' : writes ? 'sample' : 'eval'} ${path.basename(folder)}`;
+  const command = runKindOf(job).name === 'external' ? 'export' : writes ? 'sample' : 'eval';
+  return `heliotrope ${command} ${path.basename(folder)}`;
 }
 
 function concluded(

@@ -2,8 +2,9 @@ import type { Offer } from '../../api-schemas/access.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec } from '../../outer/settings.ts';
 import { readInvitation } from '../../protocol/invitation.ts';
-import { isExternal, onlyPyTorch } from '../../protocol/run-file/external.ts';
-import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
+import { onlyPyTorch } from '../../protocol/run-file/external.ts';
+import { unitOf } from '../../protocol/run-file/job.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -25,16 +26,12 @@ export async function offerOf(source: RunSource, invitation: string | undefined,
   const publicKey = await runPublicKeyOf(folder);
   await readInvitation(invitation, publicKey, runIdentity(job.name, folder), nowS);
   const { state, islands, tokens } = source.now();
-  const closed = CLOSED[state];
-  // Only built-in islands ask whether they can join this way, and they cannot train an external model.
-  const isOpen = closed === undefined && !isExternal(job) && !isQuestion(job);
-  const { what, remedy } = onlyPyTorch();
-  const unsupported = isQuestion(job) ? NEEDS_TABLE : `${what} ${remedy}`;
+  const why = CLOSED[state] ?? whyUnsupported(job);
   return {
     run,
     version: VERSION,
-    isOpen,
-    why: isOpen ? null : (closed ?? unsupported),
+    isOpen: why === null,
+    why,
     isPrivate: job.data.private,
     unit: unitOf(job),
     parameters,
@@ -66,4 +63,19 @@ function mergeBytes({ outer }: RunSource['job'], parameters: number): number {
   const whole = { index: 0, elements: parameters, tensors: [all] };
   const down = mergedCodec(outer);
   return Math.max(codecFor(outer.upCodec, whole).mostBytes, codecFor(down, whole).mostBytes);
+}
+
+/** Only islands that train built-in models ask whether they can join this way. Null if they can. */
+function whyUnsupported(job: RunSource['job']): string | null {
+  switch (runKindOf(job).name) {
+    case 'built-in':
+    case 'rl':
+      return null;
+    case 'external': {
+      const { what, remedy } = onlyPyTorch();
+      return `${what} ${remedy}`;
+    }
+    case 'analytics':
+      return NEEDS_TABLE;
+  }
 }

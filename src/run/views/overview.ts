@@ -1,8 +1,8 @@
 import type { Run, RunLine } from '../../api-schemas/runs.ts';
 import { nameOfModel } from '../../hub/model.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
-import { isQuestion, unitOf } from '../../protocol/run-file/job.ts';
+import { unitOf } from '../../protocol/run-file/job.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { questionSentence } from '../../report/question-text.ts';
 import { heldOutRewardOf } from '../../rl/view.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
@@ -51,7 +51,7 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
   const { bestStep: _, ...now } = source.now();
   const { energy, joinRequests, invitation } = now;
   const heldOutReward = await heldOutRewardOf(source);
-  const hasPerplexity = line.unit === 'tokens' && !isExternal(job) && job.dpo === undefined;
+  const hasPerplexity = line.unit === 'tokens' && runKindOf(job).name !== 'external' && job.dpo === undefined;
   return {
     ...now,
     ...line,
@@ -69,8 +69,9 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
   };
 }
 
-function modelOf({ model }: RunSource['job']): string {
-  const name = model.architecture === 'external' ? 'PyTorch' : model.architecture;
+function modelOf(job: RunSource['job']): string {
+  const { model } = job;
+  const name = runKindOf(job).name === 'external' ? 'PyTorch' : model.architecture;
   if (model.personal !== undefined) return `${name}, with a personal last layer per island`;
   const from = model.base ?? model.weights;
   if (name === 'base' && from !== undefined) return nameOfModel(from);
@@ -93,7 +94,8 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
   const lossText = measured === null ? '' : `, ${kind} loss ${measured.toFixed(3)}`;
   const loss = reward == null ? lossText : `, held-out reward ${reward.toFixed(3)}`;
   const reason = standing.next?.what ?? '';
-  if (isQuestion(job)) return questionSentence(state, islands.training + islands.joining, job.islands, reason);
+  if (runKindOf(job).name === 'analytics')
+    return questionSentence(state, islands.training + islands.joining, job.islands, reason);
   switch (state) {
     case 'preparing':
       return reason;

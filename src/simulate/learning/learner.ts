@@ -4,6 +4,7 @@ import type { IslandEffect, Keep, Merged } from '../../island/core/state.ts';
 import type { KeptProgress } from '../../island/core/trainer-interface.ts';
 import type { LocalTrainer, SimulatedIslandState } from '../../island/trainer/local-trainer.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
+import { isFragmented, keepsLocalParameters } from '../../outer/round-properties.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -200,9 +201,9 @@ export class Learner {
       inner.optimizer === 'sgd' &&
       inner.sgdMomentum === 0 &&
       inner.precision !== 'float16' &&
-      outer.fragments === 1 &&
-      outer.localShare === 0 &&
-      !(outer.carryOver || outer.exactOverlap || outer.oneStepDelay || outer.adaptiveOverlap)
+      !isFragmented(outer) &&
+      !keepsLocalParameters(outer) &&
+      !outer.adaptiveOverlap
     );
   }
 

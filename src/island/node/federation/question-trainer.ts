@@ -3,7 +3,7 @@ import type { Evaluation, StepResult } from '../../../ml/training/trainer.ts';
 import { measuresOf, noiseOf } from '../../../privacy/federated-analytics/measures.ts';
 import { withNoise } from '../../../privacy/federated-analytics/tally.ts';
 import { toPairs } from '../../../privacy/secure-sum/whole-numbers.ts';
-import { isQuestion } from '../../../protocol/run-file/job.ts';
+import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Assignment, IslandTrainer } from '../../core/trainer-interface.ts';
 import { addAnswered, describeAnswered, readAnswered, requireEpsilon } from './answer-log.ts';
@@ -25,10 +25,11 @@ export class QuestionTrainer implements IslandTrainer {
   }
 
   async prepare({ run, job, data, fragments }: Assignment): Promise<void> {
-    if (!isQuestion(job)) throw new TypeError('the run has no question');
+    const kind = runKindOf(job);
+    if (kind.name !== 'analytics') throw new TypeError('the run has no question');
     if (data.access.kind !== 'own') throw dataArePrivate();
     const { paths, answers } = data.access;
-    const { question } = job;
+    const { question } = kind;
     const epsilon = noiseOf(question, measuresOf(question))?.epsilon ?? null;
     if (answers !== undefined) {
       const answered = readAnswered(answers.file);

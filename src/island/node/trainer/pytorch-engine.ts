@@ -3,6 +3,7 @@ import { PyTorchTrainer, type PyTorchTrainerOptions } from '../../../ml/pytorch/
 import { PyTorchDecoder } from '../../../ml/rl/pytorch-decoder.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { type DataSizes, modelOf, trainingOf } from '../../core/layout.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';
@@ -11,7 +12,7 @@ import type { DecoderRequest } from '../../trainer/rollout-trainer.ts';
 
 /** Why only the embedded engine can train this job, as a clause; undefined if PyTorch can too. */
 export function embeddedEngineReason(job: Job): string | undefined {
-  if (job.question !== undefined) return 'the run is an analytics query, which trains no model';
+  if (runKindOf(job).name === 'analytics') return 'the run is an analytics query, which trains no model';
   if (job.inner.differentialPrivacy !== undefined)
     return 'the run uses DP-SGD (inner.differentialPrivacy), which only the embedded engine has';
   return undefined;

@@ -4,6 +4,7 @@ import type { LanguageConfig } from '../../../ml/models/model.ts';
 import type { Preference } from '../../../protocol/run-file/market.ts';
 import { pyTorchReason, requiredCapabilities } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { nextTime } from '../../../util/time-of-day.ts';
 import { parseCredits } from '../../core/ledger/money.ts';
@@ -81,10 +82,9 @@ function memoryOf(job: Job, parameters: number): { memoryGB: number } & Pick<Ord
   if (config === undefined || (!isLargeBase && pyTorchReason(job) === undefined)) return { memoryGB };
   const model = modelOf(job, { kind: 'text', vocabularySize: 0 }) as LanguageConfig;
   // Unless the run names a format, a CPU holds the base in int8, and a GPU in as little as nf4. RL learners do neither.
+  const isRl = runKindOf(job).name === 'rl';
   const sizeGB = (smallest: 'int8' | 'nf4'): number =>
-    gigabytes(
-      trainingBytes(model, quantization ?? (job.rl === undefined ? smallest : 'none'), job.dpo === undefined ? 1 : 2),
-    );
+    gigabytes(trainingBytes(model, quantization ?? (isRl ? 'none' : smallest), job.dpo === undefined ? 1 : 2));
   return {
     memoryGB: lora === undefined ? memoryGB : sizeGB('int8'),
     acceleratorMemory: [{ accelerator: ANY_ACCELERATOR, minGB: sizeGB('nf4') }],

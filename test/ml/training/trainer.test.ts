@@ -303,7 +303,7 @@ describe('Trainer', () => {
     await trainer.write(broken);
     for (let i = 0; i < 9; i++) await trainer.step(batch);
     await expect(trainer.step(batch)).rejects.toThrow(
-      /Training diverged: 10 steps in a row up to step 13 .*loss NaN.*Lower inner\.rate/s,
+      /Training diverged: 10 steps in a row up to step 13 .*loss NaN.*Lower inner\.learningRate/s,
     );
   });
 

@@ -17,7 +17,8 @@ import {
 } from './field-names.ts';
 import { hasChoices, takeChoices } from './multiple-choice.ts';
 import { isPreferencePair, withoutInputWrapper } from './preference-pairs.ts';
-import { documentOfRecord, promptParts } from './records.ts';
+import { promptParts } from './prompt-records.ts';
+import { documentOfRecord } from './records.ts';
 
 /** Reads a record in any layout of `records.ts` as a prompt and its reference answer, for RL and tasks. */
 

@@ -5,10 +5,10 @@
 # Add `--homes examples/homes.yaml --speed 240x` to follow the sun. `npm run bench flagship` compares that with PEFT.
 name: flagship
 model: { base: HuggingFaceTB/SmolLM2-135M, lora: { rank: 8, alpha: 16 } }
-data: { paths: ../data/wordnet/train.jsonl, heldOut: 0.0625, packing: false }
-context: 12
+data: { paths: ../data/wordnet/train.jsonl, validationFraction: 0.0625, packing: false }
+sequenceLength: 12
 islands: 4
-inner: { rate: 0.005, warmUpSteps: 20 }
+inner: { learningRate: 0.005, warmupSteps: 20 }
 stop: { steps: 60 }
 evaluation: { everyMerges: 6, tokens: 32768 }
 tasks: [../data/wordnet/task.yaml]

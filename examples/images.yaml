@@ -4,6 +4,6 @@ name: digits
 model: { architecture: cnn, stages: [16, 32] }
 data: { images: ../data/digits/images.idx.gz, labels: ../data/digits/labels.idx.gz }
 islands: 3
-batch: 32
-inner: { optimizer: adamw, rate: 0.01, warmUpSteps: 10 }
+batchSize: 32
+inner: { optimizer: adamw, learningRate: 0.01, warmupSteps: 10 }
 stop: { steps: 120 }

@@ -3,9 +3,9 @@
 name: quickstart-sun
 data: ../data/austen/*.txt
 tokenizer: { vocabularySize: 1024 }
-model: { architecture: llama, layers: 5, width: 128, heads: 4 }
-context: 128
-batch: 8
+model: { architecture: llama, layers: 5, hiddenSize: 128, heads: 4 }
+sequenceLength: 128
+batchSize: 8
 islands: 5
 outer: { innerSteps: 20 }
 stop: { steps: 500 }

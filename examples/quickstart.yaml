@@ -4,9 +4,9 @@
 name: quickstart
 data: ../data/austen/*.txt
 tokenizer: { vocabularySize: 1024 }
-model: { architecture: llama, layers: 5, width: 128, heads: 4 }
-context: 128
-batch: 8
+model: { architecture: llama, layers: 5, hiddenSize: 128, heads: 4 }
+sequenceLength: 128
+batchSize: 8
 islands: 4
 stop: { steps: 400 }
 evaluation: { everyMerges: 8, tokens: 32768 }

@@ -4,9 +4,9 @@
 name: larger-number
 model: { base: HuggingFaceTB/SmolLM2-135M-Instruct, lora: { rank: 8, alpha: 16 } }
 data: rl-prompts.csv
-rl: { reward: numeric, chat: false, maxTokens: 4, heldOutPrompts: 64 }
-context: 20
+rl: { reward: numeric, chat: false, maxTokens: 4, validationPrompts: 64 }
+sequenceLength: 20
 islands: 2
-inner: { rate: 0.0005, betas: [0.9, 0.95], schedule: cosine, warmUpSteps: 2, finalShare: 0.1 }
+inner: { learningRate: 0.0005, betas: [0.9, 0.95], schedule: cosine, warmupSteps: 2, minLrRatio: 0.1 }
 stop: { steps: 40 }
 sample: { prompt: 'max(38, 71) =', temperature: 0 }

@@ -2,8 +2,8 @@
 # Trains an MLP classifier on a CSV table on two islands, each with half of the rows.
 name: irises
 model: { architecture: mlp, hidden: [16, 16] }
-data: { table: ../data/iris/iris.csv, target: species, heldOut: 0.2 }
+data: { table: ../data/iris/iris.csv, target: species, validationFraction: 0.2 }
 islands: 2
-batch: 16
-inner: { optimizer: adamw, rate: 0.02, warmUpSteps: 5 }
+batchSize: 16
+inner: { optimizer: adamw, learningRate: 0.02, warmupSteps: 5 }
 stop: { steps: 100 }

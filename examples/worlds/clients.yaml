@@ -4,10 +4,10 @@
 train: # as in a run file
   model: { architecture: mlp, hidden: [64] }
   data: { images: ../../data/digits/images.idx.gz, labels: ../../data/digits/labels.idx.gz }
-  batch: 8
-  inner: { optimizer: sgd, rate: 0.1, sgdMomentum: 0, warmUpSteps: 0 }
+  batchSize: 8
+  inner: { optimizer: sgd, learningRate: 0.1, sgdMomentum: 0, warmupSteps: 0 }
   outer: { strategy: fedavg, innerSteps: 10, sampling: { sites: 10 } }
   stop: { steps: 400 }
   evaluation: { everyMerges: 5 }
-deal: { shards: 2 }
+partition: { shards: 2 }
 clients: 100

@@ -7,14 +7,14 @@ run:
   steps: 100000
   days: 14 # 365 days take a few minutes to simulate
   tokensPerStep: 4000000
-  outer: { strategy: fedavg, innerSteps: 8, upCodec: int4, sampling: { sites: 100, spare: 0.3, deadlineS: 14400 } }
+  outer: { strategy: fedavg, innerSteps: 8, upCodec: int4, sampling: { sites: 100, oversampling: 0.3, deadlineS: 14400 } }
   leaseS: 1800
 host: { uplinkMbitPerS: 40000, downlinkMbitPerS: 40000 }
 islands:
   - &home
     name: germany
     count: 16000
-    skies: 4
+    weatherPatterns: 4
     tokensPerS: 3700 # one GPU
     uplinkMbitPerS: 40
     downlinkMbitPerS: 250

@@ -7,10 +7,14 @@ import path from 'node:path';
 import { z } from 'zod';
 import { runFileSchema } from '../../src/config/run-file.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
+import { keyNamesOf } from '../../src/formats/key-names.ts';
 import { templateSchema } from '../../src/meters/template/schema.ts';
 import { islandsSchema } from '../../src/plan/islands-file.ts';
 import { homesSchema } from '../../src/simulate/homes/homes-file.ts';
 import { worldSchema } from '../../src/simulate/world-file.ts';
+import { ALIASES } from '../../src/util/aliases.ts';
+import type { Schema } from './json-schema.ts';
+import { withAliases } from './schema-aliases.ts';
 
 const SCHEMAS = {
   'run.schema.json': { title: 'Heliotrope run file', schema: runFileSchema, reused: 'inline' },
@@ -24,7 +28,9 @@ const SCHEMAS = {
 
 for (const [name, { title, schema, reused }] of Object.entries(SCHEMAS)) {
   const file = path.resolve(import.meta.dirname, '../../schema', name);
-  const text = `${JSON.stringify({ title, ...z.toJSONSchema(schema, { io: 'input', reused }) }, null, 2)}\n`;
+  const names = keyNamesOf(ALIASES.filter(({ scope }) => title === `Heliotrope ${scope}`));
+  const generated = z.toJSONSchema(schema, { io: 'input', reused }) as Schema;
+  const text = `${JSON.stringify({ title, ...withAliases(generated, names) }, null, 2)}\n`;
   if (!process.argv.includes('--check')) writeFileSync(file, text);
   else if (existsSync(file) && readFileSync(file, 'utf8') === text) console.log(`schema/${name} is current`);
   else {

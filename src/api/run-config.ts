@@ -5,6 +5,7 @@ import { parse, stringify } from 'yaml';
 import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
 import { isMapping } from '../config/defaults/table-defaults.ts';
 import { movePaths } from '../config/job-paths.ts';
+import { storedKeyIn } from '../config/key-names.ts';
 import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { readRunFileAndBase } from '../run-folder/find-model.ts';
@@ -62,7 +63,7 @@ export async function temporaryRunFile(config: object, islands: number | undefin
     if (key === 'data' && typeof given === 'string') return [key, portable.data.images ?? portable.data.paths[0]];
     if (key === 'model' && typeof given === 'string') return [key, portable.model.base];
     if (!isMapping(given) || !isMapping(portable[key])) return [key, portable[key]];
-    return [key, Object.fromEntries(Object.keys(given).map((name) => [name, portable[key][name]]))];
+    return [key, Object.fromEntries(Object.keys(given).map((name) => [name, portable[key][storedKeyIn(key, name)]]))];
   });
   const file = path.join(scratchFolder(tmpdir(), 'heliotrope-run'), 'run.yaml');
   writeFileAtomic(file, stringify({ ...Object.fromEntries(entries), ...(islands !== undefined && { islands }) }));

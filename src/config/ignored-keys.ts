@@ -5,12 +5,12 @@
 import { targetUpdates } from '../outer/sampling.ts';
 import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import { isExternal } from '../protocol/run-file/external.ts';
 import { unitOf } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { count, integer } from '../util/format.ts';
 import { type NoEffectRule, noEffectWarnings } from '../util/no-effect.ts';
-import { writtenKeys } from './written-keys.ts';
+import { keyLabelsOf, writtenKeys } from './written-keys.ts';
 
 /** What is known about a run besides its settings. Rules that need a missing fact do not apply. */
 export interface RunFacts {
@@ -30,19 +30,23 @@ export function ignoredKeyWarnings(source: string, job: Job, facts: RunFacts = {
   const written = writtenKeys(source);
   // An external loop's optimizer is named for the outer defaults, unlike the rest of its section.
   const given = [...written.keys()].filter((key) => key !== 'inner.optimizer');
-  return noEffectWarnings(KEY_RULES, given, { ...job, ...facts, written });
+  return noEffectWarnings(KEY_RULES, given, { ...job, ...facts, written }, keyLabelsOf(source));
 }
+
+const isAnalytics = (run: Run): boolean => runKindOf(run).name === 'analytics';
+const isExternal = (run: Run): boolean => runKindOf(run).name === 'external';
+const isRl = (run: Run): boolean => runKindOf(run).name === 'rl';
 
 const BY_KIND: Rules = [
   {
     names: ['checkpoints', 'energy.plan', 'market'],
-    when: ({ question }) => question !== undefined,
+    when: isAnalytics,
     why: 'in a federated query, which trains no model',
   },
   {
     names: ['seed'],
     // A stored query lists the default seed.
-    when: ({ question, seed }) => question !== undefined && seed !== 1,
+    when: (run) => isAnalytics(run) && run.seed !== 1,
     why: 'in a federated query, whose masks and noise must be unpredictable',
   },
   {
@@ -90,8 +94,6 @@ const BY_KIND: Rules = [
   },
 ];
 
-const isRl = ({ rl }: Run): boolean => rl !== undefined;
-
 const IN_RL: Rules = [
   {
     names: ['data.packing', 'inner.microBatches'],
@@ -101,9 +103,9 @@ const IN_RL: Rules = [
   {
     names: ['evaluation.tokens'],
     when: isRl,
-    why: 'in reinforcement learning, where rl.heldOutPrompts sets the size of a validation',
+    why: 'in reinforcement learning, where rl.validationPrompts sets the size of a validation',
   },
-  { names: ['data.heldOut'], when: ({ rl }) => rl?.heldOut !== undefined, why: 'because rl.heldOut is set' },
+  { names: ['data.heldOut'], when: ({ rl }) => rl?.heldOut !== undefined, why: 'because rl.validationFile is set' },
   {
     names: ['stop.divergence'],
     when: (run) => isRl(run) && run.stop.divergence === true,

@@ -7,9 +7,11 @@ import { AVERAGINGS } from '../outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
 import { STRATEGIES } from '../outer/strategies.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import { type AnalyticsJob, isQuestion } from '../protocol/run-file/job.ts';
+import type { AnalyticsJob } from '../protocol/run-file/job.ts';
 import type { Question } from '../protocol/run-file/question.ts';
 import { DEFAULT_STEPS, type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
+import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
 import { isFineTune, withFineTuneOptimizer } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
@@ -20,6 +22,7 @@ import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
 import { readFolderConfig } from './model-chain.ts';
 import { readSource } from './source-file.ts';
+import { foreignKeyAdvice } from './training-arguments.ts';
 
 /**
  * Expresses a federated query as a one-round run in which each site uploads its statistics as an update. It is then
@@ -146,6 +149,8 @@ export function parseRunFile(
       schema,
       code: 'HELIO-1001',
       published: 'schema/run.schema.json',
+      aliases: aliasesOf('run file'),
+      explainUnknown: foreignKeyAdvice,
       withDefaults: (document) => withKindDefaults(expand(document)),
     });
   try {
@@ -175,7 +180,8 @@ interface ModelHints {
 
 /** Fills in all defaults, including the strategy's outer settings and the inner learning rate. */
 export function resolveJob(file: RunFile, name: string, hints: ModelHints = {}): Job {
-  if (file.question !== undefined) return questionJob(file, file.question, name);
+  const kind = runKindOf(file);
+  if (kind.name === 'analytics') return questionJob(file, kind.question, name);
   const { steps, ...rules } = file.stop;
   const { written = file } = hints;
   if (rules.epochs !== undefined && isEndless(steps)) {
@@ -236,7 +242,8 @@ function readBaseConfig(base: string, folder: string): Pick<LanguageConfig, 'con
 
 /** Serializes a job without its provisional defaults. For a federated query, only the author's keys are written. */
 export function writeRunFile(job: Job): string {
-  if (isQuestion(job)) return stringify(questionFile(job));
+  const kind = runKindOf(job);
+  if (kind.name === 'analytics') return stringify(questionFile(kind.job));
   const file = explicitSettings(job);
   return stringify(isEndless(job.stop.steps) ? { ...file, stop: { ...job.stop, steps: 'endless' } } : file);
 }

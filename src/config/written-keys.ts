@@ -1,7 +1,9 @@
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { parseYaml } from '../formats/yaml-document.ts';
+import { aliasesOf } from '../util/aliases.ts';
 import { isMapping } from './defaults/table-defaults.ts';
+import { keyLabel } from './key-names.ts';
 import { runFileSchema } from './run-file.ts';
 
 /** Mappings whose keys are the user's own names, not settings. */
@@ -44,11 +46,11 @@ const RESOLVED_MARKS = ['inner.muonMomentum', 'inner.sgdMomentum', 'outer.moment
 const WITHOUT_DEFAULT = /^(market\.|tasks$|stop\.(tokens|loss|patience)$|outer\.siteWeights$)/;
 
 /**
- * The values that the author of a run file chose, by dotted key. A resolved file (a stored run.yaml, or the result of
+ * The values that the author of a run file chose, by dotted key in stored names. A resolved file (a stored run.yaml, or the result of
  * `loadRunFile`) also lists every default, so only the values that cannot be defaults count there.
  */
 export function writtenKeys(source: string): ReadonlyMap<string, unknown> {
-  const written = new Map(leavesOf(parseYaml(source, ANY_RUN_FILE)));
+  const written = new Map(leavesOf(parseYaml(source, { ...ANY_RUN_FILE, aliases: aliasesOf('run file') })));
   const isResolved = RESOLVED_MARKS.every((key) => written.has(key));
   if (!isResolved && !GENERATED_MARKS.every((key) => written.has(key))) return written;
   const defaults = new Map(leavesOf(runFileSchema.parse({ data: 'text' })));
@@ -57,4 +59,10 @@ export function writtenKeys(source: string): ReadonlyMap<string, unknown> {
     (!isResolved && PROVISIONAL.test(key)) ||
     (defaults.has(key) && !isDeepStrictEqual(value, defaults.get(key)));
   return new Map([...written].filter(isChosen));
+}
+
+/** Returns a function that spells a key of {@link writtenKeys} as the run file does. */
+export function keyLabelsOf(source: string): (key: string) => string {
+  const document = parseYaml(source, ANY_RUN_FILE);
+  return (key) => keyLabel(key, document);
 }

@@ -141,7 +141,7 @@ function splitNotices(job: Job, { targets }: ExampleSet, { classes }: ImageForma
   const [trained, heldOut] = [new Set<number>(), new Set<number>()];
   for (const [row, label] of targets.entries()) (isHeldOut(row, share) ? heldOut : trained).add(Number(label));
   const untrained = [...heldOut].find((label) => !trained.has(label));
-  const remedy = 'Change data.heldOut, or add images.';
+  const remedy = 'Change data.validationFraction, or add images.';
   if (untrained !== undefined) return [`All images of the class ${quoted(classes[untrained])} are held out. ${remedy}`];
   return heldOut.size === 1 && trained.size > 1 && !job.data.private
     ? [`All held-out images are of the class ${quoted(classes[[...heldOut][0]!])}. ${remedy}`]

@@ -99,7 +99,7 @@ export function checkText(tokens: number, job: Job, what: string): void {
     'HELIO-1003',
     `${what} has ${tokens} tokens, and ${isPacked(job) ? `one context needs ${tokensNeeded(job)}` : 'a document needs 2'}.`,
     isPacked(job)
-      ? 'Give more text, a smaller context, or packing: false.'
+      ? 'Give more text, a smaller sequenceLength, or packing: false.'
       : 'Give at least two records: one to train on and one to validate.',
   );
 }

@@ -174,6 +174,6 @@ export function checkExamples(rows: Uint32Array, what: string): void {
   throw new HelioError(
     'HELIO-1003',
     `${what} has no examples.`,
-    'Add data, use fewer islands, or change data.heldOut.',
+    'Add data, use fewer islands, or change data.validationFraction.',
   );
 }

@@ -1,9 +1,22 @@
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml';
 import type { z } from 'zod';
+import type { Alias } from '../util/aliases.ts';
 import { type ErrorCode, HelioError } from '../util/errors.ts';
-import { knownKeys, type SchemaPart } from './schema-parts.ts';
+import {
+  type KeyNames,
+  type KeyPath,
+  keyNamesOf,
+  renamingsAt,
+  storedPath,
+  withStoredNames,
+  writtenPath,
+} from './key-names.ts';
+import { knownKeys, type SchemaPart, within } from './schema-parts.ts';
+import { unknownKeyRemedy } from './unknown-key.ts';
 import { tidyYaml } from './yaml-text.ts';
 import { withTypedValues } from './yaml-values.ts';
+
+export { editDistance } from './unknown-key.ts';
 
 /** Describes a kind of hand-written YAML file. Errors in such a file are reported with line and column. */
 export interface YamlKind<S extends z.ZodType> {
@@ -13,7 +26,11 @@ export interface YamlKind<S extends z.ZodType> {
   readonly code: ErrorCode;
   /** The path of this file type's published JSON Schema, for error messages. */
   readonly published: string;
-  /** Adds defaults that depend on other keys, before validation. */
+  /** The keys and values that have a standard name besides the one in `schema`. */
+  readonly aliases?: readonly Alias[];
+  /** The remedy for an unknown key that has a meaning elsewhere, such as in another tool. */
+  readonly explainUnknown?: (path: KeyPath, value: unknown) => string | undefined;
+  /** Adds defaults that depend on other keys, before validation. It sees the key names of `schema`. */
   readonly withDefaults?: (value: unknown) => unknown;
 }
 
@@ -45,7 +62,7 @@ const isDeeperThan = (depth: number, value: unknown): boolean =>
 
 function parseExactly<S extends z.ZodType>(
   source: string,
-  { file, schema, code, published, withDefaults }: YamlKind<S>,
+  { file, schema, code, published, aliases = [], explainUnknown, withDefaults }: YamlKind<S>,
 ): z.output<S> {
   const lines = new LineCounter();
   const document = parseDocument(source, { lineCounter: lines, prettyErrors: false, merge: true });
@@ -85,18 +102,38 @@ function parseExactly<S extends z.ZodType>(
   }
   if (isDeeperThan(MAX_DEPTH, value)) tooDeep(0);
   const parts = schema as unknown as SchemaPart;
-  value = withTypedValues(parts, value, document.contents, { text: source, refuse });
+  const names = keyNamesOf(aliases);
+  const storedKey = (path: KeyPath): PropertyKey => storedPath(names, path).at(-1)!;
+  const written = withTypedValues(parts, value, document.contents, { text: source, refuse, storedKey });
+  const offsetOf = (path: KeyPath): number => locate(document.contents, path)?.offset ?? 0;
+  value = withStoredNames(names, written, (old, standard) =>
+    refuse(
+      Math.max(offsetOf(old), offsetOf(standard)),
+      `${standard.join('.')} and ${old.join('.')} are two names of one key, and both are set`,
+      `Remove ${old.join('.')}, the older name.`,
+    ),
+  );
   value = withDefaults?.(value) ?? value;
   const result = schema.safeParse(value);
   if (result.success) return result.data;
-  const fault = firstFault(result.error);
+  const fault = asWritten(firstFault(result.error), names, written);
   const node = locate(document.contents, fault.key);
-  const keysAt: KeysAt = (path) => knownKeys(parts, value, path);
-  throw new HelioError(
-    code,
-    `${where(node?.offset ?? 0)}: ${describeFault(fault, node?.value)}.`,
-    spellingRemedy(fault, node?.value) ?? remedy(fault, keysAt, published),
+  const known = { names, keysAt: (path: KeyPath) => knownKeys(parts, value, path) };
+  const { key, issue } = fault;
+  const remedy =
+    issue.code === 'unrecognized_keys' && known.keysAt(issue.path).length > 0
+      ? unknownKeyRemedy(String(key.at(-1)), issue.path, known, explainUnknown?.(key, key.reduce(within, written)))
+      : `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.`;
+  return refuse(node?.offset ?? 0, describeFault(fault, node?.value), spellingRemedy(fault, node?.value) ?? remedy);
+}
+
+/** The fault with its key as the author spelled it, and with the standard names of the accepted values. */
+function asWritten({ key, issue }: Fault, names: KeyNames, document: unknown): Fault {
+  const message = renamingsAt(names.values, key).reduce(
+    (text, { stored, standard }) => text.replace(`"${stored}"`, `"${standard}"`),
+    issue.message,
   );
+  return { key: writtenPath(names, key, document), issue: { ...issue, message } };
 }
 
 type Issue = z.core.$ZodIssue;
@@ -196,45 +233,4 @@ function spellingRemedy({ key, issue }: Fault, value: unknown): string | undefin
   const [, source, flags] = /^\/(.*)\/(\w*)$/.exec(issue.pattern ?? '') ?? [];
   if (source === undefined) return undefined;
   return new RegExp(source, flags).test(slug) ? `Write name: ${slug} instead.` : undefined;
-}
-
-type KeysAt = (path: readonly PropertyKey[]) => readonly string[];
-
-function remedy({ key, issue }: Fault, keysAt: KeysAt, published: string): string {
-  const known = keysAt(issue.path);
-  const see = `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.`;
-  if (issue.code !== 'unrecognized_keys' || known.length === 0) return see;
-  const given = issue.keys[0]!;
-  // A prefix, such as `hours` for `hoursPerDay`, is a better match than a small edit distance.
-  const longer =
-    given.length >= 3 ? known.find((name) => name.toLowerCase().startsWith(given.toLowerCase())) : undefined;
-  const nearest = known.toSorted((a, b) => editDistance(a, given) - editDistance(b, given))[0]!;
-  const places = placesOf(given, issue.path, keysAt);
-  // A key that is valid elsewhere is more likely misplaced than mistyped.
-  const maxEdits = Math.min(places.length === 0 ? 3 : 1, given.length - 1);
-  const meant = longer ?? (editDistance(nearest, given) <= maxEdits ? nearest : undefined);
-  const elsewhere = places.length === 0 ? [] : [`There is a key ${given} ${places.join(' and ')}.`];
-  return [...elsewhere, meant === undefined ? `Known here: ${known.join(', ')}.` : `Did you mean ${meant}?`].join(' ');
-}
-
-/** Other places where a key is valid: at the top level, or one level below the top or below its current position. */
-function placesOf(given: string, path: readonly PropertyKey[], keysAt: KeysAt): readonly string[] {
-  const below = (parent: readonly PropertyKey[]) => keysAt(parent).map((key) => [...parent, key]);
-  const paths = [[], ...below([]), ...(path.length === 0 ? [] : below(path))];
-  return paths
-    .filter((other) => keysAt(other).includes(given))
-    .map((other) => (other.length === 0 ? 'at the top of the file' : `under ${other.join('.')}`));
-}
-
-/** Levenshtein distance. */
-export function editDistance(a: string, b: string): number {
-  let row = Array.from({ length: b.length + 1 }, (_, j) => j);
-  for (let i = 1; i <= a.length; i++) {
-    const next = [i];
-    for (let j = 1; j <= b.length; j++) {
-      next.push(Math.min(next[j - 1]! + 1, row[j]! + 1, row[j - 1]! + (a[i - 1] === b[j - 1] ? 0 : 1)));
-    }
-    row = next;
-  }
-  return row[b.length]!;
 }

@@ -12,6 +12,8 @@ export interface TypedDocument {
   readonly text: string;
   /** Throws the caller's error. `what` has no final period. */
   readonly refuse: (offset: number, what: string, remedy: string) => never;
+  /** The schema's name for the last key of a path, if the document may use other names. */
+  readonly storedKey?: (path: readonly PropertyKey[]) => PropertyKey;
 }
 
 interface Place extends TypedDocument {
@@ -33,8 +35,10 @@ function convert(schemas: readonly SchemaPart[], value: unknown, node: unknown, 
   const parts = schemas.flatMap((schema) => alternativesOf(schema, value));
   if (parts.length === 0 || value === null) return value;
   if (typeof value !== 'object') return convertScalar(parts, value, isScalar(node) ? node : undefined, place);
-  const child = (key: PropertyKey, item: unknown, itemNode: unknown): unknown =>
-    convert(childrenOf(parts, key), item, itemNode, { ...place, path: [...place.path, key] });
+  const child = (key: PropertyKey, item: unknown, itemNode: unknown): unknown => {
+    const path = [...place.path, key];
+    return convert(childrenOf(parts, place.storedKey?.(path) ?? key), item, itemNode, { ...place, path });
+  };
   if (Array.isArray(value)) {
     if (isSeq(node) && node.flow && !place.isJson) checkFlowList(node, parts, value, place);
     return value.map((item, i) => child(i, item, isSeq(node) ? node.items[i] : undefined));

@@ -111,7 +111,7 @@ export function addContribution(
 function requireFinite(squares: number): void {
   if (Number.isFinite(squares)) return;
   const what = 'A received fragment is not finite (NaN or infinity).';
-  throw new HelioError('HELIO-4008', what, 'Training diverged on the sender: lower inner.rate.');
+  throw new HelioError('HELIO-4008', what, 'Training diverged on the sender: lower inner.learningRate.');
 }
 
 const isStatistic = ({ statisticsOffset }: Codec, offset: number): boolean =>

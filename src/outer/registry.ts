@@ -51,7 +51,7 @@ export function named<T>(key: string, exported: Readonly<Record<string, T>>): Na
       if (isNumbers(result) && !written().some((output) => output.buffer === result.buffer))
         throw new HelioError('HELIO-2004', `${key} ${name} returned an array, but must write in place.`, FIX_HINT);
       if (written().every(allFinite)) return;
-      const remedy = `${FIX_HINT} If it is built in, the run has diverged: lower outer.rate.`;
+      const remedy = `${FIX_HINT} If it is built in, the run has diverged: lower outer.learningRate.`;
       throw new HelioError('HELIO-2004', `${key} ${name} produced NaN or infinity.`, remedy);
     },
   };

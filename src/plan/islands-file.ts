@@ -1,5 +1,7 @@
 import { z } from 'zod';
 import { parseYaml } from '../formats/yaml-document.ts';
+import { aliasesOf } from '../util/aliases.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../util/carbon.ts';
 import { HelioError } from '../util/errors.ts';
 import { DEVICE_NAMES, DEVICES } from './devices.ts';
 import type { IslandGroup } from './plan.ts';
@@ -36,7 +38,9 @@ const groupSchema = z.strictObject({
     .min(0)
     .max(10_000)
     .optional()
-    .describe('Carbon intensity of the electricity, gCO2e/kWh. Default: 473, the world average.'),
+    .describe(
+      `Carbon intensity of the electricity, gCO2e/kWh. Default: ${WORLD_AVERAGE_G_PER_KWH}, the world average.`,
+    ),
   pricePerKWh: z.number().min(0).max(1_000).optional().describe('Electricity price per kWh, US dollars. Default: 0.'),
   rentPerHour: z
     .number()
@@ -61,13 +65,12 @@ export type DescribedIslands = z.output<typeof groupSchema>;
 
 export const islandsSchema = z.strictObject({ islands: z.array(groupSchema).min(1).max(100) });
 
-/** The carbon intensity is the 2024 world average (Ember, Global Electricity Review 2025). */
 const DEFAULTS = {
   count: 1,
   device: 'h100',
   uplinkMbitPerS: 1_000,
   roundTripMs: 80,
-  gCO2ePerKWh: 473,
+  gCO2ePerKWh: WORLD_AVERAGE_G_PER_KWH,
   pricePerKWh: 0,
   hoursPerDay: 24,
 } as const;
@@ -83,6 +86,7 @@ export function parseIslands(source: string, file: string): readonly DescribedIs
     schema: islandsSchema,
     code: 'HELIO-1011',
     published: 'schema/islands.schema.json',
+    aliases: aliasesOf('islands file'),
   });
   const names = islands.map(({ name }) => name);
   const twice = names.find((name, i) => name !== undefined && names.indexOf(name) < i);

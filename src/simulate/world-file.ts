@@ -1,6 +1,8 @@
 import { z } from 'zod';
 import { parseYaml } from '../formats/yaml-document.ts';
 import { islandLocationSchema } from '../protocol/location.ts';
+import { aliasesOf } from '../util/aliases.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../util/carbon.ts';
 import { HelioError } from '../util/errors.ts';
 import { checkHome, homeSchema, type SimulatedSite } from './homes/homes-file.ts';
 import type { Partitioning } from './learning/partition.ts';
@@ -84,7 +86,7 @@ const groupSchema = z.strictObject({
     .number()
     .min(0)
     .max(10_000)
-    .default(473)
+    .default(WORLD_AVERAGE_G_PER_KWH)
     .describe('Carbon intensity of the electricity. Only for groups without a home.'),
   home: homeSchema
     .omit({ name: true })
@@ -178,6 +180,7 @@ export function parseWorld(source: string, file: string): WorldFile | LearningWo
     schema: worldSchema,
     code: 'HELIO-1011',
     published: 'schema/world.schema.json',
+    aliases: aliasesOf('world file'),
   });
   const refuse = (what: string, remedy: string): never => {
     throw new HelioError('HELIO-1011', `${file}: ${what}`, remedy);
@@ -216,7 +219,7 @@ export function parseWorld(source: string, file: string): WorldFile | LearningWo
       'exactly one of run and train must be set.',
       'Use run to simulate only time and energy, or train to train the model of a run file.',
     );
-  if (deal !== undefined) refuse('deal requires train.', 'Use train instead of run, or remove deal.');
+  if (deal !== undefined) refuse('partition requires train.', 'Use train instead of run, or remove partition.');
   checkGroups(world, run, refuse);
   if (run.outer.topology === 'butterfly') checkReach(world.islands, refuse);
   checkCrowd(world.islands, run.outer, refuse);
@@ -231,8 +234,9 @@ export function parseWorld(source: string, file: string): WorldFile | LearningWo
 
 /** Number of islands that train at the same time. */
 function trainingOf(islands: number, { sampling }: WorldFile['run']['outer']): number {
-  const { sites, share = 1 } = (sampling ?? {}) as { readonly sites?: number; readonly share?: number };
-  return Math.min(islands, typeof sites === 'number' ? sites : share * islands);
+  // These settings are not parsed yet, so the fraction may have either of its names.
+  const { sites, share = 1, fraction = share } = (sampling ?? {}) as Readonly<Record<string, number | undefined>>;
+  return Math.min(islands, typeof sites === 'number' ? sites : fraction * islands);
 }
 
 type Refuse = (what: string, remedy: string) => never;
@@ -294,14 +298,14 @@ function checkReach(groups: readonly WorldGroup[], refuse: Refuse): void {
   const behind = groups.find((group) => group.relay !== undefined && isReached(group));
   if (behind !== undefined)
     refuse(
-      `${behind.name} has isReached: true, but islands behind a relay cannot be reached directly.`,
-      'Remove relay or isReached.',
+      `${behind.name} has reachable: true, but islands behind a relay cannot be reached directly.`,
+      'Remove relay or reachable.',
     );
   const reached = groups.reduce((sum, group) => sum + (isReached(group) ? group.count : 0), 0);
   if (reached < 2)
     refuse(
       `run.outer.topology is butterfly, but ${reached} islands are reachable; at least 2 are needed.`,
-      'Remove topology, or set isReached: true, for example for homes with port forwarding.',
+      'Remove topology, or set reachable: true, for example for homes with port forwarding.',
     );
 }
 
@@ -321,18 +325,19 @@ function checkCrowd(groups: readonly WorldGroup[], { sampling }: WorldFile['run'
       if (count > MAX_INDIVIDUAL_ISLANDS)
         refuse(
           `${name} has ${count} individually simulated islands; the limit is ${MAX_INDIVIDUAL_ISLANDS}.`,
-          'Use fewer islands, or set `skies: 8` on the homes and `sampling` on the run.',
+          'Use fewer islands, or set `weatherPatterns: 8` on the homes and `sampling` on the run.',
         );
       continue;
     }
-    if (home === undefined) refuse(`${name} has skies but no home.`, 'Add a home, or remove skies.');
+    if (home === undefined)
+      refuse(`${name} has weatherPatterns but no home.`, 'Add a home, or remove weatherPatterns.');
     if (sampling === undefined)
       refuse(
-        `${name} has skies, which requires sampling.`,
-        'Set run.outer.sampling, such as { sites: 200 }, or remove skies.',
+        `${name} has weatherPatterns, which requires sampling.`,
+        'Set run.outer.sampling, such as { sites: 200 }, or remove weatherPatterns.',
       );
     if (failsEveryH !== undefined)
-      refuse(`${name} has skies and failsEveryH, which cannot be combined.`, 'Remove one of them.');
+      refuse(`${name} has weatherPatterns and failsEveryH, which cannot be combined.`, 'Remove one of them.');
   }
 }
 

@@ -128,7 +128,9 @@ describe('init on text', () => {
     const folder = folderWith({ [name]: content });
     const { job, names } = await initIn(folder);
     expect([job.model.base, names]).toEqual([expect.stringContaining('Instruct'), [name]]);
-    expect(readFileSync(path.join(folder, 'run.yaml'), 'utf8')).not.toMatch(/^(context|stop|islands|batch):/m);
+    expect(readFileSync(path.join(folder, 'run.yaml'), 'utf8')).not.toMatch(
+      /^(sequenceLength|stop|islands|batchSize):/m,
+    );
   });
 
   it('reads a table with such column names as a table if it holds counts, or with --target', async () => {

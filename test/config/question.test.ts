@@ -31,8 +31,8 @@ describe('a run file with a question', () => {
       /data is "a.csv": applies only to training.*remove it/,
     ],
     ['{ question: { columns: { age: { range: [0, 9] } } }, stop: { steps: 9 } }', /stop: applies only to training/],
-    ['{ data: a.csv, outer: { secureAggregation: { whole: true } } }', /applies only with `question`/],
-    ['{ data: a.csv, model: { architecture: question } }', /question: is required/],
+    ['{ data: a.csv, outer: { secureAggregation: { whole: true } } }', /applies only with `analytics`/],
+    ['{ data: a.csv, model: { architecture: question } }', /analytics: is required/],
   ])('%s is refused', (file, reason) => {
     expect(() => read(file)).toThrow(reason);
   });

@@ -63,7 +63,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
       () =>
         tinyRun(folder, 'short', { data: text('short.txt', words), tokenizer: { vocabularySize: 260 }, context: 4096 }),
       2,
-      /HELIO-1003.*one context needs 4097.*smaller context/s,
+      /HELIO-1003.*one context needs 4097.*smaller sequenceLength/s,
     ],
     [
       'a vocabulary larger than the corpus supports',
@@ -81,7 +81,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
       'sizes that do not divide',
       () => tinyRun(folder, 'sizes', { model: { width: 100, heads: 3 } }),
       2,
-      /HELIO-1002.*model\.width 100 divided by model\.heads 3 must be an even integer/,
+      /HELIO-1002.*model\.hiddenSize 100 divided by model\.heads 3 must be an even integer/,
     ],
     [
       'a quorum larger than the number of islands',

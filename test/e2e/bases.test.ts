@@ -124,8 +124,8 @@ describe('evaluating an external base model', { timeout: 240_000 }, () => {
 
 describe('rejects a context length that the base model does not support', { timeout: 240_000 }, () => {
   it.each([
-    ['gpt2-unscaled', 17, /context is 17, but the base model supports only 16 positions.*16 or less/s],
-    ['mistral-window', 17, /context is 17, but the base model supports only 16 positions/],
+    ['gpt2-unscaled', 17, /sequenceLength is 17, but the base model supports only 16 positions.*16 or less/s],
+    ['mistral-window', 17, /sequenceLength is 17, but the base model supports only 16 positions/],
   ])('%s: %i', async (name, context, message) => {
     makeBase(name);
     const file = path.join(folder, 'long.yaml');

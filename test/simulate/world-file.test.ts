@@ -133,7 +133,7 @@ describe('heliotrope simulate', () => {
     [
       'a reachable island behind a relay',
       `${base.replace('100 }', '100, outer: { topology: butterfly } }')}  - { name: a, tokensPerS: 1, isReached: true, relay: { uplinkMbitPerS: 9 } }`,
-      /a has isReached: true, but islands behind a relay/,
+      /a has reachable: true, but islands behind a relay/,
     ],
     ['clients that do not train', `${base.replace('islands:\n', '')}clients: 5`, /clients requires train/],
     ['a step that takes months', `${base}  - { name: a, tokensPerS: 0.00001 }`, /one step of a takes 116 days/],
@@ -147,11 +147,11 @@ describe('heliotrope simulate', () => {
       `${base.replace('100 }', '100, outer: { quorum: 5 } }')}  - { name: a, tokensPerS: 1, count: 4 }`,
       /quorum is 5, but there are only 4 islands/,
     ],
-    ['skies without a home', `${base}  - { name: a, tokensPerS: 1, skies: 3 }`, /a has skies but no home/],
+    ['skies without a home', `${base}  - { name: a, tokensPerS: 1, skies: 3 }`, /a has weatherPatterns but no home/],
     [
       'skies without sampling',
       `${base}  - { name: a, tokensPerS: 1, skies: 3, home: ${HOME} }`,
-      /a has skies, which requires sampling/,
+      /a has weatherPatterns, which requires sampling/,
     ],
     [
       'a home together with powerW',
@@ -165,7 +165,7 @@ describe('heliotrope simulate', () => {
       `${base}  - { name: a, tokensPerS: 1, count: 20000 }`,
       /a has 20000 individually simulated islands/,
     ],
-    ['deal without train', `${base}  - { name: a, tokensPerS: 1 }\ndeal: iid`, /deal requires train/],
+    ['deal without train', `${base}  - { name: a, tokensPerS: 1 }\ndeal: iid`, /partition requires train/],
   ])('rejects %s', (_, source, message) => {
     expect(() => parseWorld(source, 'w.yaml')).toThrow(message);
   });

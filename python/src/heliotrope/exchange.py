@@ -197,5 +197,5 @@ def _require_finite(chunk: FloatArray) -> None:
         raise HelioError(
             "HELIO-4008",
             "A fragment cannot be used: it holds numbers that are not finite.",
-            "Training diverged on the sender: lower inner.rate.",
+            "Training diverged on the sender: lower inner.learningRate.",
         )

@@ -96,7 +96,7 @@ const corpusLines = ({ files, field }: DataSet, folder: string): readonly string
   'data:',
   ...pathList('paths', textPaths(files, folder)),
   ...(field === undefined ? [] : [`  field: ${quoted(field)} # the field of each record that is read`]),
-  '  heldOut: 0.1 # the share that is used for validation, not for training',
+  '  validationFraction: 0.1 # the share that is used for validation, not for training',
 ];
 
 const fieldNotes = ({ field }: DataSet): readonly string[] =>
@@ -120,10 +120,10 @@ function textSection(set: DataSet, folder: string): Section {
     lines: [
       ...corpusLines(set, folder),
       '',
-      '# A small Llama, trained from scratch with a tokenizer of its own. Set layers, width and heads to resize it.',
+      '# A small Llama, trained from scratch with a tokenizer of its own. Set layers, hiddenSize and heads to resize it.',
       '# To fine-tune a pretrained model instead, keep only name and data, and add: model: HuggingFaceTB/SmolLM2-135M',
       'model: { architecture: llama }',
-      `context: ${context} # tokens per training sequence`,
+      `sequenceLength: ${context} # tokens per training sequence`,
       ...scheduleLines(islands, steps),
     ],
     notes: [
@@ -149,8 +149,8 @@ function fineTuneSection(set: DataSet, folder: string): Section {
       '',
       '# `train` chooses these settings from the records and this machine, and prints them. To set one, uncomment it.',
       '# stop: { epochs: 3 } # passes over the data; the result is the checkpoint with the lowest validation loss',
-      '# context: 2048 # maximum tokens per record; by default, it follows from the longest records',
-      '# batch: 8 # records per step and island',
+      '# sequenceLength: 2048 # maximum tokens per record; by default, it follows from the longest records',
+      '# batchSize: 8 # records per step and island',
       '# islands: 1 # by default, one per device',
     ],
     notes: [
@@ -164,18 +164,18 @@ function fineTuneSection(set: DataSet, folder: string): Section {
 }
 
 /** Settings for a table or images, with about twenty epochs. */
-function exampleLines(examples: number, inner = 'rate: 0.005'): readonly string[] {
+function exampleLines(examples: number, inner = 'learningRate: 0.005'): readonly string[] {
   const islands = examples >= 1_000 ? 2 : 1;
   const batch = clamp(examples / 8, 2, 32);
   return [
-    `batch: ${batch} # examples per step`,
-    `inner: { optimizer: adamw, ${inner} } # rate is the peak learning rate`,
+    `batchSize: ${batch} # examples per step`,
+    `inner: { optimizer: adamw, ${inner} }`,
     ...scheduleLines(islands, clamp((20 * examples) / (batch * islands), 100, 1_000)),
   ];
 }
 
 const heldOutLine = (examples: number): string =>
-  `  heldOut: ${examples < 5 ? 0.5 : examples < 1_000 ? 0.2 : 0.1} # the share that is used for validation, not for training`;
+  `  validationFraction: ${examples < 5 ? 0.5 : examples < 1_000 ? 0.2 : 0.1} # the share that is used for validation, not for training`;
 
 async function tableSection(set: DataSet, folder: string, named: string | undefined): Promise<Section> {
   const parts = await openTable(set.files, named === undefined ? [] : [named]);
@@ -200,7 +200,7 @@ async function tableSection(set: DataSet, folder: string, named: string | undefi
       '',
       '# A multilayer perceptron. The task is classification for categories, and regression for quantities.',
       `model: { architecture: mlp, hidden: [128], task: ${task} }`,
-      ...exampleLines(rows, `rate: ${rate}, weightDecay: ${weightDecay}, dropout: ${dropout}`),
+      ...exampleLines(rows, `learningRate: ${rate}, weightDecay: ${weightDecay}, dropout: ${dropout}`),
     ],
     notes: [
       `The model predicts the column ${quoted(target)} (${task}).${

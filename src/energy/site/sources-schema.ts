@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { isTimeZone } from '../../formats/time-zones.ts';
 import { pricePerKWhSchema as price } from '../../protocol/forecast.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { CLIMATES, type Climate } from '../grid/weather.ts';
 import { hoursSchema } from '../policy/policy-schema.ts';
 
@@ -64,7 +65,9 @@ const file = {
 
 const constantIntensity = z.strictObject({
   kind: z.literal('constant').describe('One carbon intensity for all hours.'),
-  gPerKWh: gPerKWh.default(475).describe('Average carbon intensity, gCO2e/kWh. The default is the world average.'),
+  gPerKWh: gPerKWh
+    .default(WORLD_AVERAGE_G_PER_KWH)
+    .describe('Average carbon intensity, gCO2e/kWh. The default is the world average.'),
 });
 const fileIntensity = z.strictObject({
   ...file,

@@ -17,8 +17,8 @@ import type { Draft, DraftRequest } from './schema.ts';
 /** New Llama models of about 1, 10 and 85 million parameters. The smallest has the run file's defaults. */
 const SIZES = {
   small: {},
-  medium: { layers: 6, width: 384, heads: 6 },
-  large: { layers: 12, width: 768, heads: 12 },
+  medium: { layers: 6, hiddenSize: 384, heads: 6 },
+  large: { layers: 12, hiddenSize: 768, heads: 12 },
 } as const;
 const MAX_NAMED_FILES = 5;
 const PLAIN_TEXT = /\.(txt|md|rst)(\.gz|\.zst)?$/i;
@@ -28,8 +28,8 @@ const FORMATS =
 /** The keys of a drafted run file that a request can change. */
 interface Drafted {
   readonly model: object;
-  readonly context?: number;
-  readonly batch?: number;
+  readonly sequenceLength?: number;
+  readonly batchSize?: number;
   readonly inner?: object;
   readonly islands?: number;
   readonly stop?: { readonly steps: number };
@@ -60,12 +60,12 @@ export async function draftOf(request: DraftRequest, roots: readonly string[], r
   const usual: Pick<Drafted, 'islands' | 'stop'> = isFineTune
     ? { islands: request.isLocal === true ? await countLocalDevices({}, process.env) : 1 }
     : drafted;
-  const { islands = usual.islands, steps, epochs, batch = drafted.batch, learningRate } = request;
+  const { islands = usual.islands, steps, epochs, batch = drafted.batchSize, learningRate } = request;
   const file = {
     ...drafted,
     ...(isLanguage ? languageSettings(request, set, drafted, from) : {}),
-    batch,
-    inner: learningRate === undefined ? drafted.inner : { ...drafted.inner, rate: learningRate },
+    batchSize: batch,
+    inner: learningRate === undefined ? drafted.inner : { ...drafted.inner, learningRate },
     islands,
     stop: (steps ?? epochs) === undefined ? usual.stop : { steps, epochs },
   };
@@ -101,12 +101,12 @@ function languageSettings({ base, lora, size, context }: DraftRequest, set: Data
         'Conversations need a chat template, which a new model does not have.',
         'Choose an instruction-tuned base model.',
       );
-    return { model: { ...drafted.model, ...SIZES[size] }, context: context ?? drafted.context };
+    return { model: { ...drafted.model, ...SIZES[size] }, sequenceLength: context ?? drafted.sequenceLength };
   }
   const named = base.startsWith(from + path.sep) ? `./${portablePath(path.relative(from, base))}` : base;
   return {
     model: { base: named, lora: lora ? { rank: 8, alpha: 16 } : undefined },
     // Records decide their own length. Plain text may be too short to fill the default context.
-    context: context ?? (set.files.every((file) => PLAIN_TEXT.test(file)) ? drafted.context : undefined),
+    sequenceLength: context ?? (set.files.every((file) => PLAIN_TEXT.test(file)) ? drafted.sequenceLength : undefined),
   };
 }

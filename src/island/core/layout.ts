@@ -54,8 +54,8 @@ function languageModelOf({ model, context }: Job, vocabularySize: number): Langu
   if (context > positionsOf(bare)) {
     throw new HelioError(
       'HELIO-1002',
-      `context is ${context}, but the base model supports only ${positionsOf(bare)} positions.`,
-      `Set context to ${positionsOf(bare)} or less.`,
+      `sequenceLength is ${context}, but the base model supports only ${positionsOf(bare)} positions.`,
+      `Set sequenceLength to ${positionsOf(bare)} or less.`,
     );
   }
   const { lora } = model;

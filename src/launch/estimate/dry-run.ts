@@ -207,7 +207,7 @@ function warningsOf(
     ),
     ...when(
       job.inner.warmUpSteps >= steps,
-      `inner.warmUpSteps ${job.inner.warmUpSteps} is at least stop.steps ${steps}: the learning rate never reaches its peak.`,
+      `inner.warmupSteps ${job.inner.warmUpSteps} is at least stop.steps ${steps}: the learning rate never reaches its peak.`,
     ),
   ];
 }

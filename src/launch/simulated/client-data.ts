@@ -34,7 +34,10 @@ export async function clientData(
   const count = job.islands;
   if (preparation.kind === 'text') {
     if (dealing !== undefined && dealing.kind !== 'iid')
-      throw partitionError(`${dealing.kind} needs a table or images, and the run trains on text`, 'Remove `deal`.');
+      throw partitionError(
+        `${dealing.kind} needs a table or images, and the run trains on text`,
+        'Remove `partition`.',
+      );
     const cache = path.join(tmpdir(), 'heliotrope-simulated-tokens');
     const text = await openRunText(job, preparation, files, { cache, onProgress: () => {} });
     const heldOut = heldOutBatches(job, text.heldOut(), job.evaluation.tokens);

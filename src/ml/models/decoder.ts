@@ -40,7 +40,7 @@ function checkDecoder(config: DecoderConfig): void {
     const near = [1, 2, 4, 8, 16].filter((h) => width % (2 * h) === 0).join(', ');
     throw new HelioError(
       'HELIO-1002',
-      `model.width ${width} divided by model.heads ${heads} must be an even integer for rotary position embeddings.`,
+      `model.hiddenSize ${width} divided by model.heads ${heads} must be an even integer for rotary position embeddings.`,
       `Choose heads such as ${near}.`,
     );
   }
@@ -54,8 +54,8 @@ function checkDecoder(config: DecoderConfig): void {
   if (slidingWindow !== undefined && contextLength > slidingWindow) {
     throw new HelioError(
       'HELIO-1002',
-      `context ${contextLength} is longer than the model's attention window of ${slidingWindow} tokens, and sliding-window attention is not supported.`,
-      `Set context to ${slidingWindow} or less.`,
+      `sequenceLength ${contextLength} is longer than the model's attention window of ${slidingWindow} tokens, and sliding-window attention is not supported.`,
+      `Set sequenceLength to ${slidingWindow} or less.`,
     );
   }
 }

@@ -32,7 +32,7 @@ export function checkGpt2(config: Gpt2Config): void {
     const near = [1, 2, 4, 8, 16].filter((h) => config.width % h === 0).join(', ');
     throw new HelioError(
       'HELIO-1002',
-      `model.width ${config.width} is not divisible by model.heads ${config.heads}.`,
+      `model.hiddenSize ${config.width} is not divisible by model.heads ${config.heads}.`,
       `Choose heads that divide the width (${near}).`,
     );
   }

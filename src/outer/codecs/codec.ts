@@ -72,7 +72,11 @@ export const BLOCK = 256;
 export const wholeBlocks = (elements: number): number => BLOCK * Math.ceil(elements / BLOCK);
 
 export const notFinite = (): HelioError =>
-  new HelioError('HELIO-2002', 'An update is not finite (NaN or infinity).', 'Training diverged: lower inner.rate.');
+  new HelioError(
+    'HELIO-2002',
+    'An update is not finite (NaN or infinity).',
+    'Training diverged: lower inner.learningRate.',
+  );
 
 export const malformed = (detail: string): HelioError =>
   new HelioError(

@@ -41,7 +41,7 @@ export function toWords(
       throw new HelioError(
         'HELIO-2002',
         'An update is not finite (NaN or infinity).',
-        'Training diverged: lower inner.rate.',
+        'Training diverged: lower inner.learningRate.',
       );
     if (Math.abs(number) > range) clipped++;
     words[i] = Math.round((Math.max(-range, Math.min(range, number)) / range) * steps);

@@ -1,6 +1,13 @@
 import { z } from 'zod';
 
-const heldOut = z.number().gt(0).max(0.5).default(0.1);
+const heldOut = z
+  .number()
+  .gt(0)
+  .max(0.5)
+  .default(0.1)
+  .describe(
+    'Fraction of the data held out for validation. Text is held out as whole documents, or as the end of each if there are few. Default: 0.1, or 0.2 for a table that is not private if model.architecture is omitted.',
+  );
 const paths = z.union([
   z
     .string()
@@ -26,14 +33,12 @@ const corpusSchema = z.strictObject({
     .max(256)
     .optional()
     .describe('Field or column that holds the text. Default: "text", or "prompt" and "completion".'),
-  heldOut: heldOut.describe(
-    'Fraction of the data held out for validation: whole documents, or the end of each if there are few.',
-  ),
+  heldOut,
   packing: z
     .boolean()
     .default(true)
     .describe(
-      'If true, documents are concatenated and split into windows of `context` tokens. If false, each sequence is one whole record, truncated to `context` tokens. If omitted, conversations, prompts and the text records of a fine-tune stay whole.',
+      'If true, documents are concatenated and split into windows of `sequenceLength` tokens. If false, each sequence is one whole record, truncated to `sequenceLength` tokens. If omitted, conversations, prompts and the text records of a fine-tune stay whole.',
     ),
   private: isPrivate,
 });
@@ -70,7 +75,7 @@ const tableSchema = z.strictObject({
     .describe(
       'Order of day and month in ambiguous dates such as 03/04/2026, if the other values of the column do not settle it.',
     ),
-  heldOut: heldOut.describe('Fraction of the rows held out for validation.'),
+  heldOut,
   private: isPrivate,
 });
 
@@ -96,7 +101,7 @@ const imagesSchema = z.strictObject({
     .describe(
       'Size in pixels to which the images of a folder are resized: one side of a square, or height and width. By default, images of equal size keep it, up to 128 pixels per side; otherwise the median size is used, up to 64 per side.',
     ),
-  heldOut: heldOut.describe('Fraction of the images held out for validation.'),
+  heldOut,
   private: isPrivate,
 });
 

@@ -52,13 +52,13 @@ export const innerSchema = z
     optimizer: optimizer
       .optional()
       .describe(
-        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048 unless inner.rate is set. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
+        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048 unless inner.learningRate is set. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
       ),
     rate: positive
       .max(10)
       .optional()
       .describe(
-        "Peak learning rate. Default: 0.004 for AdamW, 0.05 for SGD, and 0.6 / √steps for Muon, limited to between 0.004 and 0.03. Muon's default is doubled with the data-parallel strategy. With 2-bit updates it is up to 1.4 times higher at widths below 128, and up to 1.6 times higher with stop.steps and a batch above 8. Defaults are lower with model.base.",
+        'Peak learning rate. Default: depends on the optimizer and the model; see "Default learning rates" in the run file reference.',
       ),
     adamRate: positive
       .max(10)
@@ -145,7 +145,7 @@ export const innerSchema = z
       .enum(['float32', 'float16', 'bfloat16'])
       .default('float32')
       .describe(
-        'Preferred precision of matrix multiplications; parameters stay in float32. An island whose device lacks it uses float32. With float32, a PyTorch island whose work is not verified may choose bfloat16 or TF32.',
+        'Preferred precision of matrix multiplications; parameters stay in float32. An island whose device lacks it uses float32. With float32, an island that trains in PyTorch and whose work is not verified may choose bfloat16 or TF32.',
       ),
   })
   .prefault({});

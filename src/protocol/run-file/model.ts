@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { aliasesOf } from '../../util/aliases.ts';
 import { count, positive } from './numbers.ts';
 
 /** `base`: defined by `model.config`. `external`: defined by the islands' PyTorch code. `question`: no model. */
@@ -29,6 +30,11 @@ const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly strin
   external: ['weights', 'unit', 'tokensPerStep'],
   question: [],
 };
+
+const standardKey = (key: string): string =>
+  aliasesOf('run file')
+    .find(({ old }) => old === `model.${key}`)
+    ?.standard.replace('model.', '') ?? key;
 
 /** A typical config.json has a few kilobytes. */
 const MAX_CONFIG_CHARS = 65_536;
@@ -62,7 +68,7 @@ export const modelSchema = z
       .enum(ARCHITECTURES)
       .default('llama')
       .describe(
-        "Model architecture: llama (default) or gpt2 for text, mlp for tables (their default), mlp or cnn for images. Models are saved in the Hugging Face layout. With model.base, the architecture of the base model is used. external: any model, trained by the islands' own PyTorch loops on their own data; inner, batch, context, tokenizer and sample then have no effect. question: no model; see `question`.",
+        "Model architecture: llama (default) or gpt2 for text, mlp for tables (their default), mlp or cnn for images. Models are saved in the Hugging Face layout. With model.base, the architecture of the base model is used. external: any model, trained by the islands' own PyTorch loops on their own data; inner, batchSize, sequenceLength, tokenizer and sample then have no effect. question: no model; see `analytics`.",
       ),
     layers: count(128).optional().describe('Number of transformer blocks. Default: 4.'),
     width: count(16_384)
@@ -72,7 +78,7 @@ export const modelSchema = z
     keyValueHeads: count(256)
       .optional()
       .describe('Number of key and value heads (grouped-query attention). Default: heads.'),
-    hiddenWidth: count(65_536).optional().describe('Intermediate size of the SwiGLU MLP. Default: 8/3 of width.'),
+    hiddenWidth: count(65_536).optional().describe('Intermediate size of the SwiGLU MLP. Default: 8/3 of hiddenSize.'),
     tied: z.boolean().optional().describe("Tie the output layer's weights to the input embedding. Default: true."),
     ropeTheta: positive
       .max(1e9)
@@ -148,7 +154,7 @@ export const modelSchema = z
   .superRefine((model, context) => {
     for (const [key, value] of Object.entries(model)) {
       if (key === 'architecture' || value === undefined || MODEL_KEYS[model.architecture].includes(key)) continue;
-      const message = `does not apply to ${model.architecture}, which accepts ${MODEL_KEYS[model.architecture].join(', ')}`;
+      const message = `does not apply to ${model.architecture}, which accepts ${MODEL_KEYS[model.architecture].map(standardKey).join(', ')}`;
       context.addIssue({ code: 'custom', path: [key], message });
     }
     if (model.architecture === 'base' && model.base === undefined)

@@ -51,7 +51,7 @@ const samplingSchema = z
       .enum(['chance', 'weight'])
       .default('chance')
       .describe(
-        'chance: sample uniformly. weight: sample in proportion to outer.siteWeights, then weight the sampled islands equally.',
+        'uniform: sample all islands with equal probability. weight: sample in proportion to outer.siteWeights, then weight the sampled islands equally.',
       ),
     spare: z
       .number()
@@ -68,7 +68,7 @@ const samplingSchema = z
   })
   .refine(
     ({ sites, share }) => (sites === undefined) !== (share === undefined),
-    'needs either sites or share, but not both',
+    'needs either sites or fraction, but not both',
   );
 
 /** Only the coordinator runs averaging rules and outer optimizers, so islands accept any name. */
@@ -104,7 +104,7 @@ export const outerFields = {
     .boolean()
     .optional()
     .describe(
-      'Adjust rate and momentum to the number of islands in each merge, where it differs from `islands`. Applies to synchronous rounds of one fragment. Default: true for a new language model with the default strategy.',
+      'Adjust learningRate and momentum to the number of islands in each merge, where it differs from `islands`. Applies to synchronous rounds of one fragment. Default: true for a new language model with the default strategy.',
     ),
   momentumPeriod: count(100_000).describe('delayed-nesterov: number of merges (N) between two momentum updates.'),
   secondMomentum: z.number().min(0).lt(1).describe('adam, yogi: decay rate (β₂) of the second moment.'),
@@ -222,7 +222,7 @@ export const outerFields = {
     .boolean()
     .optional()
     .describe(
-      "Add each delta's compression error to the next delta, in both directions. Default: true, unless the default strategy chooses int2 itself. Without error feedback, int2 shrinks the update norm by a quarter: raise outer.rate by a third.",
+      "Add each delta's compression error to the next delta, in both directions. Default: true, unless the default strategy chooses int2 itself. Without error feedback, int2 shrinks the update norm by a quarter: raise outer.learningRate by a third.",
     ),
   secureAggregation: z
     .strictObject({
@@ -241,7 +241,7 @@ export const outerFields = {
       whole: z
         .literal(true)
         .optional()
-        .describe('Sum integers exactly, for federated analytics. Set automatically from `question`.'),
+        .describe('Sum integers exactly, for federated analytics. Set automatically from `analytics`.'),
       committee: z
         .literal('all')
         .optional()

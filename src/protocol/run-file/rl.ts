@@ -61,13 +61,17 @@ export const rlSchema = z.strictObject({
     .optional()
     .describe('Field with the answer; dots select a nested one. Default: that of any record layout.'),
   chat: z.boolean().optional().describe('Send text prompts as user messages. Default: true with a chat template.'),
-  heldOut: z.string().min(1).optional().describe('A file of held-out prompts. Default: `data.heldOut` of the prompts.'),
+  heldOut: z
+    .string()
+    .min(1)
+    .optional()
+    .describe('A file of held-out prompts. Default: `data.validationFraction` of the prompts.'),
   groupSize: z
     .int()
     .min(2)
     .max(MAX_GROUP_SIZE)
     .default(DEFAULT_GROUP_SIZE)
-    .describe('Completions per prompt. It must divide `batch`.'),
+    .describe('Completions per prompt. It must divide `batchSize`.'),
   maxTokens: count(16_000).default(DEFAULT_MAX_TOKENS).describe('Maximum tokens per completion.'),
   temperature: z.number().min(0.05).max(5).default(1).describe('Sampling temperature.'),
   learners: count(1_000).default(1).describe('How many of the `islands` train. The others generate.'),

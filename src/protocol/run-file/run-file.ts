@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { dataSchema, tokenizerSchema } from './data.ts';
 import { ENDLESS_STEPS, isEndless } from './endless.ts';
 import { innerSchema, resolvedInnerSchema } from './inner.ts';
@@ -171,7 +172,7 @@ const common = {
         .number()
         .min(0)
         .max(5_000)
-        .default(475)
+        .default(WORLD_AVERAGE_G_PER_KWH)
         .describe('Assumed carbon intensity of the electricity, in gCO2e/kWh. The default is the world average.'),
       location: z
         .string()
@@ -312,7 +313,7 @@ function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.Refine
       context.addIssue({
         code: 'custom',
         path: ['outer', 'secureAggregation', 'whole'],
-        message: 'applies only with `question`: remove it',
+        message: 'applies only with `analytics`: remove it',
       });
     const hasText = file.data !== undefined && 'paths' in file.data;
     if (file.tasks !== undefined && (file.model.architecture === 'external' || (file.data !== undefined && !hasText)))
@@ -332,7 +333,7 @@ function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.Refine
     context.addIssue({
       code: 'custom',
       path: [key],
-      message: 'applies only to training and cannot be combined with `question`: remove it',
+      message: 'applies only to training and cannot be combined with `analytics`: remove it',
     });
 }
 

@@ -10,6 +10,7 @@ import {
   type WeatherFigures,
   withWorkbooks,
 } from '../../energy/sources/index.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 
 /** A site's grid and weather data, refreshed in the background so that the policy never waits for a web service. */
 export interface GridNow {
@@ -30,7 +31,7 @@ export interface GridNow {
 const WORLD = {
   kind: 'average',
   scope: 'unstated',
-  gPerKWh: 475,
+  gPerKWh: WORLD_AVERAGE_G_PER_KWH,
   origin: {
     quality: 'assumed',
     method: "the world's average",

@@ -3,6 +3,7 @@ import type { Site } from '../../energy/site/site-schema.ts';
 import { assumedWeather } from '../../energy/site/solar.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { type HomeSpan, SimulatedHome } from '../../simulate/homes/home.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 
 const MINUTE_MS = 60_000;
 const STEP_MS = 2 * MINUTE_MS;
@@ -38,7 +39,7 @@ export const assumedCloudFactor = ({ weather }: Site): number =>
 
 /** Grid carbon intensity in g/kWh: from the site file, or the world average if the file names a service. */
 export const assumedIntensity = ({ grid: { intensity } }: Site): number =>
-  intensity.kind === 'constant' ? intensity.gPerKWh : 475;
+  intensity.kind === 'constant' ? intensity.gPerKWh : WORLD_AVERAGE_G_PER_KWH;
 
 /** Whether any device measures the home. Otherwise the battery's charge and power are unknown to the policy. */
 const hasMeter = ({ meters, evcc }: Site): boolean => meters.length > 0 || evcc !== undefined;

@@ -184,14 +184,14 @@ export function truncationNotices(survey: RecordSurvey, context: number): readon
     throw new HelioError(
       'HELIO-1003',
       `All documents have ${filled}, so that no answer remains. ${longest}.`,
-      'Raise context, or shorten the prompts.',
+      'Raise sequenceLength, or shorten the prompts.',
     );
   const some = (records: readonly MeasuredRecord[]): string =>
     `${isExact ? '' : 'About '}${integer(countOf(records))} of ${integer(countOf(all))} ${kind === 'pairs' ? 'pairs' : 'records'}`;
   const empty = cut.filter(isEmpty);
   const remedy = kind === 'text' ? 'set data.packing to true' : 'shorten the records';
   return [
-    `${some(cut)} are truncated to the context of ${integer(context)} tokens, so ${integer(lostTokens(all, context))} of ${integer(tokensOf(all))} tokens are never read. ${longest}. Raise context if the model allows it, or ${remedy}.`,
+    `${some(cut)} are truncated to the context of ${integer(context)} tokens, so ${integer(lostTokens(all, context))} of ${integer(tokensOf(all))} tokens are never read. ${longest}. Raise sequenceLength if the model allows it, or ${remedy}.`,
     ...(empty.length === 0 ? [] : [`${some(empty)} have ${filled}, so that their answers are not used at all.`]),
     ...(areEmpty(heldOut) ? ['No held-out answer fits the context, so the run has no validation loss.'] : []),
   ];

@@ -94,7 +94,7 @@ function stepsOf(job: Job, data: Amounts, isNew: boolean): number {
   throw new HelioError(
     'HELIO-1001',
     `stop.epochs ${epochs} takes ${integer(stepsIn(epochs))} steps, but a run has fewer than ${integer(ENDLESS_STEPS)}.`,
-    'Lower stop.epochs, or raise batch.',
+    'Lower stop.epochs, or raise batchSize.',
   );
 }
 
@@ -147,7 +147,7 @@ export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly str
     notices.push(`stop.steps or stop.tokens ends the run before stop.epochs ${asked.stop.epochs}.`);
   if (job.inner.warmUpSteps > job.stop.steps)
     notices.push(
-      `inner.warmUpSteps ${job.inner.warmUpSteps} exceeds the run's ${count(job.stop.steps, 'step')}, so the learning rate never reaches inner.rate.`,
+      `inner.warmupSteps ${job.inner.warmUpSteps} exceeds the run's ${count(job.stop.steps, 'step')}, so the learning rate never reaches inner.learningRate.`,
     );
   if (isStreamed(job)) notices.push('The size of an epoch is estimated from the first part of the streamed data set.');
   if (job.data.private && hasDefaultLength(asked))

@@ -152,7 +152,7 @@ function checkInner({ inner, batch }: Job): void {
   const near = [1, 2, 4, 8, 16, 32].filter((n) => batch % n === 0).join(', ');
   throw new HelioError(
     'HELIO-1001',
-    `inner.microBatches ${inner.microBatches} does not divide batch ${batch}.`,
+    `inner.microBatches ${inner.microBatches} does not divide batchSize ${batch}.`,
     `Choose one that does: ${near}.`,
   );
 }

@@ -39,6 +39,6 @@ describe('GPT-2 sizes', () => {
 
   it('suggests head counts that divide the width', () => {
     const odd = { ...referenceModel, width: 130, heads: 4 };
-    expect(() => checkGpt2(odd)).toThrow(/model\.width 130 is not divisible by model\.heads 4.*1, 2/);
+    expect(() => checkGpt2(odd)).toThrow(/model\.hiddenSize 130 is not divisible by model\.heads 4.*1, 2/);
   });
 });

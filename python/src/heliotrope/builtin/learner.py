@@ -365,5 +365,5 @@ class Learner:
             "HELIO-2002",
             f"Training diverged: {_MAX_SKIPPED} steps in a row up to step {self.steps} had a loss or "
             f"gradient that is not finite (loss {loss}, gradient norm {grad_norm}).",
-            "Lower inner.rate (and inner.adamRate), or lengthen inner.warmUpSteps.",
+            "Lower inner.learningRate (and inner.adamLearningRate), or lengthen inner.warmupSteps.",
         )

@@ -102,7 +102,7 @@ def not_finite() -> HelioError:
     return HelioError(
         "HELIO-2002",
         "The update contains a value that is not finite.",
-        "Training diverged: lower inner.rate.",
+        "Training diverged: lower inner.learningRate.",
     )
 
 

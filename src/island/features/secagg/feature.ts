@@ -46,7 +46,7 @@ function secaggSession(context: SessionContext): SessionHooks {
           const { encoded, clipped } = await exchange.contributeMasked(fragment, own, hiding);
           if (clipped > 0)
             platform.say(
-              `${clipped} parameters changed by more than ${hiding.rule.secureAggregation.range} in this round and were clipped: raise outer.secureAggregation.range, or lower inner.rate`,
+              `${clipped} parameters changed by more than ${hiding.rule.secureAggregation.range} in this round and were clipped: raise outer.secureAggregation.range, or lower inner.learningRate`,
             );
           return encoded;
         }),

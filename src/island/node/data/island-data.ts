@@ -170,7 +170,7 @@ function reportTruncation(job: Job, { tokens, documents }: TokenizedText, say: D
     .filter((count) => count > 0);
   if (lost.length === 0) return;
   say(
-    `${integer(lost.length)} of ${integer(documents.length)} records are truncated to the run's context of ${integer(job.context)} tokens, so ${integer(lost.reduce((a, b) => a + b))} target tokens are never trained on. Shorten them, or ask the host for a larger context.`,
+    `${integer(lost.length)} of ${integer(documents.length)} records are truncated to the run's context of ${integer(job.context)} tokens, so ${integer(lost.reduce((a, b) => a + b))} target tokens are never trained on. Shorten them, or ask the host for a larger sequenceLength.`,
   );
 }
 

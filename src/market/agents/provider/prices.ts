@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process';
 import path from 'node:path';
 import { readSource } from '../../../config/source-file.ts';
 import { parseYaml } from '../../../formats/yaml-document.ts';
+import { aliasesOf } from '../../../util/aliases.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { scriptCommand } from '../../../util/platform/shell.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
@@ -60,6 +61,7 @@ function readPrices(file: string): Prices {
       schema: pricesSchema,
       code: 'HELIO-7001',
       published: 'docs/guides/market.md',
+      aliases: aliasesOf('price file'),
     },
   );
   // The script's path is relative to the price file.

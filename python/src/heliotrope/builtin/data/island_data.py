@@ -126,7 +126,7 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
     if not packed and excess.any():
         logging.getLogger("heliotrope").warning(
             "%d of %d records are truncated to the run's context of %d tokens, so %d tokens are never read. "
-            "Shorten them, or ask the host for a larger context.",
+            "Shorten them, or ask the host for a larger sequenceLength.",
             np.count_nonzero(excess),
             len(excess),
             context,

@@ -1,0 +1,15 @@
+/** The two names of run-file keys: the standard one, and the stored one that `RunFile` and `Job` have. */
+import { keyNamesOf, storedPath, withStandardNames, writtenPath } from '../formats/key-names.ts';
+import { aliasesOf } from '../util/aliases.ts';
+
+const NAMES = keyNamesOf(aliasesOf('run file'));
+
+/** A dotted key in stored names as `document` spells it, or else in standard names. */
+export const keyLabel = (key: string, document?: unknown): string =>
+  writtenPath(NAMES, key.split('.'), document).join('.');
+
+/** The stored name of a key in a section of a run file. */
+export const storedKeyIn = (section: string, key: string): string => String(storedPath(NAMES, [section, key]).at(-1));
+
+/** The contents of a run file, given in stored names, with standard names instead. */
+export const withStandardKeys = (document: object): object => withStandardNames(NAMES, document) as object;

@@ -1,0 +1,58 @@
+/** Guesses what the author of a file meant by a key that its schema lacks. */
+import { type KeyNames, type KeyPath, standardName, storedPath, writtenPath } from './key-names.ts';
+
+/** What a file may contain. All paths are in stored names. */
+export interface KnownKeys {
+  readonly names: KeyNames;
+  readonly keysAt: (path: KeyPath) => readonly string[];
+}
+
+/** Ignores the differences between camelCase, snake_case and kebab-case. */
+export const foldKey = (key: string): string => key.toLowerCase().replace(/[_-]/g, '');
+
+/**
+ * @param path the mapping that has the key
+ * @param explain advice that takes precedence over guesses from similar spellings
+ */
+export function unknownKeyRemedy(given: string, path: KeyPath, known: KnownKeys, explain?: string): string {
+  const standardOf = (key: string): string => standardName(known.names, path, key);
+  const stored = known.keysAt(path);
+  const standard = stored.map(standardOf);
+  const spellings = [...standard, ...stored];
+  const respelled = spellings.find((name) => foldKey(name) === foldKey(given));
+  if (respelled !== undefined && respelled !== given) return `Did you mean ${standardOf(respelled)}?`;
+  if (explain !== undefined) return explain;
+  // A prefix, such as `hours` for `hoursPerDay`, is a better match than a small edit distance.
+  const longer =
+    given.length >= 3 ? spellings.find((name) => name.toLowerCase().startsWith(given.toLowerCase())) : undefined;
+  const nearest = spellings.toSorted((a, b) => editDistance(a, given) - editDistance(b, given))[0]!;
+  const places = placesOf(given, path, known);
+  // A key that is valid elsewhere is more likely misplaced than mistyped.
+  const maxEdits = Math.min(places.length === 0 ? 3 : 1, given.length - 1);
+  const meant = longer ?? (editDistance(nearest, given) <= maxEdits ? nearest : undefined);
+  const elsewhere = places.length === 0 ? [] : [`There is a key ${given} ${places.join(' and ')}.`];
+  const here = meant === undefined ? `Known here: ${standard.join(', ')}.` : `Did you mean ${standardOf(meant)}?`;
+  return [...elsewhere, here].join(' ');
+}
+
+/** Other places where a key is valid: at the top level, or one level below the top or below its current position. */
+function placesOf(given: string, path: KeyPath, { names, keysAt }: KnownKeys): readonly string[] {
+  const below = (parent: KeyPath) => keysAt(parent).map((key) => [...parent, key]);
+  const paths = [[], ...below([]), ...(path.length === 0 ? [] : below(path))];
+  return paths
+    .filter((other) => keysAt(other).includes(String(storedPath(names, [...other, given]).at(-1))))
+    .map((other) => (other.length === 0 ? 'at the top of the file' : `under ${writtenPath(names, other).join('.')}`));
+}
+
+/** Levenshtein distance. */
+export function editDistance(a: string, b: string): number {
+  let row = Array.from({ length: b.length + 1 }, (_, j) => j);
+  for (let i = 1; i <= a.length; i++) {
+    const next = [i];
+    for (let j = 1; j <= b.length; j++) {
+      next.push(Math.min(next[j - 1]! + 1, row[j]! + 1, row[j - 1]! + (a[i - 1] === b[j - 1] ? 0 : 1)));
+    }
+    row = next;
+  }
+  return row[b.length]!;
+}

@@ -1,0 +1,160 @@
+/**
+ * Generates docs/reference/feature-combinations.md from the table in src/combinations. With `--check`, only verifies
+ * that the page is current.
+ */
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { CONFLICTS, type Conflict, type Outcome } from '../../src/combinations/conflicts.ts';
+import { FEATURES, type FeatureId, IMPLIED, ISLAND_TYPES } from '../../src/combinations/features.ts';
+import { asSentence, withSetting } from '../../src/combinations/lookup.ts';
+
+const PAGE = 'docs/reference/feature-combinations.md';
+
+const IDS = Object.keys(FEATURES) as FeatureId[];
+const ISLANDS = Object.keys(ISLAND_TYPES) as FeatureId[];
+
+/** The columns of each matrix. Every conflict has one of its two features among them, or in the last list. */
+const MATRICES: Readonly<Record<string, readonly FeatureId[]>> = {
+  'Island types': ISLANDS,
+  'Kinds of run': ['rl', 'external', 'classifier', 'dpo', 'simulation'],
+  Privacy: ['private-data', 'secure-aggregation', 'site-dp', 'dp-sgd', 'personal'],
+  'Merge algorithms': ['butterfly', 'sampling', 'scaffold', 'shared-momentum', 'one-step-delay'],
+  'Automatic features': ['adaptive-overlap', 'adaptive-rates', 'adaptive-compression', 'slow-downlinks'],
+  'Market, energy and streaming': ['market', 'verification', 'island-limit', 'streaming'],
+};
+
+const nameOf = (id: FeatureId): string => FEATURES[id].name.replace(/^./, (first) => first.toUpperCase());
+const withImplied = (id: FeatureId): readonly FeatureId[] => [id, ...(IMPLIED[id] ?? []).flatMap(withImplied)];
+const anchorOf = (id: FeatureId): string =>
+  FEATURES[id].name
+    .toLowerCase()
+    .replace(/[^\w -]/g, '')
+    .replaceAll(' ', '-');
+
+/** The row that decides a pair, also through the features that they imply. A refusal takes precedence. */
+function conflictBetween(a: FeatureId, b: FeatureId): Conflict | undefined {
+  const links = ({ feature, others }: Conflict, from: FeatureId, to: FeatureId): boolean =>
+    withImplied(from).includes(feature) && others.some((other) => withImplied(to).includes(other));
+  const rows = CONFLICTS.filter((conflict) => links(conflict, a, b) || links(conflict, b, a));
+  return rows.find(({ outcome }) => outcome === 'refused') ?? rows[0];
+}
+
+const table = (header: readonly string[], rows: readonly (readonly string[])[]): string =>
+  [header, header.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n');
+
+function cell(a: FeatureId, b: FeatureId): string {
+  if (a === b) return '–';
+  const conflict = conflictBetween(a, b);
+  return conflict === undefined ? 'yes' : `[${conflict.outcome}](#${anchorOf(conflict.feature)})`;
+}
+
+function matrix(columns: readonly FeatureId[]): string {
+  const conflicts = (id: FeatureId): boolean =>
+    columns.some((column) => id !== column && conflictBetween(id, column) !== undefined);
+  // Federated analytics combines with no training feature, which the page says once.
+  const rows = IDS.filter((id) => conflicts(id) && (id !== 'analytics' || columns === ISLANDS));
+  return table(
+    ['Feature', ...columns.map(nameOf)],
+    rows.map((id) => [nameOf(id), ...columns.map((column) => cell(id, column))]),
+  );
+}
+
+/** The table's pairs that no matrix shows. */
+function otherPairs(): string {
+  const columns = Object.values(MATRICES).flat();
+  const pairs = CONFLICTS.flatMap(({ feature, others }) => others.map((other) => [feature, other] as const));
+  return table(
+    ['Feature', 'With', 'Outcome'],
+    pairs
+      .filter((pair) => !pair.some((id) => columns.includes(id)))
+      .map(([a, b]) => [nameOf(a), nameOf(b), cell(a, b)]),
+  );
+}
+
+/** Formats run-file keys and command-line options as code. */
+const withCode = (text: string): string =>
+  text.replace(
+    /`[^`]*`|\b(?:model|data|inner|outer|rl|stop|energy|checkpoints)(?:\.[a-zA-Z]+)+|--[a-z-]+|hf:\/\/datasets/g,
+    (match) => (match.startsWith('`') ? match : `\`${match}\``),
+  );
+
+/** A reason or remedy in general terms. A row with several features cannot name one setting. */
+function generalText(text: string, others: readonly FeatureId[]): string {
+  const other = FEATURES[others[0]!];
+  if (others.length > 1) return withSetting(text, { name: 'this setting', when: '' }, true);
+  const isShort = 'values' in other && other.values !== undefined && !other.values.includes(',');
+  return withSetting(text, other, isShort ? other.values! : true);
+}
+
+const OUTCOMES: Readonly<Record<Outcome, string>> = { refused: 'Refused', off: 'Off', fallback: 'Fallback' };
+
+function reasons(id: FeatureId): string {
+  const rows = CONFLICTS.filter(({ feature }) => feature === id).map(({ others, outcome, reason, remedy }) => [
+    others.map((other, index) => (index === 0 ? nameOf(other) : FEATURES[other].name)).join('; '),
+    OUTCOMES[outcome],
+    withCode(asSentence(generalText(reason, others))),
+    withCode(generalText(remedy, others)) || '–',
+  ]);
+  return `### ${nameOf(id)}\n\n${table(['With', 'Outcome', 'Reason', 'Remedy'], rows)}`;
+}
+
+function featureRow(id: FeatureId): readonly string[] {
+  const feature = FEATURES[id];
+  const trigger = 'key' in feature ? `\`${feature.key}\` ${feature.values ?? ''}`.trimEnd() : feature.when;
+  return [nameOf(id), trigger, IMPLIED[id]?.map((implied) => FEATURES[implied].name).join('; ') ?? '–'];
+}
+
+const text = `# Feature combinations
+
+<!-- Generated from src/combinations by scripts/generate/write-combinations.ts. Do not edit. -->
+
+This page says whether two features work together, and which island types support a feature. Find one of the two in the
+columns of a matrix, and the other in its rows. Each outcome links to its reason. **A pair that is not listed works,**
+unless one of the two [implies](#features) a feature that is listed.
+
+| Outcome | Meaning |
+| --- | --- |
+| yes | The two work together. |
+| refused | The run does not start, or the island cannot join. The error gives the reason and a remedy. |
+| off | The run trains without one of the two features, and a notice says so. |
+| fallback | The run trains with a substitute, such as uploads to the host, and a notice says so. |
+
+An \`outer.strategy\` is a set of defaults, so it has the conflicts of the features that it turns on. For example,
+\`streaming\` turns on fragments, overlap and upload compression. [Features](#features) lists the key behind each name.
+
+Federated analytics trains no model, so its run file accepts no training keys.
+
+The default strategy turns on adaptive overlap, the adaptive outer learning rate and 2-bit updates only where they were
+measured: for a new language model that trains with Muon in plain synchronous rounds. Other runs get 4-bit updates, and
+can set \`outer.adaptiveOverlap\` and \`outer.adaptiveRates\` themselves.
+
+${Object.entries(MATRICES)
+  .map(([title, columns]) => `## ${title}\n\n${matrix(columns)}`)
+  .join('\n\n')}
+
+## Other pairs
+
+${otherPairs()}
+
+## Reasons
+
+If the outcome is "off" or "fallback", the feature in the heading is the one that is turned off or replaced.
+
+${IDS.filter((id) => CONFLICTS.some(({ feature }) => feature === id))
+  .map(reasons)
+  .join('\n\n')}
+
+## Features
+
+A feature also has the conflicts of the features that it implies.
+
+${table(['Feature', 'Turned on by', 'Implies'], IDS.map(featureRow))}
+`;
+
+const file = path.resolve(import.meta.dirname, '../..', PAGE);
+if (!process.argv.includes('--check')) writeFileSync(file, text);
+else if (existsSync(file) && readFileSync(file, 'utf8') === text) console.log(`${PAGE} is current`);
+else {
+  console.log(`${PAGE} is stale: node scripts/generate/write-combinations.ts`);
+  process.exitCode = 1;
+}

@@ -118,7 +118,7 @@ export function simulate(
  * @throws HelioError if an option is invalid or the target loss is unreachable
  * @example
  * ```ts
- * const { plan: best, verdict } = await plan('7B', { islands: 20, up: 1000, for: 'cost' });
+ * const { plan: best, verdict } = await plan('7B', { islands: 20, uplinkMbitPerS: 1000, objective: 'cost' });
  * console.log(verdict.works, best.calendarS / 86_400, 'days', best.cost, 'dollars');
  * ```
  */

@@ -45,7 +45,7 @@ def evaluate(part: int, of: int) -> tuple[float, int]:
 with heliotrope.join(None, model, optimizer, tokens=lambda: ROWS, evaluate=evaluate) as island:
     step = 0
     # In a run, the coordinator decides when to stop.
-    while not island.is_over and (island.is_in_run or step < STEPS):
+    while not island.should_stop and (island.is_in_run or step < STEPS):
         loss = loss_of(training, torch.randint(len(training) - BEFORE, (ROWS,)))
         loss.backward()
         optimizer.step()

@@ -57,9 +57,9 @@ def main(role: str, rule: Rule) -> None:
     else:
         model = fresh_model()
         optimizer = torch.optim.AdamW(model.parameters(), 3e-3)
-        with heliotrope.join(None, model, optimizer, patience_s=60, quiet=True) as island:
+        with heliotrope.join(None, model, optimizer, reconnect_timeout_s=60, quiet=True) as island:
             step = 0
-            while not island.is_over:
+            while not island.should_stop:
                 train(model, optimizer, int(role), step)
                 step += 1
     with torch.no_grad():

@@ -60,7 +60,7 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
         threads=torch.get_num_threads(),
         device="cpu",
         host="cluster",
-        patience_s=TIMEOUT_S,
+        reconnect_timeout_s=TIMEOUT_S,
         step_timeout_s=TIMEOUT_S,
         quiet=True,
     )
@@ -70,7 +70,7 @@ def main(link: str, about: dict[str, object], vocabulary: int) -> None:
         (optimizer,) = build_optimizers(job, named, kinds)
         data = IslandData(assignment, json.loads(assignment.preparation), None, None, assignment.fingerprint)
         step = 0
-        while not island.is_over:
+        while not island.should_stop:
             batch = data.training(step)
             mine = slice(ranks.rank, None, ranks.size)
             inputs, targets = (torch.from_numpy(each[mine]) for each in (batch.inputs, batch.targets))

@@ -49,10 +49,10 @@ def main(sizes: Sizes) -> None:
     # Compile and warm up before joining, so that other islands do not wait.
     for _ in range(WARM_UP_STEPS):
         train()
-    with heliotrope.join(None, model, optimizer, tokens=lambda: tokens, patience_s=60, quiet=True) as island:
+    with heliotrope.join(None, model, optimizer, tokens=lambda: tokens, reconnect_timeout_s=60, quiet=True) as island:
         synchronize(sizes.device)
         began_s = time.perf_counter()
-        while not island.is_over and time.perf_counter() - began_s < sizes.seconds:
+        while not island.should_stop and time.perf_counter() - began_s < sizes.seconds:
             train()
             steps += 1
         synchronize(sizes.device)

@@ -20,8 +20,8 @@ def main(width: int) -> None:
     model = llama(LAYERS, width, CONTEXT)
     optimizer = torch.optim.AdamW(model.parameters(), 1e-4)
     step = 0
-    with heliotrope.join(None, model, optimizer, patience_s=60, quiet=True) as island:
-        while not island.is_over and (island.is_in_run or step < STEPS_ALONE):
+    with heliotrope.join(None, model, optimizer, reconnect_timeout_s=60, quiet=True) as island:
+        while not island.should_stop and (island.is_in_run or step < STEPS_ALONE):
             loss_of(model, batch(step, ROWS, CONTEXT)).backward()
             optimizer.step()
             optimizer.zero_grad()

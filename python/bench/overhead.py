@@ -35,9 +35,9 @@ def main() -> None:
 
     timer = HookTimer(models[0], optimizers[0])
     alone_s = []
-    with heliotrope.join(None, models[0], optimizers[0], patience_s=60, quiet=True) as island:
+    with heliotrope.join(None, models[0], optimizers[0], reconnect_timeout_s=60, quiet=True) as island:
         timer.joined()
-        while not island.is_over:
+        while not island.should_stop:
             for _ in range(ALONE):
                 before_s = time.perf_counter()
                 step(1)
@@ -45,7 +45,7 @@ def main() -> None:
             timer.resume()
             for _ in range(INSIDE):
                 step(0)
-                if island.is_over:
+                if island.should_stop:
                     break
     # Discard the first turn as warm-up.
     steps = min_over_ranks(timer.steps)[INSIDE:]

@@ -72,6 +72,10 @@ function isFlagOf(command: string, [, text = '', key = '', type = '']: RegExpMat
   return !differs && new RegExp(`\`--${flag}[=\`]`).test(section);
 }
 
+/** A deprecated member with the name that its comment recommends. */
+const replacement = ([, text, key]: RegExpMatchArray): string =>
+  `\`${key!.replace('?', '')}\` (${text!.includes('bit/s') ? 'in bit/s; ' : ''}use ${/`\w+`/.exec(text!)![0]})`;
+
 function typeSection({ kind, name, comment, rest }: Declaration): string {
   const head = [`### ${name}`, comment].filter((part) => part !== '');
   const members = kind === 'interface' ? [...rest.matchAll(MEMBER)] : [];
@@ -82,13 +86,15 @@ function typeSection({ kind, name, comment, rest }: Declaration): string {
   }
   const base = /^ extends (.*) \{/.exec(rest)?.[1];
   const command = /^(\w+)Options$/.exec(name)?.[1]?.toLowerCase() ?? '';
-  const flags = members.filter((member) => isFlagOf(command, member));
+  const deprecated = members.filter(([, text]) => text?.includes('@deprecated'));
+  const flags = members.filter((member) => !deprecated.includes(member) && isFlagOf(command, member));
   const signature = ([, , key, type]: RegExpMatchArray): string => `\`${key}: ${oneLine(withPublicNames(type!))}\``;
   const list = [
     ...members
-      .filter((member) => !flags.includes(member))
+      .filter((member) => !flags.includes(member) && !deprecated.includes(member))
       .map((member) => `- ${signature(member)} ${oneLine(uncomment(member[1]))}`.trim()),
     ...(flags.length === 0 ? [] : [`- As the [flags](cli.md#${command}): ${flags.map(signature).join(', ')}`]),
+    ...(deprecated.length === 0 ? [] : [`- Deprecated: ${deprecated.map(replacement).join(', ')}`]),
   ].join('\n');
   return [...head, ...(base === undefined ? [] : [`Extends \`${base}\`.`]), list].join('\n\n');
 }

@@ -3,6 +3,7 @@
  * because earlier releases accepted them. A test requires that every option of every command is classified.
  */
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { type NoEffectRule, noEffectWarnings } from '../util/no-effect.ts';
 
 /** All option values, including defaults, and the command's first `argument`. */
@@ -186,10 +187,14 @@ export const optionWarnings = (operation: string, argument: unknown, options: ob
 
 /** Options of `join` that depend on the run, which the island learns from the host. */
 const JOINED_RUN_RULES: readonly NoEffectRule<Job>[] = [
-  { names: ['role'], when: ({ rl }) => rl === undefined, why: 'because this run is not reinforcement learning' },
+  {
+    names: ['role'],
+    when: (job) => runKindOf(job).name !== 'rl',
+    why: 'because this run is not reinforcement learning',
+  },
   {
     names: ['epsilon'],
-    when: ({ question }) => question === undefined,
+    when: (job) => runKindOf(job).name !== 'analytics',
     why: 'on training: it limits only federated queries, and adds no noise to updates',
   },
   {

@@ -14,6 +14,7 @@ import { sanitized } from '../util/terminal-text.ts';
 import { HOST_AND_PORT, WEB_ORIGIN } from './address-patterns.ts';
 import type { OperationContext } from './context.ts';
 import { optionWarnings } from './ignored-options.ts';
+import { withOldNames } from './option-aliases.ts';
 import type { OperationName } from './task.ts';
 import type * as api from './types.ts';
 
@@ -27,6 +28,7 @@ const flag = z.boolean();
 const integer = (min: number, max: number) => z.int().min(min).max(max);
 const number = (min: number, max: number) => z.number().min(min).max(max);
 const bitsPerS = z.number().min(50_000);
+const mbitPerS = z.number().min(0.05);
 const device = z.enum(DEVICE_OPTIONS);
 const engine = z.enum(ENGINE_OPTIONS);
 /** The API has no terminal, so only `yes` consents to a download. */
@@ -65,18 +67,27 @@ const trainOptions = optionsOf<api.TrainOptions>({
   speed: text,
 });
 
+/** One schema for an option's standard name and its deprecated name. */
+const named = <Name extends string, Schema>(standard: Name, old: Name, schema: Schema) =>
+  ({ [standard]: schema, [old]: schema }) as Record<Name, Schema>;
+
 const serveOptions = optionsOf<api.ServeOptions>({
-  ...{ runs: text, islands, continue: flag, lan: flag, store: text, blobs: text, maxUp: bitsPerS },
+  ...{ runs: text, islands, continue: flag, lan: flag, store: text, blobs: text },
   ...{ host: text, port: integer(0, 65_535), tls: z.enum(['self-signed', 'none']), tlsCert: text, tlsKey: text },
-  ...{ wait: number(1, 1e7), lease: number(1, 3_600), linger: number(0, 3.2e9) },
+  ...{ maxUplinkMbitPerS: mbitPerS, maxUp: bitsPerS },
+  ...named('idleTimeoutS', 'wait', number(1, 1e7)),
+  ...named('heartbeatTimeoutS', 'lease', number(1, 3_600)),
+  ...named('lingerS', 'linger', number(0, 3.2e9)),
   announce: z.array(z.string().regex(HOST_AND_PORT, 'expected HOST:PORT')),
   allowOrigin: z.array(z.string().regex(WEB_ORIGIN, 'expected an origin such as https://example.org')),
 });
 
 const joinOptions = optionsOf<api.JoinOptions>({
   ...{ name: text, threads: integer(1, 1_024), device, state: text, site: text, contract: text, at: z.array(text) },
-  ...{ data: z.array(text).min(1), epsilon: number(0, 1e6), dataCache: number(0, 1e6), evaluate: flag, fetch: flag },
-  ...{ patience: number(0, 1e7), maxUp: bitsPerS, maxDown: bitsPerS, engine, yes: flag },
+  ...{ data: z.array(text).min(1), epsilon: number(0, 1e6), evaluate: flag, fetch: flag, engine, yes: flag },
+  ...{ maxUplinkMbitPerS: mbitPerS, maxUp: bitsPerS, maxDownlinkMbitPerS: mbitPerS, maxDown: bitsPerS },
+  ...named('dataCacheGB', 'dataCache', number(0, 1e6)),
+  ...named('reconnectTimeoutS', 'patience', number(0, 1e7)),
   listen: z.union([integer(1_024, 65_535), z.literal(false)], 'expected a port from 1024 to 65535, or false'),
 });
 
@@ -86,11 +97,20 @@ const groups = islandsSchema.shape.islands;
 const group = groups.element.shape;
 const planOptions = optionsOf<api.PlanOptions>({
   ...{ islands: z.any(), device: group.device, devices: group.devices, tokensPerS: group.tokensPerS },
-  ...{ up: group.uplinkMbitPerS, down: group.downlinkMbitPerS, latency: group.roundTripMs, hours: group.hoursPerDay },
-  ...{ carbon: group.gCO2ePerKWh, powerPrice: group.pricePerKWh, rent: group.rentPerHour },
-  ...{ lora: integer(1, 1_024), quantization: z.enum(['nf4', 'int8', 'none']), context: integer(1, 1e8) },
-  ...{ hostLink: z.number().positive(), hostSpeed: number(0.01, 1e6), tokens: z.number().positive() },
-  ...{ loss: number(0, 100), deadline: number(1, 3.2e9), for: z.enum(['time', 'cost', 'carbon']) },
+  ...{ lora: integer(1, 1_024), quantization: z.enum(['nf4', 'int8', 'none']) },
+  ...{ tokens: z.number().positive(), loss: number(0, 100) },
+  ...named('sequenceLength', 'context', integer(1, 1e8)),
+  ...named('uplinkMbitPerS', 'up', group.uplinkMbitPerS),
+  ...named('downlinkMbitPerS', 'down', group.downlinkMbitPerS),
+  ...named('roundTripMs', 'latency', group.roundTripMs),
+  ...named('hostBandwidthMbitPerS', 'hostLink', z.number().positive()),
+  ...named('hostMergeSpeed', 'hostSpeed', number(0.01, 1e6)),
+  ...named('deadlineS', 'deadline', number(1, 3.2e9)),
+  ...named('objective', 'for', z.enum(['time', 'cost', 'carbon'])),
+  ...named('gCO2ePerKWh', 'carbon', group.gCO2ePerKWh),
+  ...named('pricePerKWh', 'powerPrice', group.pricePerKWh),
+  ...named('rentPerHour', 'rent', group.rentPerHour),
+  ...named('hoursPerDay', 'hours', group.hoursPerDay),
 });
 
 /** Splits a `RunSource` into the CLI's run file argument and its `resume` option. */
@@ -148,7 +168,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
   },
 
   async serve(input, given, task): Promise<api.RunResult | undefined> {
-    const { runs = task.runs, ...chosen } = serveOptions(given);
+    const { runs = task.runs, ...chosen } = withOldNames('serve', serveOptions(given));
     const context = { ...task, runs: path.resolve(runs) };
     const { runOriginOf, SERVE_DEFAULTS, serveRun, storedResult } = await import('./serve.ts');
     const { file, ...resume } = await runSourceOf(input, chosen.islands);
@@ -169,7 +189,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
   },
 
   async join(input, given, context): Promise<api.JoinResult | undefined> {
-    const [invitation, options] = [parse(text, input, 'invitation'), joinOptions(given)];
+    const [invitation, options] = [parse(text, input, 'invitation'), withOldNames('join', joinOptions(given))];
     for (const warning of optionWarnings('join', invitation, options)) context.notify(warning);
     const { JOIN_DEFAULTS, joinRun } = await import('./join.ts');
     const notify = (message: string): void => context.notify(sanitized(message));
@@ -213,7 +233,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
       input,
       'model',
     );
-    const options = planOptions(given);
+    const options = withOldNames('plan', planOptions(given));
     const islands = Array.isArray(options.islands)
       ? parse(groups, options.islands, 'options.islands')
       : String(

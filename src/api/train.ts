@@ -16,10 +16,9 @@ import { findPython } from '../launch/local/find-python.ts';
 import { type LocalRun, runLocally } from '../launch/local/local-run.ts';
 import type { RunInHomes } from '../launch/simulated/run-in-homes.ts';
 import { needsPyTorch, titleOf } from '../ml/models/model.ts';
-import { isExternal } from '../protocol/run-file/external.ts';
-import { isQuestion } from '../protocol/run-file/job.ts';
 import { pyTorchReason } from '../protocol/run-file/requirements.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { findRun } from '../run-folder/run-folder.ts';
 import { orUndefined } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
@@ -58,14 +57,14 @@ export function requireTrainable(file: string | undefined, options: LocalTrainin
 /** @throws HelioError HELIO-1006 for a federated query or an external PyTorch model */
 function requireBuiltInModel(file: string): void {
   if (!existsSync(file)) return;
-  const { job } = readRunFile(file);
-  if (isQuestion(job))
+  const kind = runKindOf(readRunFile(file).job);
+  if (kind.name === 'analytics')
     throw new HelioError(
       'HELIO-1006',
       `${file} is a federated query over the tables of several sites, but the islands that \`train\` starts have no data of their own.`,
       `Host it with \`heliotrope serve ${path.basename(file)}\`, and let each site join with --data.`,
     );
-  if (!isExternal(job)) return;
+  if (kind.name !== 'external') return;
   throw new HelioError(
     'HELIO-1006',
     `${file} trains an external PyTorch model, which the islands that \`train\` starts cannot build.`,

@@ -1,6 +1,6 @@
 /**
- * Options, events and results of the public API. Options have the names, units and defaults of the CLI's flags.
- * `scripts/generate/write-api-reference.ts` generates the reference from these comments.
+ * Options, events and results of the public API. Options have the defaults of the CLI's flags, and their units in
+ * their names. `scripts/generate/write-api-reference.ts` generates the reference from these comments.
  */
 import type { z } from 'zod';
 import type { Simulation } from '../api-schemas/simulation-label.ts';
@@ -99,16 +99,24 @@ export interface ServeOptions extends TaskOptions {
   /** Announce the run on the local network. Default: true. */
   readonly lan?: boolean;
   /** Seconds to wait while no island is connected. Default: 3,600. */
-  readonly wait?: number;
-  /** Heartbeat timeout in seconds, after which an island is dropped. Default: 15. */
-  readonly lease?: number;
+  readonly idleTimeoutS?: number;
+  /** Seconds without a heartbeat after which an island is dropped. Default: 15. */
+  readonly heartbeatTimeoutS?: number;
   /** Seconds to keep serving the result and the dashboard after the run ends. Default: 0. */
-  readonly linger?: number;
+  readonly lingerS?: number;
   /** `postgres://` URL for the event log. Default: a file in the run folder. */
   readonly store?: string;
   /** `s3://` URL for checkpoints and merges. Default: files in the run folder. */
   readonly blobs?: string;
-  /** Limit on total upload bandwidth, in bit/s. */
+  /** Limit on total upload bandwidth, in Mbit/s. */
+  readonly maxUplinkMbitPerS?: number;
+  /** @deprecated Use `idleTimeoutS`. */
+  readonly wait?: number;
+  /** @deprecated Use `heartbeatTimeoutS`. */
+  readonly lease?: number;
+  /** @deprecated Use `lingerS`. */
+  readonly linger?: number;
+  /** @deprecated Use `maxUplinkMbitPerS`. This option is in bit/s. */
   readonly maxUp?: number;
 }
 
@@ -131,7 +139,7 @@ export interface JoinOptions extends TaskOptions {
   /** Total differential privacy budget for federated queries on `data`. */
   readonly epsilon?: number;
   /** Size of the disk cache for downloaded data, in GB. Default: 4. */
-  readonly dataCache?: number;
+  readonly dataCacheGB?: number;
   /** Path of a site file. The island trains only when its energy policy allows. */
   readonly site?: string;
   /** Path of a contract signed with `heliotrope site approve`. The island accepts no other terms. */
@@ -139,16 +147,24 @@ export interface JoinOptions extends TaskOptions {
   /** Addresses of the host as `HOST:PORT`, to use a join code on a network without multicast. */
   readonly at?: readonly string[];
   /** Seconds to retry while the coordinator is unreachable. Default: 3,600. */
-  readonly patience?: number;
+  readonly reconnectTimeoutS?: number;
   /** Run validation when the coordinator asks for it. Default: true. */
   readonly evaluate?: boolean;
   /** Download the trained model when a run on private data finishes. Default: true. */
   readonly fetch?: boolean;
   /** Port for connections from other islands in a butterfly run; false opens none. Default: any free port. */
   readonly listen?: number | false;
-  /** Upload bandwidth limit, in bit/s. */
+  /** Upload bandwidth limit, in Mbit/s. */
+  readonly maxUplinkMbitPerS?: number;
+  /** Download bandwidth limit, in Mbit/s. */
+  readonly maxDownlinkMbitPerS?: number;
+  /** @deprecated Use `dataCacheGB`. */
+  readonly dataCache?: number;
+  /** @deprecated Use `reconnectTimeoutS`. */
+  readonly patience?: number;
+  /** @deprecated Use `maxUplinkMbitPerS`. This option is in bit/s. */
   readonly maxUp?: number;
-  /** Download bandwidth limit, in bit/s. */
+  /** @deprecated Use `maxDownlinkMbitPerS`. This option is in bit/s. */
   readonly maxDown?: number;
 }
 
@@ -167,7 +183,7 @@ export interface PlanOptions extends TaskOptions {
   /** Format of the frozen base. Implies `lora: 8`. Default: `nf4`. */
   readonly quantization?: 'nf4' | 'int8' | 'none';
   /** Sequence length. Default: the maximum of the model, with LoRA at most 2,048. */
-  readonly context?: number;
+  readonly sequenceLength?: number;
   /** Number of islands, groups of islands as in an islands file, or the path of such a file. */
   readonly islands: number | readonly DescribedIslands[] | string;
   /** Accelerator type. Default: `h100`. */
@@ -177,34 +193,62 @@ export interface PlanOptions extends TaskOptions {
   /** Measured throughput of each island. */
   readonly tokensPerS?: number;
   /** Upload bandwidth of each island, in Mbit/s. Default: 1,000. */
-  readonly up?: number;
-  /** Download bandwidth of each island, in Mbit/s. Default: the same as `up`. */
-  readonly down?: number;
+  readonly uplinkMbitPerS?: number;
+  /** Download bandwidth of each island, in Mbit/s. Default: the same as `uplinkMbitPerS`. */
+  readonly downlinkMbitPerS?: number;
   /** Round-trip time to the coordinator, in ms. Default: 80. */
-  readonly latency?: number;
+  readonly roundTripMs?: number;
   /** The coordinator's bandwidth in each direction, in Mbit/s. Default: 10,000. */
-  readonly hostLink?: number;
+  readonly hostBandwidthMbitPerS?: number;
   /** The coordinator's merge throughput relative to the two-core reference machine. Default: 1. */
-  readonly hostSpeed?: number;
+  readonly hostMergeSpeed?: number;
   /** Training tokens. Default: 20 per parameter. */
   readonly tokens?: number;
   /** Target loss in nats, instead of `tokens`. */
   readonly loss?: number;
   /** Maximum training time, in seconds. */
-  readonly deadline?: number;
+  readonly deadlineS?: number;
   /** Quantity to minimize. Default: `time`. */
-  readonly for?: 'time' | 'cost' | 'carbon';
+  readonly objective?: 'time' | 'cost' | 'carbon';
   /** Carbon intensity of the electricity, in gCO2e/kWh. Default: 473. */
-  readonly carbon?: number;
+  readonly gCO2ePerKWh?: number;
   /** US dollars per kWh, if the rent does not include electricity. */
-  readonly powerPrice?: number;
+  readonly pricePerKWh?: number;
   /** US dollars per device-hour. Default: a typical price for the device. */
-  readonly rent?: number;
+  readonly rentPerHour?: number;
   /** Hours per day in which energy is available. Default: 24. */
+  readonly hoursPerDay?: number;
+  /** @deprecated Use `sequenceLength`. */
+  readonly context?: number;
+  /** @deprecated Use `uplinkMbitPerS`. */
+  readonly up?: number;
+  /** @deprecated Use `downlinkMbitPerS`. */
+  readonly down?: number;
+  /** @deprecated Use `roundTripMs`. */
+  readonly latency?: number;
+  /** @deprecated Use `hostBandwidthMbitPerS`. */
+  readonly hostLink?: number;
+  /** @deprecated Use `hostMergeSpeed`. */
+  readonly hostSpeed?: number;
+  /** @deprecated Use `deadlineS`. */
+  readonly deadline?: number;
+  /** @deprecated Use `objective`. */
+  readonly for?: 'time' | 'cost' | 'carbon';
+  /** @deprecated Use `gCO2ePerKWh`. */
+  readonly carbon?: number;
+  /** @deprecated Use `pricePerKWh`. */
+  readonly powerPrice?: number;
+  /** @deprecated Use `rentPerHour`. */
+  readonly rent?: number;
+  /** @deprecated Use `hoursPerDay`. */
   readonly hours?: number;
 }
 
-/** An execution provider of ONNX Runtime. `heliotrope doctor` lists those that this machine has. */
+/**
+ * The device to train on, for both the embedded engine and the PyTorch engine. `cuda`, `dml` and `coreml` name a kind of
+ * GPU, on which the fastest working engine is used unless `engine` is set. `heliotrope doctor` lists the devices of this
+ * machine.
+ */
 export type Device = 'auto' | 'cpu' | 'cuda' | 'dml' | 'coreml' | 'webgpu';
 
 /** A message for the user, such as a warning. Its wording may change between versions. */

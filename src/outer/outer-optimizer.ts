@@ -10,16 +10,22 @@ export interface OuterStep extends Rates {
   readonly optimizer: string;
 }
 
+/** The optimizer's `initialSecondMoment` method, under either of its names. */
+export function initialSecondMomentOf(optimizer: string): Optimizer['initialSecondMoment'] {
+  const { initialSecondMoment, secondAtFirst } = OUTER_OPTIMIZERS.get(optimizer);
+  return secondAtFirst ?? initialSecondMoment;
+}
+
 /** Whether the optimizer has a second state array. */
-export const keepsSecond = (optimizer: string): boolean => OUTER_OPTIMIZERS.get(optimizer).secondAtFirst !== undefined;
+export const keepsSecond = (optimizer: string): boolean => initialSecondMomentOf(optimizer) !== undefined;
 
 export function freshFragment(
   parameters: Float32Array,
   { optimizer, adaptivity }: Pick<OuterStep, 'optimizer' | 'adaptivity'>,
 ): GlobalFragment {
-  const { secondAtFirst } = OUTER_OPTIMIZERS.get(optimizer);
-  const second = new Float32Array(secondAtFirst === undefined ? 0 : parameters.length);
-  if (secondAtFirst !== undefined) second.fill(secondAtFirst({ adaptivity }));
+  const initial = initialSecondMomentOf(optimizer);
+  const second = new Float32Array(initial === undefined ? 0 : parameters.length);
+  if (initial !== undefined) second.fill(initial({ adaptivity }));
   return { parameters, velocity: new Float32Array(parameters.length), second, steps: 0 };
 }
 
@@ -45,5 +51,8 @@ export function outerStep(
  * Effective long-run step size along Δ, given the correlation ρ of consecutive Δ: η(1 + μ/(1 − μρ)) for Nesterov. Null
  * if ρ is unknown or the optimizer has per-element learning rates.
  */
-export const outerStepAlong = (step: OuterStep, correlation: number | null): number | null =>
-  correlation === null ? null : (OUTER_OPTIMIZERS.get(step.optimizer).along?.(step, correlation) ?? null);
+export function outerStepAlong(step: OuterStep, correlation: number | null): number | null {
+  if (correlation === null) return null;
+  const optimizer = OUTER_OPTIMIZERS.get(step.optimizer);
+  return (optimizer.along ?? optimizer.effectiveStepSize)?.call(optimizer, step, correlation) ?? null;
+}

@@ -78,7 +78,7 @@ describe('an abort signal', () => {
 });
 
 it('rejects when a run fails', async () => {
-  const host = serve({ ...irises, name: 'lonely' }, { ...here, port: 0, lan: false, wait: 1 });
+  const host = serve({ ...irises, name: 'lonely' }, { ...here, port: 0, lan: false, idleTimeoutS: 1 });
   await expect(host).rejects.toMatchObject({ code: 'HELIO-5001' });
 });
 

@@ -4,6 +4,9 @@ import path from 'node:path';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { parseRunFile } from '../../src/config/run-file.ts';
 import { openNamedMeter } from '../../src/meters/index.ts';
+import { adam } from '../../src/outer/optimizers/adaptive.ts';
+import { nesterov } from '../../src/outer/optimizers/momentum.ts';
+import { freshFragment, keepsSecond, OUTER_OPTIMIZERS, outerStepAlong } from '../../src/outer/outer-optimizer.ts';
 import { addPluginRules } from '../../src/outer/plugin-rules.ts';
 import { loadPlugins } from '../../src/util/plugins.ts';
 
@@ -56,6 +59,31 @@ describe('an averaging rule of a plug-in', () => {
     const file = plugin('export default { averaging: { other() {} } }');
     expect(() => parseRunFile(naming(file), 'run.yaml')).toThrow('outer.averaging');
     expect(() => parseRunFile(JSON.stringify({ data: 'a.txt', plugins: [file] }), 'run.yaml')).toThrow('plugins');
+  });
+});
+
+describe('an outer optimizer of a plug-in', () => {
+  const RATES = { rate: 0.5, momentum: 0, momentumPeriod: 1, secondMomentum: 0.9, adaptivity: 2 };
+
+  it.each([
+    ['initialSecondMoment', 'effectiveStepSize'],
+    ['secondAtFirst', 'along'],
+  ])('may define %s and %s', async (initial, stepSize) => {
+    const methods = `step() {}, scale: 4, ${initial}: () => 3, ${stepSize}({ rate }) { return this.scale * rate; }`;
+    addPluginRules(await loadPlugins(plugin(`export default { optimizers: { ${initial}: { ${methods} } } }`)));
+    const step = { ...RATES, optimizer: initial };
+    expect(keepsSecond(initial)).toBe(true);
+    expect([...freshFragment(new Float32Array(2), step).second]).toEqual([3, 3]);
+    expect(outerStepAlong(step, 0)).toBe(2);
+  });
+
+  it.each(['effectiveStepSize', 'along'])('may override %s of a built-in optimizer', (method) => {
+    OUTER_OPTIMIZERS.add(method, { ...nesterov, [method]: () => 7 });
+    expect(outerStepAlong({ ...RATES, optimizer: method }, 0)).toBe(7);
+  });
+
+  it('may call the deprecated methods of a built-in optimizer', () => {
+    expect([nesterov.along?.(RATES, 0), adam.secondAtFirst?.(RATES)]).toEqual([0.5, 4]);
   });
 });
 

@@ -41,7 +41,7 @@ class HeliotropeCallback(TrainerCallback):
     def on_step_end(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **parts: Any
     ) -> None:
-        control.should_training_stop = control.should_training_stop or self._island.is_over
+        control.should_training_stop = control.should_training_stop or self._island.should_stop
 
     def on_log(
         self,

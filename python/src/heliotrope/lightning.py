@@ -61,7 +61,7 @@ class HeliotropeCallback(lightning.Callback):
             # Lightning has divided what training_step returned by the number of accumulated batches.
             batches = trainer.accumulate_grad_batches if module.automatic_optimization else 1
             self._island.loss(loss if batches == 1 else loss * batches)
-        trainer.should_stop = trainer.should_stop or self._island.is_over
+        trainer.should_stop = trainer.should_stop or self._island.should_stop
 
     def on_train_end(self, trainer: lightning.Trainer, module: lightning.LightningModule) -> None:
         # A checkpoint may be saved after the end.

@@ -80,7 +80,7 @@ def main() -> None:
             island.loss(loss)
             optimizer.step()
             optimizer.zero_grad()
-            if island.is_over:
+            if island.should_stop:
                 break
             if step == options.stuck_at:
                 time.sleep(3 * options.step_timeout)

@@ -189,7 +189,7 @@ def optimizer_of(model: nn.Module) -> torch.optim.Optimizer:
 def own_loop(model: nn.Module, inputs: torch.Tensor, link: str, **options: Any) -> None:
     optimizer = optimizer_of(model)
     with heliotrope.join(link, model, optimizer, **options) as island:
-        while not island.is_over:
+        while not island.should_stop:
             loss_of(model, inputs).backward()
             optimizer.step()
             optimizer.zero_grad()

@@ -147,7 +147,7 @@ def test_lightning_reports_the_batch_loss_with_gradient_accumulation() -> None:
 
     class Recording(HeliotropeCallback):
         def on_train_start(self, *_: Any) -> None:
-            self._island = SimpleNamespace(loss=lambda loss: shown.append(float(loss)), is_over=False)
+            self._island = SimpleNamespace(loss=lambda loss: shown.append(float(loss)), should_stop=False)
 
         def on_train_end(self, *_: Any) -> None:
             pass

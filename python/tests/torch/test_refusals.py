@@ -39,7 +39,7 @@ def test_without_an_invitation_nothing_happens(monkeypatch: pytest.MonkeyPatch) 
         island.tokens(5)
         island.loss(torch.ones(()))
         assert island.may_train()
-        assert not island.is_over
+        assert not island.should_stop
         assert island.state_dict() == {}
 
 

@@ -139,7 +139,7 @@ def test_loop_of_accelerate_with_two_optimizers(tmp_path: Path, host: Host) -> N
         host.link, prepared, [muon, adamw], name="studio", state=tmp_path / "home", quiet=True
     ) as island:
         steps = 0
-        while not island.is_over:
+        while not island.should_stop:
             ids = torch.randint(0, 32, (64,))
             loss = F.cross_entropy(prepared(ids), (ids * 3) % 32)
             accelerator.backward(loss)

@@ -16,8 +16,9 @@ import { ownNumbers } from '../../island/node/federation/question-data.ts';
 import { type RunOffer, readModel, readTerms } from '../../island/node/federation/read-terms.ts';
 import { BaseFiles } from '../../island/node/storage/base-file.ts';
 import { writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
-import { type AnalyticsJob, isQuestion } from '../../protocol/run-file/job.ts';
+import type { AnalyticsJob } from '../../protocol/run-file/job.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { auditHtml } from '../../report/audit-html.ts';
 import { columnLines } from '../../report/column-text.ts';
 import { contractLines } from '../../report/contract-text.ts';
@@ -188,7 +189,7 @@ async function dryRunWith({ sink }: BaseFiles, options: DryRunOptions, context: 
   const identity = await previewIdentity(options, context);
   const offer = await readModel(identity, { ...previewConnection(options, identity.say), sink }, stopSignal());
   if (offer === undefined) return 130;
-  if (isQuestion(offer.job))
+  if (runKindOf(offer.job).name === 'analytics')
     throw new HelioError(
       'HELIO-1006',
       'This run is a federated query and trains no model.',
@@ -263,7 +264,9 @@ export async function review(options: ReviewOptions, context: CommandContext): P
 async function checkOwnData(offer: RunOffer, { data, state }: ReviewOptions, context: CommandContext): Promise<object> {
   const files = data!.map((file) => path.resolve(file));
   const { job } = offer;
-  if (isQuestion(job)) return previewAnswer(job, files, answeredIn(state ?? stateFolder(context.environment)), context);
+  const kind = runKindOf(job);
+  if (kind.name === 'analytics')
+    return previewAnswer(kind.job, files, answeredIn(state ?? stateFolder(context.environment)), context);
   const preparation = JSON.parse(offer.preparation) as Preparation;
   // Text has no columns.
   if (preparation.kind === 'text') return {};

@@ -3,7 +3,7 @@ import { packWhole, streamUpdate } from '../../outer/encoded-fragment.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { statisticsOffset } from '../../outer/fragments/statistics.ts';
 import { stepFragment } from '../../outer/merge.ts';
-import { OUTER_OPTIMIZERS, type OuterStep, outerStep } from '../../outer/outer-optimizer.ts';
+import { initialSecondMomentOf, OUTER_OPTIMIZERS, type OuterStep, outerStep } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole } from '../../outer/settings.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import {
@@ -49,7 +49,8 @@ export class GlobalState {
 
   constructor(layout: Fragment, settings: GlobalSettings, steps: number, cold: ColdStorage) {
     const { elements } = layout;
-    const { secondAtFirst, elementwise } = OUTER_OPTIMIZERS.get(settings.optimizer);
+    const { elementwise } = OUTER_OPTIMIZERS.get(settings.optimizer);
+    const initialSecondMoment = initialSecondMomentOf(settings.optimizer);
     const stepsInPieces = elementwise === true && statisticsOffset(layout) === elements;
     const forOptimizer = (): Floats => (stepsInPieces ? cold(elements) : new Float32Array(elements));
     this.layout = layout;
@@ -58,8 +59,8 @@ export class GlobalState {
     this.#down = sendsWhole(settings) ? undefined : codecFor(settings.downCodec, layout);
     this.parameters = new Float32Array(elements);
     this.velocity = forOptimizer();
-    this.second = secondAtFirst === undefined ? EMPTY : forOptimizer();
-    const first = secondAtFirst?.(settings) ?? 0;
+    this.second = initialSecondMoment === undefined ? EMPTY : forOptimizer();
+    const first = initialSecondMoment?.(settings) ?? 0;
     if (first !== 0) updatePieces(this.second, (piece) => piece.fill(first));
     this.tail = settings.tailAverage > 0 ? cold(elements) : EMPTY;
     this.residual = this.#down === undefined ? EMPTY : cold(elements);

@@ -1,18 +1,18 @@
-import type { GlobalFragment, Optimizer, Rates, Target } from './optimizer.ts';
+import { type GlobalFragment, type Optimizer, type Rates, type Target, withDeprecatedNames } from './optimizer.ts';
 
 /** v ← μv + Δ, then θ ← θ − η(Δ + μv), as `torch.optim.SGD` with `nesterov=True` and no dampening (DiLoCo, arXiv 2311.08105, algorithm 1). μ = 0, η = 1 is FedAvg. */
-export const nesterov: Optimizer = {
+export const nesterov: Optimizer = withDeprecatedNames({
   elementwise: true,
   step: (current, delta, rates, into) => withMomentum(current, delta, rates, into, true),
-  along: ({ rate, momentum }, correlation) => rate * (1 + momentum / (1 - momentum * correlation)),
-};
+  effectiveStepSize: ({ rate, momentum }, correlation) => rate * (1 + momentum / (1 - momentum * correlation)),
+});
 
 /** v ← μv + Δ, then θ ← θ − ηv: FedAvgM (Hsu et al., arXiv 1909.06335, section 4). */
-export const momentum: Optimizer = {
+export const momentum: Optimizer = withDeprecatedNames({
   elementwise: true,
   step: (current, delta, rates, into) => withMomentum(current, delta, rates, into, false),
-  along: ({ rate, momentum: share }, correlation) => rate / (1 - share * correlation),
-};
+  effectiveStepSize: ({ rate, momentum: share }, correlation) => rate / (1 - share * correlation),
+});
 
 function withMomentum(
   { parameters, velocity }: GlobalFragment,

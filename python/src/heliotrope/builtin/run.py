@@ -67,7 +67,7 @@ def run_island(request: Request) -> str:
     )
     counter = ReportedTokens()
     with Island(Parts(options, name, loop, ranks, counter, ())) as island:
-        while not island.is_over:
+        while not island.should_stop:
             result = loop.trainer.step()
             # Every rank has the token count of the whole batch, so only rank 0 reports it.
             if ranks.is_first:

@@ -40,13 +40,14 @@ def join(
     evaluate: Measure | None = None,
     site: str | Path | None = None,
     state: str | Path | None = None,
-    patience_s: float = 3600.0,
+    reconnect_timeout_s: float | None = None,
     step_timeout_s: float = 1800.0,
     local_statistics: bool = False,
     trainable_later: Sequence[str] = (),
     merged_buffers: Sequence[str] = (),
     local_buffers: Sequence[str] = (),
     quiet: bool = False,
+    patience_s: float | None = None,
 ) -> Island:
     """Join a run from a PyTorch training loop. Use the result as a context manager.
 
@@ -58,7 +59,7 @@ def join(
                 model(**batch).loss.backward()
                 optimizer.step()
                 optimizer.zero_grad()
-                if island.is_over:
+                if island.should_stop:
                     break
 
     :param link: invitation link; None reads HELIOTROPE_INVITATION. Without a link, the script trains alone.
@@ -73,7 +74,7 @@ def join(
     :param site: site file with the owner's energy policy
     :param state: folder for the island's key and receipts; defaults to HELIOTROPE_STATE, then the user's
         state folder
-    :param patience_s: how long to retry an unreachable coordinator
+    :param reconnect_timeout_s: how long to retry an unreachable coordinator; defaults to one hour
     :param step_timeout_s: timeout for one training step, on every rank
     :param local_statistics: keep batch norm running statistics local instead of averaging them across islands
     :param trainable_later: frozen parameters that will be unfrozen, and so are exchanged from the start. Each
@@ -81,8 +82,10 @@ def join(
     :param merged_buffers: other buffers that training changes, to average across islands
     :param local_buffers: buffers that may differ between islands; the saved model has their initial values
     :param quiet: print only errors
+    :param patience_s: deprecated name of `reconnect_timeout_s`
     :raises HelioError: if the model or optimizer is unsupported, or the run cannot be joined
     """
+    timeout_s = _reconnect_timeout_s(reconnect_timeout_s, patience_s)
     invitation = link or os.environ.get("HELIOTROPE_INVITATION")
     if not invitation:
         return Island(None)
@@ -109,7 +112,7 @@ def join(
         threads=torch.get_num_threads(),
         device=device,
         host="process" if ranks.size == 1 else "cluster",
-        patience_s=patience_s,
+        patience_s=timeout_s,
         step_timeout_s=step_timeout_s,
         site=None if site is None else Path(site),
         quiet=quiet,
@@ -117,6 +120,18 @@ def join(
     )
     loop = UserLoop(model, named, optimizers, ranks, evaluate, model_state)
     return Island(Parts(options, island, loop, ranks, TokenCounter(model, tokens), optimizers))
+
+
+def _reconnect_timeout_s(standard: float | None, deprecated: float | None) -> float:
+    if standard is None:
+        return 3600.0 if deprecated is None else deprecated
+    if deprecated is not None:
+        raise HelioError(
+            "HELIO-1006",
+            "reconnect_timeout_s and patience_s are both given.",
+            "Remove patience_s, which is deprecated.",
+        )
+    return standard
 
 
 class Counter(Protocol):
@@ -193,7 +208,7 @@ class Island:
         return self._is_in_run
 
     @property
-    def is_over(self) -> bool:
+    def should_stop(self) -> bool:
         """Whether the run needs no more steps from this island.
 
         The model then holds the run's final parameters or, with `strategy: async`, the latest that it
@@ -207,10 +222,20 @@ class Island:
         return self._ending
 
     @property
-    def place(self) -> int:
+    def global_step(self) -> int:
         """The run's current step as this island knows it. Available on rank 0 only."""
         process = None if self._parts is None else self._parts.process
         return 0 if process is None else process.place
+
+    @property
+    def is_over(self) -> bool:
+        """Deprecated name of `should_stop`."""
+        return self.should_stop
+
+    @property
+    def place(self) -> int:
+        """Deprecated name of `global_step`."""
+        return self.global_step
 
     def tokens(self, count: int) -> None:
         """Report the tokens (or examples) of the current step. This turns off automatic counting."""

@@ -272,7 +272,7 @@ export class RunSupervisor {
     life.pause();
     await this.#sessionEnded;
     // The coordinator has closed, so emit the phase record here for clients that are watching.
-    const reason = `islands are waiting. To resume: \`heliotrope run resume ${this.run}\``;
+    const reason = `islands are waiting. To resume: \`heliotrope runs resume ${this.run}\``;
     this.#options.emit(this.run, {
       kind: 'record',
       record: { kind: 'phase', phase: 'paused', reason, atS: source.atS },
@@ -307,7 +307,7 @@ export class RunSupervisor {
         : new HelioError(
             'HELIO-5003',
             `${this.run} failed with an unexpected error (${String(cause).slice(0, 500)}).`,
-            `Resume from the last committed state with \`heliotrope run resume ${this.run}\`, and report this error with the host's log.`,
+            `Resume from the last committed state with \`heliotrope runs resume ${this.run}\`, and report this error with the host's log.`,
             { cause },
           );
     this.#concluded.reject(cause);
@@ -324,5 +324,5 @@ const alreadyRunningError = (run: string): HelioError =>
   new HelioError(
     'HELIO-1005',
     `The run ${run} is already running.`,
-    `Stop or pause it first: \`heliotrope run stop ${run}\`.`,
+    `Stop or pause it first: \`heliotrope runs stop ${run}\`.`,
   );

@@ -16,7 +16,7 @@ import type { Finding } from '../doctor/finding.ts';
 
 /** A typical intercontinental round-trip time. */
 const ROUND_TRIP_S = 0.08;
-/** Measured share of a TCP send buffer that holds in-flight data (`npm run bench planet -- --only links`). */
+/** Measured share of a TCP send buffer that holds in-flight data (`npm run bench network -- --only links`). */
 const IN_FLIGHT_SHARE = 0.6;
 const ENOUGH_BITS_PER_S = 1e9;
 

@@ -9,7 +9,8 @@ import { codecFor } from '../../src/outer/codecs/index.ts';
 import type { CodecName } from '../../src/protocol/codec-names.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import { FRAGMENT, hosted, RUN } from '../../test/coordinator/hosted.ts';
-import { type Figure, median, publish } from '../common/figures.ts';
+import { type Figure, median } from '../common/figures.ts';
+import { type BenchOptions, runSections } from '../common/sections.ts';
 import { aggregationOf, contribution } from './aggregate.ts';
 import { large } from './large.ts';
 import { strangerCost } from './stranger-cost.ts';
@@ -23,32 +24,10 @@ const here = (name: string): string => path.join(import.meta.dirname, name);
 const MAIN = path.resolve(import.meta.dirname, '../../src/cli/main.ts');
 const run = promisify(execFile);
 
-interface Options {
-  readonly short: boolean;
-  readonly json: string | undefined;
-  readonly only: readonly string[];
-}
-
-export async function coordinator({ short, json, only }: Options): Promise<boolean> {
-  const startedAt = new Date();
-  const figures: Figure[] = [];
-  const parts: Readonly<Record<string, (short: boolean) => Promise<readonly Figure[]>>> = {
-    sums,
-    memory,
-    idle,
-    join,
-    step,
-    large,
-    strangers: strangerCost,
-    training,
-  };
-  for (const [name, measure] of Object.entries(parts)) {
-    if (only.length > 0 && !only.includes(name)) continue;
-    console.error(`${name} …`);
-    figures.push(...(await measure(short)));
-  }
-  publish('coordinator', startedAt, figures, json);
-  return true;
+export function coordinator(options: BenchOptions): Promise<boolean> {
+  const parts = { sums, memory, idle, join, step, large, strangers: strangerCost, training };
+  const sections = Object.entries(parts).map(([id, measure]) => ({ id, figures: () => measure(options.short) }));
+  return runSections('coordinator', sections, options);
 }
 
 /** Aggregation throughput relative to a memory copy of the same float32 values, measured interleaved. */

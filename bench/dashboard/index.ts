@@ -21,6 +21,7 @@ import { Grants } from '../../src/host/auth/grants.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { EndedRuns } from '../../src/run/views/ended-runs.ts';
 import { type Figure, median, publish } from '../common/figures.ts';
+import type { BenchOptions } from '../common/sections.ts';
 import { pages } from './pages.ts';
 
 /** Dashboard for a one-week run with 10,000 islands: disk usage, API latency and page performance. */
@@ -30,7 +31,7 @@ const WEEK_S = 7 * 86_400;
 const STEPS = 1_000_000;
 const ISLANDS = 10_000;
 
-export async function dashboard({ short, json }: { readonly short: boolean; readonly json: string | undefined }) {
+export async function dashboard({ short, json }: BenchOptions) {
   const startedAt = new Date();
   const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-week-'));
   try {

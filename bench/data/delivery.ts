@@ -10,6 +10,7 @@ import { DeliveredShards } from '../../src/run/data/delivered-shards.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 import { hosted, Puppet } from '../../test/coordinator/hosted.ts';
 import { type Figure, publish } from '../common/figures.ts';
+import type { BenchOptions } from '../common/sections.ts';
 import { type Link, ThrottledLink } from '../common/throttle.ts';
 
 const ISLANDS = 4;
@@ -17,13 +18,7 @@ const HOME: Link = { bitsPerS: 20e6, roundTripMs: 80, loss: 0 };
 const FOREVER_MS = 3_600_000;
 
 /** Data delivery to an island: bytes downloaded and time to first batch, over loopback and over a home link. */
-export async function delivery({
-  short,
-  json,
-}: {
-  readonly short: boolean;
-  readonly json: string | undefined;
-}): Promise<boolean> {
+export async function delivery({ short, json }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
   const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-delivery-'));
   const megabytes = short ? 5 : 100;

@@ -4,16 +4,11 @@ import { trainBpe } from '../../src/data/bpe-training.ts';
 import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { type Figure, median, publish } from '../common/figures.ts';
+import type { BenchOptions } from '../common/sections.ts';
 import { tableFigures } from './table-reading.ts';
 
 /** Throughput of tokenizer training and encoding on six novels, and of table parsing. */
-export async function data({
-  short,
-  json,
-}: {
-  readonly short: boolean;
-  readonly json: string | undefined;
-}): Promise<boolean> {
+export async function data({ short, json }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
   const folder = path.resolve(import.meta.dirname, '../../data/austen');
   const documents = [...openDocuments(['*.txt'], folder).documents()];

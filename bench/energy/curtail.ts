@@ -3,8 +3,8 @@ import { zoneOf } from '../../src/energy/grid/zones.ts';
 import { type IslandEnergyOutlook, planRun } from '../../src/energy/schedule/run-plan.ts';
 import { HOUR_MS, type Series, valueAt } from '../../src/energy/series.ts';
 import type { Figure } from '../common/figures.ts';
+import type { Section } from '../common/sections.ts';
 import { type Losses, lossesOf } from './curtail-training.ts';
-import type { Section } from './section.ts';
 import { FORECAST_ERRORS, forecastFrom } from './simulation/forecast.ts';
 
 /**

@@ -1,8 +1,8 @@
 import { type Fleet, YEAR_HOURS } from '../../src/energy/simulate/fleet.ts';
 import { seeded } from '../../test/energy/schedule/islands.ts';
 import type { Figure } from '../common/figures.ts';
+import type { Section } from '../common/sections.ts';
 import { readRealTraces } from './real-traces.ts';
-import type { Section } from './section.ts';
 import { drawFleet, type RealTraces } from './simulation/draw-fleet.ts';
 import { leastPossibleG } from './simulation/foresight.ts';
 import { planned } from './simulation/planned.ts';

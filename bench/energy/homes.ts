@@ -11,7 +11,7 @@ import {
   type Setting,
 } from '../../test/energy/home/citylearn.ts';
 import type { Figure } from '../common/figures.ts';
-import type { Options, Section } from './section.ts';
+import type { BenchOptions, Section } from '../common/sections.ts';
 
 /** Emissions of a machine in real homes (requires `--data`), and the run time of simulating a year of homes. */
 export const homes: Section = {
@@ -25,7 +25,7 @@ const RULE_DESCRIPTIONS: Readonly<Record<Rule, string>> = {
   hysteresis: 'on solar surplus or battery: on above 60 % charge, off below 30 %',
 };
 
-function inRealHomes({ data }: Options): readonly Figure[] {
+function inRealHomes({ data }: BenchOptions): readonly Figure[] {
   if (data === undefined) {
     console.error(
       "homes: real homes require --data FOLDER containing citylearn2022/; measuring only the simulation's run time.",
@@ -66,7 +66,7 @@ function compareWithReference(city: City, setting: Setting, rule: Rule): readonl
 const STEPS = 365 * 96;
 
 /** Run time of simulating homes for a year in 15-minute steps, with and without the compute load. */
-function cost({ short }: Options): Figure {
+function cost({ short }: BenchOptions): Figure {
   const count = short ? 50 : 1000;
   const { home } = SETTINGS[0]!;
   const step = emptyStep(0.25);

@@ -4,7 +4,7 @@ import type { PlanJob } from '../../src/energy/schedule/types.ts';
 import { HOUR_MS } from '../../src/energy/series.ts';
 import { randomIslands, reachOf, seeded } from '../../test/energy/schedule/islands.ts';
 import { type Figure, median } from '../common/figures.ts';
-import type { Section } from './section.ts';
+import type { Section } from '../common/sections.ts';
 import { planBattery } from './solvers/battery.ts';
 import type { LpSolver } from './solvers/lp-solver.ts';
 import { loadHighs, planMilp } from './solvers/milp.ts';

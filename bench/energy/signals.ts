@@ -15,7 +15,7 @@ import { readSiteFile } from '../../src/provider/site-file.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import { seeded } from '../../test/energy/schedule/islands.ts';
 import { type Figure, median } from '../common/figures.ts';
-import type { Section } from './section.ts';
+import type { Section } from '../common/sections.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const EVENTS = 200;

@@ -5,7 +5,7 @@ import { clearSkyWeather, plantPower, solarPlant, sunPosition, sunTimes } from '
 import { DENVER, readHours, SYSTEM, scoresOf } from '../../test/energy/sun/pvwatts.ts';
 import { angleBetweenDeg, readThinnedYear, reference } from '../../test/energy/sun/reference.ts';
 import { type Figure, median } from '../common/figures.ts';
-import type { Options, Section } from './section.ts';
+import type { BenchOptions, Section } from '../common/sections.ts';
 
 /** Accuracy of the solar position and PV models against NREL's SPA, ERFA and PVWatts, and their run time. */
 export const sun: Section = {
@@ -63,7 +63,7 @@ function positions(): readonly Figure[] {
   ];
 }
 
-function compareWithPvwatts({ data }: Options): readonly Figure[] {
+function compareWithPvwatts({ data }: BenchOptions): readonly Figure[] {
   const file = data === undefined ? undefined : path.join(data, 'pvlib/pvwatts_8760_rackmount.csv');
   const whole = file !== undefined && existsSync(file);
   if (file !== undefined && !whole) console.error(`${file} not found; using the excerpt in test/fixtures.`);

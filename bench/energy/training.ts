@@ -6,7 +6,7 @@ import { parse, stringify } from 'yaml';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import type { Figure } from '../common/figures.ts';
-import type { Section } from './section.ts';
+import type { Section } from '../common/sections.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const TOKENS = 1_500_000;

@@ -5,7 +5,7 @@ import { uniform } from '../../src/simulate/core/random.ts';
 import { cloudFactor } from '../../src/simulate/homes/clouds.ts';
 import { liveIn, noisyHousehold, type Outcome } from '../../test/energy/policy/hidden-curtailment.ts';
 import type { Figure } from '../common/figures.ts';
-import type { Section } from './section.ts';
+import type { Section } from '../common/sections.ts';
 
 const DAY_MS = 24 * 3_600_000;
 const SEED = 5;

@@ -1,6 +1,7 @@
 import { draw, type SamplingOptions } from '../../src/ml/inference/sampling.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { type Figure, median, publish } from '../common/figures.ts';
+import type { BenchOptions } from '../common/sections.ts';
 
 /** `npm run bench sampling`: CPU time of sampling the next token from the logits, excluding the forward pass. */
 
@@ -15,7 +16,7 @@ const METHODS: Readonly<Record<string, SamplingOptions>> = {
 /** Standard deviation of the logits for a flat and a peaked distribution. */
 const SPREADS = { unsure: 0.5, sure: 4 } as const;
 
-export async function sampling({ short, json }: { readonly short: boolean; readonly json: string | undefined }) {
+export async function sampling({ short, json }: BenchOptions) {
   const startedAt = new Date();
   const figures: Figure[] = [];
   for (const [name, spread] of Object.entries(SPREADS)) {

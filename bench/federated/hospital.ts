@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Summary } from '../../src/report/summary.ts';
 import { type Figure, publish } from '../common/figures.ts';
+import type { BenchOptions } from '../common/sections.ts';
 import { dealPatients, type Hospital, type Shared } from './patients.ts';
 import { federate, heliotrope } from './processes.ts';
 
@@ -25,15 +26,8 @@ interface Score {
   readonly patients: number;
 }
 
-interface Options {
-  readonly short: boolean;
-  readonly json: string | undefined;
-  /** Seeds of the data splits to run; all if empty. */
-  readonly only: readonly string[];
-}
-
-/** Four hospitals: test accuracy of local training, federated training and training on pooled data. */
-export async function hospital({ short, json, only }: Options): Promise<boolean> {
+/** Four hospitals: test accuracy of local training, federated training and training on pooled data. `--only` takes split seeds. */
+export async function hospital({ short, json, only }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
   const scores = new Map<string, Map<string, Score>>();
   const splits = Array.from({ length: short ? 1 : SPLITS }, (_, i) => i + 1);

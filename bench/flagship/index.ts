@@ -18,6 +18,7 @@ import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { commitOf } from '../common/figure-cache.ts';
 import { publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
+import type { BenchOptions } from '../common/sections.ts';
 import { type BaselineSettings, FIRST_RATE, hasPeft, mergeBaseline, searchRate, trainBaseline } from './baseline.ts';
 import { trainIslands } from './islands.ts';
 import { costFigures, qualityFigures } from './report.ts';
@@ -42,7 +43,7 @@ interface Example {
   readonly tasks: readonly string[];
 }
 
-export async function flagship({ short, json }: { readonly short: boolean; readonly json: string | undefined }) {
+export async function flagship({ short, json }: BenchOptions) {
   const startedAt = new Date();
   const python = findPyTorch();
   if (python === undefined || !hasPeft(python)) {

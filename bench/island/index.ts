@@ -5,7 +5,7 @@ import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { fastestCpuPrecision } from '../common/cpu-precision.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
-import { chosen } from '../common/sections.ts';
+import { type BenchOptions, chosen } from '../common/sections.ts';
 import { hasGpu, runBaseline } from './baseline.ts';
 import type { Measurement } from './measurement.ts';
 import { compareQuantizations } from './quantization.ts';
@@ -50,11 +50,7 @@ const LENGTHS = {
   gpu: { rounds: 3, innerSteps: { lora: 30, full: 30 }, baseline: { rounds: 3, steps: 30 }, heldOutTokens: 8_192 },
 } as const satisfies Record<string, Length>;
 
-export async function island(options: {
-  readonly short: boolean;
-  readonly json: string | undefined;
-  readonly only: readonly string[];
-}): Promise<boolean> {
+export async function island(options: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
   const sections = chosen([...SECTIONS, { id: 'quantization' } as const], options.only);
   if (sections === undefined) return false;

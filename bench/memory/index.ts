@@ -4,10 +4,11 @@ import path from 'node:path';
 import { FigureCache } from '../common/figure-cache.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
+import { type BenchOptions, chosen } from '../common/sections.ts';
 import { type SizeCase, walk } from './workflow.ts';
 
 /**
- * `npm run bench sizes`: peak memory with base models from the Hugging Face Hub, through training, stop and resume
+ * `npm run bench memory`: peak memory with base models from the Hugging Face Hub, through training, stop and resume
  * and export. Without `--short` it also checks `sample`, `eval`, the dry run's estimates, that a resumed run is
  * bit-identical, and that other tools read the exports. Select a case with `--only 135m`, `--only 360m-lora`, …; an
  * interrupted benchmark resumes at the next case. 1.7b-lora needs 20 GB of disk.
@@ -39,35 +40,29 @@ const CASES: Readonly<Record<string, SizeCase>> = {
 };
 const SHORT = ['135m', '135m-pytorch', '360m-lora', '1.7b-lora'];
 
-export async function sizes({
-  short,
-  json,
-  only,
-}: {
-  readonly short: boolean;
-  readonly json: string | undefined;
-  readonly only: readonly string[];
-}): Promise<boolean> {
+export async function memory({ short, json, only }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
-  const names = only.length > 0 ? only : short ? SHORT : Object.keys(CASES);
-  const unknown = names.find((name) => !Object.hasOwn(CASES, name));
-  if (unknown !== undefined) {
-    console.error(`Unknown model ${unknown}: --only takes ${Object.keys(CASES).join(', ')}.`);
-    return false;
-  }
+  const cases = chosen(
+    Object.keys(CASES).map((id) => ({ id })),
+    short && only.length === 0 ? SHORT : only,
+  );
+  if (cases === undefined) return false;
+  const names = cases.map(({ id }) => id);
   const python = names.some((name) => CASES[name]!.engine === 'pytorch') ? findPyTorch() : undefined;
   if (python !== undefined) process.env.HELIOTROPE_PYTHON = python;
   const measurable = names.filter((name) => CASES[name]!.engine !== 'pytorch' || python !== undefined);
-  const cache = new FigureCache(path.join(import.meta.dirname, `../../runs/bench/sizes${short ? '-short' : ''}.jsonl`));
+  const cache = new FigureCache(
+    path.join(import.meta.dirname, `../../runs/bench/memory${short ? '-short' : ''}.jsonl`),
+  );
   const figures: Figure[] = [];
   for (const name of measurable) figures.push(...(await cache.of(name, () => measure(name, short))));
-  publish('sizes', startedAt, figures, json);
+  publish('memory', startedAt, figures, json);
   if (measurable.length < names.length) console.error('The PyTorch cases were skipped. Install it: npm run pytorch');
   return measurable.length === names.length;
 }
 
 async function measure(name: string, short: boolean): Promise<readonly Figure[]> {
-  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-sizes-'));
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-memory-'));
   try {
     return await walk(folder, name, CASES[name]!, short);
   } finally {

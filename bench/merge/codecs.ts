@@ -4,6 +4,7 @@ import { encodedBytes, encodeInto, readNumbers } from '../../src/outer/codecs/nu
 import type { Fragment } from '../../src/outer/fragments/fragments.ts';
 import { type CodecName, NUMBER_CODECS, type NumberCodecName } from '../../src/protocol/codec-names.ts';
 import { type Figure, median, publish } from '../common/figures.ts';
+import type { BenchOptions } from '../common/sections.ts';
 
 /** Codec throughput in float32 bytes per second, relative to a memory copy. These are the target ratios. */
 
@@ -27,13 +28,7 @@ const fragment: Fragment = {
 };
 const COMPOUND: readonly CodecName[] = ['top-1/64+int4', 'low-rank-8+int4'];
 
-export async function codecs({
-  short,
-  json,
-}: {
-  readonly short: boolean;
-  readonly json: string | undefined;
-}): Promise<boolean> {
+export async function codecs({ short, json }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
   const rounds = short ? 5 : 9;
   const numbers = measuredNumbers();

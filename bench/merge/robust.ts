@@ -1,6 +1,7 @@
 import { AVERAGINGS } from '../../src/outer/average.ts';
 import { federate } from '../../test/outer/attackers.ts';
 import { type Figure, publish } from '../common/figures.ts';
+import type { BenchOptions } from '../common/sections.ts';
 
 const ATTACKS = ['sign-flip', 'scaling', 'noise', 'label-flip'] as const;
 const [ISLANDS, ATTACKERS] = [12, 3];
@@ -11,7 +12,7 @@ const UNBOUNDED = 1e9;
  * Every averaging rule against every attack by a quarter of the islands: held-out loss relative to a run without
  * attackers.
  */
-export async function robust({ json }: { readonly json: string | undefined }): Promise<boolean> {
+export async function robust({ json }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
   const undisturbed = federate({ normBound: UNBOUNDED }, 'none', 0, ISLANDS);
   const figures = ATTACKS.flatMap((attack) => [

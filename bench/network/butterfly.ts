@@ -3,8 +3,8 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Topology } from '../../src/outer/settings.ts';
 import { type Figure, median } from '../common/figures.ts';
+import type { Section } from '../common/sections.ts';
 import { simulatedMergeS } from './butterfly-simulated.ts';
-import type { Section } from './section.ts';
 import { openSwitched, type Switched } from './switched.ts';
 
 /**

@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import { topTenthShare } from '../../src/report/simulation-text.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import type { Figure } from '../common/figures.ts';
-import type { Section } from './section.ts';
+import type { Section } from '../common/sections.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const WORLD = path.join(ROOT, 'examples/worlds/planet.yaml');

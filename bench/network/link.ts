@@ -1,6 +1,6 @@
 import { type Figure, median, publish } from '../common/figures.ts';
 import { computingShare, realRun, smallRun } from '../common/real-run.ts';
-import { chosen } from '../common/sections.ts';
+import { type BenchOptions, chosen } from '../common/sections.ts';
 import { type Link, WINDOW_MS } from '../common/throttle.ts';
 
 /**
@@ -51,16 +51,7 @@ const SETUPS = [
   { id: 'every-step', steps: 24, outer: { strategy: 'fedavg', innerSteps: 1 } },
 ] as const;
 
-export async function link({
-  short,
-  json,
-  only,
-}: {
-  readonly short: boolean;
-  readonly json: string | undefined;
-  /** Setups to run; all if empty. */
-  readonly only: readonly string[];
-}): Promise<boolean> {
+export async function link({ short, json, only }: BenchOptions): Promise<boolean> {
   const setups = chosen(SETUPS, only);
   if (setups === undefined) return false;
   const startedAt = new Date();

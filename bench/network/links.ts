@@ -7,8 +7,8 @@ import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import type { Figure } from '../common/figures.ts';
 import { computingShare, spansIn } from '../common/real-run.ts';
+import type { Section } from '../common/sections.ts';
 import { type Line, openLines, type Place } from './lines.ts';
-import type { Section } from './section.ts';
 import { streamFigures } from './streams.ts';
 
 /** Compute utilization of real processes over emulated transoceanic and residential links. */

@@ -1,7 +1,7 @@
 import { describe as worldOf } from '../../src/api/simulate.ts';
 import { simulateWorld } from '../../src/simulate/simulation.ts';
 import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
-import type { Section } from './section.ts';
+import type { Section } from '../common/sections.ts';
 
 const RUN = { parameters: 135e6, steps: 1_000, tokensPerStep: 1_000 };
 const GOOD = { name: 'good', count: 7, tokensPerS: 1_000, uplinkMbitPerS: 20, downlinkMbitPerS: 100 };
@@ -22,8 +22,8 @@ const CASES: Readonly<Record<string, Parameters<typeof simulateOneSlowLink>>> = 
 };
 
 /** Simulates one slow link among fast ones. */
-export const oneThin: Section = {
-  id: 'one-thin',
+export const oneSlowLink: Section = {
+  id: 'one-slow-link',
   figures: async () =>
     Object.entries(CASES).map(([id, given]) => {
       const { times, timesWithStart, trained, merged } = simulateOneSlowLink(...given);

@@ -5,7 +5,7 @@ import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import { parseWorld, type WorldFile, type WorldGroup } from '../../src/simulate/world-file.ts';
 import type { Figure } from '../common/figures.ts';
-import type { Section } from './section.ts';
+import type { Section } from '../common/sections.ts';
 
 const WORLDS = path.resolve(import.meta.dirname, '../../examples/worlds');
 

@@ -1,15 +1,15 @@
 import path from 'node:path';
 import type { Figure } from '../common/figures.ts';
+import type { Section } from '../common/sections.ts';
 import { Results, runTrials } from '../quality/pool.ts';
 import type { Trial, TrialResult } from '../quality/trial.ts';
 import { auto } from '../quality/trials.ts';
-import type { Section } from './section.ts';
 
 const STEPS = 200;
 const ISLANDS = 8;
 /** Islands per relay, which gives two regions. */
 const REGION = 4;
-/** The default H, and four times that. */
+/** The default H with int4 updates, and four times that. */
 const [SHORT, LONG] = [10, 40];
 
 interface Variant {
@@ -43,7 +43,7 @@ export const regions: Section = {
   id: 'regions',
   figures: async ({ short }) => {
     const seeds = short ? [1] : [1, 2, 3];
-    const results = new Results(path.resolve(import.meta.dirname, '../../runs/planet/regions.jsonl'));
+    const results = new Results(path.resolve(import.meta.dirname, '../../runs/network/regions.jsonl'));
     const trials = VARIANTS.flatMap(({ trial }) => seeds.map((seed) => ({ ...trial, seed })));
     const pending = trials.filter((trial) => results.of(trial) === undefined);
     await runTrials(pending, (trial, outcome) => {

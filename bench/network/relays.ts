@@ -8,8 +8,8 @@ import { chooseSettings } from '../../src/outer/strategies.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { simulateWorld } from '../../src/simulate/simulation.ts';
 import type { Figure } from '../common/figures.ts';
+import type { Section } from '../common/sections.ts';
 import { CountedPort } from './counted-port.ts';
-import type { Section } from './section.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const MAIN = path.join(ROOT, 'src/cli/main.ts');

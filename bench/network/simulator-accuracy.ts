@@ -1,9 +1,9 @@
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { type Figure, median } from '../common/figures.ts';
 import { realRun, smallRun } from '../common/real-run.ts';
+import type { Section } from '../common/sections.ts';
 import type { Link } from '../common/throttle.ts';
 import { predict, type RunProfile, runProfileOf } from './prediction.ts';
-import type { Section } from './section.ts';
 
 export const INT4 = { upCodec: 'int4', downCodec: 'int4' } as const;
 /** A home link, slow enough that bandwidth rather than CPU load dominates an exchange. */
@@ -27,8 +27,8 @@ const SETUPS: readonly Setup[] = [
 const MAX_ERROR = 0.05;
 
 /** Simulator accuracy: compares small real runs with their simulations. */
-export const right: Section = {
-  id: 'right',
+export const simulatorAccuracy: Section = {
+  id: 'simulator-accuracy',
   figures: async ({ short }) => {
     const figures: Figure[] = [];
     for (const setup of SETUPS) {
@@ -50,7 +50,7 @@ export async function compare({ steps, outer }: Setup): Promise<Compared> {
   const links = [HOME, HOME];
   const file = smallRun(steps, outer);
   const run = await realRun(file, links);
-  const job = resolveJob(parseRunFile(JSON.stringify({ ...file, islands: links.length }), 'right'), 'right');
+  const job = resolveJob(parseRunFile(JSON.stringify({ ...file, islands: links.length }), 'accuracy'), 'accuracy');
   const { parameters } = run.summary;
   const tokensPerStep = job.batch * job.context;
   return {

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import type { Figure } from '../common/figures.ts';
-import type { Section } from './section.ts';
+import type { Section } from '../common/sections.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const WORLDS = path.join(ROOT, 'examples/worlds');

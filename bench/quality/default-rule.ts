@@ -4,7 +4,7 @@ import { auto, byDefault, changed, muon, together } from './trials.ts';
 
 /** Experiments behind the defaults for a run file without `inner` and `outer` (docs/design/decisions.md). */
 
-type Shape = readonly [model: SizeName, steps: number, islands: number, batch?: number];
+type Shape = readonly [model: SizeName, steps: number, islands: number];
 type Unseeded = Omit<Trial, 'seed'>;
 
 const withInner = (trial: Unseeded, inner: object): Unseeded => ({ ...trial, inner: { ...trial.inner, ...inner } });
@@ -14,53 +14,44 @@ const decay = (matrix: number) => ({ weightDecay: { matrix, embedding: 0 } });
  * The data-parallel baseline gets the islands' inner optimizer and weight averaging, with its own tuned learning rate
  * and momentum.
  */
-function parallel([model, steps, islands, batch]: Shape) {
+function parallel([model, steps, islands]: Shape) {
   const { inner, outer } = byDefault(model, steps, islands);
   const { tailAverage = 0, innerSteps = 1 } = outer;
   const trial = { ...together(model, steps, islands), outer: tailAverage > 0 ? { tailAverage, innerSteps } : {} };
-  if (batch !== undefined) return { ...trial, batch, inner: tunedOnGpu(steps, islands) };
-  const [rate, matrix] = tunedOnCpu(steps, islands) ?? [trial.inner.rate, 0.05];
+  const [rate, matrix] = tunedByWorkers(steps, islands) ?? [trial.inner.rate, 0.05];
   const adamRate = Math.max(0.8 * Math.min(rate, trial.inner.rate), inner.kind === 'muon' ? inner.adamRate : 0);
   return { ...trial, inner: { ...muon(rate, adamRate), ...decay(matrix), betas: inner.betas! } };
 }
 
 /** The data-parallel learning rate and weight decay, where the best ones depend on the number of workers. */
-function tunedOnCpu(steps: number, islands: number): readonly [rate: number, decay: number] | undefined {
+function tunedByWorkers(steps: number, islands: number): readonly [rate: number, decay: number] | undefined {
   if (steps === 1600 && islands >= 4) return [islands < 8 ? 0.035 : islands < 16 ? 0.04 : 0.05, 0.05];
   return islands < 16 ? undefined : [0.08, 0.1];
-}
-
-/** Best data-parallel settings for 32 sequences per step, from `bench scale` (bench/results/scale.md). */
-function tunedOnGpu(steps: number, islands: number) {
-  const rate = steps > 1600 ? 0.02 : islands < 8 ? 0.04 : 0.045;
-  return { ...muon(rate, 0.8 * rate, 0.9), weightDecay: 0.1 };
 }
 
 /**
  * One island with the combined batch, data-parallel's learning rates, and the default outer optimizer for one island.
  */
 function oneWorker(shape: Shape): Unseeded {
-  const [model, steps, islands, batch = SIZES[model].batch] = shape;
-  const { inner } = parallel(shape);
-  const { rate, adamRate, weightDecay } = inner;
-  const betas = 'betas' in inner ? { betas: inner.betas } : {};
+  const [model, steps, islands] = shape;
+  const { rate, adamRate, weightDecay, betas } = parallel(shape).inner;
   return {
-    ...withInner(byDefault(model, steps, 1), { rate, adamRate, weightDecay, ...betas }),
-    batch: islands * batch,
+    ...withInner(byDefault(model, steps, 1), { rate, adamRate, weightDecay, betas }),
+    batch: islands * SIZES[model].batch,
   };
 }
 
 /** @param targets maximum gap in percent, by number of islands */
-function gapRows(
-  [model, steps, batch]: readonly [SizeName, steps: number, batch?: number],
+export function gapRows(
+  [model, steps]: readonly [SizeName, steps: number],
   counts: readonly number[],
   targets: Readonly<Record<number, number>> = {},
 ): readonly Row[] {
   return counts.flatMap((islands): readonly Row[] => {
-    const shape: Shape = batch === undefined ? [model, steps, islands] : [model, steps, islands, batch];
+    const shape: Shape = [model, steps, islands];
     const [beside, alsoBeside] = [`data-parallel, ${islands}`, `one-worker MuLoCo, ${islands}`];
     const target = targets[islands] === undefined ? {} : { target: targets[islands] };
-    const trial = byDefault(model, steps, islands, batch === undefined ? {} : { batch });
+    const trial = byDefault(model, steps, islands);
     return [
       { name: beside, x: islands, line: 'data-parallel', trial: parallel(shape) },
       { name: alsoBeside, x: islands, line: 'one worker', beside, trial: oneWorker(shape) },
@@ -70,36 +61,6 @@ function gapRows(
 }
 
 const FOUR = byDefault('small', 400, 4);
-
-/** Compares the default η and μ for this island count and H with the fixed pair for four islands and many rounds. */
-function rateRows(model: SizeName, islands: number, innerSteps: number, more: Partial<Trial> = {}): readonly Row[] {
-  const trial = { ...byDefault(model, 400, islands, { outer: { innerSteps } }), ...more };
-  const { rate, momentum } = FOUR.outer;
-  const rowOf = (own: Unseeded): Row => ({
-    name: `M ${islands}, H ${innerSteps}, η ${own.outer.rate}, μ ${own.outer.momentum}`,
-    trial: own,
-  });
-  const [forAll, ruled] = [rowOf(changed(trial, { rate: rate!, momentum: momentum! })), rowOf(trial)];
-  return forAll.name === ruled.name ? [ruled] : [forAll, { ...ruled, beside: forAll.name }];
-}
-
-const decayRows = (islands: number): readonly Row[] => {
-  const trial = byDefault('small', 400, islands);
-  const beside = `M ${islands}, decay 0.05, warm-up 10`;
-  return [
-    { name: beside, trial },
-    ...[0.1, 0.0125].map((matrix) => ({
-      name: `M ${islands}, decay ${matrix}`,
-      beside,
-      trial: withInner(trial, decay(matrix)),
-    })),
-    ...[3, 30].map((warmUpSteps) => ({
-      name: `M ${islands}, warm-up ${warmUpSteps}`,
-      beside,
-      trial: withInner(trial, { warmUpSteps }),
-    })),
-  ];
-};
 
 const endlessRows = (steps: number): readonly Row[] => [
   { name: `planned, ${steps} steps`, x: steps, line: 'planned', trial: byDefault('small', steps, 4) },
@@ -131,7 +92,6 @@ const overlapRows = (steps: number, delays: readonly number[]): readonly Row[] =
   })),
 ];
 
-const CLOSE = { 4: 0.5, 8: 0.5 };
 const ONE_SEED = { seeds: [1] } as const;
 const BY_VALIDATION = { ...ONE_SEED, half: 'validation' } as const;
 const PARALLEL = parallel(['small', 400, 4]);
@@ -160,17 +120,6 @@ export const defaultRuleSections: readonly Section[] = [
     'default-medium',
     'The default rule: medium model, 400 steps (one seed)',
     gapRows(['medium', 400], [2, 4, 8, 16]),
-    ONE_SEED,
-  ),
-  effect(
-    'default-batch',
-    'The default rule: small model, 32 sequences per step, 1,600 steps',
-    gapRows(['small', 1600, 32], [4, 8], CLOSE),
-  ),
-  effect(
-    'default-batch-6400',
-    'The default rule: small model, 32 sequences per step, 6,400 steps (one seed)',
-    gapRows(['small', 6400, 32], [4, 8], CLOSE),
     ONE_SEED,
   ),
   effect(
@@ -207,33 +156,6 @@ export const defaultRuleSections: readonly Section[] = [
       { name: 'int2, no error feedback', trial: byDefault('wide', 400, 4) },
     ],
     { ...ONE_SEED, baseline: 'int4, error feedback' },
-  ),
-  effect(
-    'default-rates',
-    'η and μ by M and H, compared with one fixed pair (small model, 400 steps, one seed)',
-    [1, 2, 4, 8, 16].flatMap((islands) => [5, 20, 50, 200].flatMap((H) => rateRows('small', islands, H))),
-    BY_VALIDATION,
-  ),
-  effect(
-    'default-rates-medium',
-    'η and μ on a held-out configuration: medium model, 2 sequences per step',
-    (
-      [
-        [1, 5],
-        [1, 200],
-        [2, 20],
-        [4, 200],
-        [8, 50],
-        [16, 5],
-      ] as const
-    ).flatMap(([islands, H]) => rateRows('medium', islands, H, { batch: 2 })),
-    BY_VALIDATION,
-  ),
-  effect(
-    'default-decay',
-    'Weight decay and warm-up by M (400 steps, one seed)',
-    [2, 16].flatMap(decayRows),
-    BY_VALIDATION,
   ),
   effect(
     'default-baseline',

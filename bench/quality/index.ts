@@ -1,36 +1,30 @@
 import path from 'node:path';
 import { makeFolder } from '../../src/util/files.ts';
 import { publish } from '../common/figures.ts';
+import { type BenchOptions, chosen } from '../common/sections.ts';
 import { sections } from './plan.ts';
 import { Results, runTrials } from './pool.ts';
 import { figuresOf, readPage, writeReport } from './report.ts';
 import type { Trial } from './trial.ts';
 
-/**
- * Training quality: compares every setting with synchronous data-parallel training, by the method in
- * bench/results/quality.md. Results are cached, so an interrupted run resumes.
- */
-export async function quality({
-  short,
-  json,
-  only,
-  row,
-  oneSeed,
-}: {
-  readonly short: boolean;
-  readonly json: string | undefined;
-  /** Sections to run; all if empty. */
-  readonly only: readonly string[];
+interface QualityOptions extends BenchOptions {
   /** Regular expression for row names; all rows if undefined. */
   readonly row: string | undefined;
   /** Run only the first seed of each row. */
   readonly oneSeed: boolean;
-}): Promise<boolean> {
+}
+
+/**
+ * Training quality: compares every setting with synchronous data-parallel training, by the method in
+ * bench/results/quality.md. Results are cached, so an interrupted run resumes.
+ */
+export async function quality({ short, json, only, row, oneSeed }: QualityOptions): Promise<boolean> {
   const startedAt = new Date();
   const root = path.resolve(import.meta.dirname, '../..');
-  const results = new Results(path.join(root, 'runs/quality/results.jsonl'));
   const all = sections(short);
-  const plan = all.filter(({ id }) => only.length === 0 || only.includes(id));
+  const plan = chosen(all, only);
+  if (plan === undefined) return false;
+  const results = new Results(path.join(root, 'runs/quality/results.jsonl'));
   const trials = new Map<string, Trial>();
   // Order trials by seed, so that every section has a result early.
   const seedCount = oneSeed ? 1 : Math.max(0, ...plan.map(({ seeds }) => seeds.length));

@@ -72,7 +72,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
   }
   const [first] = trainers;
   const tokensPerStep = batchOf(trial) * SIZES[trial.model].context;
-  const quiet = { merges: 0, goodput: 1, peakBytesPerS: 0, meanBytesPerS: 0, virtualS: totalSteps };
+  const quiet = { merges: 0, goodput: 1, virtualS: totalSteps };
   if (alone) {
     const { tailAverage = 0, innerSteps = 1 } = trial.outer;
     const average = new WeightAverage(tailAverage);
@@ -112,12 +112,10 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
     lost: trial.lost,
     attack: trial.attack,
     regions: trial.regions,
-    thinBitsPerS: trial.thinBitsPerS,
+    slowUpBitsPerS: trial.slowUpBitsPerS,
     random: seededRandom(trial.seed, 77),
   });
   requireValid(trial, outcome.merges, outcome.mergedTokens, tokensPerStep);
-  // Exclude the last step, in which all fragments are merged at once, from the peak.
-  const up = [...outcome.upBySecond].flatMap(([second, bytes]) => (second < steps - 1 ? bytes : []));
   return {
     trainer: first!,
     all: trainers,
@@ -126,8 +124,6 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
     tokensPerIsland: outcome.trainedTokens / islands,
     merges: outcome.merges,
     goodput: outcome.mergedTokens / outcome.possibleTokens,
-    peakBytesPerS: Math.max(...up),
-    meanBytesPerS: up.reduce((sum, b) => sum + b, 0) / outcome.virtualS,
     virtualS: outcome.virtualS,
   };
 }
@@ -136,7 +132,7 @@ async function train(trial: Trial, initial: ReadonlyMap<string, Float32Array>) {
 function requireValid(trial: Trial, merges: number, mergedTokens: number, tokensPerStep: number): void {
   if (merges === 0) throw new Error('invalid: nothing was merged');
   const expected = trial.islands * trial.steps * tokensPerStep;
-  const even = trial.lost === 0 && trial.speeds.length === 1 && trial.thinBitsPerS === undefined;
+  const even = trial.lost === 0 && trial.speeds.length === 1 && trial.slowUpBitsPerS === undefined;
   if (even && mergedTokens < 0.9 * expected)
     throw new Error(`invalid: ${Math.round((100 * mergedTokens) / expected)} % of the tokens were merged`);
 }

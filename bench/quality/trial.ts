@@ -39,7 +39,7 @@ export interface Trial {
   /** Region size, and the number of averaging steps per round, including the global merge. */
   readonly regions?: Regions;
   /** Upload bandwidth of the last quarter of the islands; unlimited by default. */
-  readonly thinBitsPerS?: number;
+  readonly slowUpBitsPerS?: number;
 }
 
 export interface Regions {
@@ -58,9 +58,6 @@ export interface TrialResult {
   readonly merges: number;
   /** Merged tokens divided by the tokens that all islands could have trained in the same time. */
   readonly goodput: number;
-  /** Peak and mean upload of one island per virtual second. */
-  readonly peakBytesPerS: number;
-  readonly meanBytesPerS: number;
   readonly virtualS: number;
   readonly wallS: number;
 }

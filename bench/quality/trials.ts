@@ -7,20 +7,18 @@ import { type Inner, SIZES, type SizeName, type Trial } from './trial.ts';
 
 export const muon = (rate: number, adamRate = 0.8 * rate, momentum = 0.8) =>
   ({ kind: 'muon', rate, adamRate, momentum }) as const satisfies Inner;
-export const adamw = (rate: number): Inner => ({ kind: 'adamw', rate });
 
-/** Inner optimizer by model, length and method, tuned on the validation split in the `tuning` sections. */
+/** Inner optimizer by model, length and method, tuned on the validation split. */
 export function innerOf(model: SizeName, steps: number, side: 'together' | 'islands') {
   if (model === 'medium') return muon(0.03);
   const [, rates] = RATES.findLast(([minSteps]) => steps >= minSteps) ?? RATES[0];
   return muon(rates[side]);
 }
-/** Learning rates by minimum step count. The last entry is extrapolated, not tuned. */
+/** Learning rates by minimum step count. */
 const RATES = [
   [0, { together: 0.06, islands: 0.04 }],
   [1600, { together: 0.03, islands: 0.015 }],
   [6400, { together: 0.011, islands: 0.0075 }],
-  [25_600, { together: 0.0075, islands: 0.004 }],
 ] as const;
 
 /** A trial with default fields, overridden by `more`. */
@@ -86,7 +84,7 @@ export function byDefault(
   model: SizeName,
   steps: number,
   islands: number,
-  overrides: { readonly outer?: object; readonly inner?: object; readonly stop?: object; readonly batch?: number } = {},
+  overrides: { readonly outer?: object; readonly inner?: object; readonly stop?: object } = {},
   hints: { readonly twoBits?: boolean } = {},
 ): Omit<Trial, 'seed'> {
   const { layers, width } = SIZES[model];
@@ -104,7 +102,6 @@ export function byDefault(
       ...(endless ? { holdSteps } : {}),
     },
     outer,
-    ...(overrides.batch === undefined ? {} : { batch: overrides.batch }),
     ...(endless ? { endless } : {}),
   });
 }
@@ -114,13 +111,6 @@ export const changed = (trial: Omit<Trial, 'seed'>, outer: Partial<OuterSettings
   ...trial,
   outer: { ...trial.outer, ...outer },
 });
-
-/** DiLoCo with AdamW as the inner optimizer and the default outer settings. */
-export const adamwIslands = (model: SizeName, steps: number, islands: number, rate: number) =>
-  base(model, steps, islands, {
-    inner: adamw(rate),
-    outer: chooseSettings({ islands, steps, inner: 'adamw' }),
-  });
 
 /** Four staggered fragments, each merged one step after its upload; otherwise the default rule. */
 const staggered = (steps: number, islands: number): Partial<OuterSettings> => ({

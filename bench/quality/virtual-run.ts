@@ -25,7 +25,7 @@ export interface VirtualOptions extends TrialModelOptions {
   /** Delay from a merge to its arrival at the islands. */
   readonly latencyS: number;
   /** Upload bandwidth of the last quarter of the islands. Unlimited by default. */
-  readonly thinBitsPerS?: number | undefined;
+  readonly slowUpBitsPerS?: number | undefined;
   /** Ends the run after this many merged tokens. */
   readonly tokens?: number;
   /** The owners' policies and their polling interval. By default, islands always train. */
@@ -39,8 +39,6 @@ export interface VirtualOutcome {
   readonly trainedTokens: number;
   /** Payload bytes of all islands, up and down. */
   readonly bytes: number;
-  /** Bytes that the first island uploaded, by virtual second. */
-  readonly upBySecond: ReadonlyMap<number, number>;
   readonly virtualS: number;
   /** Tokens that all islands could have trained in that time. */
   readonly possibleTokens: number;
@@ -54,7 +52,7 @@ const PAUSED = explainedStatus('away', 'dirty-power', null);
 const RANK = { computed: 0, rules: 1, delayed: 2, tick: 3, islands: 4 } as const;
 
 export async function runVirtually(options: VirtualOptions): Promise<VirtualOutcome> {
-  const { fragments, trainers, speeds, rules, thinBitsPerS } = options;
+  const { fragments, trainers, speeds, rules, slowUpBitsPerS } = options;
   if (options.outer.sampling !== undefined) throw new Error('trials do not support sampling: use `trainWorld`');
   const timeline = new Timeline();
   const delay = (ms: number, deliver: () => void): void =>
@@ -62,7 +60,6 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
   const stepMsOf = (index: number): number => 1000 / speeds[index % speeds.length]!;
   const model = new TrialModel(options, (index, event) => islands[index]!.dispatchAfterStep(event));
   const elements = fragments.reduce((sum, fragment) => sum + fragment.elements, 0);
-  const upBySecond = new Map<number, number>();
   let [mergedTokens, upBytes] = [0, 0];
 
   const coordinator = new CoordinatorDriver({
@@ -76,7 +73,7 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
   });
 
   const uplinkOf = (index: number): Upstream => {
-    const upBitsPerS = index >= (3 * trainers.length) / 4 ? thinBitsPerS : undefined;
+    const upBitsPerS = index >= (3 * trainers.length) / 4 ? slowUpBitsPerS : undefined;
     return {
       greeting: [...coordinator.greeting, { kind: 'region', merges: options.regions?.merges ?? 1 }],
       dispatch(event) {
@@ -86,9 +83,7 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
       },
       contribute(contributed, encoded) {
         const bytes = encoded!.payload.length;
-        const second = Math.floor(timeline.nowMs / 1000);
         upBytes += bytes;
-        if (index === 0) upBySecond.set(second, (upBySecond.get(second) ?? 0) + bytes);
         if (model.isLost(encoded!)) return;
         if (upBitsPerS === undefined) coordinator.contribute(contributed, encoded);
         else delay((8_000 * bytes) / upBitsPerS, () => coordinator.contribute(contributed, encoded));
@@ -141,7 +136,6 @@ export async function runVirtually(options: VirtualOptions): Promise<VirtualOutc
     mergedTokens,
     trainedTokens: model.islands.reduce((sum, { tokens }) => sum + tokens, 0),
     bytes: upBytes + model.broadcastBytes,
-    upBySecond,
     virtualS: timeline.nowMs / 1000,
     possibleTokens: islands.reduce((sum, _, index) => sum + (timeline.nowMs / stepMsOf(index)) * perStep, 0),
   };

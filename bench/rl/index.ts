@@ -6,6 +6,7 @@ import { fetchHubModel, placeOfModel, resolveModelName } from '../../src/hub/mod
 import { writeFileAtomic } from '../../src/util/files.ts';
 import { FigureCache } from '../common/figure-cache.ts';
 import { type Figure, publish } from '../common/figures.ts';
+import { type BenchOptions, chosen } from '../common/sections.ts';
 import { type CheckResult, checkCheaters, KINDS } from './cheaters.ts';
 import { measureGeneration } from './generation.ts';
 import { type IslandsResult, LINK, trainOnIslands } from './islands.ts';
@@ -19,23 +20,19 @@ import { prepareTinyBase, TINY, trainWithStaleness } from './tiny.ts';
  * Results are kept by settings in `.heliotrope/rl`, so an interrupted benchmark resumes. Delete them to measure again.
  */
 
-interface Options {
-  readonly short: boolean;
-  readonly json: string | undefined;
-  readonly only: readonly string[];
-}
-
 const PARTS = ['trl', 'islands', 'cheaters', 'staleness', 'generation'] as const;
 const STALENESS_BOUNDS = [0, 2, 8];
 const CHECKED_PROMPTS = 16;
 
-export async function rl({ short, json, only }: Options): Promise<boolean> {
+export async function rl({ short, json, only }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
-  const unknown = only.find((part) => !(PARTS as readonly string[]).includes(part));
-  if (unknown !== undefined) {
-    console.error(`There is no part ${unknown}. Choose from ${PARTS.join(', ')}.`);
+  if (
+    chosen(
+      PARTS.map((id) => ({ id })),
+      only,
+    ) === undefined
+  )
     return false;
-  }
   const wants = (part: (typeof PARTS)[number]): boolean => only.length === 0 || only.includes(part);
   process.once('exit', endPrograms);
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1));

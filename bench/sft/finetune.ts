@@ -7,6 +7,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { type Figure, publish } from '../common/figures.ts';
+import type { BenchOptions } from '../common/sections.ts';
 
 /**
  * `npm run bench finetune`: compares the default fine-tuning learning rates with a higher and a lower one, for full
@@ -47,7 +48,7 @@ function trials(short: boolean): readonly Trial[] {
   );
 }
 
-export async function finetune({ short, json }: { readonly short: boolean; readonly json: string | undefined }) {
+export async function finetune({ short, json }: BenchOptions) {
   const startedAt = new Date();
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-finetune-'));
   const train = async (file: string): Promise<Summary> => {

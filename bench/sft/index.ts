@@ -16,6 +16,7 @@ import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { fastestCpuPrecision } from '../common/cpu-precision.ts';
 import { median, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
+import type { BenchOptions } from '../common/sections.ts';
 import { FIRST_RATE, searchRate } from '../flagship/baseline.ts';
 import { pythonWithTrl } from '../rl/programs.ts';
 import { sourceVersion, stored } from './cache.ts';
@@ -31,7 +32,7 @@ const SHORT = { train: 17, test: 3, maxTokens: 120 };
 const SHARED = { rank: 8, alpha: 16, epochs: 3, batch: 8 };
 const HELD_OUT = 0.1;
 
-export async function sft({ short, json }: { readonly short: boolean; readonly json: string | undefined }) {
+export async function sft({ short, json }: BenchOptions) {
   const startedAt = new Date();
   const python = canPinToCore() ? await installTrl() : undefined;
   if (python === undefined) return false;

@@ -64,8 +64,8 @@ const ROUNDS: OuterSettings = {
  * - muloco: DiLoCo with Muon as inner optimizer; H 30, η 0.7, and μ 0.5 from a speedrun (arXiv 2505.23725;
  * KellerJordan/modded-nanogpt, pull request 277).
  * - data-parallel: the synchronous baseline, averaging float32 parameters after every step. With plain SGD this equals
- * one step on the combined batch. Muon and AdamW step on local gradients before averaging, which raises Muon's loss by
- * 1.4% over a single optimizer (bench/results/quality.md, short-rounds).
+ * one step on the combined batch. Muon and AdamW step on local gradients before averaging, which gives a higher loss
+ * than a single optimizer.
  * - streaming: strided fragments on the paper's schedule, 4-bit uploads (arXiv 2501.18512: H 100, η 0.4, α 0.5).
  * - decoupled: minimum quorum, and communication overlapped with training so that no island blocks (arXiv 2604.21428).
  * - dilocox: merges applied one round late, low-rank 4-bit updates (arXiv 2506.21263).

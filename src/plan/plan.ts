@@ -102,7 +102,7 @@ const QUEUED_UPDATES_BYTES = 2 ** 30;
 
 /**
  * The coordinator's peak in a merge: the parameters, one fragment's average and broadcast, and the queued updates. Outer
- * optimizer state is on disk. `npm run bench sizes` measures it for 135 M parameters.
+ * optimizer state is on disk. `npm run bench memory` measures it for 135 M parameters.
  */
 function hostMemoryBytes(parameters: number, islands: number, exchange: Exchange): number {
   const update = updateBytes(parameters, exchange) / exchange.fragments;

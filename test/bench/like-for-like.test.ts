@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { savingsOf } from '../../bench/energy/fleet.ts';
 import type { FleetOutcome } from '../../bench/energy/simulation/run-fleet.ts';
 import { defaultRuleSections } from '../../bench/quality/default-rule.ts';
-import { byteFigures, targetOf } from '../../bench/quality/report.ts';
+import { byteFigures } from '../../bench/quality/report.ts';
 import { WeightAverage } from '../../bench/quality/weight-average.ts';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
@@ -31,13 +31,6 @@ it('the default rule has a target for 4, 8 and 16 islands at 1,600 steps', () =>
     [8, 1],
     [16, 2],
   ]);
-});
-
-it('a long run has a tighter target than a short one', () => {
-  const section = { ...defaultRuleSections[0]!, id: 'main' };
-  const { trial } = section.rows.find(({ name }) => name === '4 islands')!;
-  const targets = [400, 1600].map((steps) => targetOf(section, { name: 'DiLoCo', trial: { ...trial, steps } }));
-  expect(targets).toEqual([2.8, 0.5]);
 });
 
 it('loss targets against data-parallel compare rows with the same weight averaging', () => {
@@ -72,9 +65,9 @@ it("the baseline's weight average equals the coordinator's", () => {
 
 it('byte savings count the download of the averaged model, and are also given against bf16', () => {
   const fewer = (tailAverage: number) =>
-    byteFigures('a', { steps: 100, outer: { tailAverage } }, [{ parameters: 10, bytesPerIsland: 40 }]).map(
-      ({ value }) => value,
-    );
+    byteFigures('a', { who: 'islands', steps: 100, outer: { tailAverage } }, [
+      { parameters: 10, bytesPerIsland: 40 },
+    ]).map(({ value }) => value);
   // Data-parallel: 100 steps × 10 parameters × 4 bytes, up and down.
   expect(fewer(0)).toEqual([200, 100]);
   expect(fewer(16)).toEqual([100, 50]);

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { compare, INT4, predictionErrorOf } from '../../bench/network/simulator-accuracy.ts';
 
-/** `npm run bench planet -- --only right` compares three kinds of longer runs. */
+/** `npm run bench network -- --only simulator-accuracy` compares three kinds of longer runs. */
 // Retried, because other processes may take the CPU between steps.
 describe('predicts a real run within 5 %: duration, bytes, utilization, merges and tokens', {
   retry: 2,

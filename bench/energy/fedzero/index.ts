@@ -1,5 +1,5 @@
 import type { Figure } from '../../common/figures.ts';
-import type { Section } from '../section.ts';
+import type { Section } from '../../common/sections.ts';
 import { type Outcome, runToTarget, SELECTION_METHODS } from './run.ts';
 import { worldOf } from './world.ts';
 

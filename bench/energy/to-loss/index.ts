@@ -1,8 +1,8 @@
 import { SUSTAINABLE_WEB_DESIGN } from '../../../src/energy/accounting/network.ts';
 import { type Fleet, YEAR_HOURS } from '../../../src/energy/simulate/fleet.ts';
 import type { Figure } from '../../common/figures.ts';
+import type { Section } from '../../common/sections.ts';
 import { heldOutFleet, SEED } from '../fleet.ts';
-import type { Section } from '../section.ts';
 import { confirm } from './confirm.ts';
 import {
   alwaysOnGrams,

@@ -6,7 +6,7 @@
 
 /**
  * The critical batch size per token of progress, fitted to runs of 1 to 16 islands of a new 0.14 M-parameter model
- * (bench/results/quality.md). It predicts their steps to equal loss within 16 %.
+ * (`npm run bench quality`). It predicts their steps to equal loss within 16 %.
  */
 const CRITICAL_SHARE = 0.0135;
 /**

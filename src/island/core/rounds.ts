@@ -22,7 +22,7 @@ export const KEEP_NONE: Keep = { kind: 'share', share: 0 };
 export const KEEP_ALL: Keep = { kind: 'share', share: 1 };
 /**
  * The outer step has already made part of the progress of the steps that overlapped the merge, so keeping all of their
- * change overshoots (bench/results/quality.md).
+ * change overshoots.
  */
 const OVERLAP_SCALE = 0.6;
 

@@ -6,8 +6,8 @@ import { HOUR_MS } from '../../../src/energy/series.ts';
 import { gridPlanSchema, type IslandForecast } from '../../../src/protocol/forecast.ts';
 
 describe('the model of diminishing returns', () => {
-  // Pairs of equal loss. The first five interpolate the rows of four islands in bench/results/quality.md (default-400,
-  // default-1600, endless) in log steps; the last two are from `bench energy --only returns`.
+  // Pairs of equal loss. The first five interpolate the rows of four islands of `bench quality` (default-400,
+  // default-1600, endless) in log steps; the last two are from `bench energy --only scaling-efficiency`.
   it.each([
     [2, 400, 4, 282],
     [8, 400, 4, 642],

@@ -59,7 +59,7 @@ export function hoursOf(text: string, nowMs: number): Hours {
   return { fromS: Math.floor((fromMs > untilMs ? nowMs : fromMs) / 1000), untilS: Math.floor(untilMs / 1000) };
 }
 
-/** Island memory per parameter: 80 % of what `npm run bench sizes` measures, so no adequate machine is excluded. */
+/** Island memory per parameter: 80 % of what `npm run bench memory` measures, so no adequate machine is excluded. */
 const FULL_TRAINING_BYTES = 20;
 const ADAPTER_BYTES = 11;
 

@@ -1,6 +1,6 @@
 import { asynchronous } from './rule.ts';
 import { effect, type Section } from './section.ts';
-import { auto, four, muon, oneWorker, together } from './trials.ts';
+import { four, muon, oneWorker, together } from './trials.ts';
 
 /** Techniques that may close the loss gap to data-parallel training, alone and combined (docs/design/decisions.md). */
 
@@ -23,19 +23,10 @@ const INNER = muon(0.05, 0.025);
 /** Target gap to data-parallel training for four islands and 400 steps, in percent. */
 const TARGET = 2.5;
 
-/**
- * Merges twice as often as the int4 setting at either length. The learning rate keeps its 400-step ratio to the
- * default.
- */
-export const combined = (steps: 400 | 1600, islands: number) =>
-  steps === 400
-    ? auto('small', steps, islands, COMBINED, { inner: INNER })
-    : auto('small', steps, islands, { ...COMBINED, innerSteps: 10 }, { inner: muon(0.019, 0.0095) });
-
-export const leverSections: readonly Section[] = [
+export const ablationSections: readonly Section[] = [
   effect(
-    'levers',
-    'Techniques, alone and combined (4 islands, 400 steps)',
+    'ablations',
+    'Ablations: techniques added to int4 updates (4 islands, 400 steps)',
     [
       { name: 'data-parallel, 4', trial: together('small', 400, 4) },
       { name: 'one-worker MuLoCo, 4', trial: oneWorker('small', 400, 4) },
@@ -55,7 +46,7 @@ export const leverSections: readonly Section[] = [
         name: 'H 5, int2 without error feedback',
         trial: four({ ...NO_ERROR_FEEDBACK, ...SHORT, rate: 1.1 }, { inner: INNER }),
       },
-      { name: 'combined', target: TARGET, alsoBeside: 'one worker, combined', trial: combined(400, 4) },
+      { name: 'combined', target: TARGET, alsoBeside: 'one worker, combined', trial: four(COMBINED, { inner: INNER }) },
       {
         name: 'combined, and a slow momentum that is shared',
         trial: four({ ...COMBINED, shareMomentumEvery: 3 }, { inner: { ...INNER, ...SLOW } }),

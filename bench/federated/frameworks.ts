@@ -6,6 +6,7 @@ import { text } from 'node:stream/consumers';
 import { freePort } from '../../test/services/ports.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
+import type { BenchOptions } from '../common/sections.ts';
 import { type Footprint, watchFootprint } from './footprint.ts';
 import { dealDigits, filesOf } from './mnist.ts';
 import { federate, heliotrope } from './processes.ts';
@@ -23,19 +24,15 @@ interface Trained {
   readonly accuracy: number;
 }
 
-interface Options {
-  readonly short: boolean;
-  readonly json: string | undefined;
-  /** Frameworks to run; all if empty. */
-  readonly only: readonly string[];
-}
-
-/** Compares Heliotrope, Flower and NVFLARE on the same model and data, with ten site processes each. */
-export async function peers({ short, json, only }: Options): Promise<boolean> {
+/**
+ * Compares Heliotrope, Flower and NVFLARE on the same model and data, with ten site processes each. A further `--only`
+ * selects one framework.
+ */
+export async function frameworks({ short, json, only }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
   const plan = { ...PLAN, rounds: short ? 3 : PLAN.rounds };
   const names = Array.from({ length: plan.sites }, (_, i) => `site-${i}`);
-  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-peers-'));
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-frameworks-'));
   const figures: Figure[] = [];
   try {
     dealDigits(folder, names, { alpha: ALPHA, seed: 1, cache: path.join(CACHE, 'mnist') });
@@ -55,7 +52,7 @@ export async function peers({ short, json, only }: Options): Promise<boolean> {
   } finally {
     rmSync(folder, { recursive: true, force: true, maxRetries: 5, retryDelay: 200 });
   }
-  publish('peers', startedAt, figures, json);
+  publish('frameworks', startedAt, figures, json);
   return true;
 }
 

@@ -1,8 +1,8 @@
 import { type Figure, median } from '../common/figures.ts';
+import type { Section } from '../common/sections.ts';
 import { runTrials } from '../quality/pool.ts';
 import type { Trial, TrialResult } from '../quality/trial.ts';
 import { auto, base, innerOf } from '../quality/trials.ts';
-import type { Section } from './section.ts';
 
 const STEPS = 200;
 const ISLANDS = [2, 4, 8, 16];
@@ -10,11 +10,11 @@ const ISLANDS = [2, 4, 8, 16];
 const LONGER = [1, 2, 3, 4, 6, 8, 12];
 
 /**
- * Scaling returns: how many times longer one island must train to match the loss of j islands. Trains the small model
+ * Scaling efficiency: how many times longer one island must train to match the loss of j islands. Trains the small model
  * of `npm run bench quality`.
  */
-export const returns: Section = {
-  id: 'returns',
+export const scalingEfficiency: Section = {
+  id: 'scaling-efficiency',
   figures: async ({ short }) => {
     const seeds = short ? [1] : [1, 2];
     const islands = short ? ISLANDS.slice(0, 3) : ISLANDS;

@@ -175,7 +175,7 @@ export class Processes {
 
   #startServe(args: readonly string[]): void {
     const { leaseS, store } = this.#setup;
-    const more = ['--jsonl', '--lease', String(leaseS), ...(store === undefined ? [] : ['--store', store])];
+    const more = ['--jsonl', '--heartbeat-timeout', String(leaseS), ...(store === undefined ? [] : ['--store', store])];
     const serve = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', MAIN, 'serve', ...args, ...more], {
       cwd: this.folder,
       stdio: ['ignore', 'pipe', 'inherit'],
@@ -244,7 +244,7 @@ export class Processes {
     const args = [link.href, '--name', name, '--state', state];
     const program = lies
       ? [BYZANTINE_ISLAND, ...args]
-      : [MAIN, 'join', ...args, '--threads', '1', '--patience', RECONNECT_TIMEOUT_S];
+      : [MAIN, 'join', ...args, '--threads', '1', '--reconnect-timeout', RECONNECT_TIMEOUT_S];
     const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ...program], {
       cwd: this.folder,
       stdio: ['ignore', 'ignore', log],

@@ -39,7 +39,7 @@ interface Example {
   readonly name: string;
   readonly islands: number;
   readonly model: { readonly base: string; readonly lora: { readonly rank: number; readonly alpha: number } };
-  readonly data: { readonly paths: string; readonly heldOut: number };
+  readonly data: { readonly paths: string; readonly validationFraction: number };
   readonly tasks: readonly string[];
 }
 
@@ -70,9 +70,9 @@ export async function flagship({ short, json }: BenchOptions) {
   const { tasks, ...example } = parse(readFileSync(path.join(EXAMPLES, 'flagship.yaml'), 'utf8')) as Example;
   const data = { ...example.data, paths: path.resolve(EXAMPLES, example.data.paths) };
   const base = short ? await stored('tiny-base', () => trainTinyBase(data.paths, work)) : example.model.base;
-  const runFile = { ...example, data, model: { ...example.model, base }, ...(short ? { context: 32 } : {}) };
+  const runFile = { ...example, data, model: { ...example.model, base }, ...(short ? { sequenceLength: 32 } : {}) };
   const settings: Omit<BaselineSettings, 'steps'> = {
-    ...{ base, data: data.paths, heldOut: data.heldOut, ...example.model.lora },
+    ...{ base, data: data.paths, heldOut: data.validationFraction, ...example.model.lora },
     ...{ batch: BASELINE_BATCH, seed: 1, threads: 1 },
   };
   const peft = (steps: number, rate: number) =>

@@ -85,15 +85,19 @@ async function host(scenario: Scenario, work: string, progress: Progress, save: 
   const children = new Map<string, ChildProcess>();
   const exits: Promise<unknown>[] = [];
   const start = (name: string, ...args: readonly string[]): ChildProcess => {
-    // With --parent, a child ends when this process does. Each island has its own cache, so it downloads the base.
+    // A child ends when this process does. Each island has its own cache, so it downloads the base.
     const own = args[0] === 'join' ? { HELIOTROPE_HOME: path.join(work, 'machines', name) } : {};
-    const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ENTRY, ...args, '--parent'], {
-      cwd: work,
-      // As in `heliotrope train`, Ctrl-C reaches only this process.
-      detached: true,
-      env: { ...process.env, ...own },
-      stdio: ['pipe', args[0] === 'serve' ? 'pipe' : 'ignore', 'inherit'],
-    });
+    const child = spawn(
+      process.execPath,
+      ['--disable-warning=ExperimentalWarning', ENTRY, ...args, '--exit-on-stdin-close'],
+      {
+        cwd: work,
+        // As in `heliotrope train`, Ctrl-C reaches only this process.
+        detached: true,
+        env: { ...process.env, ...own },
+        stdio: ['pipe', args[0] === 'serve' ? 'pipe' : 'ignore', 'inherit'],
+      },
+    );
     children.set(name, child);
     exits.push(once(child, 'exit'));
     return child;

@@ -37,12 +37,16 @@ export async function runIsland(runFile: object, python: string | undefined): Pr
   const children: ChildProcess[] = [];
   const exits: Promise<unknown>[] = [];
   const start = (...args: readonly string[]): ChildProcess => {
-    // With --parent, a child ends when this process does.
-    const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ENTRY, ...args, '--parent'], {
-      cwd: folder,
-      env: { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home'), HELIOTROPE_PYTHON: python },
-      stdio: ['pipe', args[0] === 'serve' ? 'pipe' : 'ignore', 'inherit'],
-    });
+    // With --exit-on-stdin-close, a child ends when this process does.
+    const child = spawn(
+      process.execPath,
+      ['--disable-warning=ExperimentalWarning', ENTRY, ...args, '--exit-on-stdin-close'],
+      {
+        cwd: folder,
+        env: { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home'), HELIOTROPE_PYTHON: python },
+        stdio: ['pipe', args[0] === 'serve' ? 'pipe' : 'ignore', 'inherit'],
+      },
+    );
     children.push(child);
     exits.push(once(child, 'exit'));
     return child;

@@ -87,7 +87,7 @@ export async function earnings(short: boolean): Promise<readonly Figure[]> {
   try {
     const url = await commands.until('operator', ['market', 'serve', '--port', '0'], /--market '([^']+)'/);
     const at = ['--market', url];
-    const home = ['--yes', '--roof', 'none', '--lat', '48', '--lon', '8', '--mode', 'always', '--threads', '1'];
+    const home = ['--yes', '--pv-peak', 'none', '--lat', '48', '--lon', '8', '--mode', 'always', '--threads', '1'];
     await commands.until('provider', ['provide', ...at, '--price', `${PRICE_MICRO / 1e6}`, ...home], /(offered as)/);
     const { key } = await commands.json<ParticipantView>('tenant', ['market', 'status', ...at]);
     await commands.json('operator', ['ledger', 'top-up', `funds:${key}`, '10']);

@@ -109,7 +109,7 @@ async function measure({ lines, steps, outer, join = [] }: Setup) {
   const { how, coordinator, islands, close } = await openLines(lines);
   const processes: ChildProcess[] = [];
   const run = (place: Place, args: readonly string[]): ChildProcess => {
-    const [command, ...commandArgs] = place.at([...MAIN, ...args, '--parent']);
+    const [command, ...commandArgs] = place.at([...MAIN, ...args, '--exit-on-stdin-close']);
     const child = spawn(command!, commandArgs, { stdio: ['pipe', 'pipe', 'inherit'] });
     processes.push(child);
     return child;

@@ -99,7 +99,7 @@ async function runReal(
   let counted: CountedPort | undefined;
   try {
     writeFileSync(path.join(folder, 'relays.yaml'), JSON.stringify({ ...RUN, islands }));
-    const serving = start(MAIN, ['serve', 'relays.yaml', '--port', '0', '--no-lan', '--lease', '120']);
+    const serving = start(MAIN, ['serve', 'relays.yaml', '--port', '0', '--no-lan', '--heartbeat-timeout', '120']);
     const own = await linkOf(serving);
     counted = await CountedPort.open(Number(new URL(own).port));
     const link = own.replace(/:\d+\/join/, `:${counted.port}/join`);

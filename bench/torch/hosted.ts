@@ -39,7 +39,7 @@ export async function hosted(
   const file = path.join(folder, 'bench.yaml');
   writeFileSync(file, JSON.stringify(run));
   const where = ['--port', '0', '--no-lan', '--wait', String(WAIT_S), '--runs', path.join(folder, 'runs')];
-  const serve = spawn(process.execPath, nodeArguments(['serve', file, '--jsonl', '--parent', ...where]), {
+  const serve = spawn(process.execPath, nodeArguments(['serve', file, '--jsonl', '--exit-on-stdin-close', ...where]), {
     stdio: ['pipe', 'pipe', 'ignore'],
   });
   let islands: readonly Started[] | undefined;

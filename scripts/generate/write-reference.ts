@@ -91,7 +91,7 @@ function errorsPage(): string {
     ),
     codes
       .map(([, name, status, meaning]) =>
-        item(`**${name}** (${status}): ${sentence(meaning!)} ${ERROR_REMEDIES[name as ErrorCode]}`),
+        item(`${name} (${status}): ${sentence(meaning!)} ${ERROR_REMEDIES[name as ErrorCode]}`),
       )
       .join('\n'),
   ]);

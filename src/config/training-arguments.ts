@@ -35,7 +35,7 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     {
       name: 'lr_scheduler_type',
       key: 'inner.schedule',
-      note: 'The values are cosine, constant, wsd and inverse-time. For linear, use wsd with inner.decayRatio 1.',
+      note: 'The values are cosine, constant, wsd and inverse-time. For linear, use wsd with inner.decayRatio 1 and inner.minLrRatio 0.',
     },
     { name: 'lr_scheduler_kwargs', key: 'inner.minLrRatio', note: 'See also inner.decayRatio and inner.holdSteps.' },
     { name: 'warmup_steps', key: 'inner.warmupSteps', note: 'It is a number of steps, never a ratio.' },

@@ -129,8 +129,11 @@ export function connectionLimits({ most, open } = descriptors()): ConnectionLimi
 /** Reads the descriptor limit on Linux. Node raises the soft limit to the hard limit at startup. */
 function descriptors(): { readonly most: number; readonly open: number } {
   try {
-    const most = /^Max open files\s+(\d+|unlimited)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1];
-    return { most: most === 'unlimited' ? MAX_SOCKETS * 2 : Number(most), open: readdirSync('/proc/self/fd').length };
+    const softLimit = /^Max open files\s+(\d+|unlimited)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1];
+    return {
+      most: softLimit === 'unlimited' ? MAX_SOCKETS * 2 : Number(softLimit),
+      open: readdirSync('/proc/self/fd').length,
+    };
   } catch {
     return { most: DEFAULT_DESCRIPTORS, open: 64 };
   }

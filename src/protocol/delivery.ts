@@ -10,7 +10,7 @@ import { z } from 'zod';
 export const DATA_PATH = '/v1/data';
 /** The two indexes, at `PATH/PART`. Pieces are at `PATH/pieces/HASH`. */
 export const PARTS = ['training', 'held-out'] as const;
-export type Part = (typeof PARTS)[number];
+export type DataSplit = (typeof PARTS)[number];
 
 /** Maximum uncompressed size of a piece. */
 export const DATA_PIECE_BYTES = 128 * 1024;
@@ -110,3 +110,6 @@ export const shardIndexSchema = z.discriminatedUnion('kind', [
     ),
 ]);
 export type ShardIndex = z.output<typeof shardIndexSchema>;
+
+/** @deprecated Use {@link DataSplit}. */
+export type Part = DataSplit;

@@ -86,8 +86,8 @@ const MIN_STEP_FRACTION = 1 / 8;
  * @param innerSteps steps of a full round; caps the reference, so that an inflated claim cannot disqualify the others
  */
 export function countHiding(steps: readonly number[], innerSteps: number): number {
-  const most = Math.min(innerSteps, Math.max(...steps));
-  return steps.filter((own) => own > 0 && own >= MIN_STEP_FRACTION * most).length;
+  const maxSteps = Math.min(innerSteps, Math.max(...steps));
+  return steps.filter((own) => own > 0 && own >= MIN_STEP_FRACTION * maxSteps).length;
 }
 
 export const maskingKeyText = (run: string, island: string, masking: string): string =>

@@ -1,4 +1,4 @@
-import { type Part, vocabularyOf } from './tokenizer-json.ts';
+import { type TokenizerComponent, vocabularyOf } from './tokenizer-json.ts';
 
 export type WordModel = (word: string) => readonly number[];
 
@@ -13,7 +13,7 @@ const POSITIONS = 2 ** 24;
  *
  * @throws TypeError when a merge names a token that is not in the vocabulary
  */
-export function bpe(part: Part): WordModel {
+export function bpe(part: TokenizerComponent): WordModel {
   const vocabulary = vocabularyOf(part);
   const { unk_token: unknown, fuse_unk: fuse, byte_fallback: fallback, ignore_merges: whole } = part;
   const prefix = String(part.continuing_subword_prefix ?? '');
@@ -50,7 +50,11 @@ interface Merges {
   readonly makes: Uint32Array;
 }
 
-function mergesOf({ merges }: Part, vocabulary: ReadonlyMap<string, number>, prefixLength: number): Merges {
+function mergesOf(
+  { merges }: TokenizerComponent,
+  vocabulary: ReadonlyMap<string, number>,
+  prefixLength: number,
+): Merges {
   if (!Array.isArray(merges)) throw new TypeError('it has no merges');
   const ranks = new Map<number, number>();
   const results = new Uint32Array(merges.length);

@@ -1,5 +1,5 @@
 import { bytesOfSymbols } from './byte-symbols.ts';
-import { choose, type Part, type Pattern } from './tokenizer-json.ts';
+import { choose, type Pattern, type TokenizerComponent } from './tokenizer-json.ts';
 import { expressionOf } from './unicode.ts';
 
 /**
@@ -9,16 +9,16 @@ import { expressionOf } from './unicode.ts';
 export type Decode = (tokens: readonly string[]) => readonly string[];
 
 /** Decodes token strings to text. Without a decoder, they are joined with spaces. */
-export function decoderOf(part: Part | null | undefined): (tokens: readonly string[]) => string {
+export function decoderOf(part: TokenizerComponent | null | undefined): (tokens: readonly string[]) => string {
   if (part === null || part === undefined) return (tokens) => tokens.join(' ');
   const decode = choose('decoder', part, DECODERS)(part);
   return (tokens) => decode(tokens).join('');
 }
 
 /** Whether the decoder turns tokens such as `<0x0A>` into bytes. A run of those decodes only once it has ended. */
-export const hasByteFallback = (part: Part | null | undefined): boolean =>
+export const hasByteFallback = (part: TokenizerComponent | null | undefined): boolean =>
   part?.type === 'ByteFallback' ||
-  (part?.type === 'Sequence' && (part.decoders as readonly Part[]).some((each) => hasByteFallback(each)));
+  (part?.type === 'Sequence' && (part.decoders as readonly TokenizerComponent[]).some((each) => hasByteFallback(each)));
 
 export const BYTE_TOKEN = /^<0x([0-9A-Fa-f]{2})>$/;
 
@@ -27,7 +27,7 @@ const each =
   (tokens) =>
     tokens.map(change);
 
-const DECODERS: Readonly<Record<string, (part: Part) => Decode>> = {
+const DECODERS: Readonly<Record<string, (part: TokenizerComponent) => Decode>> = {
   ByteLevel: () => (tokens) => [Buffer.concat(tokens.map(bytesOfSymbols)).toString('utf8')],
   Metaspace: (part) => {
     const replacement = String(part.replacement ?? '▁');
@@ -56,7 +56,7 @@ const DECODERS: Readonly<Record<string, (part: Part) => Decode>> = {
     }),
   ByteFallback: () => byteFallback,
   Sequence: ({ decoders }) => {
-    const steps = (decoders as readonly Part[]).map((part) => choose('decoder', part, DECODERS)(part));
+    const steps = (decoders as readonly TokenizerComponent[]).map((part) => choose('decoder', part, DECODERS)(part));
     return (tokens) => steps.reduce((pieces, decode) => decode(pieces), tokens);
   },
 };

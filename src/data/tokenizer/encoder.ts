@@ -1,7 +1,7 @@
 import { bpe, type WordModel } from './bpe.ts';
 import { normalizerOf } from './normalizers.ts';
 import { preTokenizerOf } from './pre-tokenizers.ts';
-import { type AddedToken, choose, type Part, type TokenizerJson } from './tokenizer-json.ts';
+import { type AddedToken, choose, type TokenizerComponent, type TokenizerJson } from './tokenizer-json.ts';
 import { escaped, SPACE, WORD } from './unicode.ts';
 import { unigram } from './unigram.ts';
 import { wordPiece } from './word-piece.ts';
@@ -65,7 +65,7 @@ export interface Encoder {
   spelling(token: AddedToken): string;
 }
 
-const MODELS: Readonly<Record<string, (part: Part) => WordModel>> = {
+const MODELS: Readonly<Record<string, (part: TokenizerComponent) => WordModel>> = {
   BPE: bpe,
   Unigram: unigram,
   WordPiece: wordPiece,

@@ -1,19 +1,19 @@
 import { precompiled } from './precompiled.ts';
-import { choose, type Part, type Pattern } from './tokenizer-json.ts';
+import { choose, type Pattern, type TokenizerComponent } from './tokenizer-json.ts';
 import { expressionOf, lowercase, SPACE } from './unicode.ts';
 
 /** Normalizes text before pre-tokenization, as the normalizer of the same name in Hugging Face's `tokenizers` does. */
 export type Normalize = (text: string) => string;
 
 /** @param continues whether the text continues earlier text, so that nothing is prepended */
-export function normalizerOf(part: Part | null | undefined, continues: boolean): Normalize {
+export function normalizerOf(part: TokenizerComponent | null | undefined, continues: boolean): Normalize {
   if (part === null || part === undefined) return (text) => text;
   return choose('normalizer', part, NORMALIZERS)(part, continues);
 }
 
 const form = (name: 'NFC' | 'NFD' | 'NFKC' | 'NFKD') => (): Normalize => (text) => text.normalize(name);
 
-const NORMALIZERS: Readonly<Record<string, (part: Part, continues: boolean) => Normalize>> = {
+const NORMALIZERS: Readonly<Record<string, (part: TokenizerComponent, continues: boolean) => Normalize>> = {
   NFC: form('NFC'),
   NFD: form('NFD'),
   NFKC: form('NFKC'),
@@ -36,7 +36,7 @@ const NORMALIZERS: Readonly<Record<string, (part: Part, continues: boolean) => N
   BertNormalizer: bertNormalizer,
   Precompiled: ({ precompiled_charsmap: map }) => precompiled(map),
   Sequence: ({ normalizers }, continues) => {
-    const each = (normalizers as readonly Part[]).map((part) => normalizerOf(part, continues));
+    const each = (normalizers as readonly TokenizerComponent[]).map((part) => normalizerOf(part, continues));
     return (text) => each.reduce((result, normalize) => normalize(result), text);
   },
 };
@@ -45,7 +45,7 @@ const CHINESE =
   /[\u{4E00}-\u{9FFF}\u{3400}-\u{4DBF}\u{20000}-\u{2A6DF}\u{2A700}-\u{2B73F}\u{2B740}-\u{2B81F}\u{2B920}-\u{2CEAF}\u{F900}-\u{FAFF}\u{2F800}-\u{2FA1F}]/gu;
 const WHITE = new RegExp(SPACE, 'gu');
 
-function bertNormalizer(part: Part): Normalize {
+function bertNormalizer(part: TokenizerComponent): Normalize {
   const { clean_text: clean, handle_chinese_chars: chinese, lowercase: lower } = part;
   const strip = part.strip_accents ?? lower;
   return (text) => {

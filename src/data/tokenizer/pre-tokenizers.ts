@@ -1,5 +1,5 @@
 import { byteSymbols } from './byte-symbols.ts';
-import { choose, type Part, type Pattern } from './tokenizer-json.ts';
+import { choose, type Pattern, type TokenizerComponent } from './tokenizer-json.ts';
 import { escaped, expressionOf, PUNCTUATION, SPACE, WORD, WORDS } from './unicode.ts';
 
 /** Splits normalized text into words, like its namesake in Hugging Face's `tokenizers`. No token spans two words. */
@@ -16,14 +16,14 @@ type Cut = PreTokenizer['cut'];
 
 const asIs = (word: string): string => word;
 
-export function preTokenizerOf(part: Part | null | undefined): PreTokenizer {
+export function preTokenizerOf(part: TokenizerComponent | null | undefined): PreTokenizer {
   if (part === null || part === undefined) return { cut: (text) => (text === '' ? [] : [text]), spell: asIs };
   return choose('pre-tokenizer', part, PRE_TOKENIZERS)(part);
 }
 
 const alone = (cut: Cut): PreTokenizer => ({ cut, spell: asIs });
 
-const PRE_TOKENIZERS: Readonly<Record<string, (part: Part) => PreTokenizer>> = {
+const PRE_TOKENIZERS: Readonly<Record<string, (part: TokenizerComponent) => PreTokenizer>> = {
   ByteLevel: (part) => {
     const prefix = part.add_prefix_space !== false;
     const whole = part.use_regex === false;
@@ -63,7 +63,7 @@ const PRE_TOKENIZERS: Readonly<Record<string, (part: Part) => PreTokenizer>> = {
     return alone((text) => words(text).flatMap(marks));
   },
   Sequence: ({ pretokenizers }) => {
-    const each = (pretokenizers as readonly Part[]).map(preTokenizerOf);
+    const each = (pretokenizers as readonly TokenizerComponent[]).map(preTokenizerOf);
     const last = each.at(-1);
     const cut: Cut = (text, place) =>
       each.reduce<readonly string[]>(

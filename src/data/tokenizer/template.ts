@@ -1,4 +1,4 @@
-import { choose, isTokenId, type Part } from './tokenizer-json.ts';
+import { choose, isTokenId, type TokenizerComponent } from './tokenizer-json.ts';
 
 /** The tokens that the `post_processor` adds before and after a single sequence. */
 export interface Template {
@@ -8,16 +8,16 @@ export interface Template {
 
 const NOTHING: Template = { before: [], after: [] };
 
-export const templateOf = (part: Part | null | undefined): Template =>
+export const templateOf = (part: TokenizerComponent | null | undefined): Template =>
   part === null || part === undefined ? NOTHING : choose('post-processor', part, PROCESSORS)(part);
 
 /** `sep` and `cls` are written as [token, id]. */
-const classified = ({ cls, sep }: Part): Template => ({
+const classified = ({ cls, sep }: TokenizerComponent): Template => ({
   before: [idOf((cls as readonly unknown[])[1])],
   after: [idOf((sep as readonly unknown[])[1])],
 });
 
-const PROCESSORS: Readonly<Record<string, (part: Part) => Template>> = {
+const PROCESSORS: Readonly<Record<string, (part: TokenizerComponent) => Template>> = {
   // As a post-processor, ByteLevel only adjusts character offsets, so it adds no tokens.
   ByteLevel: () => NOTHING,
   BertProcessing: classified,
@@ -37,7 +37,7 @@ const PROCESSORS: Readonly<Record<string, (part: Part) => Template>> = {
     return { before, after };
   },
   Sequence: ({ processors }) =>
-    (processors as readonly Part[]).map(templateOf).reduce((inner, outer) => ({
+    (processors as readonly TokenizerComponent[]).map(templateOf).reduce((inner, outer) => ({
       before: [...outer.before, ...inner.before],
       after: [...inner.after, ...outer.after],
     })),

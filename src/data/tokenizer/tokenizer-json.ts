@@ -1,14 +1,15 @@
 /** The supported parts of Hugging Face's `tokenizer.json`. A part's `type` determines its other keys. */
 export interface TokenizerJson {
   readonly added_tokens?: readonly AddedToken[] | null;
-  readonly normalizer?: Part | null;
-  readonly pre_tokenizer?: Part | null;
-  readonly post_processor?: Part | null;
-  readonly decoder?: Part | null;
-  readonly model: Part;
+  readonly normalizer?: TokenizerComponent | null;
+  readonly pre_tokenizer?: TokenizerComponent | null;
+  readonly post_processor?: TokenizerComponent | null;
+  readonly decoder?: TokenizerComponent | null;
+  readonly model: TokenizerComponent;
 }
 
-export interface Part {
+/** A normalizer, pre-tokenizer, model, post-processor or decoder of `tokenizer.json`. */
+export interface TokenizerComponent {
   readonly type?: string;
   readonly [key: string]: unknown;
 }
@@ -42,7 +43,7 @@ export function parseTokenizerJson(text: string): TokenizerJson {
 }
 
 /** Old files, such as GPT-2's, omit the model type, so it is inferred from the keys. */
-function withType(model: Part): Part {
+function withType(model: TokenizerComponent): TokenizerComponent {
   if (model.type !== undefined) return model;
   const type = Array.isArray(model.vocab) ? 'Unigram' : 'merges' in model ? 'BPE' : 'WordPiece';
   return { ...model, type };
@@ -52,7 +53,7 @@ export const isTokenId = (id: unknown): id is number =>
   Number.isInteger(id) && (id as number) >= 0 && (id as number) < MAX_TOKEN_ID;
 
 /** The vocabulary of a BPE or WordPiece. @throws TypeError */
-export function vocabularyOf({ vocab }: Part): ReadonlyMap<string, number> {
+export function vocabularyOf({ vocab }: TokenizerComponent): ReadonlyMap<string, number> {
   if (typeof vocab !== 'object' || vocab === null) throw new TypeError('it has no vocabulary');
   const ids = new Map(Object.entries(vocab as Readonly<Record<string, number>>));
   if (ids.size === 0) throw new TypeError('it has no vocabulary');
@@ -63,8 +64,11 @@ export function vocabularyOf({ vocab }: Part): ReadonlyMap<string, number> {
 }
 
 /** Looks up the implementation of a component by its type. @throws TypeError listing the supported types */
-export function choose<T>(what: string, { type }: Part, known: Readonly<Record<string, T>>): T {
+export function choose<T>(what: string, { type }: TokenizerComponent, known: Readonly<Record<string, T>>): T {
   const entry = type !== undefined && Object.hasOwn(known, type) ? known[type] : undefined;
   if (entry !== undefined) return entry;
   throw new TypeError(`its ${what} is of type ${String(type)}; supported types are ${Object.keys(known).join(', ')}`);
 }
+
+/** @deprecated Use {@link TokenizerComponent}. */
+export type Part = TokenizerComponent;

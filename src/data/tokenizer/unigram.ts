@@ -1,5 +1,5 @@
 import { byteFallbackIds, bytesOf, type WordModel } from './bpe.ts';
-import type { Part } from './tokenizer-json.ts';
+import type { TokenizerComponent } from './tokenizer-json.ts';
 
 /** An unknown character's score is the lowest of all tokens, minus this. */
 const UNKNOWN_PENALTY = 10;
@@ -8,7 +8,7 @@ const UNKNOWN_PENALTY = 10;
  * The most likely segmentation of a word (Kudo, arXiv 1804.10959), by the Viterbi algorithm. As in Hugging Face's
  * `tokenizers`, ties go to the path whose last token starts earliest.
  */
-export function unigram({ vocab, unk_id: unknown, byte_fallback: fallback }: Part): WordModel {
+export function unigram({ vocab, unk_id: unknown, byte_fallback: fallback }: TokenizerComponent): WordModel {
   const pieces = piecesOf(vocab);
   const unknownId = typeof unknown === 'number' && unknown < pieces.length ? unknown : undefined;
   const ids = new Map(pieces.map(([token], id) => [token, id]));

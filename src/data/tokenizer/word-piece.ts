@@ -1,8 +1,8 @@
 import type { WordModel } from './bpe.ts';
-import { type Part, vocabularyOf } from './tokenizer-json.ts';
+import { type TokenizerComponent, vocabularyOf } from './tokenizer-json.ts';
 
 /** BERT's WordPiece: greedy longest match, with a continuation prefix on all tokens but the first. */
-export function wordPiece(part: Part): WordModel {
+export function wordPiece(part: TokenizerComponent): WordModel {
   const vocabulary = vocabularyOf(part);
   const prefix = String(part.continuing_subword_prefix ?? '##');
   const longest = Number(part.max_input_chars_per_word ?? 100);

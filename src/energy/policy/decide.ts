@@ -59,17 +59,17 @@ export function decide(
   const { override } = site;
   if (override?.kind === 'resume' && (override.untilMs === null || override.untilMs > nowMs)) {
     const until = override.untilMs === null ? '' : ` until ${clockTime(override.untilMs, timeZone)}`;
-    return trains(situation, memory, 'resumed-by-owner', `Resumed by you${until}.`, mostW(situation));
+    return trains(situation, memory, 'resumed-by-owner', `Resumed by you${until}.`, maxPowerW(situation));
   }
   const soft = firstOf(SOFT_RULES, situation);
   if (soft !== null) return stopped(situation, memory, soft);
   if (policy.mode === 'waste' && site.isGridConnected) return decideByWaste(situation, memory);
   if (site.isCheapNow === true && site.isGridConnected && firstOf(GRID_RULES, situation) === null)
-    return trains(situation, memory, 'at-work', 'evcc reports that grid power is cheap now.', mostW(situation));
+    return trains(situation, memory, 'at-work', 'evcc reports that grid power is cheap now.', maxPowerW(situation));
   // During an outage, training uses only solar power. The battery is reserved for the household.
   if (policy.mode !== 'always' || !site.isGridConnected) return decideBySurplus(situation, memory);
   const grid = firstOf(GRID_RULES, situation);
-  if (grid === null) return trains(situation, memory, 'at-work', 'The energy mode is "always".', mostW(situation));
+  if (grid === null) return trains(situation, memory, 'at-work', 'The energy mode is "always".', maxPowerW(situation));
   // Carbon and price limits do not apply to solar surplus.
   return (surplusW(site, policy) ?? 0) >= site.machine.leastW
     ? decideBySurplus(situation, memory)
@@ -77,7 +77,7 @@ export function decide(
 }
 
 /** The machine's current power limit, W. */
-function mostW({ site, policy, nowMs }: Situation): number {
+function maxPowerW({ site, policy, nowMs }: Situation): number {
   const { mostW: most } = site.machine;
   return Math.min(most, policy.powerCapW ?? most, strictestSignal(site, nowMs)?.allowedW ?? most);
 }
@@ -88,9 +88,9 @@ function decideByWaste(situation: Situation, memory: PolicyMemory): Decision {
   const grid = price < 0 ? firstOf(GRID_RULES, situation) : undefined;
   if (grid === null) {
     const what = `The price is negative (${Number(price.toPrecision(3))} per kWh), so training may use grid power.`;
-    return trains(situation, memory, 'at-work', what, mostW(situation));
+    return trains(situation, memory, 'at-work', what, maxPowerW(situation));
   }
-  const found = decideByCurtailment(situation, memory, mostW(situation));
+  const found = decideByCurtailment(situation, memory, maxPowerW(situation));
   if ('stop' in found) return stopped(situation, found.memory, grid ?? found.stop);
   return trains(situation, found.memory, found.reason, found.what, found.powerW);
 }
@@ -115,9 +115,9 @@ function decideBySurplus(situation: Situation, memory: PolicyMemory): Decision {
   const share = 1 - (gridAllowed(situation) ? policy.gridSharePercent / 100 : 0);
   // Surplus needed to train at minimum power, and the training power that the surplus supports.
   const neededW = share * leastW;
-  const supportedW = battery ? mostW(situation) : share === 0 ? mostW(situation) : surplus / share;
+  const supportedW = battery ? maxPowerW(situation) : share === 0 ? maxPowerW(situation) : surplus / share;
   const isEnough = battery || surplus >= neededW;
-  const powerW = Math.min(mostW(situation), Math.max(leastW, supportedW));
+  const powerW = Math.min(maxPowerW(situation), Math.max(leastW, supportedW));
   const deficitW = battery ? 0 : Math.max(0, share * site.power.computeW - surplus);
   const next = memory.isOn ? running(situation, memory, isEnough, deficitW) : waiting(situation, memory, isEnough);
   if (next.isOn)

@@ -213,9 +213,9 @@ function fill(problem: Problem, members: Int32Array): Planned {
   const usedWh = new Float64Array(islands.length * steps);
   let left = job.tokens;
   let total = 0;
-  const take = (i: number, slot: number, most: number): number => {
+  const take = (i: number, slot: number, maxTokens: number): number => {
     const { tokensPerWh } = islands[i]!;
-    const wh = Math.min(capWh[slot]! - usedWh[slot]!, most / tokensPerWh);
+    const wh = Math.min(capWh[slot]! - usedWh[slot]!, maxTokens / tokensPerWh);
     const made = wh * tokensPerWh;
     usedWh[slot]! += wh;
     total += made * pricePerToken[slot]!;
@@ -224,8 +224,8 @@ function fill(problem: Problem, members: Int32Array): Planned {
   };
   if (job.minTokensEach > 0)
     for (const i of members) {
-      let least = job.minTokensEach;
-      for (const slot of slotsByPrice(problem, i)) if (least > 0) least -= take(i, slot, least);
+      let missingTokens = job.minTokensEach;
+      for (const slot of slotsByPrice(problem, i)) if (missingTokens > 0) missingTokens -= take(i, slot, missingTokens);
     }
   const open = openSlots(problem, members, usedWh);
   const { below, upTo } = marginalPriceBracket(open.price, open.tokens, left);
@@ -247,11 +247,11 @@ function fill(problem: Problem, members: Int32Array): Planned {
 
 /** The members' slots with remaining capacity, with the price and tokens of each. */
 function openSlots({ islands, steps, capWh, pricePerToken }: Problem, members: Int32Array, usedWh: Float64Array) {
-  const most = members.length * steps;
-  const slot = new Int32Array(most);
-  const island = new Int32Array(most);
-  const price = new Float64Array(most);
-  const tokens = new Float64Array(most);
+  const maxSlots = members.length * steps;
+  const slot = new Int32Array(maxSlots);
+  const island = new Int32Array(maxSlots);
+  const price = new Float64Array(maxSlots);
+  const tokens = new Float64Array(maxSlots);
   let count = 0;
   for (const i of members) {
     const { tokensPerWh } = islands[i]!;

@@ -58,14 +58,14 @@ export function problemOf(
     let awakeWh = 0;
     let openWh = 0;
     for (let t = 0; t < steps; t++) {
-      const most = available[t]!;
+      const powerW = available[t]!;
       const price = perKWh[t]!;
-      if (Number.isNaN(most) || Number.isNaN(price)) {
+      if (Number.isNaN(powerW) || Number.isNaN(price)) {
         unknown++;
         continue;
       }
-      if (most < minW) continue;
-      const wh = Math.min(most, maxW) * hours;
+      if (powerW < minW) continue;
+      const wh = Math.min(powerW, maxW) * hours;
       awakeWh += wh;
       if (quiet !== undefined && quiet[t] === true) continue;
       capWh[i * steps + t] = wh;
@@ -104,10 +104,10 @@ function conflictOf(
   atFullPower: number,
   withoutQuiet: number,
 ): { readonly rule: Conflict; readonly message: string } | undefined {
-  const able = reach.filter((most) => most > 0 && most >= minTokensEach).sort();
+  const able = reach.filter((maxTokens) => maxTokens > 0 && maxTokens >= minTokensEach).sort();
   const sum = (values: Float64Array): number => values.reduce((a, b) => a + b, 0);
-  const short = (most: number, why: string, remedy: string): string =>
-    `${why}: ${integer(Math.floor(most))} of ${integer(Math.ceil(tokens))} tokens can be trained. ${remedy}`;
+  const short = (maxTokens: number, why: string, remedy: string): string =>
+    `${why}: ${integer(Math.floor(maxTokens))} of ${integer(Math.ceil(tokens))} tokens can be trained. ${remedy}`;
   if (atFullPower < tokens)
     return {
       rule: 'deadline',
@@ -191,11 +191,11 @@ function badIsland(island: PlanIsland, first: PlanIsland, trust: Required<PlanJo
   );
 }
 
-function badSeries(what: string, series: Float64Array, steps: number, least: number): string | undefined {
+function badSeries(what: string, series: Float64Array, steps: number, min: number): string | undefined {
   if (series.length !== steps)
     return `${what} has ${series.length} steps, but the forecast has ${steps}; the lengths must match.`;
   for (let at = 0; at < steps; at++)
-    if (series[at]! < least || series[at] === Number.POSITIVE_INFINITY)
-      return `${what} is ${series[at]} in step ${at}; give ${least === 0 ? '0 or more' : 'a number'}, or NaN where nothing is known.`;
+    if (series[at]! < min || series[at] === Number.POSITIVE_INFINITY)
+      return `${what} is ${series[at]} in step ${at}; give ${min === 0 ? '0 or more' : 'a number'}, or NaN where nothing is known.`;
   return undefined;
 }

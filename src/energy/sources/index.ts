@@ -12,7 +12,7 @@ import { evccTariff } from './evcc.ts';
 import type { Feed, FeedValue, SourceDeps } from './feed.ts';
 import { openMeteoFeed } from './open-meteo.ts';
 import { INTENSITY, type Points, PRICE, seriesFrom, withLatestHeld } from './points.ts';
-import { electricityMapsFeed, G_PER_KWH_OF_LB_PER_MWH, gbFeed, wattTimeFeed } from './services.ts';
+import { electricityMapsFeed, G_PER_KWH_OF_LB_PER_MWH, gbCarbonIntensityFeed, wattTimeFeed } from './services.ts';
 import { readTable, readWorkbook, type SeriesContext, type TableFile } from './table-file.ts';
 import { checkUnit, warnOfPriceColumn, warnOfPriceUnit } from './unit-checks.ts';
 import { AIR_C, WIND_M_PER_S, weatherFile } from './weather-file.ts';
@@ -207,7 +207,9 @@ function intensityOf(config: IntensityConfig, site: SourcesConfig, deps: SourceD
           `gb-carbon-intensity covers only Great Britain, but grid.zone is ${site.zone}.`,
           'Use another kind of intensity, or set zone: GB.',
         );
-      return fromFeed(gbFeed(config, deps), deps, 'GB Carbon Intensity API, average', (averageG) => ({ averageG }));
+      return fromFeed(gbCarbonIntensityFeed(config, deps), deps, 'GB Carbon Intensity API, average', (averageG) => ({
+        averageG,
+      }));
     case 'electricity-maps': {
       const zone = realZone(config.zone ?? site.zone, config.kind);
       const method = `Electricity Maps ${zone}, average`;

@@ -87,7 +87,7 @@ const gbSchema = z.object({
     .max(MAX_ROWS),
 });
 
-export function gbFeed({ baseUrl }: ConfigOf<'gb-carbon-intensity'>, deps: SourceDeps): Feed<Points> {
+export function gbCarbonIntensityFeed({ baseUrl }: ConfigOf<'gb-carbon-intensity'>, deps: SourceDeps): Feed<Points> {
   const name = 'GB Carbon Intensity';
   const { timeoutMs = TIMEOUT_MS } = deps;
   return new Feed(
@@ -287,3 +287,6 @@ export function wattTimeFeed(
     deps,
   );
 }
+
+/** @deprecated Use {@link gbCarbonIntensityFeed}. */
+export const gbFeed = gbCarbonIntensityFeed;

@@ -12,18 +12,18 @@ const DAY_VALUES = 24;
 export function checkUnit({ points }: Points, { path, unit }: { readonly path: string; readonly unit: string }): void {
   const values = points.map(([, value]) => value).filter((value) => value > 0);
   if (values.length < DAY_VALUES) return;
-  const least = values.reduce((a, b) => Math.min(a, b));
-  const most = values.reduce((a, b) => Math.max(a, b));
-  if (most < MIN_PEAK_G)
+  const minG = values.reduce((a, b) => Math.min(a, b));
+  const maxG = values.reduce((a, b) => Math.max(a, b));
+  if (maxG < MIN_PEAK_G)
     throw new HelioError(
       'HELIO-6203',
-      `${path}: the largest of ${values.length} values is ${most} g/kWh, as its unit is ${unit}.`,
+      `${path}: the largest of ${values.length} values is ${maxG} g/kWh, as its unit is ${unit}.`,
       'That is implausibly low. If the values are in kilograms, set unit: kg/kWh.',
     );
-  if (least > INTENSITY.most)
+  if (minG > INTENSITY.most)
     throw new HelioError(
       'HELIO-6203',
-      `${path}: all ${values.length} values are ${least} g/kWh or more, as its unit is ${unit}.`,
+      `${path}: all ${values.length} values are ${minG} g/kWh or more, as its unit is ${unit}.`,
       'That is implausibly high. If the values are in grams, set unit: g/kWh.',
     );
 }

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import {
   type DataOffer,
+  type DataSplit,
   MAX_INDEX_BYTES,
-  type Part,
   type ShardIndex,
   type StreamIndex,
   shardIndexSchema,
@@ -62,7 +62,7 @@ export class DataPort {
   }
 
   /** @throws HelioError HELIO-4009 if the index is invalid */
-  index(part: Part): Promise<ShardIndex> {
+  index(part: DataSplit): Promise<ShardIndex> {
     return this.#index(part, shardIndexSchema);
   }
 
@@ -71,7 +71,7 @@ export class DataPort {
     return this.#index('training', z.discriminatedUnion('kind', [...shardIndexSchema.options, streamIndexSchema]));
   }
 
-  async #index<T>(part: Part, schema: z.ZodType<T>): Promise<T> {
+  async #index<T>(part: DataSplit, schema: z.ZodType<T>): Promise<T> {
     const text = new TextDecoder().decode(await this.ask(part, MAX_INDEX_BYTES));
     let json: unknown;
     try {

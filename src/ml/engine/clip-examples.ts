@@ -45,12 +45,12 @@ function clipFactor(graph: Graph, squares: Value, maxNorm: number): Value {
 
 /** A gradient summed over examples, decomposed into sums of outer products lᵢₜ ⊗ rᵢₜ or per-example gradients. */
 interface Sum {
-  readonly parts: readonly Part[];
+  readonly parts: readonly GradientTerm[];
   /** Rebuilds the sum with each example scaled. @param scale [examples, 1] */
   scaled(scale: Value): Value;
 }
 
-type Part =
+type GradientTerm =
   /** @param left [examples, rows, m] @param right [examples, rows, n] */
   | { readonly kind: 'products'; readonly left: Value; readonly right: Value; readonly factor: number }
   /** Outer products with a one-hot left side, from an embedding lookup. @param places int64 [examples, rows, 1] */
@@ -162,7 +162,7 @@ const squaresOf =
       ...parts.slice(i + 1).map((other) => g.one('Mul', [innerProduct(g, part, other), g.scalar(2)])),
     ]);
 
-function ownSquare(g: Graph, part: Part): Value {
+function ownSquare(g: Graph, part: GradientTerm): Value {
   if (part.kind === 'whole') return squaresIn(g, part.each);
   if (part.kind === 'lookups') return innerProduct(g, part, part);
   const { left, right, factor } = part;
@@ -176,23 +176,23 @@ function ownSquare(g: Graph, part: Part): Value {
 }
 
 /** Per-example inner product ⟨Σₜ lₜ ⊗ rₜ, Σₛ l′ₛ ⊗ r′ₛ⟩ = Σₜₛ ⟨lₜ, l′ₛ⟩ ⟨rₜ, r′ₛ⟩. */
-function innerProduct(g: Graph, a: Part, b: Part): Value {
+function innerProduct(g: Graph, a: GradientTerm, b: GradientTerm): Value {
   if (a.kind === 'whole' || b.kind === 'whole') throw graphError('clipExamples', 'a shared parameter must be a matrix');
   const rights = g.one('MatMul', [a.right, b.right], { transB: 1 });
-  const factor = (part: Part): number => (part.kind === 'products' ? part.factor : 1);
+  const factor = (part: GradientTerm): number => (part.kind === 'products' ? part.factor : 1);
   const sum = sumIn(g, g.one('Mul', [leftsOf(g, a, b), rights]));
   const both = factor(a) * factor(b);
   return both === 1 ? sum : g.one('Mul', [sum, g.scalar(both)]);
 }
 
-type Factored = Exclude<Part, { readonly kind: 'whole' }>;
+type Factored = Exclude<GradientTerm, { readonly kind: 'whole' }>;
 
 /** [examples, rows of a, rows of b] */
 function leftsOf(g: Graph, a: Factored, b: Factored): Value {
   const transposed = (x: Value): Value => g.one('Transpose', [x], { permutation: [0, 2, 1] });
   if (a.kind === 'products' && b.kind === 'products') return g.one('MatMul', [a.left, b.left], { transB: 1 });
   if (a.kind === 'lookups' && b.kind === 'products') return transposed(leftsOf(g, b, a));
-  const { places } = b as Part & { readonly kind: 'lookups' };
+  const { places } = b as GradientTerm & { readonly kind: 'lookups' };
   const across = transposed(places);
   if (a.kind === 'lookups') return g.one('Cast', [g.one('Equal', [a.places, across])], { to: FLOAT });
   // For each row of a's left side, gather the values at b's indices.

@@ -1,5 +1,10 @@
 import { byteToken } from '../../data/tokenizer/bpe.ts';
-import { type Part, type Pattern, type TokenizerJson, vocabularyOf } from '../../data/tokenizer/tokenizer-json.ts';
+import {
+  type Pattern,
+  type TokenizerComponent,
+  type TokenizerJson,
+  vocabularyOf,
+} from '../../data/tokenizer/tokenizer-json.ts';
 
 /**
  * SentencePiece BPE, which llama.cpp calls `llama` (`llm_tokenizer_spm`). It repeatedly merges the adjacent pair that
@@ -41,13 +46,13 @@ export function sentencePieceOf(json: TokenizerJson): SentencePiece | string {
   };
 }
 
-const typeOf = (part: Part | null | undefined): string => part?.type ?? 'none';
+const typeOf = (part: TokenizerComponent | null | undefined): string => part?.type ?? 'none';
 
 /** Whether a space is prepended. Undefined unless the normalization is a standard replacement of spaces with ▁. */
 function spacePrefixOf({ normalizer, pre_tokenizer: cut }: TokenizerJson): boolean | undefined {
   const steps =
     normalizer?.type === 'Sequence'
-      ? (normalizer.normalizers as readonly Part[])
+      ? (normalizer.normalizers as readonly TokenizerComponent[])
       : normalizer == null
         ? []
         : [normalizer];
@@ -63,7 +68,7 @@ function spacePrefixOf({ normalizer, pre_tokenizer: cut }: TokenizerJson): boole
   return steps[0]!.type === 'Prepend' && steps[0]!.prepend === SPACE ? true : undefined;
 }
 
-const isSpaces = ({ type, pattern, content }: Part): boolean =>
+const isSpaces = ({ type, pattern, content }: TokenizerComponent): boolean =>
   type === 'Replace' && (pattern as Partial<{ String: string }> & Pattern).String === ' ' && content === SPACE;
 
 const splitsWords = ({ pre_tokenizer: cut }: TokenizerJson): boolean =>
@@ -73,7 +78,10 @@ const splitsWords = ({ pre_tokenizer: cut }: TokenizerJson): boolean =>
  * A token's score is the negated rank of its first merge. This is equivalent to the merge list only if each token's
  * merges are consecutive, and every pair of tokens that forms a third is listed.
  */
-function scoresOf(model: Part, vocabulary: ReadonlyMap<string, number>): ReadonlyMap<number, number> | undefined {
+function scoresOf(
+  model: TokenizerComponent,
+  vocabulary: ReadonlyMap<string, number>,
+): ReadonlyMap<number, number> | undefined {
   const merges = (model.merges as readonly (string | readonly [string, string])[]).map((pair) =>
     typeof pair === 'string' ? (pair.split(' ') as [string, string]) : pair,
   );

@@ -2,9 +2,9 @@ import { chatStopIds } from '../../data/chat/stop-tokens.ts';
 import { precompiled } from '../../data/tokenizer/precompiled.ts';
 import { templateOf } from '../../data/tokenizer/template.ts';
 import {
-  type Part,
   type Pattern,
   parseTokenizerJson,
+  type TokenizerComponent,
   type TokenizerJson,
   vocabularyOf,
 } from '../../data/tokenizer/tokenizer-json.ts';
@@ -49,11 +49,11 @@ export function unigramOf({ model, normalizer, pre_tokenizer: cut }: TokenizerJs
   return { pieces, unknown: model.unk_id, table: Buffer.from(table, 'base64') };
 }
 
-const partsOf = (part: Part | null | undefined, list: string): readonly Part[] =>
-  part == null ? [] : part.type === 'Sequence' ? (part[list] as readonly Part[]) : [part];
+const partsOf = (part: TokenizerComponent | null | undefined, list: string): readonly TokenizerComponent[] =>
+  part == null ? [] : part.type === 'Sequence' ? (part[list] as readonly TokenizerComponent[]) : [part];
 
 /** Whether the normalizers strip trailing spaces and collapse runs of spaces, in either order. */
-function collapsesSpaces(steps: readonly Part[]): boolean {
+function collapsesSpaces(steps: readonly TokenizerComponent[]): boolean {
   const strips = steps.filter(({ type, strip_right: right }) => type === 'Strip' && right === true);
   const replaces = steps.filter(
     ({ type, pattern, content }) =>
@@ -124,7 +124,7 @@ type Rule =
   | { readonly kind: 'unigram'; readonly unigram: Unigram };
 
 /** @param kinds token types by id; updated in place with byte and unknown tokens */
-function entriesOf(rule: Rule, model: Part, kinds: number[]): readonly Entry[] {
+function entriesOf(rule: Rule, model: TokenizerComponent, kinds: number[]): readonly Entry[] {
   switch (rule.kind) {
     case 'bytes':
       return ofBytes(rule.name, model);
@@ -156,7 +156,7 @@ function ruleOf(json: TokenizerJson): Rule {
   return { kind: 'bytes', name };
 }
 
-function ofBytes(rule: string, { merges }: Part): readonly Entry[] {
+function ofBytes(rule: string, { merges }: TokenizerComponent): readonly Entry[] {
   const pairs = (merges as readonly (string | readonly string[])[]).map((pair) =>
     typeof pair === 'string' ? pair : pair.join(' '),
   );
@@ -235,8 +235,9 @@ const modern = (digits: string): string =>
 const [LLAMA3, QWEN2] = [modern('\\p{N}{1,3}'), modern('\\p{N}')];
 
 /** llama.cpp's name for the pre-tokenizer (`tokenizer.ggml.pre`), or undefined if it has none. */
-function preTokenizerName(cut: Part | null | undefined, { ignore_merges: whole }: Part) {
-  const steps = cut?.type === 'Sequence' ? (cut.pretokenizers as readonly Part[]) : cut == null ? [] : [cut];
+function preTokenizerName(cut: TokenizerComponent | null | undefined, { ignore_merges: whole }: TokenizerComponent) {
+  const steps =
+    cut?.type === 'Sequence' ? (cut.pretokenizers as readonly TokenizerComponent[]) : cut == null ? [] : [cut];
   const last = steps.at(-1);
   if (last?.type !== 'ByteLevel' || last.add_prefix_space !== false) return undefined;
   const [first] = steps;

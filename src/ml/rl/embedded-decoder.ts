@@ -177,7 +177,7 @@ export class EmbeddedDecoder implements BatchDecoder {
 
   #sample(row: number, draw: number): SampledToken {
     const probabilities = this.#probabilities.subarray(row * this.vocabularySize, (row + 1) * this.vocabularySize);
-    const token = this.#temperature === 0 ? mostLikely(probabilities) : quantile(probabilities, draw);
+    const token = this.#temperature === 0 ? argmax(probabilities) : quantile(probabilities, draw);
     return { token, logProb: Math.log(probabilities[token]!) };
   }
 }
@@ -185,7 +185,7 @@ export class EmbeddedDecoder implements BatchDecoder {
 const integers = (values: readonly number[], shape: readonly number[] = [values.length]): Tensor =>
   intTensor(BigInt64Array.from(values, BigInt), shape);
 
-function mostLikely(probabilities: Float32Array): number {
+function argmax(probabilities: Float32Array): number {
   let best = 0;
   for (let i = 1; i < probabilities.length; i++) if (probabilities[i]! > probabilities[best]!) best = i;
   return best;
@@ -198,5 +198,5 @@ function quantile(probabilities: Float32Array, draw: number): number {
     sum += probabilities[i]!;
     if (sum > draw) return i;
   }
-  return mostLikely(probabilities);
+  return argmax(probabilities);
 }

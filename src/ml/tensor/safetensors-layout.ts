@@ -16,7 +16,7 @@ export interface SafetensorsLayout {
   pieces(): Iterable<Uint8Array>;
 }
 
-interface Part {
+interface Segment {
   readonly begin: number;
   readonly end: number;
   /** Reads a byte range relative to the part's start. */
@@ -44,7 +44,7 @@ export function layOutSafetensors(
     offset += bytes;
   }
   const header = encodeHeader(Object.fromEntries(places));
-  const body = sources.map(({ source, offset: at, bytes }): Part => {
+  const body = sources.map(({ source, offset: at, bytes }): Segment => {
     const begin = header.length + at;
     return { begin, end: begin + bytes, read: (from, to) => bytesOf(source, from, to) };
   });
@@ -69,7 +69,7 @@ function encodeHeader(header: Readonly<Record<string, unknown>>): Uint8Array {
 }
 
 /** Concatenates the bytes [begin, end) from the parts that overlap that range. */
-function cut(parts: readonly Part[], begin: number, end: number): Uint8Array<ArrayBuffer> {
+function cut(parts: readonly Segment[], begin: number, end: number): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(Math.max(0, end - begin));
   for (let i = firstEndingAfter(parts, begin); i < parts.length && parts[i]!.begin < end; i++) {
     const part = parts[i]!;
@@ -79,7 +79,7 @@ function cut(parts: readonly Part[], begin: number, end: number): Uint8Array<Arr
   return bytes;
 }
 
-function firstEndingAfter(parts: readonly Part[], at: number): number {
+function firstEndingAfter(parts: readonly Segment[], at: number): number {
   let [low, high] = [0, parts.length];
   while (low < high) {
     const middle = Math.floor((low + high) / 2);

@@ -14,14 +14,14 @@ import { encodedBytes, encodeNumbers, readNumbers } from './numbers.ts';
 const ENERGY = 0.99;
 
 /** A tensor's offset in the fragment and its factor shapes. Rank 0 means unfactored. */
-interface Part {
+interface FactorLayout {
   readonly offset: number;
   readonly rows: number;
   readonly columns: number;
   readonly rank: number;
 }
 
-function partsOf(fragment: Pick<Fragment, 'tensors'>, maxRank: number): readonly Part[] {
+function partsOf(fragment: Pick<Fragment, 'tensors'>, maxRank: number): readonly FactorLayout[] {
   let offset = 0;
   return fragment.tensors.map(({ elements, rows = 1 }) => {
     const columns = elements / rows;
@@ -32,13 +32,13 @@ function partsOf(fragment: Pick<Fragment, 'tensors'>, maxRank: number): readonly
   });
 }
 
-const numbersOf = ({ rows, columns, rank }: Part, used: number): number =>
+const numbersOf = ({ rows, columns, rank }: FactorLayout, used: number): number =>
   rank === 0 ? rows * columns : used * (rows + columns);
 
 export function lowRankCodec(rank: number, numbers: NumberCodecName, fragment: Fragment): Codec {
   const parts = partsOf(fragment, rank);
   const factored = parts.filter((part) => part.rank > 0);
-  const size = (used: (part: Part) => number): number =>
+  const size = (used: (part: FactorLayout) => number): number =>
     2 * factored.length +
     encodedBytes(
       numbers,
@@ -55,7 +55,7 @@ export function lowRankCodec(rank: number, numbers: NumberCodecName, fragment: F
   };
 }
 
-function send(parts: readonly Part[], numbers: NumberCodecName, update: Update): Sent {
+function send(parts: readonly FactorLayout[], numbers: NumberCodecName, update: Update): Sent {
   const wanted = valuesToEncode(update);
   const memory = update.memory.slice();
   const flat: Float32Array[] = [];
@@ -99,7 +99,11 @@ interface Factor {
  *
  * @param start the previous right factors, [rank, columns]; overwritten with the new ones
  */
-function factorize(matrix: Float32Array, { rows, columns, rank }: Part, start: Float32Array): readonly Factor[] {
+function factorize(
+  matrix: Float32Array,
+  { rows, columns, rank }: FactorLayout,
+  start: Float32Array,
+): readonly Factor[] {
   const right = Float64Array.from(start);
   for (let j = 0; j < rank; j++) initializeIfZero(right.subarray(j * columns, (j + 1) * columns), j);
   const left = new Float64Array(rank * rows);
@@ -190,7 +194,7 @@ function dot(a: Float64Array, aAt: number, b: Float64Array, bAt: number, length:
   return sum;
 }
 
-function read(parts: readonly Part[], numbers: NumberCodecName, payload: Uint8Array, visit: Visitor): void {
+function read(parts: readonly FactorLayout[], numbers: NumberCodecName, payload: Uint8Array, visit: Visitor): void {
   const factored = parts.filter((part) => part.rank > 0);
   if (payload.length < 2 * factored.length) throw malformed(`it has ${payload.length} bytes, too few for its ranks`);
   const header = new DataView(payload.buffer, payload.byteOffset, payload.byteLength);

@@ -24,7 +24,7 @@ export interface Masking {
   readonly sealed: readonly Uint8Array[];
 }
 
-export interface Part {
+export interface MaskContext {
   readonly round: number;
   /**
    * Identifies the model that the site trained from. It enters the mask keys, so masks cancel only between sites with
@@ -39,7 +39,7 @@ export function maskingOf(
   own: MaskingKeys,
   me: number,
   context: SumContext,
-  { round, model }: Part,
+  { round, model }: MaskContext,
   random: Random,
 ): Masking {
   const { sites, hash, ring } = context;
@@ -180,3 +180,6 @@ export function seedsToOpen(
     return { seeds: [seeds.find((seed) => seed.with === site)!, ...missing], partners: seeds.length };
   });
 }
+
+/** @deprecated Use {@link MaskContext}. */
+export type Part = MaskContext;

@@ -1,7 +1,7 @@
 import { pieceTimeoutMs, stragglerTimeoutMs } from '../../island/features/butterfly/timeouts.ts';
 import type { Timeline } from '../core/timeline.ts';
 import type { Connection } from '../network/connection.ts';
-import { MESSAGE_BYTES, type PeerPath, type Sent } from './member.ts';
+import { type DeliveredMessage, MESSAGE_BYTES, type PeerPath } from './member.ts';
 
 /** Size of a gather request: a base, plus an amount per piece. */
 const GATHER_BYTES = 240;
@@ -37,13 +37,13 @@ export class SimulatedAllGather {
   }
 
   /** @returns false if the island does not take part and needs the full payload */
-  sendTo(to: PeerPath | undefined, sent: Sent): boolean {
+  sendTo(to: PeerPath | undefined, sent: DeliveredMessage): boolean {
     const place = this.#gatherers.findLastIndex(({ connection }) => connection === to?.connection);
     const own = this.#gatherers[place];
     if (own === undefined) return false;
     const { connection } = own;
     const others = this.#gatherers.flatMap((_, other) => (other === place ? [] : [other]));
-    const parts = { open: 2, arrive: (_: Sent): void => {} };
+    const parts = { open: 2, arrive: (_: DeliveredMessage): void => {} };
     const settle = (): void => {
       if (--parts.open === 0) parts.arrive(sent);
     };

@@ -24,9 +24,9 @@ import { ButterflyDriver } from './butterfly-driver.ts';
 import type { CurvePoint, WorldOutcome } from './description.ts';
 import {
   type Contributed,
+  type DeliveredMessage,
   MESSAGE_BYTES,
   type Member,
-  type Sent,
   UPDATE_OVERHEAD_BYTES,
   type Upstream,
   WELCOME_BYTES,
@@ -323,7 +323,7 @@ export class CoordinatorDriver implements Upstream {
     }
   }
 
-  #send(member: Member, bytes: number, sent: Sent, payload?: string, gathering?: SimulatedAllGather): void {
+  #send(member: Member, bytes: number, sent: DeliveredMessage, payload?: string, gathering?: SimulatedAllGather): void {
     const { timeline } = this.#parts;
     const send = (): void => {
       if (gathering?.sendTo(member.direct, sent) === true) return;

@@ -17,10 +17,10 @@ import type { ExchangeCosts, SimulatedIsland, WorldOutcome } from './description
 import { Inbox } from './inbox.ts';
 import type { IslandHome } from './island-home.ts';
 import {
+  type DeliveredMessage,
   MESSAGE_BYTES,
   type Member,
   type PeerPath,
-  type Sent,
   type SimulatedUpload,
   UPDATE_OVERHEAD_BYTES,
   type Upstream,
@@ -69,7 +69,9 @@ export class IslandDriver implements Member {
   /** Uploads in flight, in order. */
   #uploads: readonly SimulatedUpload[] = [];
   readonly #parts: IslandParts;
-  readonly #inbox = new Inbox<Sent>((sent) => this.#afterStep(this.connection.unlessBroken(() => this.#handle(sent))));
+  readonly #inbox = new Inbox<DeliveredMessage>((sent) =>
+    this.#afterStep(this.connection.unlessBroken(() => this.#handle(sent))),
+  );
   #learner: LocalModel | undefined;
   #state: IslandState = newIsland;
   #failures = 0;
@@ -231,7 +233,7 @@ export class IslandDriver implements Member {
     this.#parts.upstream.dispatch({ kind: 'left', island: this.name, reason, because: 'connection-lost' });
   }
 
-  take(sent: Sent): void {
+  take(sent: DeliveredMessage): void {
     this.#inbox.take(sent);
   }
 
@@ -243,7 +245,7 @@ export class IslandDriver implements Member {
     this.#afterWork(RECONNECT_MS, () => this.#connect());
   }
 
-  #handle(sent: Sent): void {
+  #handle(sent: DeliveredMessage): void {
     switch (sent.kind) {
       case 'message': {
         const { message } = sent;

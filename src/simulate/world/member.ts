@@ -15,7 +15,7 @@ export interface Member {
   /** The upload in flight; others may be queued behind it. */
   readonly sending: SimulatedUpload | undefined;
   /** Delivers a message from the coordinator. */
-  take(sent: Sent): void;
+  take(sent: DeliveredMessage): void;
   /** The coordinator closed the connection; the member reconnects. */
   cutOff(): void;
 }
@@ -23,7 +23,7 @@ export interface Member {
 export interface PeerPath {
   readonly connection: Connection;
   /** Reserves an inbox slot for a payload that arrives in pieces. @returns the function that delivers it */
-  expect(): (sent: Sent) => void;
+  expect(): (sent: DeliveredMessage) => void;
 }
 
 /** The path from the coordinator to a member. */
@@ -45,7 +45,7 @@ export interface SimulatedUpload {
 }
 
 /** A message from the coordinator. */
-export type Sent =
+export type DeliveredMessage =
   | { readonly kind: 'message'; readonly message: InboundMessage }
   | {
       readonly kind: 'welcome';
@@ -88,3 +88,6 @@ export const UPDATE_OVERHEAD_BYTES = { up: 810, down: 690 } as const;
 
 /** Size of the run file, tensor manifest and data preparation, measured in the same run. */
 export const WELCOME_BYTES = 3_000;
+
+/** @deprecated Use {@link DeliveredMessage}. */
+export type Sent = DeliveredMessage;

@@ -5,73 +5,22 @@
  * Usage: node scripts/generate/write-release-data.ts [COMMIT...]. The cluster tables need PostgreSQL.
  */
 import { execFileSync } from 'node:child_process';
-import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { homedir, tmpdir } from 'node:os';
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { gunzipSync } from 'node:zlib';
 import pg from 'pg';
-import { create } from 'tar';
 import { s3Options } from '../../src/coordinator/store/s3-blobs.ts';
 import { S3Client } from '../../src/coordinator/store/s3-client.ts';
-import { CliProcess, tinyRunFile } from '../../test/compat/cli-process.ts';
-import {
-  checkOut,
-  FOLDER_PLACEHOLDER,
-  fixturesOf,
-  MOVE_RUN_FILES,
-  RELEASES,
-  ROOT,
-} from '../../test/compat/releases.ts';
+import { tinyRunFile } from '../../test/compat/cli-process.ts';
+import { FOLDER_PLACEHOLDER, MOVE_RUN_FILES, RELEASES } from '../../test/compat/releases.ts';
 import { startPostgres } from '../../test/services/postgres.ts';
 import { startS3 } from '../../test/services/s3.ts';
 import { findPostgres } from '../install/postgres.mjs';
+import { Writer } from './release-writer.ts';
 
 /** Long enough to be interrupted in the middle. */
 const INTERRUPTED_STEPS = 300;
-/** Omitted from the fixture: large, and regenerated from the other files. */
-const LEFT_OUT = ['**/report.html', '**/trace.json', '**/*-shm', '**/latest'];
-/** Preloaded, so that no fixture holds the name of the machine. */
-const RENAME_HOST = `import os from 'node:os'; import m from 'node:module'; os.hostname = () => 'fixture'; m.syncBuiltinESMExports();`;
 const HOME = ['--yes', '--lat', '48', '--lon', '8', '--time-zone', 'Europe/Berlin', '--mode', 'always'];
-
-class Writer {
-  readonly folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-fixture-'));
-  readonly #checkout: string;
-  readonly #started: CliProcess[] = [];
-
-  constructor(commit: string) {
-    this.#checkout = checkOut(commit);
-    this.write('text.txt', readFileSync(path.join(ROOT, 'data/austen/persuasion.txt'), 'utf8').slice(0, 12_000));
-  }
-
-  write(file: string, content: string | Uint8Array): string {
-    mkdirSync(path.dirname(path.join(this.folder, file)), { recursive: true });
-    writeFileSync(path.join(this.folder, file), content);
-    return file;
-  }
-
-  remove(...patterns: string[]): void {
-    for (const file of globSync(patterns, { cwd: this.folder }))
-      rmSync(path.join(this.folder, file), { recursive: true, force: true });
-  }
-
-  start(args: readonly string[], environment: NodeJS.ProcessEnv = {}): CliProcess {
-    const NODE_OPTIONS = `--import data:text/javascript,${encodeURIComponent(RENAME_HOST)}`;
-    const started = new CliProcess(this.#checkout, this.folder, args, { NODE_OPTIONS, ...environment });
-    this.#started.push(started);
-    return started;
-  }
-
-  async json(args: readonly string[], environment: NodeJS.ProcessEnv = {}) {
-    return JSON.parse(await this.start([...args, '--json'], environment).succeeds());
-  }
-
-  async close(): Promise<void> {
-    await Promise.all(this.#started.map((each) => each.stop()));
-    rmSync(this.folder, { recursive: true, force: true });
-  }
-}
 
 /** A finished run, an interrupted run with the state of its island, and an archive of the interrupted run. */
 async function writeRuns(writer: Writer, hasServices: boolean) {
@@ -149,31 +98,13 @@ async function writeCluster(writer: Writer) {
   }
 }
 
-/** Replaces the working folder in status files, and refuses a fixture that names any other folder of this machine. */
-function removeMachinePaths(folder: string): void {
-  const forbidden = [`${tmpdir()}/`, `${homedir()}/`, ROOT];
-  for (const name of globSync(['**/*', '**/.*/**'], { cwd: folder })) {
-    const file = path.join(folder, name);
-    if (!statSync(file).isFile()) continue;
-    if (name.endsWith('.json')) writeFileSync(file, readFileSync(file, 'utf8').replaceAll(folder, FOLDER_PLACEHOLDER));
-    const content = name.endsWith('.gz') ? gunzipSync(readFileSync(file)) : readFileSync(file);
-    const found = forbidden.find((text) => content.includes(text));
-    if (found !== undefined) throw new Error(`${name} holds the path ${found}.`);
-  }
-}
-
 const wanted = process.argv.slice(2);
 for (const { commit, hasServices } of RELEASES.filter((each) => wanted.length === 0 || wanted.includes(each.commit))) {
   const writer = new Writer(commit);
   try {
     const runs = await writeRuns(writer, hasServices);
     const services = hasServices ? { statements: await writeMarket(writer), cluster: await writeCluster(writer) } : {};
-    writer.write('expected.json', JSON.stringify({ ...runs, ...services }, null, 2));
-    writer.remove(...LEFT_OUT);
-    removeMachinePaths(writer.folder);
-    const file = path.join(fixturesOf(commit), 'data.tar.gz');
-    await create({ cwd: writer.folder, file, gzip: { level: 9 }, portable: true }, ['.']);
-    console.log(`${commit}: ${statSync(file).size} bytes`);
+    await writer.pack('data.tar.gz', { ...runs, ...services });
   } finally {
     await writer.close();
   }

@@ -21,10 +21,10 @@ interface Expected {
 }
 
 /** A fresh copy of a release's data. */
-export function unpack(commit: string) {
+export function unpack<T = Expected>(commit: string, archive = 'data.tar.gz') {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-release-'));
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
-  extract({ file: path.join(fixturesOf(commit), 'data.tar.gz'), cwd: folder, sync: true });
+  extract({ file: path.join(fixturesOf(commit), archive), cwd: folder, sync: true });
   const at = (file: string): string => path.join(folder, file);
   const text = (file: string): string => readFileSync(at(file), 'utf8');
   const start = (args: readonly string[], environment: NodeJS.ProcessEnv = {}): CliProcess => {
@@ -45,7 +45,7 @@ export function unpack(commit: string) {
       vi.unstubAllEnvs();
     }
   };
-  return { folder, at, text, start, json, expected: JSON.parse(text('expected.json')) as Expected };
+  return { folder, at, text, start, json, expected: JSON.parse(text('expected.json')) as T };
 }
 
 /** The old link at a new address, without its invitation, which has expired: the host must know the island's key. */

@@ -6,20 +6,44 @@ import path from 'node:path';
 /** The released commits, and how to run their code. See docs/reference/compatibility.md. */
 
 export interface Release {
+  readonly version: string;
   readonly commit: string;
-  /** Whether its module paths and exported names are public. */
+  /** Whether all its module paths and exported names are public. False for every release after 0.3.0. */
   readonly hasPublicModules: boolean;
   /** Whether it stores receipts, site files, energy logs, market ledgers and cluster tables. */
   readonly hasServices: boolean;
+  /** Whether it stores RL runs, streamed runs, uploads and cached base models. */
+  readonly hasFeatureData: boolean;
   /** The wire protocol that it speaks. */
   readonly protocol: number;
 }
 
 /** The oldest first. */
 export const RELEASES: readonly Release[] = [
-  { commit: '8da62f4', hasPublicModules: false, hasServices: false, protocol: 5 },
-  { commit: '6f310474', hasPublicModules: true, hasServices: true, protocol: 7 },
-  { commit: '2deab376', hasPublicModules: true, hasServices: true, protocol: 7 },
+  {
+    version: '0.1.0',
+    commit: '8da62f4',
+    hasPublicModules: false,
+    hasServices: false,
+    hasFeatureData: false,
+    protocol: 5,
+  },
+  {
+    version: '0.2.0',
+    commit: '6f310474',
+    hasPublicModules: true,
+    hasServices: true,
+    hasFeatureData: false,
+    protocol: 7,
+  },
+  {
+    version: '0.3.0',
+    commit: '2deab376',
+    hasPublicModules: true,
+    hasServices: true,
+    hasFeatureData: true,
+    protocol: 7,
+  },
 ];
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');

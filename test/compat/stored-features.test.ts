@@ -1,0 +1,71 @@
+import { readFileSync } from 'node:fs';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { Grants } from '../../src/host/auth/grants.ts';
+import { RunHost } from '../../src/host/host.ts';
+import { uploadFolderOf } from '../../src/host/new-run/data-folders.ts';
+import { readLink } from '../../src/protocol/invitation.ts';
+import { hostOptions } from '../host/host-options.ts';
+import { islandNames, joinCommands, NOVEL, type RunName, STEPS, startNovelHub } from './feature-runs.ts';
+import { returningLink, unpack } from './release-data.ts';
+import { RELEASES } from './releases.ts';
+
+/** Opens what scripts/generate/write-release-features.ts wrote. Expected values are those that the release reported. */
+
+const open = (commit: string) => unpack(commit, 'features.tar.gz');
+
+/** Resumes a run with the islands that had joined it. @returns its final summary */
+async function resume({ start, text, expected }: ReturnType<typeof open>, name: RunName, environment = {}) {
+  const host = start(['serve', '--resume', name, '--port', '0', '--no-lan', '--jsonl'], environment);
+  const link = returningLink(expected[name].link, readLink(await host.link()).addresses[0]!);
+  const { steps, startedAt } = expected[name].summary;
+  expect(steps).toBeGreaterThan(0);
+  expect(Number(await host.prints(/"fromStep":(\d+)/))).toBe(steps);
+  const islands = joinCommands(name, link).map((command) => start(command));
+  await Promise.all([host, ...islands].map((each) => each.succeeds()));
+  const summary = JSON.parse(text(`runs/${name}/summary.json`));
+  expect(summary).toMatchObject({ status: 'finished', steps: STEPS[name], startedAt });
+  expect(summary.islandDetails).toMatchObject(islandNames(name).map((island) => ({ island, joins: 2 })));
+  return summary;
+}
+
+const WITH_FEATURES = RELEASES.filter(({ hasFeatureData }) => hasFeatureData);
+
+describe.each(WITH_FEATURES)('feature data written by $version', { timeout: 300_000 }, ({ commit }) => {
+  it('has its RL run resumed to the end', async () => {
+    const data = open(commit);
+    expect((await resume(data, 'rl')).merges).toBeGreaterThan(data.expected.rl.summary.merges);
+  });
+
+  it('has its streamed run resumed at its position in the data set', async () => {
+    const data = open(commit);
+    const { hub, environment } = await startNovelHub(readFileSync(NOVEL, 'utf8'), data.folder);
+    onTestFinished(() => hub.close());
+    const cursorKey = () => JSON.parse(data.text('runs/streamed/stream-cursors.json')).key;
+    const keyBefore = cursorKey();
+    const { validationLoss } = await resume(data, 'streamed', environment);
+    expect(validationLoss.after).toBeLessThan(data.expected.streamed.summary.validationLoss.after);
+    // With another key, the run would have read the data set from its start.
+    expect(cursorKey()).toBe(keyBefore);
+  });
+
+  it('has its upload listed and readable', async () => {
+    const { at, text, expected } = open(commit);
+    const host = await RunHost.open(hostOptions(at('app'), { uploads: uploadFolderOf(at('app')) }));
+    onTestFinished(() => host.close());
+    const terms = { kind: 'token', name: 'test', role: 'operator', run: null, island: null, forS: 600 } as const;
+    const headers = { authorization: `Bearer ${new Grants(at('app')).make(terms).secret}` };
+    const listed = await (await fetch(`http://127.0.0.1:${host.address.listens.port}/v1/files`, { headers })).json();
+    expect(listed.entries).toMatchObject([{ name: expected.uploaded.name }]);
+    expect(readFileSync(`${listed.uploads.folder}/${expected.uploaded.name}`, 'utf8')).toBe(text('prompts.jsonl'));
+  });
+
+  it('has its cached base listed and used', async () => {
+    const { start, json, expected } = open(commit);
+    expect(expected.bases).toHaveLength(1);
+    expect((await json(['cache'])).bases).toMatchObject(expected.bases);
+    const host = start(['serve', 'lora.yaml', '--port', '0', '--no-lan', '--jsonl']);
+    const island = start(['join', await host.link(), '--threads', '1', '--state', 'cellar']);
+    await Promise.all([host.succeeds(), island.succeeds()]);
+    expect(island.stderr).toContain('using the cached base model');
+  });
+});

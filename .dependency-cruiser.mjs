@@ -1,7 +1,7 @@
 /** Which folder of src/ may import which. `scripts/test/check-dependencies.mjs` applies these rules and finds folder cycles. */
 
 const BASE = ['util', 'formats', 'protocol'];
-const LIBRARIES = [...BASE, 'data', 'ml', 'outer', 'privacy', 'energy', 'meters', 'plan'];
+const LIBRARIES = [...BASE, 'data', 'ml', 'outer', 'combinations', 'privacy', 'energy', 'meters', 'plan'];
 const CORE = [...LIBRARIES, 'net', 'data-loading', 'coordinator', 'island'];
 const SUPPORT = [...CORE, 'hub', 'api-schemas', 'accelerator', 'simulate', 'config', 'report', 'market'];
 const RUN_PARTS = [...SUPPORT, 'provider', 'rl', 'engine-choice', 'run-folder', 'listener'];
@@ -15,14 +15,15 @@ export const ALLOWED_IMPORTS = {
   data: ['util', 'formats'],
   ml: ['util', 'formats', 'data'],
   outer: ['util', 'protocol'],
+  combinations: ['util', 'protocol', 'outer'],
   privacy: ['util', 'protocol'],
   energy: BASE,
   meters: [...BASE, 'energy'],
   plan: [...BASE, 'outer'],
   net: BASE,
   'data-loading': [...BASE, 'data', 'net'],
-  hub: [...BASE, 'data', 'ml', 'data-loading'],
-  coordinator: [...BASE, 'outer', 'privacy', 'energy', 'net'],
+  hub: [...BASE, 'data', 'ml', 'combinations', 'data-loading'],
+  coordinator: [...BASE, 'outer', 'combinations', 'privacy', 'energy', 'net'],
   island: [...LIBRARIES, 'net', 'data-loading'],
   'api-schemas': [...BASE, 'energy', 'coordinator'],
   accelerator: CORE,
@@ -60,7 +61,7 @@ const rules = [
     name: 'pure-modules',
     comment: 'Time, randomness and I/O are passed in as arguments.',
     from: {
-      path: '^src/(outer|protocol|energy|formats|market/core|privacy|plan|simulate|coordinator/(core|features)|island/core)/',
+      path: '^src/(outer|combinations|protocol|energy|formats|market/core|privacy|plan|simulate|coordinator/(core|features)|island/core)/',
       pathNot: '^src/energy/sources/|^src/formats/table-file\\.ts$|/features/[^/]+/server[^/]*\\.ts$',
     },
     to: { dependencyTypes: ['core'], pathNot: '^(node:)?crypto$' },
@@ -68,7 +69,7 @@ const rules = [
   {
     name: 'pure-modules-write-no-files',
     from: {
-      path: '^src/(outer|protocol|energy|formats|market/core|privacy|plan)/',
+      path: '^src/(outer|combinations|protocol|energy|formats|market/core|privacy|plan)/',
       pathNot: '^src/energy/sources/',
     },
     to: { path: '^src/util/(files|file-lock|threads|processes)\\.ts$' },

@@ -17,7 +17,7 @@ export interface ImagePreparation {
   /** [channels, height, width]; their product for an MLP. */
   readonly shape: readonly number[];
   readonly outputs: number;
-  /** The images' size and color format. Missing in runs of version 0.1.0. */
+  /** The images' size and color format. Missing in runs of version 0.2.0. */
   readonly format?: ImageFormat;
   /** The files that the run began with, if its images are in folders. */
   readonly listing?: ImageListing | undefined;
@@ -72,7 +72,7 @@ export const classesOf = ({ format, outputs }: ImagePreparation): readonly strin
 /**
  * The format that new images are converted to.
  *
- * @throws HelioError HELIO-1003 for an MLP of version 0.1.0 whose images were not square: it stored only their area
+ * @throws HelioError HELIO-1003 for an MLP of version 0.2.0 whose images were not square: it stored only their area
  */
 export function imageFormatOf({ format, shape, scaling, outputs }: ImagePreparation): ImageFormat {
   if (format !== undefined) return format;

@@ -10,7 +10,7 @@ import { LOCAL_TOKEN_PREFIX, secretFile } from './run-secrets.ts';
 /**
  * Checks a run's operator token.
  *
- * The token is stored with the run's secrets. Scripts written for version 0.1.0 read `run.admin` in the run folder, and
+ * The token is stored with the run's secrets. Scripts written for version 0.2.0 read `run.admin` in the run folder, and
  * a symbolic link would leak the token because `zip -r` and `scp -r` follow links. While the run is hosted, that file
  * therefore holds a derived token that is accepted only from the host's machine, and only while the file exists.
  */

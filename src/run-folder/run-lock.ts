@@ -9,7 +9,7 @@ import { writeFileAtomic } from '../util/files.ts';
 /**
  * Ensures that one process at a time hosts a run folder, through a lock on `run.lock.sqlite` (process IDs get reused).
  * The file is never deleted, because two processes could then lock different files of that name. `run.lock` only
- * identifies the holder in messages. Version 0.1 does not take this lock, so its lock on the run's database is checked
+ * identifies the holder in messages. Version 0.2.0 does not take this lock, so its lock on the run's database is checked
  * too.
  */
 const lockIn = (folder: string): string => path.join(folder, 'run.lock.sqlite');

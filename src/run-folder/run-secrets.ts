@@ -11,7 +11,7 @@ import { REMOVE_FOLDER, renamePath, unlockBeforeMove } from '../util/platform/fi
  *
  * They are in `.secrets/ID/` next to the folder, on the same volume, because containers and services persist nothing
  * else. The folder's `secrets.json` holds the random ID. (`run.id` is unsuitable: islands know it, and an imported
- * archive chooses it.) A folder without `secrets.json` holds its own secrets, as in version 0.1.0.
+ * archive chooses it.) A folder without `secrets.json` holds its own secrets, as in version 0.2.0.
  */
 
 const SECRETS_FOLDER = '.secrets';

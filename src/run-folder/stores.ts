@@ -119,7 +119,7 @@ function withCredentials(place: string | undefined, folder: string): string | un
   return url.href;
 }
 
-/** Rewrites a `stores.json` of version 0.1.0, which kept credentials in query parameters. */
+/** Rewrites a `stores.json` of version 0.2.0, which kept credentials in query parameters. */
 export function separateStoreCredentials(folder: string): void {
   const known = readJson<StorePlaces>(placesFile(folder));
   if (known !== undefined) writePlaces(known, folder);

@@ -187,7 +187,7 @@ describe('predict on images', () => {
       { model: { architecture: 'cnn', stages: [8] }, data: { images: 'pets', size: 4, heldOut: 0.25 } },
       PETS,
     );
-    // The keys that islands of version 0.1.0 require, and no other.
+    // The keys that islands of version 0.2.0 require, and no other.
     expect(sharedJob(prepared.job).data).toEqual({
       images: 'withheld',
       labels: 'withheld',

@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { cpSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -21,9 +22,14 @@ describe('the public interface', () => {
   });
   afterAll(() => rmSync(packed, { recursive: true }));
 
-  it.each(RELEASES)('includes everything that $commit released', ({ commit }) => {
+  it.each(RELEASES)('includes everything that $version released', ({ commit }) => {
     const released = JSON.parse(readFileSync(path.join(fixturesOf(commit), 'interface.json'), 'utf8'));
     expect(removedFrom(released, current), ADVICE).toEqual([]);
+  });
+
+  it('is what package.json exports', () => {
+    const check = spawnSync(process.execPath, ['scripts/generate/write-exports.ts', '--check'], { cwd: ROOT });
+    expect([check.status, `${check.stderr}`]).toEqual([0, '']);
   });
 
   it('has forwarding modules that can be removed without a trace', () => {

@@ -2,6 +2,7 @@ import { existsSync, globSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Command } from 'commander';
+import { ENTRY_POINTS } from './released-modules.ts';
 
 /**
  * Lists the public interface of a checkout, so that a released commit can be compared with today's code.
@@ -15,7 +16,7 @@ type Group = readonly [owner: string, names: Iterable<string>];
 
 /**
  * @param root folder of a checkout whose dependencies are installed
- * @param withModules whether to list module paths and their exported names
+ * @param withModules whether to list every module with its exported names, or only the documented entry points
  */
 export async function publicInterfaceOf(root: string, withModules = true): Promise<PublicInterface> {
   const load = (file: string) => import(pathToFileURL(path.join(root, file)).href);
@@ -35,8 +36,7 @@ export async function publicInterfaceOf(root: string, withModules = true): Promi
       const schema = JSON.parse(read(root, file));
       return [`keys: ${file}`, keysOf(schema, schema)];
     }),
-    ...(withModules ? modules(root) : []),
-    ...pythonModules(root),
+    ...[...modules(root), ...pythonModules(root)].filter(([owner]) => withModules || DOCUMENTED.includes(owner)),
   ];
   return Object.fromEntries(groups.map(([owner, names]) => [owner, [...new Set(names)].sort()]));
 }
@@ -161,6 +161,11 @@ export function exportedNames(file: string): readonly string[] {
 
 /** Modules whose classes users call directly: their methods are listed too. */
 const PYTHON_ENTRY_POINTS = ['heliotrope.hf', 'heliotrope.lightning', 'heliotrope.torch.island'];
+
+const DOCUMENTED = [
+  ...Object.values(ENTRY_POINTS).map((file) => `module: ${file}`),
+  ...['heliotrope', 'heliotrope.cli', ...PYTHON_ENTRY_POINTS].map((name) => `python: ${name}`),
+];
 
 /** The table from which `python/src/heliotrope/_compat.py` resolves old module paths and names. */
 interface PythonRenames {

@@ -23,7 +23,7 @@ function query(file: string, sql: string): unknown {
   return database.prepare(sql).all();
 }
 
-describe.each(RELEASES)('data written by $commit', ({ commit, hasServices }) => {
+describe.each(RELEASES)('data written by $version', ({ commit, hasServices }) => {
   it('has its runs listed, evaluated and shown, with the figures that they had', async () => {
     const { at, json, expected } = unpack(commit);
     const schema = query(at('runs/finished/run.sqlite'), "SELECT value FROM helio_meta WHERE name = 'schema'");
@@ -106,7 +106,7 @@ describe.each(RELEASES)('data written by $commit', ({ commit, hasServices }) => 
   });
 });
 
-describe.each(RELEASES.filter(({ hasServices }) => hasServices))('service data written by $commit', ({ commit }) => {
+describe.each(RELEASES.filter(({ hasServices }) => hasServices))('service data written by $version', ({ commit }) => {
   it('has its site file and its energy log read', () => {
     const { at, text } = unpack(commit);
     expect(readSiteFile(at('home/site/site.yaml'))).toMatchObject({

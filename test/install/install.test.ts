@@ -1,9 +1,9 @@
-import { existsSync, globSync, mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
+import { globSync, mkdtempSync, realpathSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { exportedNames } from '../compat/public-interface.ts';
-import { fixturesOf } from '../compat/releases.ts';
+import { compiledPath, releasedModules } from '../compat/released-modules.ts';
 import { expectApiExamples, expectApiTypes } from './api-examples.ts';
 import {
   commitSources,
@@ -57,20 +57,34 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
 
   it('type-checks a program that uses the API', () => expectApiTypes(project, env));
 
-  it('keeps every module path and exported name of release 0.1.0', async () => {
-    const released = JSON.parse(readFileSync(path.join(fixturesOf('6f310474'), 'interface.json'), 'utf8'));
-    const files = Object.keys(released).flatMap((owner) => /^module: (.*\.ts)$/.exec(owner)?.[1] ?? []);
-    expect(files.length).toBeGreaterThan(900);
-    for (const file of files)
-      expect(exportedNames(path.join(installed, file)), file).toEqual(
-        expect.arrayContaining(released[`module: ${file}`]),
-      );
+  it('resolves every module that a release offered, and no other', async () => {
+    const released = [...releasedModules().keys()].flatMap((file) => {
+      const compiled = compiledPath(file);
+      return compiled === undefined ? [file] : [file, compiled, compiled.replace(/js$/, 'd.ts')];
+    });
+    const files = filesIn(installed).filter((file) => !/^(node_modules|\.runtime)\//.test(file));
+    const isFile = (file: string): boolean => statSync(path.join(installed, file)).isFile();
+    const script = `
+      import { readFileSync } from 'node:fs';
+      const resolves = (file) => { try { return import.meta.resolve('heliotrope/' + file).endsWith(file); } catch {} };
+      console.log(JSON.stringify(JSON.parse(readFileSync('files.json', 'utf8')).filter(resolves)));`;
+    writeFileSync(path.join(project, 'files.json'), JSON.stringify(files.filter(isFile)));
+    const node = [process.execPath, '--input-type=module', '--eval', script];
+    const resolved: string[] = JSON.parse(await output(node, project, env));
+    const isModule = (file: string): boolean => /^(src|dist)\/(?!web\/)/.test(file);
+    expect(resolved.filter(isModule).toSorted()).toEqual(released.toSorted());
+    expect(files).toContain('dist/hub/client.js');
+    expect(resolved).not.toContain('dist/hub/client.js');
+    expect(resolved.filter((file) => !isModule(file))).toEqual(files.filter((file) => !isModule(file) && isFile(file)));
+  });
 
-    // The release compiled no browser code.
-    const compiled = files
-      .filter((file) => !file.startsWith('src/island/browser/'))
-      .map((file) => file.replace(/^src(.*)\.ts$/, 'dist$1.js'));
-    expect(compiled.filter((file) => !existsSync(path.join(installed, file)))).toEqual([]);
+  it('keeps every exported name of the released modules', async () => {
+    const modules = [...releasedModules()].filter(([file]) => file.endsWith('.ts'));
+    expect(modules.length).toBeGreaterThan(1_900);
+    for (const [file, names] of modules)
+      expect(exportedNames(path.join(installed, file)), file).toEqual(expect.arrayContaining([...names]));
+
+    const compiled = modules.flatMap(([file]) => compiledPath(file) ?? []);
     // Importing an entry point would run it.
     const importable = compiled.filter((file) => !/-(thread|process)\.js$|cli\/main\.js$/.test(file));
     const script = `

@@ -43,7 +43,7 @@ describe('a reinforcement learning run', { timeout: 600_000 }, () => {
     });
   });
 
-  it('tells an island of release 0.1.0 why it cannot join, and finishes without it', async () => {
+  it('tells an island of release 0.2.0 why it cannot join, and finishes without it', async () => {
     const { host, join, summary } = await served(2);
     await expect(join(checkOut('6f310474'), 'old').succeeds()).rejects.toThrow(
       /HELIO-4006 .*uses reinforcement learning.*the version that the host has/s,

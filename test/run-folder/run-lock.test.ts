@@ -80,7 +80,7 @@ describe('the lock of a run', () => {
     expect(said.toSorted()).toEqual(['HELIO-1005', 'HELIO-1005', 'HELIO-1005', 'has it']);
   }, 60_000);
 
-  it("respects a version 0.1 coordinator's database lock and changes none of its files", async () => {
+  it("respects a version 0.2.0 coordinator's database lock and changes none of its files", async () => {
     const runs = path.join(folder, 'runs');
     const run = path.join(runs, 'a');
     mkdirSync(run, { recursive: true });

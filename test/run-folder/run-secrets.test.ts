@@ -79,7 +79,7 @@ function newRun(runs: string): RunOrigin {
 
 const resume = (folder: string) => serveOnce(path.dirname(folder), { kind: 'resume', folder });
 
-/** Gives a run the layout of version 0.1.0: every secret inside its folder. */
+/** Gives a run the layout of version 0.2.0: every secret inside its folder. */
 function toOldLayout(folder: string): void {
   cpSync(findSecrets(folder)!, folder, { recursive: true });
   rmSync(path.join(folder, '../.secrets'), { recursive: true });

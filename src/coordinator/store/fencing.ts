@@ -16,7 +16,7 @@ const [BY_SESSION, RELEASED, BY_HOST] = [0, 1, 2];
 /** Ownership of a run expires after this long without a renewal, even if the owner's database session is still open. */
 const STALE_S = 45;
 
-/** SQL condition: the run can be taken. Epoch 0 is excluded, as version 0.1 hosts a run with only a session lock. */
+/** SQL condition: the run can be taken. Epoch 0 is excluded, as version 0.2.0 hosts a run with only a session lock. */
 const isFree = (nowS: string): string => `epoch > 0 AND (released = ${RELEASED} OR renewed_s < ${nowS} - ${STALE_S})`;
 
 /** A run's assignment to a host, from `helio_runs` in the same database. Only the current assignee can take it. */

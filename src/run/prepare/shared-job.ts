@@ -18,7 +18,7 @@ export function sharedJob(job: Job): Job {
   // Released islands reject these keys too.
   const { divergence: _divergence, ...stop } = job.stop;
   const { keepBest: _keepBest, ...checkpoints } = job.checkpoints;
-  // Islands of version 0.1.0 require `labels`, which an image folder does not have.
+  // Islands of version 0.2.0 require `labels`, which an image folder does not have.
   const paths = 'paths' in job.data ? 1 : 'images' in job.data ? 2 : namedData(job).length;
   const hidden = Array.from({ length: paths }, () => WITHHELD);
   return {

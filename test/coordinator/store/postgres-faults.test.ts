@@ -159,7 +159,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     await gone.close().catch(() => {});
   });
 
-  it('is not taken from a running coordinator of version 0.1, which has no fencing', async () => {
+  it('is not taken from a running coordinator of version 0.2.0, which has no fencing', async () => {
     const older = new pg.Client({ connectionString: near() });
     await older.connect();
     await older.query('SELECT pg_advisory_lock(hashtextextended($1, 0))', [`heliotrope ${run}`]);

@@ -7,8 +7,8 @@ export const irises = {
   model: { architecture: 'mlp', hidden: [16] },
   data: { table: fileURLToPath(import.meta.resolve('heliotrope/data/iris/iris.csv')), target: 'species' },
   islands: 2,
-  batch: 16,
-  inner: { optimizer: 'adamw', rate: 0.02, warmUpSteps: 5 },
+  batchSize: 16,
+  inner: { optimizer: 'adamw', learningRate: 0.02, warmupSteps: 5 },
   outer: { innerSteps: 10 },
   stop: { steps: 40 },
 };

@@ -3,7 +3,7 @@
  * Conflicts are errors, in checks/. A test requires that every key of the schema is classified.
  */
 import { targetUpdates } from '../outer/sampling.ts';
-import { isPlainRounds, maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
+import { maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import { unitOf } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -234,13 +234,6 @@ const OUTER: Rules = [
     why: 'on uncompressed updates',
     or: 'set outer.upCodec',
   },
-  ...(['adaptiveRates', 'adaptiveOverlap'] as const).map(
-    (key): NoEffectRule<Run> => ({
-      names: [`outer.${key}`],
-      when: ({ outer }) => outer[key] === true && !isPlainRounds(outer),
-      why: 'with fragments, overlapping or asynchronous merges, sampling, shared momentum or secure aggregation',
-    }),
-  ),
 ];
 
 const trainersOf = ({ rl, islands, outer: { sampling } }: Run): number =>

@@ -39,7 +39,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   market: 'prefer maxPrice maxCarbon minSpeed minUplink minReliability region signedBy hours',
   outer: `strategy innerSteps startSteps fragments rate optimizer momentum momentumPeriod tailAverage shareMomentumEvery
     quorum pull maxStaleness overlapSteps exactOverlap localShare carryOver oneStepDelay topology averaging proximal
-    upCodec downCodec`,
+    upCodec downCodec adaptiveRates`,
   'outer.sampling': 'sites share by spare deadlineS',
   'outer.secureAggregation': 'minSites whole committee',
   'outer.differentialPrivacy': 'epsilon delta clip adaptiveClip noise',
@@ -125,8 +125,6 @@ it.each<[key: string, value: unknown, ignoredIn: string, usedIn: string, facts?:
   ['outer.fragmentation', 'strided', TEXT, outer('strategy: decoupled')],
   ['outer.innerStepsGrowth', 1, outer('strategy: diloco'), TEXT],
   ['outer.errorFeedback', true, outer('strategy: fedavg'), TEXT],
-  ['outer.adaptiveOverlap', true, outer('secureAggregation: {}'), TEXT],
-  ['outer.adaptiveRates', true, outer('strategy: async'), TEXT],
   // 10 steps × 4 islands × 8 sequences × 128 tokens.
   ['stop.tokens', 40_960, `${TEXT}, stop: { steps: 9 }`, `${TEXT}, stop: { steps: 10 }`],
   ['stop.tokens', 40_960, `${TEXT}, stop: { steps: 10 }`, TEXT, { targetsPerStep: 500 }],

@@ -83,9 +83,10 @@ describe('a comparison of two runs', () => {
 
   it('lists only the settings that differ, by dotted key', () => {
     const a = settingsOf('name: a\ninner:\n  rate: 0.03\n  betas:\n    - 0.9\nstop:\n  steps: 60\n');
-    const b = settingsOf('name: b\ninner:\n  rate: 0.03\n  betas:\n    - 0.8\nstop:\n  steps: 60\nseed: 1\n');
+    const b = settingsOf('name: b\ninner:\n  rate: 0.02\n  betas:\n    - 0.8\nstop:\n  steps: 60\nseed: 1\n');
     expect(differences([a, b])).toEqual([
       { name: 'inner.betas', values: ['- 0.9', '- 0.8'] },
+      { name: 'inner.learningRate', values: ['0.03', '0.02'] },
       { name: 'name', values: ['a', 'b'] },
       { name: 'seed', values: [null, '1'] },
     ]);

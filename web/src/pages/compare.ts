@@ -1,4 +1,5 @@
 import type { Curve } from '../../../src/api-schemas/history.ts';
+import { keyLabel } from '../../../src/config/key-names.ts';
 
 /**
  * The x value at which the loss first reached `loss`, interpolated linearly between evaluations. Null if it never did
@@ -47,14 +48,15 @@ export function settingsOf(yaml: string): ReadonlyMap<string, string> {
   return settings;
 }
 
-/** The settings that differ between the files. */
+/** The settings that differ between the files, by their standard names. */
 export function differences(
   files: readonly ReadonlyMap<string, string>[],
 ): readonly { name: string; values: readonly (string | null)[] }[] {
-  const names = [...new Set(files.flatMap((file) => [...file.keys()]))].toSorted();
+  const names = [...new Set(files.flatMap((file) => [...file.keys()]))];
   return names
-    .map((name) => ({ name, values: files.map((file) => file.get(name) ?? null) }))
-    .filter(({ values }) => new Set(values).size > 1);
+    .map((name) => ({ name: keyLabel(name), values: files.map((file) => file.get(name) ?? null) }))
+    .filter(({ values }) => new Set(values).size > 1)
+    .toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
 /** The settings that decide what a validation loss means. A base model brings its own tokenizer. */

@@ -8,6 +8,8 @@ import { anchorsOf, blocksOf, codeSpansOf, linksOf, proseOf } from './docs/markd
 const ROOT = path.resolve(import.meta.dirname, '..');
 const MAX_LINE_LENGTH = 110;
 const MAX_COLUMNS = 5;
+/** The matrices of this page have a column of labels, and five columns of one word each. */
+const MATRIX_PAGE = 'docs/reference/feature-combinations.md';
 
 const find = (...patterns: string[]): string[] =>
   globSync(patterns, { cwd: ROOT, exclude: ['**/node_modules'] }).map((file) => file.replaceAll(path.sep, '/'));
@@ -82,7 +84,8 @@ describe('the manual', () => {
     const rows = lines.filter((line) => /^ *\|/.test(line));
     expect(prose.filter((line) => [...line].length > MAX_LINE_LENGTH)).toEqual([]);
     expect(rows.filter((row) => !row.endsWith('|'))).toEqual([]);
-    expect(rows.filter((row) => row.replaceAll('\\|', '').split('|').length - 2 > MAX_COLUMNS)).toEqual([]);
+    const maxColumns = MAX_COLUMNS + Number(page === MATRIX_PAGE);
+    expect(rows.filter((row) => row.replaceAll('\\|', '').split('|').length - 2 > maxColumns)).toEqual([]);
   });
 
   it('has every page that the code refers to', () => {
@@ -142,6 +145,8 @@ describe('the example checks', () => {
     ['sh', "echo 'open", /unexpected EOF/],
     ['yaml', 'outer: { innerStep: 5 }', /innerStep/],
     ['yaml', 'battery: { capacityWh: many }', /capacityWh/],
+    ['yaml', 'batchSize: many', /batch/],
+    ['yaml', 'surgeMultiplier: 0', /busy/],
     ['yaml', 'a: [', /./],
     ['json', '{"a": 1,}', /SyntaxError/],
   ])('reject the %s example %j', (language, text, problem) => {

@@ -5,11 +5,14 @@ import { parseAllDocuments } from 'yaml';
 import { z } from 'zod';
 import { buildProgram } from '../../src/cli/program.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
+import { type KeyNames, keyNamesOf, storedPath, withStoredNames } from '../../src/formats/key-names.ts';
+import { pricesSchema } from '../../src/market/core/matching/pricing.ts';
 import { templateSchema } from '../../src/meters/template/schema.ts';
 import { islandsSchema } from '../../src/plan/islands-file.ts';
 import { runFileSchemaOf } from '../../src/protocol/run-file/run-file.ts';
 import { homesSchema } from '../../src/simulate/homes/homes-file.ts';
 import { worldSchema } from '../../src/simulate/world-file.ts';
+import { type AliasScope, aliasesOf } from '../../src/util/aliases.ts';
 import type { Block } from './markdown.ts';
 
 const program = buildProgram(() => {});
@@ -66,23 +69,35 @@ function shellProblems(script: string): string[] {
   ];
 }
 
+interface Format {
+  readonly schema: z.ZodType;
+  readonly names: KeyNames;
+  /** Top-level keys, by their stored names. */
+  readonly keys: readonly string[];
+}
+
+function formatOf(schema: z.ZodType, scope?: AliasScope): Format {
+  const json = z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' });
+  const keys = [json, ...(json.anyOf ?? json.oneOf ?? [])].flatMap(({ properties = {} }) => Object.keys(properties));
+  return { schema, keys, names: keyNamesOf(scope === undefined ? [] : aliasesOf(scope)) };
+}
+
 /** Examples may name rules from plug-ins, so the run-file schema accepts any rule name. */
-const SCHEMAS: readonly z.ZodType[] = [
-  runFileSchemaOf(),
-  siteSchema,
-  worldSchema,
-  homesSchema,
-  islandsSchema,
-  templateSchema,
+const FORMATS: readonly Format[] = [
+  formatOf(runFileSchemaOf(), 'run file'),
+  formatOf(siteSchema),
+  formatOf(worldSchema, 'world file'),
+  formatOf(homesSchema),
+  formatOf(islandsSchema, 'islands file'),
+  formatOf(templateSchema),
+  formatOf(pricesSchema, 'price file'),
 ];
 
-const SCHEMA_KEYS = SCHEMAS.map((schema) => {
-  const json = z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' });
-  return [json, ...(json.anyOf ?? json.oneOf ?? [])].flatMap(({ properties = {} }) => Object.keys(properties));
-});
-
 /** An excerpt may omit top-level keys. Everything that it shows must be valid. */
-function schemaProblems(schema: z.ZodType, document: object): string[] {
+function schemaProblems({ schema, names }: Format, written: object): string[] {
+  const document = withStoredNames(names, written, (old, standard) => {
+    throw new Error(`An example sets both ${old.join('.')} and ${standard.join('.')}.`);
+  }) as object;
   const issues = schema.safeParse(document).error?.issues ?? [];
   return issues
     .filter(({ path: [key] }) => key === undefined || Object.hasOwn(document, key))
@@ -103,10 +118,12 @@ function yamlProblems(text: string): string[] {
     const document: object = parsed.toJS() ?? {};
     const keys = Object.keys(document);
     if (keys.every((key) => SERVE_OPTIONS.includes(key)) && keys.includes('port')) return [];
-    const overlaps = SCHEMA_KEYS.map((known) => keys.filter((key) => known.includes(key)).length);
+    const overlaps = FORMATS.map(
+      (format) => keys.filter((key) => format.keys.includes(String(storedPath(format.names, [key])[0]))).length,
+    );
     const best = Math.max(...overlaps);
     if (best === 0) return /^# \S+\.ya?ml\b/.test(text) ? [] : [`no file format has the keys ${keys.join(', ')}`];
-    const results = SCHEMAS.filter((_, i) => overlaps[i] === best).map((schema) => schemaProblems(schema, document));
+    const results = FORMATS.filter((_, i) => overlaps[i] === best).map((format) => schemaProblems(format, document));
     return results.some((problems) => problems.length === 0) ? [] : results[0]!;
   });
 }

@@ -101,7 +101,7 @@ function trained(folder: string, mode: Mode, seed: number, tokens: number): Outc
   const homes = parse(readFileSync(path.join(ROOT, 'examples/homes.yaml'), 'utf8'));
   // Constant learning rate: the step count depends on how many islands are active, so a decay would differ between
   // modes.
-  const inner = { ...run.inner, rate: 0.01, schedule: 'constant' };
+  const inner = { ...run.inner, learningRate: 0.01, schedule: 'constant' };
   const job = {
     ...run,
     name,

@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 
-/** Local runs with a real coordinator, and Node and PyTorch islands as child processes. */
+/** Local runs with a real coordinator, and full and Python islands as child processes. */
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');
 const MAIN = path.join(ROOT, 'src/cli/main.ts');
@@ -79,7 +79,7 @@ const nodeArguments = (args: readonly string[]): string[] => ['--disable-warning
 export const ranksOf = (count: number): readonly string[] =>
   count === 1 ? [] : ['-m', 'torch.distributed.run', '--standalone', '--nproc-per-node', String(count)];
 
-/** Starts a PyTorch island, or a standalone program if `invitation` is undefined. */
+/** Starts a Python island, or a standalone program if `invitation` is undefined. */
 export const pythonIsland = (
   python: string,
   args: readonly string[],

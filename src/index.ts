@@ -131,6 +131,9 @@ export function plan(model: number | string, options: api.PlanOptions): api.Task
  * not update the defaults that depend on them. A base model on the Hugging Face Hub is downloaded. The data of a
  * fine-tune are read, and it gets the length and the islands that {@link train} would choose.
  *
+ * The result has the key names of stored runs, such as `batch` for `batchSize` and `inner.rate` for
+ * `inner.learningRate`. Override a key under that name, because a configuration with both names of a key is refused.
+ *
  * @throws HelioError HELIO-1001 with the line and column of the mistake
  * @example
  * ```ts

@@ -81,7 +81,7 @@ function typeSection({ kind, name, comment, rest }: Declaration): string {
   const members = kind === 'interface' ? [...rest.matchAll(MEMBER)] : [];
   if (members.length === 0) {
     // Types that are derived from a schema or from another type are described by their comment.
-    const isDerived = /z\.input|Extract<|Exclude<|WorldOutcome/.test(rest);
+    const isDerived = /z\.input|WithEitherName<|Extract<|Exclude<|WorldOutcome/.test(rest);
     return [...head, ...(isDerived ? [] : [fenced(withPublicNames(`${kind} ${name}${rest}`))])].join('\n\n');
   }
   const base = /^ extends (.*) \{/.exec(rest)?.[1];

@@ -7,8 +7,10 @@ import path from 'node:path';
 import { z } from 'zod';
 import { SIMULATED_WORLD } from '../api-schemas/simulation-label.ts';
 import { DEVICE_OPTIONS, ENGINE_OPTIONS } from '../engine-choice/options.ts';
+import { keyNamesOf, withStoredNames } from '../formats/key-names.ts';
 import { islandsSchema } from '../plan/islands-file.ts';
 import type { Summary } from '../report/summary.ts';
+import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { HOST_AND_PORT, WEB_ORIGIN } from './address-patterns.ts';
@@ -95,6 +97,19 @@ const simulateOptions = optionsOf<api.SimulateOptions>({ out: text, seed: intege
 
 const groups = islandsSchema.shape.islands;
 const group = groups.element.shape;
+
+/** Validates island groups, which may use either name of each key of an islands file. */
+function parseGroups(islands: readonly unknown[]): z.output<typeof groups> {
+  const stored = withStoredNames(keyNamesOf(aliasesOf('islands file')), { islands }, (old, standard) => {
+    throw new HelioError(
+      'HELIO-1006',
+      `options.${standard.join('.')} and options.${old.join('.')} are both given.`,
+      `Remove ${String(old.at(-1))}, which is deprecated.`,
+    );
+  });
+  return parse(islandsSchema, stored, 'options').islands;
+}
+
 const planOptions = optionsOf<api.PlanOptions>({
   ...{ islands: z.any(), device: group.device, devices: group.devices, tokensPerS: group.tokensPerS },
   ...{ lora: integer(1, 1_024), quantization: z.enum(['nf4', 'int8', 'none']) },
@@ -235,7 +250,7 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
     );
     const options = withOldNames('plan', planOptions(given));
     const islands = Array.isArray(options.islands)
-      ? parse(groups, options.islands, 'options.islands')
+      ? parseGroups(options.islands)
       : String(
           parse(
             z.union([text, z.number()], 'expected a number, an array or a path'),

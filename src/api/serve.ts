@@ -5,6 +5,7 @@ import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { explicitSettings, isProvisional } from '../config/defaults/provisional.ts';
 import { isMapping } from '../config/defaults/table-defaults.ts';
+import { keyLabel } from '../config/key-names.ts';
 import { readRunFile } from '../config/run-file.ts';
 import { type HostRunOptions, hostRun } from '../host/serve-one.ts';
 import { lastServed } from '../listener/addresses.ts';
@@ -107,7 +108,7 @@ function warnOfChanges(
     ] as const
   ).filter((key) => !matches(explicit[key], before[key]));
   if (changed.length === 0) return;
-  const what = `${file} (with current defaults) differs from the resumed run in ${abbreviatedList(changed)}; the run keeps its stored settings`;
+  const what = `${file} (with current defaults) differs from the resumed run in ${abbreviatedList(changed.map((key) => keyLabel(key)))}; the run keeps its stored settings`;
   const islands = changed.includes('islands') ? '; --islands N sets how many islands it waits for' : '';
   notify(`${what}: see ${stored}${islands}`);
 }

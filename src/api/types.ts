@@ -4,6 +4,7 @@
  */
 import type { z } from 'zod';
 import type { Simulation } from '../api-schemas/simulation-label.ts';
+import type { WithEitherName } from '../formats/key-names.ts';
 import type { MeterFactory } from '../meters/plugin-meter.ts';
 import type { Rule } from '../outer/averaging/rule.ts';
 import type { Optimizer } from '../outer/optimizers/optimizer.ts';
@@ -14,13 +15,16 @@ import type { Summary } from '../report/summary.ts';
 import type { CurvePoint, WorldOutcome } from '../simulate/world/description.ts';
 import type { worldSchema } from '../simulate/world-file.ts';
 
-type RunFileInput = z.input<ReturnType<typeof runFileSchemaOf>>;
+type RunFileInput = WithEitherName<z.input<ReturnType<typeof runFileSchemaOf>>, 'run file'>;
 
 /** The contents of a run file. Relative paths start at `cwd`. */
 export type RunConfig = Omit<RunFileInput, 'model'> & { model?: Exclude<RunFileInput['model'], string> };
 
 /** The contents of a world file. Relative paths start at `cwd`. */
-export type WorldConfig = z.input<typeof worldSchema>;
+export type WorldConfig = WithEitherName<z.input<typeof worldSchema>, 'world file'>;
+
+/** One entry of `islands` in an islands file. */
+export type IslandGroupConfig = WithEitherName<DescribedIslands, 'islands file', 'islands.*.'>;
 
 /** A run file's path or contents, or a run to resume by name or folder. `train` gives unnamed contents a unique name. */
 export type RunSource =
@@ -185,7 +189,7 @@ export interface PlanOptions extends TaskOptions {
   /** Sequence length. Default: the maximum of the model, with LoRA at most 2,048. */
   readonly sequenceLength?: number;
   /** Number of islands, groups of islands as in an islands file, or the path of such a file. */
-  readonly islands: number | readonly DescribedIslands[] | string;
+  readonly islands: number | readonly IslandGroupConfig[] | string;
   /** Accelerator type. Default: `h100`. */
   readonly device?: DescribedIslands['device'];
   /** Devices per island. Default: the fewest that hold the model. */
@@ -210,7 +214,7 @@ export interface PlanOptions extends TaskOptions {
   readonly deadlineS?: number;
   /** Quantity to minimize. Default: `time`. */
   readonly objective?: 'time' | 'cost' | 'carbon';
-  /** Carbon intensity of the electricity, in gCO2e/kWh. Default: 473. */
+  /** Carbon intensity of the electricity, in gCO2e/kWh. Default: 475. */
   readonly gCO2ePerKWh?: number;
   /** US dollars per kWh, if the rent does not include electricity. */
   readonly pricePerKWh?: number;

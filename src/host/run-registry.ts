@@ -174,7 +174,7 @@ export class RunRegistry implements Runs {
       throw new HelioError(
         'HELIO-1006',
         `This host already has an unfinished run named ${job.name}.`,
-        `Rename the new run, or end the existing one: \`heliotrope run ${before.stage.kind === 'live' ? 'stop' : 'remove'} ${job.name}\`.`,
+        `Rename the new run, or end the existing one: \`heliotrope runs ${before.stage.kind === 'live' ? 'stop' : 'remove'} ${job.name}\`.`,
       );
     const { cluster } = this.#options;
     if (cluster?.isFull === true) throw hostFullError(cluster.mostRuns);

@@ -184,7 +184,7 @@ function reasons(question: Question, plan: FoundPlan, verdict: Verdict): readonl
     ...(ifReached === undefined
       ? []
       : [
-          `Islands exchange through the coordinator, because most home routers block incoming connections. If they could reach one another (isReached: true in an islands file), ${count(islandsIn(ifReached.islands), 'island')} would take ${days(ifReached.calendarS)}${lossText(ifReached)}.`,
+          `Islands exchange through the coordinator, because most home routers block incoming connections. If they could reach one another (reachable: true in an islands file), ${count(islandsIn(ifReached.islands), 'island')} would take ${days(ifReached.calendarS)}${lossText(ifReached)}.`,
         ]),
     ...(fasterHost === undefined ? [] : [hostReason(fasterHost, verdict.sooner)]),
     ...(fewerIslands === undefined

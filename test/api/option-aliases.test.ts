@@ -71,3 +71,12 @@ it.each(['reconnectTimeoutS', 'patience'])('join gives up at once with %s: 0', a
   const options = { [name]: 0, device: 'cpu', engine: 'embedded', threads: 1, listen: false };
   await expect(OPERATIONS.join(link, options, context)).rejects.toMatchObject({ code: 'HELIO-4002' });
 });
+
+it('plan accepts reachable and isReached in a group of islands, but not both', async () => {
+  const plan = (group: object) => OPERATIONS.plan(config, { islands: [{ count: 2, ...group }] }, context);
+  for (const name of ['reachable', 'isReached'])
+    expect(await plan({ [name]: false })).toMatchObject({ question: { groups: [{ isReached: false }] } });
+  await expect(plan({ reachable: true, isReached: true })).rejects.toThrow(
+    'options.islands.0.reachable and options.islands.0.isReached are both given',
+  );
+});

@@ -26,7 +26,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
     const changed = tinyRun(folder, 'fewer', { islands: 4, batch: 2 });
     const said = await waits(changed, '--continue', '--islands', '3');
     expect(said).toContain('waiting for 3 islands');
-    expect(said).toContain('differs from the resumed run in batch; the run keeps its stored settings');
+    expect(said).toContain('differs from the resumed run in batchSize; the run keeps its stored settings');
     // The number of data shards is unchanged.
     expect(await waits('--resume', 'fewer')).toContain('waiting for 4 islands');
   });

@@ -2,6 +2,7 @@ import { Option } from 'commander';
 import { PLAN_DEFAULTS, type PlanOptions, planResultOf, planTraining } from '../../api/plan.ts';
 import { DEVICE_NAMES } from '../../plan/index.ts';
 import { planLines } from '../../report/plan-text.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { amount, duration, number, rate, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { RenamedOption } from '../common/renamed.ts';
@@ -58,7 +59,7 @@ export function registerPlan({ command, finish, context }: Registrar): void {
     )
     .option(
       '--carbon <g/kWh>',
-      'carbon intensity of the electricity; default: 473, the world average',
+      `carbon intensity of the electricity; default: ${WORLD_AVERAGE_G_PER_KWH}, the world average`,
       number(0, 10_000),
     )
     .option('--power-price <dollars>', 'price per kWh, if the rent does not include electricity', number(0, 1_000))

@@ -15,10 +15,13 @@ export const REAL = 'test/real/**/*.test.ts';
 const SLOW: readonly string[] = [
   'test/{install,pytorch,compat}/**',
   'test/e2e/**',
+  'test/{rl,web,browser,host}/**',
   'test/coordinator/{store,features,server}/**',
-  'test/coordinator/{seeds,core/leases}.test.ts',
-  'test/island/{routes,connection-inbox}.test.ts',
-  'test/ml/{engine,training,rl,gguf,models}/**',
+  'test/coordinator/{*,core/leases,core/absence,core/pull-timeout}.test.ts',
+  'test/{simulate,island,meters}/**',
+  'test/market/{adversaries,histories}.test.ts',
+  'test/ml/{engine,training,inference,rl,gguf,models}/**',
+  'test/{outer/research,privacy/large-sum,energy/sun/package}.test.ts',
 ];
 
 /** The position of a file in the order of starting; Infinity for a file that is not slow. */

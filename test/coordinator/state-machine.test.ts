@@ -31,8 +31,10 @@ describe('a synchronous run (DiLoCo)', () => {
 
   it('merges updates in name order, regardless of arrival order', () => {
     for (const seed of [1, 2, 3]) {
-      for (const merge of world({}, seed).run().merges)
-        expect(merge.weights.map((x) => x.island)).toEqual(['island-1', 'island-2', 'island-3']);
+      const orders = world({}, seed)
+        .run()
+        .merges.map(({ weights }) => weights.map((x) => x.island).join());
+      expect(new Set(orders)).toEqual(new Set(['island-1,island-2,island-3']));
     }
   });
 

@@ -9,6 +9,7 @@ import type { Status } from '../../src/cli/common/host-client.ts';
 import { askCoordinator } from '../../src/cli/common/host-client.ts';
 import type { Decision } from '../../src/energy/policy/index.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
+import { IS_SOAK } from '../soak.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 import { flowsOf, HOMES } from './simulated-homes.ts';
 
@@ -51,7 +52,8 @@ async function device(reply: () => unknown): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-for (const home of HOMES)
+// The balcony home repeats the policy of the home without a battery, with other hardware.
+for (const home of HOMES.filter(({ title }) => IS_SOAK || !title.includes('balcony')))
   it(`a home ${home.title}`, { timeout: 600_000 }, async () => {
     const folder = scratch();
     let storedWh = (home.batteryWh ?? 0) / 2;

@@ -310,7 +310,7 @@ describe('invalid model configurations', () => {
       'a key of another architecture',
       { data: novel, model: { architecture: 'gpt2', stages: [8] } },
       2,
-      /refused\.yaml:1:\d+: model\.stages.*does not apply to gpt2, which accepts layers, width/,
+      /refused\.yaml:1:\d+: model\.stages.*does not apply to gpt2, which accepts layers, hiddenSize/,
     ],
     [
       'an unknown architecture',
@@ -329,7 +329,7 @@ describe('invalid model configurations', () => {
       'micro-batches that do not divide',
       { data: novel, batch: 6, inner: { microBatches: 4 } },
       2,
-      /inner\.microBatches 4 does not divide batch 6.*1, 2/s,
+      /inner\.microBatches 4 does not divide batchSize 6.*1, 2/s,
     ],
   ])('%s', async (_, content, status, message) => {
     const [was, stderr] = await refused({ stop: { steps: 2 }, islands: 1, context: 32, ...content });

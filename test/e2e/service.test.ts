@@ -136,10 +136,10 @@ describe('a service', { timeout: 180_000 }, () => {
     ],
     ['a process that cannot be replaced', ['--import', 'data:text/javascript,process.execve=undefined', bin], true],
   ];
-  it.each(ways)(
+  it.for(ways)(
     "started by %s exits with the program's exit code, whichever process receives the signal",
-    async (_, way, possible) => {
-      if (!possible) return;
+    async ([, way, possible], { skip }) => {
+      skip(!possible);
       const folder = temporary();
       const file = tinyRun(folder, 'wrapped', { islands: 1 });
       const env = { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home'), NO_COLOR: '1' };

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { CuttableProxy } from '../../bench/chaos/cuttable-proxy.ts';
 import type { CoordinatorConnection, Incoming } from '../../src/island/core/platform.ts';
 import { ConnectionInbox, TaskAbandoned } from '../../src/island/core/session/inbox.ts';
@@ -50,14 +50,11 @@ it('handles the handshake during a long task, and queues other messages in order
 
 it('returns as soon as a short task finishes', async () => {
   const inbox = new ConnectionInbox(scripted([alive]));
-  const startMs = performance.now();
-  expect(
-    await inbox.during(
-      sleep(10).then(() => 1),
-      async () => {},
-    ),
-  ).toBe(1);
-  expect(performance.now() - startMs).toBeLessThan(450);
+  // No timer fires, so waiting for one would never end.
+  vi.useFakeTimers({ toFake: ['setTimeout'] });
+  onTestFinished(() => void vi.useRealTimers());
+  const task = new Promise((resolve) => setImmediate(resolve, 1));
+  expect(await inbox.during(task, async () => {})).toBe(1);
   expect(await inbox.next(0)).toEqual(alive);
   await expect(inbox.during(Promise.reject(new Error('no memory')), async () => {})).rejects.toThrow('no memory');
 });

@@ -41,8 +41,10 @@ describe('noise on a grid', () => {
     const numbers = Float32Array.from({ length: 1_000 }, (_, i) => Math.sin(i) / 10_000);
     addNoise(numbers, 2, seeded(2));
     // Float32 has 24 bits, so only small values resolve single grid steps.
-    for (const x of [...numbers].filter((near) => Math.abs(near) < 1))
-      expect(Math.abs(x / step - Math.round(x / step))).toBeLessThan(0.3);
+    const small = numbers.filter((x) => Math.abs(x) < 1);
+    // P(|x| < σ / 2) is 38 %.
+    expect(small.length).toBeGreaterThan(300);
+    for (const x of small) expect(Math.abs(x / step - Math.round(x / step))).toBeLessThan(0.3);
   });
 
   it('is made of small discrete Gaussians that add up to a large one', () => {

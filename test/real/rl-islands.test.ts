@@ -8,7 +8,7 @@ import { checkOut, ROOT } from '../compat/releases.ts';
 import { PYTHON } from '../pytorch/python.ts';
 import { writeRlRun } from './rl-run.ts';
 
-/** Reinforcement learning through `serve` and `join`, with PyTorch islands and with a released island. */
+/** Reinforcement learning through `serve` and `join`, with the PyTorch engine and with a released island. */
 
 async function served(steps: number) {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-rl-'));

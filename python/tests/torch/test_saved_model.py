@@ -27,6 +27,7 @@ import heliotrope
 from heliotrope.errors import HelioError
 from heliotrope.hf import HeliotropeCallback
 from tests.hosts import ROOT, needs_host
+from tests.soak import IS_SOAK, in_soak
 from tests.torch import matrix
 from tests.torch.matrix import check, compiled, lightning_loop, own_loop, result_of, run_of, trainer_loop
 
@@ -37,17 +38,21 @@ pytestmark = needs_host
     ("make", "wrappers", "loop", "with_weights"),
     [
         pytest.param(matrix.module, (), own_loop, False, id="plain"),
-        pytest.param(matrix.module, (compiled,), own_loop, True, id="compile-weights"),
         pytest.param(matrix.timm_resnet, (), own_loop, True, id="timm-new-head"),
         pytest.param(matrix.vit, (), trainer_loop, True, id="trainer-renamed-new-head"),
-        pytest.param(matrix.llama, (), trainer_loop, False, id="trainer"),
         pytest.param(matrix.llama, (), lightning_loop, True, id="lightning-shards-bfloat16"),
         pytest.param(matrix.lora, (compiled,), own_loop, False, id="peft-compile"),
-        pytest.param(matrix.lora, (), trainer_loop, True, id="peft-trainer-weights"),
         pytest.param(matrix.injected_lora, (), own_loop, True, id="add-adapter-weights"),
         pytest.param(matrix.saved_lora, (), own_loop, True, id="adapter-as-weights"),
         pytest.param(matrix.lora_with_batch_norm, (), lightning_loop, False, id="peft-lightning-batch-norm"),
-    ],
+    ]
+    + in_soak(
+        [
+            pytest.param(matrix.module, (compiled,), own_loop, True, id="compile-weights"),
+            pytest.param(matrix.llama, (), trainer_loop, False, id="trainer"),
+            pytest.param(matrix.lora, (), trainer_loop, True, id="peft-trainer-weights"),
+        ]
+    ),
 )
 def test_the_result_gives_the_islands_logits(
     tmp_path: Path, make: Any, wrappers: Any, loop: Any, with_weights: bool
@@ -72,11 +77,11 @@ def test_the_result_gives_the_logits_of_an_island_of_two_ranks() -> None:
         **os.environ,
         "PYTHONPATH": os.pathsep.join(map(str, (ROOT / "python/src", ROOT / "python"))),
     }
-    done = subprocess.run(
-        [*torchrun, "-m", "tests.torch.matrix"], capture_output=True, text=True, env=environment, timeout=1800
-    )
+    names = [name for name in matrix.DISTRIBUTED if IS_SOAK or name in ("ddp-peft", "fsdp-batch-norm")]
+    command = [*torchrun, "-m", "tests.torch.matrix", *names]
+    done = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=1800)
     passed = [line.split()[1] for line in done.stdout.splitlines() if line.startswith("passed ")]
-    assert passed == list(matrix.DISTRIBUTED), done.stderr
+    assert passed == names, done.stderr
 
 
 def test_two_islands_end_with_the_mean_of_their_running_statistics(tmp_path: Path) -> None:

@@ -1,17 +1,12 @@
-import { spawn, spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { hostScript } from '../../../src/cli/deploy/host.ts';
 import { ROOT, scratch, start, tinyRun } from '../../e2e/command.ts';
+import { PYTHON } from '../../pytorch/python.ts';
 import { ISLAND } from './islands.ts';
-
-/** These tests use the real torchrun. Install it with `npm run pytorch`. */
-const OWN = path.join(ROOT, '.heliotrope/python/bin/python');
-const python = [process.env.HELIOTROPE_PYTHON, OWN].find(
-  (p) => p !== undefined && spawnSync(p, ['-c', 'import torch'], { stdio: 'ignore' }).status === 0,
-);
 
 /** Rank 1 crashes on the first attempt. On the second, all ranks wait to be stopped. */
 const SCRIPT = `
@@ -39,7 +34,7 @@ if not first:
 time.sleep(100)
 `;
 
-describe.skipIf(python === undefined)('torchrun', () => {
+describe.skipIf(PYTHON === undefined)('torchrun', () => {
   it('restarts all ranks when one crashes, and lets them exit cleanly on SIGTERM', { timeout: 180_000 }, async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-torchrun-'));
     const script = path.join(folder, 'train.py');
@@ -47,7 +42,7 @@ describe.skipIf(python === undefined)('torchrun', () => {
     const island = { ...ISLAND, nodes: 1, script, arguments: ["it's $$ ", '$local_rank'] };
     const child = spawn('sh', ['-c', hostScript(island)], {
       env: {
-        PATH: `${path.dirname(python!)}:/usr/bin:/bin`,
+        PATH: `${path.dirname(PYTHON!)}:/usr/bin:/bin`,
         HOME: folder,
         HELIOTROPE_STATE: folder,
         HELIOTROPE_INVITATION: 'none',
@@ -88,7 +83,7 @@ describe.skipIf(python === undefined)('torchrun', () => {
     await host.said(invited);
     const island = spawn('sh', ['-c', hostScript({ ...ISLAND, nodes: 1, gpus: 0, script: undefined })], {
       env: {
-        PATH: `${path.dirname(python!)}:/usr/bin:/bin`,
+        PATH: `${path.dirname(PYTHON!)}:/usr/bin:/bin`,
         PYTHONPATH: path.join(ROOT, 'python/src'),
         HOME: folder,
         HELIOTROPE_INVITATION: invited.exec(host.stderr())![1],

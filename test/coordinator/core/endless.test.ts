@@ -2,6 +2,7 @@ import { expect, it } from 'vitest';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { ENDLESS_STEPS } from '../../../src/protocol/run-file/endless.ts';
 import { seededRandom } from '../../../src/util/random.ts';
+import { seeds } from '../../soak.ts';
 import { Numbers } from '../numbers.ts';
 import { type Chances, settingsFor, World } from '../world.ts';
 
@@ -20,7 +21,7 @@ const worldOf = (seed: number, stop: object, chances: Partial<Chances>): World =
 };
 
 it('an open-ended run ends by its other stop rule, and validates the tail average', () => {
-  for (let seed = 0; seed < 20; seed++) {
+  for (const seed of seeds(20)) {
     const world = worldOf(seed, { tokens: 40_000 }, { crash: 0.002, kill: 0.001 }).run();
     expect([seed, world.end?.status]).toEqual([seed, 'finished']);
     expect([seed, world.state.settled, world.state.lastLossMerges]).toEqual([
@@ -35,7 +36,7 @@ it('an open-ended run ends by its other stop rule, and validates the tail averag
 });
 
 it('a stopped open-ended run reports its validation loss, and can resume', () => {
-  for (let seed = 0; seed < 10; seed++) {
+  for (const seed of seeds(10)) {
     const world = worldOf(seed, {}, { crash: 0.002 });
     let isAsked = false;
     world.watch = () => {

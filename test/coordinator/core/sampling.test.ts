@@ -72,6 +72,7 @@ describe('client sampling', () => {
     const stepMs = (name: string): number => (name === 'island-1' || name === 'island-2' ? 2_000 : 100);
     const patient = worldWith({ sites: 4 }, { stepMs }).run();
     const brisk = worldWith({ sites: 4, spare: 0.5 }, { stepMs }).run();
+    expect(brisk.end?.status).toBe('finished');
     expect(merged(brisk).every(({ length }) => length >= 4)).toBe(true);
     expect(brisk.nowMs).toBeLessThan(patient.nowMs / 2);
   });

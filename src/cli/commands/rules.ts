@@ -9,7 +9,7 @@ import { type CommandContext, type Registrar, stopSignal } from '../common/conte
 import { oldCommandName } from '../common/renamed.ts';
 
 /**
- * Messages on stdin from a non-Node island, one JSON object per line:
+ * Messages on stdin from a Python island, one JSON object per line:
  * - `{begin: {run, island}}`: attribute the machine's energy to this run from now on;
  * - `{trained: {tokens, computeMs}}`: work since the previous message;
  * - `{plan}`: the run's plan for grid power, or null;

@@ -49,7 +49,9 @@ def main(sizes: Sizes) -> None:
     # Compile and warm up before joining, so that other islands do not wait.
     for _ in range(WARM_UP_STEPS):
         train()
-    with heliotrope.join(None, model, optimizer, tokens=lambda: tokens, reconnect_timeout_s=60, quiet=True) as island:
+    with heliotrope.join(
+        None, model, optimizer, tokens=lambda: tokens, reconnect_timeout_s=60, quiet=True
+    ) as island:
         synchronize(sizes.device)
         began_s = time.perf_counter()
         while not island.should_stop and time.perf_counter() - began_s < sizes.seconds:

@@ -38,7 +38,9 @@ def main(role: str, *arguments: str) -> None:
         step_s, inner_steps, rounds, lighthouse, file = arguments
         replicate(model, optimizer, float(step_s), int(inner_steps), int(rounds), lighthouse, file)
     else:
-        with heliotrope.join(None, model, optimizer, tokens=lambda: 1, reconnect_timeout_s=60, quiet=True) as island:
+        with heliotrope.join(
+            None, model, optimizer, tokens=lambda: 1, reconnect_timeout_s=60, quiet=True
+        ) as island:
             while not island.should_stop:
                 train(model, optimizer, float(arguments[0]))
 

@@ -28,7 +28,9 @@ def main(matrices: int, step_s: float) -> None:
     for parameter in model.parameters():
         parameter.grad = gradient
     timer = HookTimer(model, optimizer)
-    with heliotrope.join(None, model, optimizer, tokens=lambda: 1, reconnect_timeout_s=60, quiet=True) as island:
+    with heliotrope.join(
+        None, model, optimizer, tokens=lambda: 1, reconnect_timeout_s=60, quiet=True
+    ) as island:
         timer.joined()
         while not island.should_stop:
             end_s = time.perf_counter() + step_s

@@ -74,6 +74,7 @@ const OTHER_CHECKS = {
   'import rules (dependency-cruiser)': ['node', 'scripts/test/check-dependencies.mjs'],
   'published schemas are current': ['node', 'scripts/generate/write-schema.ts', '--check'],
   'generated references are current': ['node', 'scripts/generate/write-reference.ts', '--check'],
+  'the feature combinations are current': ['node', 'scripts/generate/write-combinations.ts', '--check'],
   'the API reference is current': ['node', 'scripts/generate/write-api-reference.ts', '--check'],
   'compiled kernels are current': ['node', 'scripts/generate/build-kernels.mjs', '--check'],
 };

@@ -45,14 +45,14 @@ pytestmark = needs_host
         pytest.param(matrix.injected_lora, (), own_loop, True, id="add-adapter-weights"),
         pytest.param(matrix.saved_lora, (), own_loop, True, id="adapter-as-weights"),
         pytest.param(matrix.lora_with_batch_norm, (), lightning_loop, False, id="peft-lightning-batch-norm"),
-    ]
-    + in_soak(
-        [
-            pytest.param(matrix.module, (compiled,), own_loop, True, id="compile-weights"),
-            pytest.param(matrix.llama, (), trainer_loop, False, id="trainer"),
-            pytest.param(matrix.lora, (), trainer_loop, True, id="peft-trainer-weights"),
-        ]
-    ),
+        *in_soak(
+            [
+                pytest.param(matrix.module, (compiled,), own_loop, True, id="compile-weights"),
+                pytest.param(matrix.llama, (), trainer_loop, False, id="trainer"),
+                pytest.param(matrix.lora, (), trainer_loop, True, id="peft-trainer-weights"),
+            ]
+        ),
+    ],
 )
 def test_the_result_gives_the_islands_logits(
     tmp_path: Path, make: Any, wrappers: Any, loop: Any, with_weights: bool

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { afterAll, afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { COMMAND_ALIASES, FLAG_ALIASES } from '../../src/cli/aliases.ts';
 import { completion } from '../../src/cli/commands/completion.ts';
+import { COMMAND_ALIASES, FLAG_ALIASES } from '../../src/cli/common/aliases.ts';
 import { RenamedOption } from '../../src/cli/common/renamed.ts';
 import { buildProgram } from '../../src/cli/program.ts';
 

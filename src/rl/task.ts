@@ -67,9 +67,11 @@ async function readSplit({ job, dataFolder: folder, tokenizer, preparation }: Rl
   const notices = [
     ...fileNotices,
     ...report.notices(isCustom ? 'Fields that only the reward receives' : 'Fields that are not used'),
-    ...(leaked === 0 ? [] : [`Left out of training, because rl.heldOut has them too: ${count(leaked, 'prompt')}.`]),
+    ...(leaked === 0
+      ? []
+      : [`Left out of training, because rl.validationFile has them too: ${count(leaked, 'prompt')}.`]),
     ...(named !== undefined && named.length > heldOut.length
-      ? [`Only the first ${heldOut.length} of ${named.length} held-out prompts are used (rl.heldOutPrompts).`]
+      ? [`Only the first ${heldOut.length} of ${named.length} held-out prompts are used (rl.validationPrompts).`]
       : []),
   ];
   return { training, heldOut, notices };
@@ -120,13 +122,13 @@ export async function preparePrompts(job: Job, folder: string, existing: TextPre
   const order = permutation(training.length, job.seed);
   const sample = Array.from({ length: Math.min(SAMPLE_PROMPTS, training.length) }, (_, i) => training[order(i)]!);
   const { maxTokens, groupSize } = job.rl!;
-  const room = `${count(job.context - maxTokens, 'token')} (context ${job.context} minus rl.maxTokens ${maxTokens})`;
+  const room = `${count(job.context - maxTokens, 'token')} (sequenceLength ${job.context} minus rl.maxTokens ${maxTokens})`;
   const tooLong = (prompts: readonly Prompt[], which: string): readonly string[] => {
     const long = prompts.filter((prompt) => encode(prompt) === undefined);
     if (long.length === 0) return [];
     const what = `${long.length} of ${prompts.length} ${which} prompts, such as ${long[0]!.where}, are longer than ${room}`;
-    if (long.length === prompts.length) throw new HelioError('HELIO-1003', `${what}.`, 'Raise context.');
-    return [`${what}. Such prompts are skipped; raise context to use them.`];
+    if (long.length === prompts.length) throw new HelioError('HELIO-1003', `${what}.`, 'Raise sequenceLength.');
+    return [`${what}. Such prompts are skipped; raise sequenceLength to use them.`];
   };
   const skipped = [
     ...tooLong(sample, sample.length < training.length ? 'sampled' : 'training'),

@@ -22,9 +22,9 @@ export interface Codec {
    *
    * @throws HelioError HELIO-2002 if a value is not finite
    */
-  send(update: Update): Sent;
+  send(update: Update): EncodedUpdate;
   /** Like `send`, one chunk at a time, for arrays that may be on disk. Absent if the codec needs whole arrays. */
-  stream?(update: StreamedUpdate, into: Outputs): Sent['payload'];
+  stream?(update: StreamedUpdate, into: Outputs): EncodedUpdate['payload'];
   /**
    * Decodes a payload in order, one chunk at a time. A chunk is valid only until `visit` returns.
    *
@@ -52,13 +52,13 @@ export interface Update {
 export type StreamedUpdate = Pick<Update, 'sign' | 'memory'> &
   Readonly<Record<'parameters' | 'base' | 'residual', Floats>>;
 
-/** Where to write the arrays of {@link Sent} that are needed. They may be the update's `base` and `residual`. */
+/** Where to write the arrays of {@link EncodedUpdate} that are needed. They may be the update's `base` and `residual`. */
 export interface Outputs {
   readonly arrives?: Floats | undefined;
   readonly residual?: Floats | undefined;
 }
 
-export interface Sent {
+export interface EncodedUpdate {
   readonly payload: Uint8Array<ArrayBuffer>;
   /** The parameters that the receiver reconstructs (base + sign · decoded payload), bit for bit. */
   readonly arrives: Float32Array;
@@ -95,7 +95,11 @@ export function valuesToEncode({ parameters, base, residual, sign }: Update): Fl
 }
 
 /** Output arrays for the receiver's parameters and the new residual. */
-export function outputArraysFor({ base, residual, inPlace = false }: Update): Pick<Sent, 'arrives' | 'residual'> {
+export function outputArraysFor({
+  base,
+  residual,
+  inPlace = false,
+}: Update): Pick<EncodedUpdate, 'arrives' | 'residual'> {
   if (inPlace) return { arrives: base, residual };
   return { arrives: new Float32Array(base.length), residual: new Float32Array(base.length) };
 }
@@ -107,7 +111,7 @@ export function finishSend(
   decoded: Float32Array,
   payload: Uint8Array<ArrayBuffer>,
   memory: Float32Array,
-): Sent {
+): EncodedUpdate {
   const { base, sign } = update;
   const { arrives, residual } = outputArraysFor(update);
   for (let i = 0; i < wanted.length; i++) {
@@ -123,3 +127,6 @@ export function decodeAll(codec: Codec, payload: Uint8Array): Float32Array<Array
   codec.read(payload, (chunk, offset) => all.set(chunk, offset));
   return all;
 }
+
+/** @deprecated Use {@link EncodedUpdate}. */
+export type Sent = EncodedUpdate;

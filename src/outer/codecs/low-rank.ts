@@ -1,6 +1,14 @@
 import type { NumberCodecName } from '../../protocol/codec-names.ts';
 import type { Fragment } from '../fragments/fragments.ts';
-import { type Codec, finishSend, malformed, type Sent, type Update, type Visitor, valuesToEncode } from './codec.ts';
+import {
+  type Codec,
+  type EncodedUpdate,
+  finishSend,
+  malformed,
+  type Update,
+  type Visitor,
+  valuesToEncode,
+} from './codec.ts';
 import { encodedBytes, encodeNumbers, readNumbers } from './numbers.ts';
 
 /**
@@ -55,7 +63,7 @@ export function lowRankCodec(rank: number, numbers: NumberCodecName, fragment: F
   };
 }
 
-function send(parts: readonly FactorLayout[], numbers: NumberCodecName, update: Update): Sent {
+function send(parts: readonly FactorLayout[], numbers: NumberCodecName, update: Update): EncodedUpdate {
   const wanted = valuesToEncode(update);
   const memory = update.memory.slice();
   const flat: Float32Array[] = [];

@@ -3,11 +3,11 @@ import { type Floats, readInto } from '../../util/floats.ts';
 import {
   BLOCK,
   type Codec,
+  type EncodedUpdate,
   malformed,
   notFinite,
   type Outputs,
   outputArraysFor,
-  type Sent,
   type StreamedUpdate,
   type Visitor,
   wholeBlocks,
@@ -167,7 +167,7 @@ export function numberCodec(name: NumberCodecName, elements: number): Codec {
 }
 
 /** Computes the difference, the codes and the residual in one pass, while each chunk is in the CPU cache. */
-function sendNumbers(name: NumberCodecName, update: StreamedUpdate, into: Outputs): Sent['payload'] {
+function sendNumbers(name: NumberCodecName, update: StreamedUpdate, into: Outputs): EncodedUpdate['payload'] {
   const { parameters, base, residual, sign } = update;
   const { length } = parameters;
   const payload = new Uint8Array(encodedBytes(name, length));

@@ -1,10 +1,10 @@
 import type { NumberCodecName } from '../../protocol/codec-names.ts';
 import {
   type Codec,
+  type EncodedUpdate,
   finishSend,
   malformed,
   notFinite,
-  type Sent,
   type Update,
   type Visitor,
   valuesToEncode,
@@ -42,7 +42,7 @@ export function topCodec(oneIn: number, numbers: NumberCodecName, elements: numb
   };
 }
 
-function send(oneIn: number, numbers: NumberCodecName, kept: number, update: Update): Sent {
+function send(oneIn: number, numbers: NumberCodecName, kept: number, update: Update): EncodedUpdate {
   const wanted = valuesToEncode(update);
   const indices = new Uint32Array(kept);
   const values = new Float32Array(kept);

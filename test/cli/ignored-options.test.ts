@@ -23,7 +23,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   run: 'host name',
   join: 'selected simulatedHome siteClock runFolder config',
   site: 'name data out threads patience state html',
-  deploy: 'name gpus script out image nodes cpus memory maxPrice namespace claim',
+  deploy: 'name gpus script island out image nodes cpus memory maxPrice namespace claim',
   invite: 'list',
   receipts: 'island host',
   provide: 'page lan port yes uninstall',

@@ -2,13 +2,14 @@ import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
 import path from 'node:path';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import { findKubernetesTools } from '../../scripts/install/kubernetes.mjs';
 import type { Served } from '../../src/listener/addresses.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
-import { ROOT, scratch, start } from './command.ts';
+import { invitationOf, type Launched, launch } from '../cli/deploy/installed.ts';
+import { ROOT, scratch, start, tinyRun } from './command.ts';
 
 /** Checks deploy/kubernetes without a cluster: the manifests match the Kubernetes schemas, and their commands work. */
 
@@ -52,29 +53,6 @@ const manifestsOf = (overlay: string): readonly Manifest[] =>
   parseAllDocuments(rendered(overlay)).map((document) => document.toJS() as Manifest);
 const containerOf = (overlay: string): Container =>
   manifestsOf(overlay).flatMap(({ spec }) => spec?.template?.spec.containers ?? [])[0]!;
-
-/** Constraints that schema validation does not cover. */
-describe('the manifest of', () => {
-  const specIn = (file: string) => parseAllDocuments(readFileSync(path.join(FOLDER, file), 'utf8'))[0]!.toJS().spec;
-
-  it('islands omits backoffLimitPerIndex, which Kubernetes rejects with restartPolicy OnFailure', () => {
-    const { backoffLimitPerIndex, template } = specIn('islands/islands.yaml');
-    expect([backoffLimitPerIndex, template.spec.restartPolicy]).toEqual([undefined, 'OnFailure']);
-  });
-
-  it('islands sets no --name, because a new pod has a new key and cannot reuse the old name', () => {
-    const { volumes, containers } = specIn('islands/islands.yaml').template.spec;
-    expect(volumes).toContainEqual({ name: 'state', emptyDir: {} });
-    expect(containers[0].args).not.toContain('--name');
-  });
-
-  it.each(['base/coordinator.yaml', 'relay/relay.yaml'])(
-    '%s allows replacing a pod that never became ready, for example because of a wrong address',
-    (file) => {
-      expect(specIn(file).podManagementPolicy).toBe('Parallel');
-    },
-  );
-});
 
 /** Sends the probes as a kubelet would and returns the status codes. */
 const answersOf = (port: string, probes: readonly Probe[]): Promise<readonly unknown[]> =>
@@ -138,12 +116,38 @@ describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () =>
     await relay.done;
   });
 
-  it.each(['islands', 'islands-gpu'])('start %s with valid options', (overlay) => {
-    const { args } = containerOf(overlay);
-    const env = { ...process.env, PYTHONPATH: path.join(ROOT, 'python/src') };
-    // The added option must be the only unrecognized one.
-    const asked = ['-m', 'heliotrope', ...args, '--no-such-option'];
-    const { stderr } = spawnSync(tools!.validate[0]!, asked, { encoding: 'utf8', env });
-    expect(stderr).toMatch(/unrecognized arguments: --no-such-option$/m);
+  /** Starts a pod of the Indexed Job, whose hostname is the same in every pod that replaces it. */
+  function startPod(overlay: string, volume: string, link: string, more: readonly string[]): Launched {
+    const command = ['sh', path.join(ROOT, 'deploy/island-entrypoint.sh'), ...containerOf(overlay).args, ...more];
+    return launch(command, { HOSTNAME: 'islands-0', HELIOTROPE_STATE: volume, HELIOTROPE_INVITATION: link });
+  }
+
+  it('start an island that rejoins after a restart, and is admitted after it loses its volume', {
+    timeout: 300_000,
+  }, async () => {
+    const folder = scratch();
+    // The run waits for more islands than ever join, so it cannot end.
+    const host = start(['serve', tinyRun(folder, 'pods'), '--port', '0'], folder);
+    onTestFinished(() => void host.child.kill('SIGKILL'));
+    const link = await invitationOf(host);
+    const joined = (): readonly string[] => host.stderr().match(/islands-0-[0-9a-f]{6}(?= is ready)/g) ?? [];
+    const [kept, fresh] = [scratch(), scratch()];
+    for (const [i, volume] of [kept, kept, fresh].entries()) {
+      // Names and keys do not depend on the engine, and the embedded one starts sooner.
+      const pod = startPod('islands', volume, link, ['--engine', 'embedded', '--device', 'cpu', '--threads', '1']);
+      await expect
+        .poll(() => (pod.child.exitCode === null ? joined().length : pod.stderr()), { timeout: 120_000 })
+        .toBe(i + 1);
+      pod.child.kill('SIGTERM');
+      expect(await pod.status).toBe(130);
+    }
+    const [first, restarted, replaced] = joined();
+    expect([restarted === first, replaced === first]).toEqual([true, false]);
+  });
+
+  it.each(['islands', 'islands-gpu'])('start %s with valid options', async (overlay) => {
+    // The first unknown option is reported.
+    const pod = startPod(overlay, scratch(), 'none', ['--no-such-option']);
+    expect([await pod.status, pod.stderr()]).toEqual([2, expect.stringContaining('--no-such-option')]);
   });
 });

@@ -6,6 +6,7 @@ metadata:
 spec:
   serviceName: coordinators
   replicas: 1
+  # Lets an update replace a pod that never became ready, for example because of a wrong address.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app.kubernetes.io/name: heliotrope, app.kubernetes.io/component: coordinator }

@@ -1,4 +1,4 @@
-# PyTorch islands with one GPU each: kubectl apply -k deploy/kubernetes/islands-gpu
+# Full islands with the PyTorch engine and one GPU each: kubectl apply -k deploy/kubernetes/islands-gpu
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../islands]

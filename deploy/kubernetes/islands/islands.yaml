@@ -10,9 +10,10 @@ spec:
   completionMode: Indexed
   # A failed island restarts in its pod with the same key and name, after a backoff of up to five minutes. The high
   # limit keeps the Job, and so the other islands, running.
-  # In a new pod (after a node drain, for example) the island has a new key. A name is bound to the first key that used
-  # it, so no name is set here.
+  # Kubernetes rejects backoffLimitPerIndex together with restartPolicy OnFailure.
   backoffLimit: 1000000
+  # After a drain, wait until the old pod has left the run.
+  podReplacementPolicy: Failed
   template:
     metadata:
       labels: { app.kubernetes.io/name: heliotrope, app.kubernetes.io/component: island }
@@ -21,7 +22,8 @@ spec:
       automountServiceAccountToken: false
       # Service environment variables could be mistaken for Heliotrope settings.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      # Time to leave the run after SIGTERM.
+      terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -31,6 +33,7 @@ spec:
       containers:
         - name: island
           image: heliotrope-island
+          # The image's entry point starts the full island with the PyTorch engine, and gives each pod a name and a key.
           args: [join]
           env:
             - name: HELIOTROPE_INVITATION
@@ -48,6 +51,8 @@ spec:
             - { name: tmp, mountPath: /tmp }
             - { name: shared-memory, mountPath: /dev/shm }
       volumes:
+        # Keys, checkpoints and cached base models. They outlast a restart of the container. To keep them when a pod is
+        # replaced, and to share the cache, use a ReadWriteMany claim: persistentVolumeClaim: { claimName: islands }
         - { name: state, emptyDir: {} }
         - { name: tmp, emptyDir: {} }
         - { name: shared-memory, emptyDir: { medium: Memory, sizeLimit: 2Gi } }

@@ -1,11 +1,12 @@
 import { writeFileSync } from 'node:fs';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { JSON_OPTION, like, number, whole } from '../common/arguments.ts';
 import { type CommandCallbacks, type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 import { akashSdl } from '../deploy/akash.ts';
 import { hostScript, slurmScript, stateFolder } from '../deploy/host.ts';
 import type { DeployedIsland } from '../deploy/island.ts';
+import { PYTHON_ISLAND_LACKS, pythonIslandReason, startsFullIsland } from '../deploy/island-type.ts';
 import { asYaml, type ClusterTarget, job, jobSet, secretOf, trainJob } from '../deploy/kubernetes.ts';
 import { posixQuote } from '../deploy/shell.ts';
 
@@ -16,6 +17,8 @@ export interface DeployOptions {
   readonly name: string;
   readonly gpus: number;
   readonly script?: string;
+  /** The island type. Default: the full island where it can run, else the Python island. */
+  readonly island?: 'full' | 'python';
   readonly nodes?: number;
   readonly cpus?: number;
   /** Memory per node in GiB. */
@@ -36,14 +39,14 @@ export function registerDeploy(registrar: Registrar): void {
   addDeployCommands(
     command(
       'deploy',
-      'generate a file that starts a PyTorch island on a GPU host, on Slurm or on Kubernetes',
+      'generate a file that starts an island on a GPU host, on Slurm or on Kubernetes',
       '  heliotrope deploy torchrun --gpus 8 --out island.sh\n  heliotrope deploy slurm --nodes 2 --gpus 8 --script train.py --out island.sbatch -- --epochs 3\n  heliotrope deploy kubernetes --gpus 8 --image registry.example.org/me/island:1 | kubectl apply -f -',
     ),
     registrar,
   );
 }
 
-/** Prints or writes a file that starts a PyTorch island. It omits the invitation; stderr says how to supply it. */
+/** Prints or writes a file that starts an island. It omits the invitation; stderr says how to supply it. */
 export function deploy(
   kind: DeployKind,
   words: readonly string[],
@@ -52,17 +55,29 @@ export function deploy(
 ): number {
   validateArguments(words, options.script);
   const { name, gpus, script, nodes = 1, cpus = CORES_PER_RANK * Math.max(1, gpus), memory } = options;
-  const island: DeployedIsland = { name, nodes, gpus, cpus, memoryGiB: memory, script, arguments: words };
+  const island: DeployedIsland = {
+    name,
+    nodes,
+    gpus,
+    cpus,
+    memoryGiB: memory,
+    script,
+    arguments: words,
+    type: options.island,
+  };
+  validateType(island);
   const file = render(kind, island, options);
   if (options.out !== undefined) save(options.out, file);
-  if (context.json) printJson({ kind, name, file });
+  if (context.json) printJson({ kind, name, island: startsFullIsland(island) ? 'full' : 'python', file });
   // Not `print`, which would rewrite the `heliotrope` commands in the file.
   else if (options.out === undefined) process.stdout.write(file);
+  const isHost = kind === 'torchrun' || kind === 'slurm';
+  tell(describeType(island, isHost));
   tell(
-    kind === 'akash'
-      ? akashInstructions(options)
-      : kind === 'torchrun' || kind === 'slurm'
-        ? hostInstructions(kind, options)
+    isHost
+      ? hostInstructions(kind, options)
+      : kind === 'akash'
+        ? akashInstructions(options)
         : clusterInstructions(options),
   );
   return 0;
@@ -93,6 +108,31 @@ function validateArguments(words: readonly string[], script: string | undefined)
       'To use your own training script, pass it with --script.',
     );
   }
+}
+
+/** @throws HelioError HELIO-1006 if the full island is requested and cannot run this deployment */
+function validateType(island: DeployedIsland): void {
+  const reason = pythonIslandReason(island);
+  if (island.type === 'full' && reason !== undefined)
+    throw new HelioError(
+      'HELIO-1006',
+      `--island full cannot run this deployment, because ${reason}.`,
+      island.script === undefined && island.nodes > 1
+        ? 'Deploy one island per node, or remove --island full.'
+        : 'Remove --island full to start the Python island.',
+    );
+}
+
+/** Says which island type the file starts, and why. */
+function describeType(island: DeployedIsland, isHost: boolean): string {
+  if (!startsFullIsland(island))
+    return `The file starts the Python island, because ${pythonIslandReason(island) ?? '--island python is set'}.
+The Python island lacks ${PYTHON_ISLAND_LACKS}.`;
+  const needs = isHost
+    ? 'Its machine needs Heliotrope and PyTorch (`heliotrope pytorch install`).'
+    : 'Build its image from deploy/Dockerfile.torch of this release.';
+  const fallback = `\nIf the ${isHost ? 'machine' : 'image'} has only the Python package, the file starts the Python island and logs that.`;
+  return `The file starts the full island with the PyTorch engine.\n${needs}${island.type === 'full' ? '' : fallback}`;
 }
 
 function render(kind: DeployKind, island: DeployedIsland, options: DeployOptions): string {
@@ -140,9 +180,15 @@ provider can read it, and the blockchain stores only a hash. Then deploy it: htt
 function clusterInstructions(options: DeployOptions): string {
   const { name, namespace, claim, nodes = 1 } = options;
   const shared = `\nAll ${nodes} nodes write to the claim ${claim}: its access mode must be ReadWriteMany.`;
+  const storage =
+    claim === undefined
+      ? '\nWithout --claim, a replaced pod joins as a new island and downloads the base model again.'
+      : nodes === 1
+        ? ''
+        : shared;
   return `The file does not contain the invitation. Once in each cluster, with the link in a file \`invitation\`:
   tr -d '\\n' < invitation | kubectl create secret generic ${secretOf(name)} --from-file=link=/dev/stdin${namespace === undefined ? '' : ` --namespace ${namespace}`}
-Then: kubectl apply -f ${outputName(options)}. For another cluster, add --context NAME to both commands.${claim === undefined || nodes === 1 ? '' : shared}`;
+Then: kubectl apply -f ${outputName(options)}. For another cluster, add --context NAME to both commands.${storage}`;
 }
 
 export function addDeployCommands(places: Command, { finish, context, isJson }: CommandCallbacks): void {
@@ -165,6 +211,11 @@ export function addDeployCommands(places: Command, { finish, context, isJson }: 
         '--script <file>',
         'path of your training script on the island; default: the built-in training loop',
         like(/^[^-]/, 'It must be a file, such as train.py. Pass its arguments after --.'),
+      )
+      .addOption(
+        new Option('--island <type>', 'island type; default: full, or python where the full island cannot run').choices(
+          ['full', 'python'],
+        ),
       )
       .option('--out <file>', 'file to write; default: stdout')
       .option(...JSON_OPTION)
@@ -203,7 +254,7 @@ export function addDeployCommands(places: Command, { finish, context, isJson }: 
       )
       .option(
         '--claim <name>',
-        "PersistentVolumeClaim for the island's key and checkpoints; default: they are deleted with the pod",
+        "PersistentVolumeClaim for the island's key, checkpoints and cached base models; default: they are deleted with the pod",
         like(/^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$/, 'It must have lower-case letters, digits, dots and dashes.'),
       );
 }

@@ -2,8 +2,9 @@ import { stringify } from 'yaml';
 import { MICRO } from '../../market/core/ledger/money.ts';
 import { BLOCKS_AN_HOUR, uactOfHour } from '../../market/core/sdl.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type DeployedIsland, identity, torchrun } from './island.ts';
+import { type DeployedIsland, identity } from './island.ts';
 import { forKubelet } from './kubernetes.ts';
+import { launchInContainer } from './launch.ts';
 
 /** Generates an island's deployment for Akash, a container marketplace, in its Stack Definition Language 2.0. */
 
@@ -13,7 +14,7 @@ const DEFAULT_MEMORY_GIB = 16;
 
 /**
  * Akash's providers reject a manifest without a global port ("zero global services": chain-sdk,
- * go/manifest/v2beta3/groups.go). Islands make only outgoing connections, so the unused discard port (RFC 863) is
+ * go/manifest/v2beta3/groups.go). An island needs no incoming connection, so the unused discard port (RFC 863) is
  * exposed.
  */
 const UNUSED_PORT = 9;
@@ -55,7 +56,7 @@ export function akashSdl(island: DeployedIsland, image: string, perHour: number)
         image,
         command: ['sh', '-euc'],
         // Akash providers run Kubernetes, so `$` in the command must be escaped for the kubelet.
-        args: [forKubelet(`${identity(name)}\nexec ${torchrun(island, [])}\n`)],
+        args: [forKubelet(`${identity(name)}\n${launchInContainer(island, [])}\n`)],
         env: ['HELIOTROPE_INVITATION=', `HELIOTROPE_STATE=/var/lib/heliotrope/${name}`],
         expose: [{ port: UNUSED_PORT, to: [{ global: true }] }],
         ...(shared.length === 0 ? {} : { params: { storage: { shm: { mount: '/dev/shm' } } } }),

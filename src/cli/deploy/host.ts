@@ -1,4 +1,6 @@
-import { type DeployedIsland, identity, torchrun } from './island.ts';
+import { type DeployedIsland, identity } from './island.ts';
+import { startsFullIsland } from './island-type.ts';
+import { launchOnHost } from './launch.ts';
 
 /** Shell scripts that start an island on a GPU host or a Slurm cluster. */
 
@@ -19,12 +21,21 @@ if [ -z "\${HELIOTROPE_INVITATION:-}" ]; then
 fi
 export HELIOTROPE_INVITATION`;
 
-/** A script for a terminal, systemd or a container. It execs torchrun, which forwards signals to the ranks. */
+/** A background command gets no stdin unless it comes from another descriptor. */
+const START_AND_FORWARD_SIGNALS = `start() {
+  { "$@" <&3 3<&- & } 3<&0
+  island=$!
+  trap 'kill -TERM "$island" 2>/dev/null || :; wait "$island"; exit $?' INT TERM HUP
+  wait "$island"
+}
+`;
+
+/** A script for a terminal, systemd or a container. SIGINT and SIGTERM make the island leave the run. */
 export const hostScript = (island: DeployedIsland): string => `#!/bin/sh
 # An island of a Heliotrope run, on this machine. It ends when the run is over; Ctrl-C leaves the run.
 # As a service: systemd-run --user --unit=${island.name} -E PATH -p Restart=on-failure -p RestartSec=30 -p KillMode=mixed sh "$PWD/THIS_FILE"
 ${prepare(island.name)}
-exec ${torchrun(island, [])}
+${startsFullIsland(island) ? START_AND_FORWARD_SIGNALS : ''}${launchOnHost(island, { python: (command) => `exec ${command}`, endpoint: [] })}
 `;
 
 export function slurmScript(island: DeployedIsland): string {
@@ -48,16 +59,18 @@ ${asked.map((option) => `#SBATCH --${option}`).join('\n')}
 #SBATCH --requeue
 #SBATCH --open-mode=append
 ${prepare(name)}
-${nodes === 1 ? '' : 'first=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)\n'}srun --kill-on-bad-exit=1 --cpus-per-task=${cpus} \\
-  ${torchrun(island, endpoint)} &
-step=$!
-# One minute before the time limit, leave the run and requeue the job.
+${nodes === 1 ? '' : 'first=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)\n'}# One minute before the time limit, leave the run and requeue the job.
 again() {
   scancel --signal=TERM "$SLURM_JOB_ID"
-  wait "$step" && exit
+  wait "$step" && exit 0
   exec scontrol requeue "$SLURM_JOB_ID"
 }
-trap again USR1
-wait "$step"
+start() {
+  srun --kill-on-bad-exit=1 --cpus-per-task=${cpus} "$@" &
+  step=$!
+  trap again USR1
+  wait "$step"
+}
+${launchOnHost(island, { python: (command) => `start ${command}${startsFullIsland(island) ? '; exit' : ''}`, endpoint })}
 `;
 }

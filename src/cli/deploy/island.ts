@@ -13,15 +13,20 @@ export interface DeployedIsland {
   /** The path of the user's training script on the island; undefined uses the built-in loop. */
   readonly script: string | undefined;
   readonly arguments: readonly string[];
+  /** Default: the full island if the deployment and the target's software allow it, else the Python island. */
+  readonly type?: 'full' | 'python' | undefined;
 }
 
-/** How often torchrun restarts all ranks after a failure, before it exits and its supervisor takes over. */
-const MAX_RESTARTS = 5;
-/** How long each attempt retries an unreachable host. The limit stops a finished run from holding GPUs for days. */
+/** How often a failed island is restarted, before its script exits and the supervisor takes over. */
+export const MAX_RESTARTS = 5;
+/**
+ * How long each of torchrun's attempts retries an unreachable host. The limit stops a finished run from holding GPUs for
+ * days. All attempts together wait an hour, as the full island does by default.
+ */
 const RETRY_TIMEOUT_S = 600;
 
 /**
- * POSIX shell lines that run before torchrun. `HELIOTROPE_STATE` must name a persistent folder.
+ * POSIX shell lines that run before the island starts. `HELIOTROPE_STATE` must name a persistent folder.
  *
  * The coordinator binds an island's name to its key, so a random name is generated once and stored beside the key. One
  * file can therefore start islands in several clusters.
@@ -34,7 +39,10 @@ mkdir -p "$HELIOTROPE_STATE"
 # Without this, restarted ranks wait for the dead ones.
 export TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1`;
 
-/** The command that starts one node's ranks. `endpoint` has the rendezvous arguments, unused for a single node. */
+/**
+ * The command that starts one node's ranks of a Python island. It uses only option names that every release accepts.
+ * `endpoint` has the rendezvous arguments, unused for a single node.
+ */
 export function torchrun(
   { name, nodes, gpus, script, arguments: args }: DeployedIsland,
   endpoint: readonly string[],

@@ -1,12 +1,13 @@
 import { stringify } from 'yaml';
-import { type DeployedIsland, identity, torchrun } from './island.ts';
+import { type DeployedIsland, identity } from './island.ts';
+import { launchInContainer } from './launch.ts';
 
 /** Kubernetes manifests that run one island as a Job, a JobSet or a Kubeflow TrainJob. */
 
 export interface ClusterTarget {
   readonly image: string;
   readonly namespace: string | undefined;
-  /** A PersistentVolumeClaim for the key and checkpoints; if undefined, they are deleted with the pod. */
+  /** A PersistentVolumeClaim for the key, checkpoints and cached base models; if undefined, they are deleted with the pod. */
   readonly claim: string | undefined;
 }
 
@@ -18,7 +19,7 @@ const NODE = 'node';
 const PORT = 29_500;
 const STATE = '/var/lib/heliotrope';
 const TTL_AFTER_FINISHED_S = 86_400;
-/** torchrun gives its ranks 30 s of this grace period to leave the run. */
+/** Time to leave the run after SIGTERM. torchrun gives the ranks of a Python island 30 s of it. */
 const GRACE_PERIOD_S = 60;
 /** Enough restarts for weeks of daily preemption, or for hours of an unreachable host. */
 const MAX_RESTARTS = 20;
@@ -103,6 +104,8 @@ function jobSpec(island: DeployedIsland, target: ClusterTarget, first: string) {
     completionMode: 'Indexed',
     completions: island.nodes,
     parallelism: island.nodes,
+    // After a drain, wait until the old pod has ended: both pods would write to the claim under one name.
+    ...(target.claim === undefined ? {} : { podReplacementPolicy: 'Failed' }),
     template: { metadata: { labels }, spec: pod },
   };
 }
@@ -126,7 +129,7 @@ function containerOf(island: DeployedIsland, { image }: ClusterTarget, first: st
     // Set `is_host` explicitly: the first pod's DNS name may not resolve yet when torchrun tries to detect it.
     '--rdzv-conf=is_host=$((JOB_COMPLETION_INDEX == 0))',
   ];
-  const script = `${identity(name)}\nexec ${torchrun(island, endpoint)}\n`;
+  const script = `${identity(name)}\n${launchInContainer(island, endpoint)}\n`;
   return {
     image,
     command: ['sh', '-euc', forKubelet(script)],

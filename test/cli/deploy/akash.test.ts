@@ -24,7 +24,7 @@ it.each([0, 2])('the SDL for an island with %i GPUs matches the Akash schema', (
   // 2.95 ACT per hour, converted to a price per block.
   expect(sdl.profiles.placement.anywhere.pricing.attic).toEqual({ denom: 'uact', amount: 5_000 });
   expect(sdl.services.attic.env[0]).toBe('HELIOTROPE_INVITATION=');
-  expect(sdl.services.attic.args[0]).toContain(gpus === 0 ? '--device cpu' : '--nproc-per-node=2');
+  expect(sdl.services.attic.args[0]).toContain(`--engine pytorch --device ${gpus === 0 ? 'cpu' : 'cuda'}`);
 });
 
 // The rule is in chain-sdk, go/manifest/v2beta3/groups.go; the JSON Schema does not have it.

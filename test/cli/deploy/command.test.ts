@@ -27,6 +27,23 @@ describe('heliotrope deploy', () => {
     expect(told).toContain(`kubectl apply -f '${out.replace("'", "'\\''")}'`);
   });
 
+  it.each([
+    ['the full island with the PyTorch engine', ['--data', 'texts', '--max-up=5Mbit/s'], {}],
+    ['the Python island, because it runs your own script', [], { script: 'train.py' }],
+    ['the Python island, because it spans 2 nodes', [], { nodes: 2 }],
+    ['the Python island, because only the Python island accepts --exact', ['--exact'], {}],
+    ['the Python island, because only the Python island accepts --thread', ['--thread=2'], {}],
+    ['the Python island, because only the Python island accepts --device xpu', ['--device', 'xpu'], {}],
+    ['the Python island, because --island python is set', [], { island: 'python' }],
+  ] as const)('says that it starts %s', (type, words, options) => {
+    expect(run('slurm', words, options)).toContain(`The file starts ${type}`);
+    expect(readFileSync(out, 'utf8').includes('join --engine pytorch')).toBe(type.startsWith('the full'));
+  });
+
+  it('refuses --island full where only the Python island can run', () => {
+    expect(() => run('slurm', [], { island: 'full', nodes: 2 })).toThrow(/spans 2 nodes/);
+  });
+
   it('warns that a volume claim shared by several nodes needs ReadWriteMany', () => {
     const options = { image: 'a:1', claim: 'keys' };
     expect(run('jobset', [], { ...options, nodes: 2 })).toContain('ReadWriteMany');

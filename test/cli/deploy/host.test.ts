@@ -130,6 +130,8 @@ describe.skipIf(spawnSync('shellcheck', ['--version']).status !== 0)('ShellCheck
   it.each([
     ['a host', hostScript(one)],
     ['Slurm', slurmScript(ISLAND)],
+    ['a full island on a host', hostScript({ ...one, script: undefined })],
+    ['a full island on Slurm', slurmScript({ ...one, script: undefined })],
     ['Slurm, one node', slurmScript({ ...one, arguments: ["it's"] })],
   ])('finds nothing in the script for %s', (_, script) => {
     const { stdout } = spawnSync('shellcheck', ['-'], { input: script, encoding: 'utf8' });

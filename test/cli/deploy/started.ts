@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll } from 'vitest';
 
-/** Runs the output of `deploy` with stubs for torchrun and Slurm that print their arguments. */
+/** Runs the output of `deploy` with stubs for torchrun, Slurm and Heliotrope that print their arguments. */
 
 const STUBS: Readonly<Record<string, string>> = {
   torchrun: `printf 'invitation %s\\0name %s\\0' "\${HELIOTROPE_INVITATION-}" "$HELIOTROPE_NAME"; printf '%s\\0' "$@"; exit "\${STATUS:-0}"`,
@@ -16,9 +16,26 @@ exec "$@"`,
   scontrol: `if [ "$1" = show ]; then printf 'n17\\nn18\\n'; else printf 'scontrol %s %s\\0' "$@"; fi`,
 };
 
+/**
+ * Stands for the `heliotrope` command, if FULL is set. It prints the variable that SHOW names in place of the invitation,
+ * and its starts exit with the statuses in STATUSES. With STOP, it has its parent stopped by that signal.
+ */
+const HELIOTROPE = `[ "$*" != "join --help" ] || { echo "\${FULL:+--engine}"; exit; }
+printf 'invitation %s\\0name %s\\0' "$(printenv "\${SHOW:-HELIOTROPE_INVITATION}")" "\${HELIOTROPE_NAME-}"; printf '%s\\0' "$@"
+if [ -n "\${STOP-}" ]; then
+  trap 'printf "left\\0"; exit 130' TERM
+  while :; do kill -s "$STOP" "$PPID"; sleep 1; done
+fi
+echo >> "$HOME/starts"
+exit "$(echo "\${STATUSES:-0}" | cut -d, -f"$(grep -c '' "$HOME/starts")")"`;
+
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-deploy-'));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
-for (const [name, script] of Object.entries(STUBS)) {
+for (const [name, script] of Object.entries({
+  ...STUBS,
+  heliotrope: HELIOTROPE,
+  'heliotrope-island': STUBS.torchrun,
+})) {
   writeFileSync(path.join(folder, name), `#!/bin/sh\n${script}\n`);
   chmodSync(path.join(folder, name), 0o755);
 }

@@ -1,5 +1,5 @@
 /**
- * Writes test/fixtures/training-reference.json: this engine's results on small runs, which the PyTorch island's tests
+ * Writes test/fixtures/training-reference.json: this engine's results on small runs, which the Python island's tests
  * use as a reference.
  */
 import { writeFileSync } from 'node:fs';

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { elementsOfShape, STATISTICS } from './manifest.ts';
 
 /**
- * The model description that the first PyTorch island sends to the host (docs/reference/protocol-extensions.md): which tensors are
+ * The model description that the first Python island sends to the host (docs/reference/protocol-extensions.md): which tensors are
  * exchanged, and how the model is saved. A weights file alone is not enough: it does not mark frozen tensors, and
  * `transformers` renames and fuses tensors on load.
  */

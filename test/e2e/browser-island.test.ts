@@ -9,7 +9,7 @@ import { findChromium } from '../../scripts/install/chromium.mjs';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import { start as startCommand } from './command.ts';
 
-/** A browser joins by link and trains next to a Node island. The run continues when the tab is closed. */
+/** A browser joins by link and trains next to a full island. The run continues when the tab is closed. */
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-browser-island-'));
 const processes: ChildProcess[] = [];
@@ -74,7 +74,7 @@ const figure = async (page: Page, name: string): Promise<string> =>
   (await page.locator(`[data-figure="${name}"]`).textContent()) ?? '';
 
 describe.skipIf(findChromium() === undefined)('a browser with an invitation', () => {
-  it('trains next to a Node island, has its updates merged, and can leave without stopping the run', async () => {
+  it('trains next to a full island, has its updates merged, and can leave without stopping the run', async () => {
     const words = Array.from({ length: 30_000 }, (_, i) => ['sun', 'wind', 'rain', 'night'][(i * 7) % 4]).join(' ');
     writeFileSync(path.join(home, 'words.txt'), words);
     const run = { data: './words.txt', model: { layers: 1, width: 32, heads: 2 }, context: 16, batch: 4, islands: 2 };

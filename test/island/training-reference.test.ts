@@ -11,7 +11,7 @@ type Reference = Awaited<ReturnType<typeof trainingReference>> & {
 const written = JSON.parse(readFileSync(file, 'utf8')) as Reference;
 
 /** After an intended change, run node scripts/generate/write-training-reference.ts and then the tests in python/. */
-it('reproduces the reference losses for PyTorch islands', { timeout: 60_000 }, async () => {
+it('reproduces the reference losses for Python islands', { timeout: 60_000 }, async () => {
   const { runs } = await trainingReference();
   expect(runs.map(({ name }) => name)).toEqual(written.runs.map(({ name }) => name));
   for (const [i, { job, parameters, losses }] of runs.entries()) {
@@ -22,6 +22,6 @@ it('reproduces the reference losses for PyTorch islands', { timeout: 60_000 }, a
   }
 });
 
-it('reproduces the reference token ids for PyTorch islands', () => {
+it('reproduces the reference token ids for Python islands', () => {
   expect(JSON.parse(JSON.stringify(ownTextReference()))).toEqual(written.ownText);
 });

@@ -54,7 +54,7 @@ _STDIN_POLL_S = 0.2
 
 
 def default_state_folder() -> Path:
-    """The folder that `stateFolder` chooses for a Node island."""
+    """The folder that `stateFolder` chooses for a full island."""
     if IS_WINDOWS:
         return Path(os.environ.get("LOCALAPPDATA") or Path.home()) / "heliotrope"
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "heliotrope"

@@ -1,4 +1,4 @@
-"""Local text gets the same token ids as on a Node island (`test/island/own-text-reference.ts`)."""
+"""Local text gets the same token ids as on a full island (`test/island/own-text-reference.ts`)."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_token_ids_match_node(tokenizer: dict[str, Any], texts: Path) -> None:
         ("list.jsonl", "[1]", "not a JSON object"),
         ("chat.jsonl", '{"messages": []}', "is a conversation"),
         ("other.jsonl", '{"body": "x"}', 'has no "text"'),
-        ("packed.parquet", "PAR1", "PyTorch islands cannot read the format of"),
+        ("packed.parquet", "PAR1", "Python islands cannot read the format of"),
     ],
 )
 def test_unreadable_files_are_reported(tmp_path: Path, name: str, text: str, said: str) -> None:

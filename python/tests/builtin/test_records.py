@@ -1,4 +1,4 @@
-"""Runs the cases of `test/data/text-files.test.ts`: Python and Node islands must read local files
+"""Runs the cases of `test/data/text-files.test.ts`: Python and full islands must read local files
 identically.
 """
 

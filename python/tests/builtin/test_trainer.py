@@ -53,7 +53,7 @@ def test_resumes_from_a_saved_state(run: dict[str, Any], optimizer: str, tmp_pat
 def test_rejects_unsupported_settings(part: str, setting: dict[str, str], tmp_path: Path) -> None:
     job = copy.deepcopy(ADAMW["job"])
     job[part].update(setting)
-    with pytest.raises(HelioError, match="PyTorch islands do not support"), trainer_of(ADAMW, tmp_path, job):
+    with pytest.raises(HelioError, match="Python islands do not support"), trainer_of(ADAMW, tmp_path, job):
         pass
 
 

@@ -1,4 +1,4 @@
-"""Complete runs of the built-in trainer, from data delivery to losses, compared with a Node island."""
+"""Complete runs of the built-in trainer, from data delivery to losses, compared with a full island."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A round that the coordinator lets overlap its merge. The cases are those of the Node island's tests."""
+"""A round that the coordinator lets overlap its merge. The cases are those of the full island's tests."""
 
 from __future__ import annotations
 

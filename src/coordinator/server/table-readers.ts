@@ -26,7 +26,7 @@ function currentLayout({ job, preparation }: Run): Layout | undefined {
 }
 
 /**
- * Islands that are sent their rows as numbers need no reader. Browsers and PyTorch islands never read tables.
+ * Islands that are sent their rows as numbers need no reader. Browsers and Python islands never read tables.
  *
  * @throws HelioError HELIO-4006 if the island might read a table, and cannot apply the run's layout
  */

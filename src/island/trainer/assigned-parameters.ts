@@ -88,7 +88,7 @@ function requireSame(fragments: readonly Fragment[], job: Job, model: ModelConfi
   throw new HelioError(
     'HELIO-4006',
     `Tensor ${differing} ${of(given.get(differing))} in the run's manifest, but ${of(own.get(differing))} in this island's model.`,
-    'Install the same version of Heliotrope as the host. External models train only on PyTorch islands.',
+    'Install the same version of Heliotrope as the host. External models train only on Python islands.',
   );
 }
 

@@ -10,7 +10,7 @@ const PROBE =
   'import importlib.util as u, sys; sys.exit(not all(map(u.find_spec, ("torch", "cryptography", "numpy", "websockets"))))';
 
 /**
- * The Python interpreter for PyTorch islands: HELIOTROPE_PYTHON, else the one that `npm run pytorch` installed, else the
+ * The Python interpreter for Python islands: HELIOTROPE_PYTHON, else the one that `npm run pytorch` installed, else the
  * managed install, else the system's. Start it with `pythonEnvironment`, which provides the heliotrope package.
  *
  * @throws HelioError HELIO-2003 if it lacks PyTorch or a dependency of the heliotrope package

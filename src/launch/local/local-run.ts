@@ -269,7 +269,7 @@ export class IslandSupervisor {
     clearTimeout(timer);
   }
 
-  /** @param extraArguments extra arguments of `join`, or undefined for a PyTorch island */
+  /** @param extraArguments extra arguments of `join`, or undefined for a Python island */
   #launch(name: string, serving: JoinedRun, threads: number, extraArguments: readonly string[] | undefined): void {
     const { invitation, folder } = serving;
     const state = path.join(folder, 'islands', name);

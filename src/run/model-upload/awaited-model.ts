@@ -69,7 +69,7 @@ export class AwaitedModel {
   get absence(): HelioError {
     return new RefusedForNow(
       `The run ${this.#opened.awaits.name} is waiting for its first island to upload the model${this.#isReceiving ? ' (upload in progress)' : ''}.`,
-      'A PyTorch island uploads it automatically. See docs/guides/pytorch.md.',
+      'A Python island uploads it automatically. See docs/guides/pytorch.md.',
       this.#isReceiving ? UPLOADING_RETRY_AFTER_S : RETRY_AFTER_S,
       MODEL_AWAITED,
     );

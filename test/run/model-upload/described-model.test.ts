@@ -76,7 +76,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-describe('a run of PyTorch islands', () => {
+describe('a run of Python islands', () => {
   let host: RunHost;
   const open = (): Promise<RunHost> => RunHost.open({ ...hostOptions(path.join(folder, 'runs')), dataRoots: [folder] });
   beforeEach(async () => {

@@ -36,7 +36,7 @@ export interface Scripted {
   readonly heard: readonly CoordinatorMessage['kind'][];
 }
 
-/** Joins like a PyTorch island, using only the protocol and tensor names. */
+/** Joins like a Python island, using only the protocol and tensor names. */
 export async function takePart(link: string, options: ScriptedOptions = {}): Promise<Scripted> {
   const { name = 'torch', evaluates = false, train = (value) => value + 1, leavesAfter } = options;
   const identity = options.identity ?? (await newIdentity());

@@ -44,7 +44,7 @@ _MAX_SKIPPED = 10
 _FIRST_LOSS_SCALE, _MAX_LOSS_SCALE = 2.0**15, 2.0**24
 # The loss scale doubles after this many steps without overflow.
 _GROWTH_STEPS = 200
-# PyTorch optimizer state keys → the names in a Node island's checkpoint.
+# PyTorch optimizer state keys → the names in a full island's checkpoint.
 _STATE_NAMES = {"exp_avg": "mean", "exp_avg_sq": "square", "momentum": "momentum", "slow": "slow"}
 
 

@@ -19,7 +19,7 @@ from heliotrope.builtin.devices import Precision
 _LARGE_MODEL_PARAMETERS = 50_000_000
 # Shorter runs do not recover the time that compilation takes.
 _COMPILED_RUN_STEPS = 1_000
-# From this size, a CPU quantizes a base by default, as `quantizationOf` does for a Node island.
+# From this size, a CPU quantizes a base by default, as `quantizationOf` does for a full island.
 _QUANTIZED_BASE_PARAMETERS = 100_000_000
 # From this size, a CPU also checkpoints to save memory that is still free.
 _HUGE_BASE_PARAMETERS = 1_000_000_000

@@ -1,4 +1,4 @@
-"""The trainer of a standalone island: a `Learner` that loads its own data."""
+"""The trainer of a Python island: a `Learner` that loads its own data."""
 
 from __future__ import annotations
 
@@ -144,7 +144,7 @@ def _shape_of(preparation: Mapping[str, Any]) -> DataShape:
 
 
 def _require_supported(job: Mapping[str, Any]) -> None:
-    """Reject run settings that only Node islands implement."""
+    """Reject run settings that only full islands implement."""
     settings = {
         "outer.strategy scaffold": job["outer"]["strategy"] == "scaffold",
         "model.personal": "personal" in job["model"],
@@ -155,6 +155,6 @@ def _require_supported(job: Mapping[str, Any]) -> None:
         return
     raise HelioError(
         "HELIO-4006",
-        f"The run sets {setting}, which PyTorch islands do not support.",
-        "Join with a Node island instead: heliotrope join LINK.",
+        f"The run sets {setting}, which Python islands do not support.",
+        "Join with a full island instead: heliotrope join LINK.",
     )

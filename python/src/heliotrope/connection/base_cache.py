@@ -1,6 +1,6 @@
 """Frozen base models on disk, named by content hash, with a size limit and LRU eviction.
 
-Node islands share the folder and its rules (`base-cache.ts`), and `heliotrope cache` manages it. Files are
+Full islands share the folder and its rules (`base-cache.ts`), and `heliotrope cache` manages it. Files are
 not synced, because every use verifies the hash again.
 """
 

@@ -1,1 +1,1 @@
-"""The PyTorch engine of a Node island. `src/ml/pytorch/` starts it and sends it batches and tensors."""
+"""The PyTorch engine of a full island. `src/ml/pytorch/` starts it and sends it batches and tensors."""

@@ -66,7 +66,7 @@ def key_file(state: Path) -> Path:
 
 
 def state_folder(given: str | Path | None) -> Path:
-    """Return `given`, else HELIOTROPE_STATE, else the state folder that Node islands use."""
+    """Return `given`, else HELIOTROPE_STATE, else the state folder that full islands use."""
     folder = given or os.environ.get("HELIOTROPE_STATE") or os.environ.get("HELIOTROPE_HOME")
     if folder:
         return Path(folder)

@@ -1,6 +1,6 @@
 """Client of the `heliotrope rules` subprocess, which applies the owner's energy policy and logs energy use.
 
-Node islands use the same policy code. `src/cli/commands/rules.ts` documents the JSON Lines protocol.
+Full islands use the same policy code. `src/cli/commands/rules.ts` documents the JSON Lines protocol.
 """
 
 from __future__ import annotations

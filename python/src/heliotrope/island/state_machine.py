@@ -242,8 +242,8 @@ def outer_of(job: Message) -> Outer:
     if outer.get("shareMomentumEvery") is not None:
         raise HelioError(
             "HELIO-4006",
-            "The run sets outer.shareMomentumEvery, which PyTorch islands do not support.",
-            "Join with a Node island instead: heliotrope join LINK.",
+            "The run sets outer.shareMomentumEvery, which Python islands do not support.",
+            "Join with a full island instead: heliotrope join LINK.",
         )
     return Outer(
         inner_steps=outer["innerSteps"],

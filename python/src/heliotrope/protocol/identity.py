@@ -1,6 +1,6 @@
 """Ed25519 (RFC 8032) identities of islands and hosts, and the texts that they sign.
 
-Keys and signatures are sent as unpadded base64url. The key file has the same format as on Node islands.
+Keys and signatures are sent as unpadded base64url. The key file has the same format as on full islands.
 """
 
 import binascii

@@ -1,1 +1,1 @@
-"""Data loading, in the same batch order as a Node island. Start with `batches.py`."""
+"""Data loading, in the same batch order as a full island. Start with `batches.py`."""

@@ -101,14 +101,14 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
     if preparation["kind"] != "text":
         raise HelioError(
             "HELIO-1006",
-            f"The run trains on {preparation['kind']}, but PyTorch islands can read only text with --data.",
-            "Leave --data out, or join with the Node island: heliotrope join LINK --data.",
+            f"The run trains on {preparation['kind']}, but Python islands can read only text with --data.",
+            "Leave --data out, or join with the full island: heliotrope join LINK --data.",
         )
     if job.get("dpo") is not None:
         raise HelioError(
             "HELIO-1006",
             "The run trains on preference pairs, which heliotrope-island cannot read with --data.",
-            "Leave --data out, or join with the Node island: heliotrope join LINK --data.",
+            "Leave --data out, or join with the full island: heliotrope join LINK --data.",
         )
     rows, context, packed = job["batch"], job["context"], job["data"]["packing"]
     text = read_local_text(data, job["data"].get("field"), preparation)

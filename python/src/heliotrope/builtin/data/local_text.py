@@ -1,4 +1,4 @@
-"""Reads and tokenizes local text (`--data`), with the same token ids as a Node island."""
+"""Reads and tokenizes local text (`--data`), with the same token ids as a full island."""
 
 from __future__ import annotations
 
@@ -263,8 +263,8 @@ def _files(data: Path) -> list[Path]:
         if _UNSUPPORTED.search(file.name):
             raise HelioError(
                 "HELIO-1003",
-                f"PyTorch islands cannot read the format of {file}.",
-                "Convert it to .txt or .jsonl; or join with the Node island: heliotrope join LINK --data.",
+                f"Python islands cannot read the format of {file}.",
+                "Convert it to .txt or .jsonl; or join with the full island: heliotrope join LINK --data.",
             )
     return files
 
@@ -309,8 +309,8 @@ def _document_of_v1(line: str, source: str, field: str | None) -> _Document | No
     if isinstance(record.get(field or "messages"), list):
         raise HelioError(
             "HELIO-1003",
-            f"{source} is a conversation, and PyTorch islands have no templates for these.",
-            "Join with the Node island: heliotrope join LINK --data.",
+            f"{source} is a conversation, and Python islands have no templates for these.",
+            "Join with the full island: heliotrope join LINK --data.",
         )
     raise HelioError(
         "HELIO-1003", f'{source} has no "{name}" that is a string.', "Give each line such a field."

@@ -1,4 +1,4 @@
-"""Turns a record into a document, as `src/data/text/records.ts` does. Conversations need a Node island."""
+"""Turns a record into a document, as `src/data/text/records.ts` does. Conversations need a full island."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _NOT_IN_PROMPT = ("image", "images", "audio", "audios", "video", "videos", "choi
 _CHOICE_COLUMN = re.compile(
     r"\(?[a-j][).]?|(choice|option|answer|ending|sol)[ _-]?([a-j]|\d+)", re.IGNORECASE
 )
-_NODE_REMEDY = "Join with the Node island: heliotrope join LINK --data."
+_FULL_ISLAND_REMEDY = "Join with the full island: heliotrope join LINK --data."
 _MAX_FINDINGS = 40
 
 
@@ -139,8 +139,8 @@ class _Record:
 
     def conversation(self) -> HelioError:
         return self.refusal(
-            "is a conversation, and PyTorch islands have no templates for these",
-            _NODE_REMEDY,
+            "is a conversation, and Python islands have no templates for these",
+            _FULL_ISLAND_REMEDY,
         )
 
 
@@ -204,7 +204,7 @@ def _any_layout(record: _Record, options: RecordOptions, names: _Names) -> Docum
     if preference and not isinstance(record.values[preference], bool | Number):
         raise record.refusal(
             f'is a preference pair (it has "{preference}"), which this island cannot read',
-            _NODE_REMEDY,
+            _FULL_ISLAND_REMEDY,
         )
     if record.values.get("role") in ("system", "user") and record.peek(["content"]):
         raise record.conversation()
@@ -214,11 +214,11 @@ def _any_layout(record: _Record, options: RecordOptions, names: _Names) -> Docum
         raise record.conversation()
     has_choices = record.peek(["endings"]) or sum(map(bool, map(_CHOICE_COLUMN.fullmatch, record.unread))) > 1
     if names is _NAMES and has_choices:
-        raise record.refusal("has choices, which this island cannot read", _NODE_REMEDY)
+        raise record.refusal("has choices, which this island cannot read", _FULL_ISLAND_REMEDY)
     has_pair = record.has(names.prompts) and record.has(names.completions)
     if has_pair and (completion := record.peek(names.completions)):
         if _folded(completion) == "rewardmodel":
-            raise record.refusal("has a nested answer, which this island cannot read", _NODE_REMEDY)
+            raise record.refusal("has a nested answer, which this island cannot read", _FULL_ISLAND_REMEDY)
         return _pair(record, completion, options, names)
     if has_pair and record.peek(names.prompts):
         return "the completion is empty"

@@ -1,4 +1,4 @@
-"""Decodes text files and splits JSON into records, as `src/formats/` does for Node islands."""
+"""Decodes text files and splits JSON into records, as `src/formats/` does for full islands."""
 
 from __future__ import annotations
 

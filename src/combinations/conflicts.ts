@@ -509,6 +509,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       'private-data',
       'the run has {key}: each island trains on its own data, and rented islands have none',
       'Remove {key} to send the data to rented islands, or invite the data owners instead.',
+      { reportedIn: 'src/market/agents/tenant/requirements.ts' },
     ),
   ],
 

@@ -1,4 +1,5 @@
 import { butterflyFeature } from './features/butterfly/server.ts';
+import { combinationsFeature } from './features/combinations/server.ts';
 import { type EnergyFeature, energyFeature } from './features/energy/server.ts';
 import { relayFeature } from './features/relay/server.ts';
 import type { Relays } from './features/relay/server-connections.ts';
@@ -28,6 +29,7 @@ export function createServerFeatures(context: FeatureContext): ServerFeatures {
     verificationFeature(context),
     energy,
     rlFeature(context),
+    combinationsFeature(context),
   ];
   return { all, relays: relay.relays, energy };
 }

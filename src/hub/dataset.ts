@@ -1,5 +1,6 @@
 import { closeSync, existsSync, openSync, readSync, statfsSync } from 'node:fs';
 import path from 'node:path';
+import { whyOff } from '../combinations/lookup.ts';
 import { shownName } from '../data/reading-report.ts';
 import { countLines } from '../data/text/text-file.ts';
 import { prepareCache, touchCached } from '../data/text/unpack.ts';
@@ -96,11 +97,17 @@ export async function fetchHubDatasets(
   return { job: withData(job, paths), notices };
 }
 
-function whyNotStreamed(job: Job): string | undefined {
-  if (namedData(job).length > 1) return 'data.paths has several entries';
-  if (job.data.private) return 'data.private is set';
-  if (job.inner.differentialPrivacy !== undefined) return 'differential privacy samples from all examples';
-  return job.market === undefined ? undefined : 'verifying the work of rented islands needs the text on disk';
+const whyNotStreamed = (job: Job): string | undefined =>
+  whyOff('streaming', job, job.market === undefined ? ['streaming'] : ['streaming', 'market'])?.reason;
+
+/**
+ * The job of a new run whose islands are rented. If it reads a Hub data set, it gets a `market` section, with which it
+ * trains on a fixed sample, so that the work can be verified. A name with streaming options is still streamed.
+ */
+export function forRentedIslands(job: Job): Job {
+  const names = namedData(job).filter(isHubDataset).map(parseDatasetName);
+  const isLeftOpen = names.length > 0 && names.every((name) => (name.cacheGB ?? name.shuffleTokens) === undefined);
+  return isLeftOpen && job.market === undefined ? { ...job, market: {} } : job;
 }
 
 /** How much text a run needs to avoid repeating any. Without packing, each training sequence takes one row. */

@@ -1,6 +1,7 @@
 import { type CodecName, codecParts } from '../protocol/codec-names.ts';
 import type { TOPOLOGIES } from '../protocol/run-file/outer-names.ts';
 import type { Fragmentation } from './fragments/fragments.ts';
+import { isSynchronous } from './round-properties.ts';
 import type { Sampling } from './sampling.ts';
 
 /** The settings of an outer strategy. DiLoCo, FedAvg and Decoupled DiLoCo differ only in these. */
@@ -139,11 +140,7 @@ export const mergedCodec = (outer: Pick<OuterSettings, 'pull' | 'downCodec' | 's
  * apply only to such runs.
  */
 export const isPlainRounds = (outer: OuterSettings): boolean =>
-  outer.fragments === 1 &&
-  outer.pull === 'present' &&
-  outer.overlapSteps === 0 &&
-  !(outer.exactOverlap || outer.carryOver || outer.oneStepDelay) &&
-  (outer.sampling ?? outer.secureAggregation ?? outer.shareMomentumEvery) === undefined;
+  isSynchronous(outer) && (outer.sampling ?? outer.secureAggregation ?? outer.shareMomentumEvery) === undefined;
 
 /** The run's top-k or low-rank codec, if it has one. */
 export const sparseCodecOf = ({

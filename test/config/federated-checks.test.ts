@@ -16,8 +16,8 @@ describe('SCAFFOLD', () => {
   it.each([
     [{ inner: { optimizer: 'adamw' } }, /inner\.optimizer is adamw/],
     [{ inner: { sgdMomentum: 0.5 } }, /sgd with a momentum of 0\.5/],
-    [{ outer: { momentum: 0.9 } }, /rate 1 and momentum 0\.9 takes a different step/],
-    [{ outer: { rate: 0.7 } }, /rate 0\.7/],
+    [{ outer: { momentum: 0.9 } }, /learningRate 1 and momentum 0\.9 takes a different step/],
+    [{ outer: { rate: 0.7 } }, /learningRate 0\.7/],
     [{ outer: { optimizer: 'adam' } }, /outer\.optimizer adam/],
     [{ outer: { averaging: 'median' } }, /averaging is median/],
     [{ outer: { upCodec: 'int8' } }, /rounding error of outer\.upCodec int8/],
@@ -25,7 +25,7 @@ describe('SCAFFOLD', () => {
     [{ outer: { fragments: 2 } }, /fragments is 2/],
     [{ outer: { pull: 'due' } }, /pull is due/],
     [{ outer: { stepsBySpeed: true } }, /stepsBySpeed is set/],
-    [{ outer: { overlapSteps: 2 } }, /overlapSteps is set/],
+    [{ outer: { overlapSteps: 2 } }, /overlapSteps is 2/],
     [{ outer: { proximal: 0.1 } }, /proximal 0\.1/],
   ])('conflicts with %j', (file: { readonly outer?: object; readonly inner?: object }, message) => {
     expect(checked({ ...file, outer: { ...file.outer, strategy: 'scaffold' } })).toThrow(message);

@@ -17,13 +17,13 @@ describe('conflicting outer settings', () => {
     ['quorum: 5', /quorum 5 is more than the 4 islands/],
     ['innerSteps: 10, overlapSteps: 10', /overlapSteps 10 must be less than outer\.innerSteps 10/],
     ['innerSteps: 3, fragments: 4', /fragments 4 is more than outer\.innerSteps 3/],
-    ['localShare: 0.5', /localShare 0\.5 mixes in .*outer\.overlapSteps is 0/],
+    ['localShare: 0.5', /mixingAlpha 0\.5 mixes in .*outer\.overlapSteps is 0/],
     ['oneStepDelay: true', /maxStaleness 0 excludes them/],
     ['oneStepDelay: true, maxStaleness: 1, pull: due', /oneStepDelay needs synchronous rounds/],
     ['oneStepDelay: true, maxStaleness: 1, localShare: 0.5, overlapSteps: 2', /merges are not applied on arrival/],
     [
       'carryOver: true, localShare: 0.5, overlapSteps: 2',
-      /carryOver keeps everything .*localShare 0\.5 keeps only a share/,
+      /carryOver keeps everything .*mixingAlpha 0\.5 keeps only a share/,
     ],
     ['carryOver: true, oneStepDelay: true, maxStaleness: 1', /carryOver applies when a merge arrives/],
     [
@@ -42,7 +42,7 @@ describe('conflicting outer settings', () => {
     ['strategy: dilocox, secureAggregation: {}', /outer\.maxStaleness 1 they do not/],
     [
       'secureAggregation: {}, differentialPrivacy: { epsilon: 1, noise: 1 }',
-      /noise 1 spends ε 4\.73 in the first merge/,
+      /noiseMultiplier 1 spends ε 4\.73 in the first merge/,
     ],
     ['secureAggregation: { minSites: 5 }', /needs 5 to 2000 islands, but there are 4/],
     ['secureAggregation: {}, siteWeights: { north: 9 }', /a factor of up to 9,/],
@@ -60,7 +60,7 @@ describe('conflicting outer settings', () => {
     ['sampling: { sites: 2, by: weight }', /samples islands by outer\.siteWeights, which is not set/],
     [
       'sampling: { share: 0.5 }, secureAggregation: {}',
-      /share 0\.5 lets 2 islands train per round, but .*minSites is 3/,
+      /fraction 0\.5 lets 2 islands train per round, but .*minSites is 3/,
     ],
   ])('%s is refused', (outer, message) => {
     expect(() => checkOuter(job(outer))).toThrow(message);
@@ -131,14 +131,18 @@ describe('notices about rounding and risky settings', () => {
     'an extreme %s learning rate is named before the run and after it diverged',
     (optimizer) => {
       const extreme = job('strategy: diloco', `stop: { steps: 100 }\ninner: { optimizer: ${optimizer}, rate: 5 }`);
-      expect(outerNotices(extreme).join(' ')).toContain('may diverge with inner.rate 5');
-      expect(divergenceRemedy(extreme)).toContain('default learning rates instead of inner.rate 5');
+      expect(outerNotices(extreme).join(' ')).toContain('may diverge with inner.learningRate 5');
+      expect(divergenceRemedy(extreme)).toContain('default learning rates instead of inner.learningRate 5');
     },
   );
 
   it("names Muon's second learning rate, which stays in run.yaml when inner.rate is lowered", () => {
-    expect(divergenceRemedy(job('', 'inner: { rate: 0.02, adamRate: 10 }'))).toMatch(/instead of inner\.adamRate 10$/);
-    expect(divergenceRemedy(job('', 'inner: { rate: 0.02, adamRate: 0.3 }'))).toContain('inner.adamRate below 0.3');
+    expect(divergenceRemedy(job('', 'inner: { rate: 0.02, adamRate: 10 }'))).toMatch(
+      /instead of inner\.adamLearningRate 10$/,
+    );
+    expect(divergenceRemedy(job('', 'inner: { rate: 0.02, adamRate: 0.3 }'))).toContain(
+      'inner.adamLearningRate below 0.3',
+    );
   });
 
   it.each([20, 100, 400, 1600, 'endless'])('the default rule is not warned about in %s steps', (steps) => {
@@ -204,7 +208,7 @@ describe('outer settings on resume', () => {
     const noisy = (noise: number, more = '') =>
       outer(`secureAggregation: {}, differentialPrivacy: { epsilon: 8, noise: ${noise} }${more}`);
     expect(() => checkResumedSettings(noisy(5), noisy(4))).toThrow(
-      /differentialPrivacy\.noise is 4, .* started with 5/,
+      /differentialPrivacy\.noiseMultiplier is 4, .* started with 5/,
     );
     expect(() => checkResumedSettings(noisy(5), noisy(5, ', sampling: { sites: 3 }'))).toThrow(/sampling is new/);
     expect(() => checkResumedSettings(noisy(5), outer('secureAggregation: {}'))).toThrow(

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { PLAN_DEFAULTS, type PlanOptions, planResultOf, planTraining } from '../../src/api/plan.ts';
-import { requireTrainableJob } from '../../src/config/checks/engine-checks.ts';
+import { checkCombinations } from '../../src/config/checks/combination-checks.ts';
 import { offeredCapabilities } from '../../src/engine-choice/offered-capabilities.ts';
 import { EMBEDDED_CPU } from '../../src/engine-choice/selection.ts';
 import { requireTabMemory } from '../../src/island/browser/memory-limit.ts';
@@ -71,7 +71,7 @@ describe('the market, for Qwen3-8B,', () => {
 
   it('says why work is not verified', () => {
     expect(whyUnverifiable(NF4, 0)).toMatch(/nf4.*cannot recompute/);
-    expect(whyUnverifiable(largeJob(), 0)).toBe('its base has more than 2 billion parameters');
+    expect(whyUnverifiable(largeJob(), 0)).toBe('the base has more than 2 billion parameters');
   });
 });
 
@@ -98,6 +98,6 @@ it('a base needs no RAM on a GPU island, and is too large for a tab', () => {
 
 it('DP-SGD is refused with a feature that needs PyTorch', () => {
   const inner = { ...NF4.inner, differentialPrivacy: { epsilon: 8 } as never };
-  expect(() => requireTrainableJob({ ...NF4, inner })).toThrow(/DP-SGD.*nf4/);
-  expect(() => requireTrainableJob(largeJob({}, { inner }))).not.toThrow();
+  expect(() => checkCombinations({ ...NF4, inner })).toThrow(/DP-SGD.*nf4/);
+  expect(() => checkCombinations(largeJob({}, { inner }))).not.toThrow();
 });

@@ -45,7 +45,7 @@ test.each([
   [{ rl: { reward: undefined } }, /rl\.reward is missing/],
   [{ rl: { reward: { kind: 'regex', pattern: '(' } } }, /rl\.reward is invalid/],
   [{ rl: { reward: { kind: 'function', file: 'none.ts' } } }, /none\.ts does not exist/],
-  [{ batch: 12 }, /does not divide batch/],
+  [{ batch: 12 }, /does not divide batchSize/],
   [{ islands: 1 }, /no island would generate/],
   [{ rl: { maxTokens: 128 } }, /no room for a prompt/],
   [{ rl: { maxTokens: 127 }, tokenizer: { vocabularySize: 257 } }, /18 of 18 training prompts, such as .*longer than/],

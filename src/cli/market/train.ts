@@ -106,7 +106,10 @@ export async function trainOnMarket(
       at,
       context,
     ),
-    source: folder === undefined ? { kind: 'file', file: file!, runs: context.runs } : { kind: 'resume', folder },
+    source:
+      folder === undefined
+        ? { kind: 'file', file: file!, runs: context.runs, rentsIslands: true }
+        : { kind: 'resume', folder },
     islands: options.islands,
     emit: (line) => {
       if (line.kind === 'serving') begin(line);

@@ -3,83 +3,42 @@ import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts';
 import { HelioError } from '../../util/errors.ts';
-import { butterflyRules } from './butterfly-checks.ts';
-import { examplePrivacyRules } from './example-privacy-checks.ts';
-import { personalRules, samplingRules, scaffoldRules } from './federated-checks.ts';
+import { checkCombinations } from './combination-checks.ts';
+import { personalRequirements, samplingLimits, scaffoldRequirements } from './federated-checks.ts';
 import type { Rule } from './rule.ts';
 import { stabilityNotices } from './stability-checks.ts';
 
-/** Checks the `outer` settings. Conflicts are errors and surprises are notices. Nothing is changed silently. */
+/**
+ * Checks the values of the `outer` settings. Invalid values are errors and surprises are notices. Nothing is changed
+ * silently. Features that exclude each other are listed in `src/combinations`.
+ */
 
-export const slowMomentumRules = (job: Job): readonly Rule[] =>
-  job.inner.slowMomentum === undefined ? [] : needsMuon(job, 'inner.slowMomentum');
-
-export function sharedMomentumRules(job: Job): readonly Rule[] {
-  const { outer, model } = job;
-  if (outer.shareMomentumEvery === undefined) return [];
-  const setting = 'outer.shareMomentumEvery';
-  const sparse = sparseCodecOf(outer);
-  const against = (broken: boolean, why: string): Rule => ({
-    broken,
-    what: `${setting} ${why}.`,
-    remedy: 'Choose one of them.',
-  });
+/** Slow and shared momentum extend Muon. */
+export function muonRequirements({ inner, outer }: Job): readonly Rule[] {
+  const settings = { 'inner.slowMomentum': inner.slowMomentum, 'outer.shareMomentumEvery': outer.shareMomentumEvery };
   return [
-    ...needsMuon(job, setting),
-    against(
-      outer.secureAggregation !== undefined,
-      'needs a second sum, but outer.secureAggregation reveals only one per round',
-    ),
-    against(
-      model.personal !== undefined,
-      'sends gradients of all matrices, but model.personal keeps one layer private',
-    ),
-    against(
-      outer.sampling !== undefined,
-      'needs every island to train every round, but outer.sampling selects only some',
-    ),
-    against(outer.pull === 'due', 'averages over islands, but outer.pull due merges them one at a time'),
-    against(
-      outer.maxStaleness > 0,
-      `needs differences from a common average, but outer.maxStaleness is ${outer.maxStaleness}`,
-    ),
-    against(sparse !== undefined, `needs the whole momentum at once, but the codec ${sparse} holds most of it back`),
-    against(outer.fragments === 1_000, 'needs one extra fragment, but outer.fragments 1000 is already the maximum'),
+    ...Object.entries(settings).map(([setting, value]) => ({
+      broken: value !== undefined && inner.optimizer !== 'muon',
+      what: `${setting} configures Muon's momentum, but inner.optimizer is ${inner.optimizer}.`,
+      remedy: `Set inner.optimizer to muon, or remove ${setting}.`,
+    })),
+    {
+      broken: outer.shareMomentumEvery !== undefined && outer.fragments === 1_000,
+      what: 'outer.shareMomentumEvery needs one extra fragment, but outer.fragments 1000 is already the maximum.',
+      remedy: 'Choose fewer fragments.',
+    },
   ];
 }
 
-const needsMuon = (job: Job, setting: string): readonly Rule[] => [
-  {
-    broken: isExternal(job),
-    what: `${setting} configures the inner optimizer, but with model.architecture external the islands run their own.`,
-    remedy: `Remove ${setting}.`,
-  },
-  {
-    broken: job.inner.optimizer !== 'muon',
-    what: `${setting} configures Muon's momentum, but inner.optimizer is ${job.inner.optimizer}.`,
-    remedy: `Set inner.optimizer to muon, or remove ${setting}.`,
-  },
-];
-
-/** @throws HelioError HELIO-1001 for the first conflict */
+/** @throws HelioError HELIO-1001 for the first pair of features that is refused, or the first invalid value */
 export function checkOuter(job: Job): void {
+  checkCombinations(job);
   const { outer, inner, islands } = job;
-  const {
-    quorum,
-    pull,
-    overlapSteps,
-    innerSteps,
-    fragments,
-    localShare,
-    carryOver,
-    oneStepDelay,
-    maxStaleness,
-    exactOverlap,
-  } = outer;
+  const { quorum, overlapSteps, innerSteps, fragments, localShare, oneStepDelay, maxStaleness, exactOverlap } = outer;
   const sparse = sparseCodecOf(outer);
   const rules: readonly Rule[] = [
     {
@@ -99,43 +58,13 @@ export function checkOuter(job: Job): void {
     },
     {
       broken: localShare > 0 && overlapSteps === 0 && !exactOverlap,
-      what: `outer.localShare ${localShare} mixes in what an island trained during a merge, but outer.overlapSteps is 0.`,
-      remedy: 'Set outer.overlapSteps, or outer.localShare to 0.',
-    },
-    {
-      broken: oneStepDelay && localShare > 0,
-      what: `outer.localShare ${localShare} applies when a merge arrives, but with outer.oneStepDelay merges are not applied on arrival.`,
-      remedy: 'Set outer.localShare to 0, or outer.oneStepDelay to false.',
-    },
-    {
-      broken: carryOver && localShare > 0,
-      what: `outer.carryOver keeps everything that an island trained during a merge, but outer.localShare ${localShare} keeps only a share.`,
-      remedy: 'Set outer.localShare to 0, or outer.carryOver to false.',
-    },
-    {
-      broken: carryOver && oneStepDelay,
-      what: 'outer.carryOver applies when a merge arrives, but with outer.oneStepDelay merges are not applied on arrival.',
-      remedy: 'Choose one of them.',
-    },
-    {
-      broken: exactOverlap && oneStepDelay,
-      what: 'outer.exactOverlap applies a merge at a fixed step, but outer.oneStepDelay applies it with the next update.',
-      remedy: 'Choose one of them.',
-    },
-    {
-      broken: exactOverlap && pull === 'due',
-      what: 'outer.exactOverlap is a schedule for synchronous islands, but outer.pull due merges islands one at a time.',
-      remedy: 'Choose one of them.',
+      what: `outer.mixingAlpha ${localShare} mixes in what an island trained during a merge, but outer.overlapSteps is 0.`,
+      remedy: 'Set outer.overlapSteps, or outer.mixingAlpha to 0.',
     },
     {
       broken: oneStepDelay && maxStaleness === 0,
       what: 'outer.oneStepDelay produces updates that are one merge stale, but outer.maxStaleness 0 excludes them.',
       remedy: 'Set outer.maxStaleness to 1.',
-    },
-    {
-      broken: oneStepDelay && pull === 'due',
-      what: 'outer.oneStepDelay needs synchronous rounds, but outer.pull due merges islands one at a time.',
-      remedy: 'Choose one of them.',
     },
     {
       broken: outer.momentumPeriod > 1 && outer.optimizer !== 'delayed-nesterov',
@@ -157,15 +86,12 @@ export function checkOuter(job: Job): void {
       what: `The codec ${sparse} holds most of an update back for later, but with outer.errorFeedback false that part is never sent.`,
       remedy: 'Remove outer.errorFeedback, or choose a dense codec such as int2.',
     },
-    ...butterflyRules(job),
-    ...samplingRules(job),
+    ...samplingLimits(job),
     ...secureRules(job),
     ...privacyRules(job),
-    ...examplePrivacyRules(job),
-    ...scaffoldRules(job),
-    ...personalRules(job),
-    ...slowMomentumRules(job),
-    ...sharedMomentumRules(job),
+    ...scaffoldRequirements(job),
+    ...personalRequirements(job),
+    ...muonRequirements(job),
   ];
   const broken = rules.find((rule) => rule.broken);
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
@@ -179,33 +105,15 @@ const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => 
   return Math.max(...weights) / Math.min(...weights);
 };
 
-/** Settings that conflict with secure aggregation, mostly because the coordinator would need individual updates. */
-function secureRules({ outer, model, islands }: Job): readonly Rule[] {
-  const { secureAggregation, averaging, upCodec, pull, fragments, maxStaleness, sampling, siteWeights } = outer;
+/** The numbers of islands and the weights with which a masked sum hides each update. */
+function secureRules(job: Job): readonly Rule[] {
+  const { outer, islands } = job;
+  const { secureAggregation, sampling, siteWeights } = outer;
+  const kind = runKindOf(job);
   if (secureAggregation === undefined) return [];
   const { minSites, committee } = secureAggregation;
   const maxSites = committee === 'all' ? MAX_COMPLETE_SITES : MAX_SUM_SITES;
   return [
-    {
-      broken: averaging !== 'mean',
-      what: `outer.averaging ${averaging} compares individual updates, but outer.secureAggregation hides them.`,
-      remedy: 'Remove outer.averaging: secure aggregation supports only a weighted mean.',
-    },
-    {
-      broken: upCodec !== 'f32',
-      what: `outer.upCodec ${upCodec} scales each island's values differently, but outer.secureAggregation sums them without decoding.`,
-      remedy: 'Remove outer.upCodec. Any outer.downCodec is allowed.',
-    },
-    {
-      broken: pull === 'due',
-      what: 'outer.pull due merges islands one at a time, but outer.secureAggregation must hide individual updates.',
-      remedy: 'Choose a strategy with rounds, such as fedavg or diloco.',
-    },
-    {
-      broken: fragments > 1 || maxStaleness > 0,
-      what: `outer.secureAggregation needs all islands to train from the same model, but with outer.${fragments > 1 ? `fragments ${fragments}` : `maxStaleness ${maxStaleness}`} they do not: a host could single one out.`,
-      remedy: 'Choose a strategy with rounds of the whole model, such as fedavg or diloco.',
-    },
     {
       broken: islands < minSites || (sampling === undefined && islands > maxSites),
       what: `outer.secureAggregation${committee === 'all' ? ' with committee all' : ''} needs ${minSites} to ${maxSites} islands, but there are ${islands}.`,
@@ -222,7 +130,7 @@ function secureRules({ outer, model, islands }: Job): readonly Rule[] {
       remedy: `Choose weights within a factor of ${MAX_WEIGHT_RATIO}. Sites that are not listed have weight 1.`,
     },
     {
-      broken: model.architecture === 'external' && model.tokensPerStep === undefined,
+      broken: kind.name === 'external' && kind.tokensPerStep === undefined,
       what: "outer.secureAggregation needs an upper bound on an island's weight, but model.tokensPerStep is missing.",
       remedy: 'Set it to the maximum number of tokens or examples per step.',
     },
@@ -246,8 +154,8 @@ function privacyRules({ outer }: Job): readonly Rule[] {
     },
     {
       broken: epsilonOf(differentialPrivacy, 1) > epsilon,
-      what: `outer.differentialPrivacy.noise ${noise} spends ε ${epsilonOf(differentialPrivacy, 1).toFixed(2)} in the first merge, but epsilon is ${epsilon}.`,
-      remedy: 'Remove noise, so that it is calibrated to epsilon and the length of the run.',
+      what: `outer.differentialPrivacy.noiseMultiplier ${noise} spends ε ${epsilonOf(differentialPrivacy, 1).toFixed(2)} in the first merge, but epsilon is ${epsilon}.`,
+      remedy: 'Remove noiseMultiplier, so that it is calibrated to epsilon and the length of the run.',
     },
   ];
 }
@@ -290,7 +198,7 @@ function requireSamePrivacy(before: Partial<OuterSettings>, now: OuterSettings):
       ? ['differentialPrivacy is not set', 'it']
       : key === undefined
         ? [`sampling is ${now.sampling === undefined ? 'not set' : 'new'}`, 'differential privacy']
-        : [`differentialPrivacy.${key} is ${own[key]}`, String(old[key])];
+        : [`differentialPrivacy.${key === 'noise' ? 'noiseMultiplier' : key} is ${own[key]}`, String(old[key])];
   throw new HelioError(
     'HELIO-1001',
     `outer.${what}, but this run was started with ${was}: its ε could no longer be accounted for.`,

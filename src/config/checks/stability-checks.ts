@@ -3,6 +3,7 @@ import { codecParts } from '../../protocol/codec-names.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { count } from '../../util/format.ts';
+import { keyLabel } from '../key-names.ts';
 
 /** Finds settings that are likely to diverge, and names values that suit the run. */
 
@@ -65,7 +66,7 @@ const MAX_PLAUSIBLE_RATES: Readonly<Record<string, number>> = { muon: 0.7, adamw
 function innerRatesOf(job: Job): readonly { readonly key: string; readonly value: number }[] {
   if (isExternal(job)) return [];
   const keys = job.inner.optimizer === 'muon' ? (['rate', 'adamRate'] as const) : (['rate'] as const);
-  return keys.map((key) => ({ key: `inner.${key}`, value: job.inner[key] }));
+  return keys.map((key) => ({ key: keyLabel(`inner.${key}`), value: job.inner[key] }));
 }
 
 /** @returns undefined if all learning rates are plausible */
@@ -102,7 +103,7 @@ export function divergenceRemedy(job: Job): string {
   const changes = [
     ...(isExternal(job) ? ["a lower learning rate in the islands' optimizer"] : []),
     ...innerRatesOf(job).map(({ key, value }) => `${key} below ${value}`),
-    `outer.rate below ${outer.rate}`,
+    `outer.learningRate below ${outer.rate}`,
     ...(outer.momentum > 0 ? [`outer.momentum below ${outer.momentum}`] : []),
     ...((outer.differentialPrivacy ?? inner.differentialPrivacy) === undefined ? [] : ['less privacy noise']),
   ];

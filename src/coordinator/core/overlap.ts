@@ -33,13 +33,13 @@ const BOUNDARY_STEPS = 2;
 
 /** @returns the field that the island's `place` message gets, if the round that starts now overlaps its merge */
 export function overlapOf(
-  { outer, steps, tokensPerStep }: RunSettings,
+  { outer, steps, tokensPerStep, rl }: RunSettings,
   state: RunState,
   name: string,
   link: MeasuredLink,
   fragments: readonly Fragment[],
 ): { readonly overlapSteps?: number } {
-  if (outer.adaptiveOverlap !== true || !isPlainRounds(outer)) return {};
+  if (outer.adaptiveOverlap !== true || !isPlainRounds(outer) || rl === true) return {};
   const island = islandOf(state.islands, name)!;
   const tokensPerS = claimedSpeedOf(island);
   // An island that uploads early already overlaps with the others' training.

@@ -58,8 +58,8 @@ export class RunConnections {
       state,
       take,
       failed,
-      inspect: (peer, hello) => {
-        for (const feature of context.features()) feature.inspectHello?.(peer, hello);
+      inspect: (peer, hello, isVerified) => {
+        for (const feature of context.features()) feature.inspectHello?.(peer, hello, isVerified);
       },
       arrives: (peer, leaseMs) => {
         peers.arrives(peer, peer.name!, leaseMs);

@@ -37,7 +37,7 @@ export interface ServerFeature {
   /** Whether the feature accepts uploads from this peer although it is not an island, as from a relay. */
   owns?(peer: Peer): boolean;
   /** Sees an authenticated island before it is admitted. Throws to refuse it. */
-  inspectHello?(peer: Peer, hello: Hello): void;
+  inspectHello?(peer: Peer, hello: Hello, isVerified: boolean): void;
   welcome?(
     message: Kind<CoordinatorMessage, 'welcome'>,
     peer: Peer,

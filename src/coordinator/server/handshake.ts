@@ -26,7 +26,7 @@ const RESUME_TIMEOUT_MS = 600_000;
 export interface HandshakeContext {
   state(): RunState;
   /** Lets features refuse an island that is about to be admitted. */
-  inspect(peer: Peer, hello: Hello): void;
+  inspect(peer: Peer, hello: Hello, isVerified: boolean): void;
   /** Registers an admitted island, replacing any connection under the same name. */
   arrives(peer: Peer, leaseMs: number): void;
   /** Whether `peer` is still its island's current connection, and has not been replaced by a newer one. */
@@ -206,13 +206,14 @@ export class Handshake {
   #admit(peer: Peer, hello: Hello, invitation: Peer['invitation']): void {
     const { run, settings, version, data, job, checks } = this.#options;
     const invitationId = invitation?.id ?? islandOf(this.#context.state().islands, hello.island)?.invitation ?? null;
-    if (peer.relay !== undefined && checks?.isChecked(invitationId) === true)
+    const isVerified = checks?.isChecked(invitationId) === true;
+    if (peer.relay !== undefined && isVerified)
       throw new HelioError(
         'HELIO-4013',
         `The work of ${hello.island} is verified by the host, which is not possible through a relay.`,
         'The island joins the run directly instead.',
       );
-    this.#context.inspect(peer, hello);
+    this.#context.inspect(peer, hello, isVerified);
     requireCapabilities(this.#options, hello);
     requireTableReader(this.#options, hello);
     requireTextReader(this.#options, hello.capabilities);

@@ -47,6 +47,8 @@ export interface ServerOptions {
   readonly earlierMachines?: ReadonlyMap<string, Machine> | undefined;
   /** Called for an unexpected error that affects one connection. */
   readonly onFault?: (error: unknown, place: string) => void;
+  /** Called once for each feature of the run that an island which has joined cannot use. */
+  readonly onNotice?: (sentence: string) => void;
   /** CPU seconds over all of the run's coordinator processes; defaults to this process's. */
   readonly hostCpuS?: () => number;
   /** The upload bandwidth limiter, shared by all runs of the process. */

@@ -1,6 +1,7 @@
 import { rmSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
+import { refusalIn, whyOff } from '../../combinations/lookup.ts';
 import { checkLocalRunMemory } from '../../config/checks/memory-checks.ts';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
 import { SpillBuffer } from '../../coordinator/aggregation/spill-buffer.ts';
@@ -17,7 +18,6 @@ import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { pack } from '../../outer/fragments/fragments.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { settingsOf } from '../../run/prepare/coordinator-settings.ts';
 import { frozenFile, initialParameters } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
@@ -64,7 +64,9 @@ export async function openLearning(
   const asked = simulated(read, names.length);
   // Simulated islands take turns on one trainer.
   checkLocalRunMemory(asked, folder, 1, true);
-  const hub = await fetchHubDatasets(asked, { cannotStream: 'a simulation reads its text from disk' });
+  const hub = await fetchHubDatasets(asked, {
+    cannotStream: whyOff('streaming', asked, ['streaming', 'simulation'])!.reason,
+  });
   const run = await prepareRun(hub.job, folder);
   const last = run.job.checkpoints.keepBest
     ? ['A simulation saves its last model: checkpoints.keepBest does not apply.']
@@ -116,18 +118,10 @@ const VALIDATION_BATCH = 250;
  * partitioned like other data, with one common held-out set.
  */
 function simulated(job: Job, islands: number): Job {
-  const { secureAggregation: _, differentialPrivacy, ...outer } = job.outer;
-  const refuse = (what: string, remedy: string): never => {
-    throw new HelioError('HELIO-1011', `The run cannot be simulated: ${what}.`, remedy);
-  };
-  const kind = runKindOf(job);
-  if (kind.name === 'external') refuse('it trains an external PyTorch model', 'Simulate a built-in architecture.');
-  if (kind.name === 'analytics')
-    refuse('it is a federated query and trains no model', 'Host it: heliotrope serve FILE.');
-  if (job.model.personal !== undefined)
-    refuse('each island keeps a personalized model (model.personal)', 'Remove model.personal.');
-  if (differentialPrivacy !== undefined || job.inner.differentialPrivacy !== undefined)
-    refuse('the simulator does not support differentialPrivacy', 'Remove it to simulate training without noise.');
+  const refusal = refusalIn('simulation', job);
+  if (refusal !== undefined)
+    throw new HelioError('HELIO-1011', `The run cannot be simulated: ${refusal.reason}.`, refusal.remedy);
+  const { secureAggregation: _, ...outer } = job.outer;
   return { ...job, islands, data: { ...job.data, private: false } as Job['data'], outer };
 }
 

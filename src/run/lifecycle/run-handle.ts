@@ -232,6 +232,7 @@ async function openParts(
       hostCpuS: () => (earlier?.cpuS ?? 0) + since.cpuS(),
       isLocal: port.isLocal,
       onFault: (error, place) => options.emit({ kind: 'fault', place, what: faultText(error) }),
+      onNotice: say,
       codes: lan?.server,
       checks: checks?.checks,
       rl,

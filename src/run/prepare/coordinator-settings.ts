@@ -1,3 +1,4 @@
+import { whyOff } from '../../combinations/lookup.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
@@ -43,16 +44,9 @@ export function settingsOf(
   };
 }
 
-/**
- * Whether the run's energy plan may put islands on standby. Diminishing returns were measured only for new language
- * models on shared text. Private data need every site, and a quorum, sampling, robust averaging and privacy need many.
- */
-export function mayLimitIslands({ energy, data, model, outer }: Job): boolean {
-  if (energy.plan === undefined || !('paths' in data) || model.architecture === 'external') return false;
-  const isNew = !('base' in model && model.base !== undefined) && !('weights' in model && model.weights !== undefined);
-  const needsMany = [outer.sampling, outer.secureAggregation, outer.differentialPrivacy].some((on) => on !== undefined);
-  return isNew && !needsMany && outer.averaging === 'mean' && (outer.quorum === 'all' || outer.quorum === 1);
-}
+/** Whether the run's energy plan may put islands on standby. */
+export const mayLimitIslands = (job: Job): boolean =>
+  job.energy.plan !== undefined && whyOff('island-limit', job) === undefined;
 
 /** Up to this size (64 MB), the weights are saved at every validation. */
 const MAX_SMALL_PARAMETERS = 2 ** 24;

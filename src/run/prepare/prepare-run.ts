@@ -1,5 +1,5 @@
+import { checkCombinations, combinationNotices } from '../../config/checks/combination-checks.ts';
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
-import { requireTrainableJob } from '../../config/checks/engine-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
@@ -84,7 +84,8 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   const settled = withRunLength(sized, data, base?.model, isNew);
   const job = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
   if (read.provisional !== undefined) checkOuter(job);
-  requireTrainableJob(job);
+  // Only now is it known whether the base and the data need the PyTorch engine.
+  checkCombinations(job);
   const model = modelOf(job, data.sizes);
   const specs = parametersOf(model);
   const personal = personalOf(job, model);
@@ -118,6 +119,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
       ...data.notices,
       ...taskNotices,
+      ...combinationNotices(job),
     ],
   };
 }

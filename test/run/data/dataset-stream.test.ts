@@ -181,7 +181,7 @@ describe('which runs stream', () => {
     const run = { job, preparation: JSON.stringify(preparation), data };
     expect(() => requireTextReader(run, ['text'])).toThrow('The run streams its text');
     expect(() => requireTextReader(run, ['stream'])).not.toThrow();
-    expect(whyUnverifiable(job, 1_000)).toContain('its text is streamed');
+    expect(whyUnverifiable(job, 1_000)).toContain('the text is streamed');
     expect(await data.stream!.block(0, 1e9, 0)).toBe('this island is too far ahead of the run');
     await data.close(true);
   });

@@ -47,9 +47,9 @@ it.each([
   [{ outer: { strategy: 'streaming' } }, 'outer.fragments is 4'],
   [{ outer: { strategy: 'async' } }, 'outer.pull is due'],
   [{ inner: { precision: 'float16' } }, 'inner.precision is float16'],
-  [{ data: { paths: ['text.txt'], private: true } }, 'its data is private'],
+  [{ data: { paths: ['text.txt'], private: true } }, 'the data are private'],
 ])('explains why a run cannot be verified: %j', (more, why) => {
-  expect(whyUnverifiable(jobOf(more), 1_000)).toBe(why);
+  expect(whyUnverifiable(jobOf(more), 1_000)).toContain(why);
 });
 
 it('can verify the common strategies, up to a size limit', () => {

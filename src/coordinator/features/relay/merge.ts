@@ -1,5 +1,3 @@
-import type { OuterSettings } from '../../../outer/settings.ts';
-import { HelioError } from '../../../util/errors.ts';
 import type { Event, Region } from '../../core/events.ts';
 import { reopenLate } from '../../core/late-updates.ts';
 import { aggregateUpdates } from '../../core/merging.ts';
@@ -73,25 +71,4 @@ export function dropRelayedUpdate(tx: Transition, index: number, name: string): 
   if (stage.kind !== 'pulling' || entryOf(stage.arrived, name)?.relay === undefined) return;
   const open = stage.open + (canUpload(tx.islandOf(name)) ? 1 : 0);
   tx.fragment(index, { stage: { ...stage, arrived: withoutEntry(stage.arrived, name), open } });
-}
-
-/**
- * A relay uploads one average for all its islands. Robust averaging rules need the individual updates, and masks cancel
- * only in the full sum, so neither works with relays.
- *
- * @throws HelioError HELIO-4003 if the run cannot use relays
- */
-export function requireRelayCompatible({ averaging, secureAggregation }: OuterSettings): void {
-  if (secureAggregation !== undefined)
-    throw new HelioError(
-      'HELIO-4003',
-      'This run uses secure aggregation, which does not work through a relay: masks cancel only in the sum of all updates.',
-      'Let the islands join the run directly, or host it without secure aggregation.',
-    );
-  if (averaging !== 'mean')
-    throw new HelioError(
-      'HELIO-4003',
-      `This run uses the averaging rule ${averaging}, which needs each island's update, but a relay uploads only their average.`,
-      'Let the islands join the run directly, or host it with `outer.averaging: mean`.',
-    );
 }

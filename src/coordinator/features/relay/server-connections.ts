@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { refusalError, refusalIn } from '../../../combinations/lookup.ts';
 import { BandwidthMeter } from '../../../net/bandwidth-meter.ts';
 import { messageLimit } from '../../../net/limits.ts';
 import { manifestOf } from '../../../outer/fragments/fragments.ts';
@@ -23,7 +24,6 @@ import type { ServerOptions } from '../../server/options.ts';
 import type { Peer } from '../../server/peer.ts';
 import type { Receipts } from '../../server/receipts.ts';
 import { bandwidthChanged } from '../slow-links/adaptive-compression.ts';
-import { requireRelayCompatible } from './merge.ts';
 import { RelaySums } from './server-sums.ts';
 
 type Effects = Pick<EffectExecutor, 'inTurn' | 'fetch' | 'mostBehind'>;
@@ -122,7 +122,8 @@ export class Relays {
       throw new HelioError('HELIO-4004', 'A relay sent its greeting twice.', 'Open one connection per relay.');
     peer.stage = 'checking';
     agreedVersion(OWN_VERSIONS, greeting, 'relay');
-    requireRelayCompatible(this.#options.settings.outer);
+    const refusal = refusalIn('relay', this.#options.job);
+    if (refusal !== undefined) throw refusalError('HELIO-4003', refusal);
     const hasStatistics = this.#options.aggregation.fragments.some(({ tensors }) => tensors.at(-1)?.statistic);
     if (hasStatistics && greeting.statistics === undefined)
       throw new HelioError(

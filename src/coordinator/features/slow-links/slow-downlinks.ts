@@ -1,3 +1,4 @@
+import { isAsynchronous } from '../../../outer/round-properties.ts';
 import type { OuterSettings } from '../../../outer/settings.ts';
 import type { Delivery } from '../../core/download-time.ts';
 import type { Downlink, Event } from '../../core/events.ts';
@@ -26,8 +27,8 @@ const MARGIN_MS = 10_000;
 const RECOVERY_SHARE = 0.5;
 
 /** Off for asynchronous and sampled merges, which never wait for downloads, and secure sums, which need all islands. */
-export const detectsSlowDownlinks = ({ pull, sampling, secureAggregation }: OuterSettings): boolean =>
-  pull === 'present' && sampling === undefined && secureAggregation === undefined;
+export const detectsSlowDownlinks = (outer: OuterSettings): boolean =>
+  !isAsynchronous(outer) && outer.sampling === undefined && outer.secureAggregation === undefined;
 
 /**
  * Classifies downlinks relative to the median, since a large model may take minutes for every island.

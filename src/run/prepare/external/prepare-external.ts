@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { combinationNotices } from '../../../config/checks/combination-checks.ts';
 import { checkEnergyPlan } from '../../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../../config/checks/outer-checks.ts';
 import { placeOfModel } from '../../../hub/model.ts';
@@ -123,6 +124,6 @@ function prepareOpened(
     trainedCount: elements,
     trainingTokens: 0,
     heldOutTokens: 0,
-    notices,
+    notices: [...notices, ...combinationNotices(job)],
   };
 }

@@ -98,6 +98,7 @@ it('a base needs no RAM on a GPU island, and is too large for a tab', () => {
 
 it('DP-SGD is refused with a feature that needs PyTorch', () => {
   const inner = { ...NF4.inner, differentialPrivacy: { epsilon: 8 } as never };
-  expect(() => checkCombinations({ ...NF4, inner })).toThrow(/DP-SGD.*nf4/);
-  expect(() => checkCombinations(largeJob({}, { inner }))).not.toThrow();
+  const data = { ...NF4.data, packing: false };
+  expect(() => checkCombinations({ ...NF4, inner, data })).toThrow(/DP-SGD.*nf4/);
+  expect(() => checkCombinations({ ...largeJob(), inner, data })).not.toThrow();
 });

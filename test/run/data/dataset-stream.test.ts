@@ -10,7 +10,7 @@ import { TEXT_READER_VERSION } from '../../../src/data/text/corpus.ts';
 import { decodeTokens, idOf, isMasked, MASKED } from '../../../src/data/token-stream.ts';
 import { namedData } from '../../../src/data-loading/data-access.ts';
 import { openValidationText } from '../../../src/data-loading/job-data.ts';
-import { fetchHubDatasets } from '../../../src/hub/dataset.ts';
+import { fetchHubDatasets, forRentedIslands } from '../../../src/hub/dataset.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { type Cursor, type Window, WindowReader } from '../../../src/run/data/stream-windows.ts';
 import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
@@ -170,6 +170,15 @@ describe('which runs stream', () => {
     [`paths: "${NAME}&rowGroups=20"`, 'too large for a cache of 0.020 MB'],
   ])('refuses %s', async (data, reason) => {
     await expect(pinnedOf(data)).rejects.toThrow(reason);
+  });
+
+  it('is left to a name with streaming options if islands are rented', async () => {
+    const rented = forRentedIslands(jobOf('paths: "hf://datasets/sun/text"'));
+    // The section is what keeps a large data set from being streamed.
+    expect(rented.market).toEqual({});
+    expect(whyUnverifiable((await prepareRun(rented, home)).job, 1_000)).toBeUndefined();
+    const streamed = await prepareRun(forRentedIslands(jobOf()), home);
+    expect(whyUnverifiable(streamed.job, 1_000)).toContain('the text is streamed');
   });
 
   it('refuses older islands, work verification, and a block far ahead of the run', async () => {

@@ -23,7 +23,7 @@ export interface Conflict {
   readonly outcome: Outcome;
   /**
    * A clause without a full stop. Placeholders stand for the setting of the other feature: `{setting}` reads
-   * "outer.fragments 4", `{setting is}` "outer.fragments is 4", and `{key}` "outer.fragments".
+   * "outer.fragments 4", `{setting is}` "outer.fragments is 4", `{key}` "outer.fragments", and `{value}` "4".
    */
   readonly reason: string;
   /** One or more sentences, with the same placeholders. */
@@ -516,7 +516,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   relay: [
     refuses(
       NOT_THE_MEAN,
-      "{setting} needs each island's update, but a relay uploads only their average",
+      "this run uses the averaging rule {value}, which needs each island's update, but a relay uploads only their average",
       'Let the islands join the run directly, or host it with `outer.averaging: mean`.',
     ),
     fallsBackWith('rl', 'a relay carries no rollouts, so its islands join the host directly', NONE, {

@@ -29,6 +29,7 @@ export function withSetting(text: string, feature: Feature, value: string | numb
   return text
     .replaceAll('{setting is}', `${key} is ${value === true ? 'set' : value}`)
     .replaceAll('{setting}', value === true ? key : `${key} ${value}`)
+    .replaceAll('{value}', value === true ? 'listed here' : String(value))
     .replaceAll('{key}', key);
 }
 

@@ -106,7 +106,9 @@ export function runFileWith(features: readonly ExampleId[]): Mapping {
     stop: { steps: 6 },
     evaluation: { everyMerges: 1, tokens: 128 },
   };
-  return ids.map((id) => EXAMPLES[id]).reduce(merged, plain);
+  // A quorum counts only the learners.
+  const learners = has('rl') && has('minimum-quorum') ? { rl: { learners: 2 } } : {};
+  return [...ids.map((id) => EXAMPLES[id]), learners].reduce(merged, plain);
 }
 
 /** The rows of the table among these features and their needs. Unlike a lookup, this reads no run file. */

@@ -122,7 +122,9 @@ export class Relays {
       throw new HelioError('HELIO-4004', 'A relay sent its greeting twice.', 'Open one connection per relay.');
     peer.stage = 'checking';
     agreedVersion(OWN_VERSIONS, greeting, 'relay');
-    const refusal = refusalIn('relay', this.#options.job);
+    const { job, settings } = this.#options;
+    // Merges follow the settings.
+    const refusal = refusalIn('relay', { ...job, outer: { ...job.outer, ...settings.outer } });
     if (refusal !== undefined) throw refusalError('HELIO-4003', refusal);
     const hasStatistics = this.#options.aggregation.fragments.some(({ tensors }) => tensors.at(-1)?.statistic);
     if (hasStatistics && greeting.statistics === undefined)

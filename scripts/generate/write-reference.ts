@@ -3,10 +3,12 @@
  *
  * Usage: node scripts/generate/write-reference.ts [--check]
  */
+
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Command, Option } from 'commander';
 import { HELP_GROUPS } from '../../src/cli/help-groups.ts';
+import { ALIASES, COMMAND_ALIASES, FLAG_ALIASES, OPTION_ALIASES } from '../../src/util/aliases.ts';
 import type { ErrorCode } from '../../src/util/errors.ts';
 import { ERROR_REMEDIES } from './error-remedies.ts';
 import { code, item, page, sentence, wrap } from './markdown.ts';
@@ -97,6 +99,36 @@ function errorsPage(): string {
   ]);
 }
 
+function renamedPage(): string {
+  const table = (heading: string, rows: readonly (readonly [string, string, string])[]): string =>
+    [`| Old name | Standard name | ${heading} |`, '| --- | --- | --- |']
+      .concat(rows.map(([old, standard, place]) => `| \`${old}\` | \`${standard}\` | ${place} |`))
+      .join('\n');
+  return page('Renamed keys, flags and options', 'src/util/aliases.ts', [
+    wrap(
+      'The old names keep working. Giving both names of one setting is an error. Stored runs, the wire protocol and the result of `loadRunFile` use the old names.',
+    ),
+    '## Keys',
+    table(
+      'File',
+      ALIASES.map(({ old, standard, scope }) => [old, standard, scope]),
+    ),
+    '## Flags',
+    table(
+      'Commands',
+      FLAG_ALIASES.map(({ old, standard, commands }) => [old, standard, commands.join(', ')]),
+    ),
+    '## Commands',
+    COMMAND_ALIASES.map(({ old, standard }) => `- \`${old}\` is now \`${standard}\`.`).join('\n'),
+    '## Options of the TypeScript API',
+    wrap('`maxUp` and `maxDown` are in bit/s. Every other old option has the unit of its standard name.'),
+    table(
+      'Function',
+      OPTION_ALIASES.map(({ old, standard, operation }) => [old, standard, operation]),
+    ),
+  ]);
+}
+
 const PAGES = {
   'cli.md': cliPage(),
   'run-file.md': schemaPage(
@@ -107,6 +139,7 @@ const PAGES = {
   ),
   'training-arguments.md': trainingArgumentsPage(),
   'site-file.md': schemaPage('Site file', 'site', 'A site file is YAML that describes a home and its energy policy.'),
+  'renamed.md': renamedPage(),
   'errors.md': errorsPage(),
 };
 

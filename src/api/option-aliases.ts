@@ -1,4 +1,5 @@
-/** The deprecated options of the public API, most of which have no unit in their names, and their replacements. */
+/** Accepts the options of the public API under their standard and their deprecated names. */
+import { OPTION_ALIASES } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
 import type * as api from './types.ts';
 
@@ -18,28 +19,8 @@ export type OptionAlias = {
   };
 }[keyof Options];
 
-export const OPTION_ALIASES: readonly OptionAlias[] = [
-  { operation: 'serve', old: 'wait', standard: 'idleTimeoutS' },
-  { operation: 'serve', old: 'lease', standard: 'heartbeatTimeoutS' },
-  { operation: 'serve', old: 'linger', standard: 'lingerS' },
-  { operation: 'serve', old: 'maxUp', standard: 'maxUplinkMbitPerS', factor: 1e6 },
-  { operation: 'join', old: 'dataCache', standard: 'dataCacheGB' },
-  { operation: 'join', old: 'patience', standard: 'reconnectTimeoutS' },
-  { operation: 'join', old: 'maxUp', standard: 'maxUplinkMbitPerS', factor: 1e6 },
-  { operation: 'join', old: 'maxDown', standard: 'maxDownlinkMbitPerS', factor: 1e6 },
-  { operation: 'plan', old: 'context', standard: 'sequenceLength' },
-  { operation: 'plan', old: 'up', standard: 'uplinkMbitPerS' },
-  { operation: 'plan', old: 'down', standard: 'downlinkMbitPerS' },
-  { operation: 'plan', old: 'latency', standard: 'roundTripMs' },
-  { operation: 'plan', old: 'hostLink', standard: 'hostBandwidthMbitPerS' },
-  { operation: 'plan', old: 'hostSpeed', standard: 'hostMergeSpeed' },
-  { operation: 'plan', old: 'deadline', standard: 'deadlineS' },
-  { operation: 'plan', old: 'for', standard: 'objective' },
-  { operation: 'plan', old: 'carbon', standard: 'gCO2ePerKWh' },
-  { operation: 'plan', old: 'powerPrice', standard: 'pricePerKWh' },
-  { operation: 'plan', old: 'rent', standard: 'rentPerHour' },
-  { operation: 'plan', old: 'hours', standard: 'hoursPerDay' },
-];
+/** The annotation checks each name against the option types. */
+const CHECKED_ALIASES: readonly OptionAlias[] = OPTION_ALIASES;
 
 /**
  * Converts validated options to the old names and units, which the code that is shared with the CLI reads.
@@ -48,7 +29,7 @@ export const OPTION_ALIASES: readonly OptionAlias[] = [
  */
 export function withOldNames<T extends object>(operation: keyof Options, options: T): T {
   const converted = { ...options } as Record<string, unknown>;
-  for (const { old, standard, factor } of OPTION_ALIASES.filter((alias) => alias.operation === operation)) {
+  for (const { old, standard, factor } of CHECKED_ALIASES.filter((alias) => alias.operation === operation)) {
     const value = converted[standard];
     delete converted[standard];
     if (value === undefined) continue;

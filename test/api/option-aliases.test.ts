@@ -4,7 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
 import { OPERATIONS } from '../../src/api/operations.ts';
-import { OPTION_ALIASES, withOldNames } from '../../src/api/option-aliases.ts';
+import { withOldNames } from '../../src/api/option-aliases.ts';
+import { OPTION_ALIASES } from '../../src/util/aliases.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-option-aliases-'));
 afterAll(() => rmSync(folder, { recursive: true }));

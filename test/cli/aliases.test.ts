@@ -7,9 +7,9 @@ import path from 'node:path';
 import type { Command } from 'commander';
 import { afterAll, afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { completion } from '../../src/cli/commands/completion.ts';
-import { COMMAND_ALIASES, FLAG_ALIASES } from '../../src/cli/common/aliases.ts';
 import { RenamedOption } from '../../src/cli/common/renamed.ts';
 import { buildProgram } from '../../src/cli/program.ts';
+import { COMMAND_ALIASES, FLAG_ALIASES } from '../../src/util/aliases.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-aliases-'));
 afterAll(() => rmSync(folder, { recursive: true }));

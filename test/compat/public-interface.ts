@@ -62,10 +62,12 @@ const stub: object = new Proxy(() => {}, { get: (_, key) => (key === 'then' ? un
 const hostOptions = new Proxy({}, { get: (_, key) => (key === 'pages' ? 'no-pages' : stub) });
 
 function* commands(command: Command, name: string): Iterable<Group> {
-  const flags = command.options.flatMap(({ long, short, argChoices = [] }) => [
-    ...[long, short].filter((flag) => flag !== undefined),
-    ...argChoices.map((choice) => `${long}=${choice}`),
-  ]);
+  // The earlier name of a renamed flag is Commander's `short`.
+  const flags = command.options.flatMap(({ long, short, argChoices = [] }) =>
+    [long, short]
+      .filter((flag) => flag !== undefined)
+      .flatMap((flag) => [flag, ...argChoices.map((choice) => `${flag}=${choice}`)]),
+  );
   yield [`command: ${name}`, [...flags, ...command.registeredArguments.map((_, index) => `argument ${index + 1}`)]];
   for (const child of command.commands)
     for (const each of [child.name(), ...child.aliases()]) yield* commands(child, `${name} ${each}`);

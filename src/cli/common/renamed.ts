@@ -1,7 +1,7 @@
 /** Makes Commander accept the earlier names in `aliases.ts`. */
 import { type Command, Option } from 'commander';
+import { COMMAND_ALIASES, FLAG_ALIASES } from '../../util/aliases.ts';
 import { HelioError } from '../../util/errors.ts';
-import { COMMAND_ALIASES, FLAG_ALIASES } from './aliases.ts';
 
 /**
  * An option that also accepts its earlier flag. The parsed value is stored under `key`, which is the earlier flag in

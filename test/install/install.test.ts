@@ -1,6 +1,8 @@
-import { globSync, mkdtempSync, realpathSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { globSync, mkdtempSync, readFileSync, realpathSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { findPackageJSON } from 'node:module';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { exportedNames } from '../compat/public-interface.ts';
 import { compiledPath, releasedModules } from '../compat/released-modules.ts';
@@ -49,6 +51,12 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
   });
 
   it("runs the examples of the API on the machine's own Node", () => expectApiExamples(project, env));
+
+  it.each(['src', 'dist'])('has a package.json without exports in %s, which Node parses for every import', (name) => {
+    const scope = findPackageJSON(pathToFileURL(path.join(installed, name, 'util')));
+    expect(scope).toBe(path.join(installed, name, 'package.json'));
+    expect(JSON.parse(readFileSync(scope!, 'utf8'))).toEqual({ type: 'module', description: expect.any(String) });
+  });
 
   it('has the Python package', async () => {
     const python = await output([heliotrope, 'path', 'python'], folder, env);

@@ -5,7 +5,7 @@
  *
  * Usage: node scripts/test/bundle-cli.ts
  */
-import { globSync, rmSync } from 'node:fs';
+import { copyFileSync, globSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { build, type Plugin } from 'rolldown';
@@ -50,6 +50,8 @@ export async function bundleCli(): Promise<void> {
     plugins: [keepLocations],
     output: { dir: OUTPUT, chunkFileNames: 'chunks/[name]-[hash].js', comments: false },
   });
+  // Without a package.json of its own, each import would parse the large one of the project.
+  copyFileSync(path.join(SOURCE, 'package.json'), path.join(OUTPUT, 'package.json'));
 }
 
 if (import.meta.main) await bundleCli();

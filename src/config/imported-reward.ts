@@ -1,7 +1,7 @@
 import { stringify } from 'yaml';
+import { runsCode } from '../protocol/run-file/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { writeFileAtomic } from '../util/files.ts';
-import { runsCode } from './checks/rl-checks.ts';
 import { writeRunFile } from './run-file.ts';
 
 /** An archive may come from anyone, so a reward that runs code becomes a comment until the operator restores it. */

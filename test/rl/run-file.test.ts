@@ -47,6 +47,7 @@ test.each([
   [{ rl: { reward: { kind: 'function', file: 'none.ts' } } }, /none\.ts does not exist/],
   [{ batch: 12 }, /does not divide batchSize/],
   [{ islands: 1 }, /no island would generate/],
+  [{ outer: { quorum: 2 } }, /outer\.quorum 2 is more than rl\.learners 1/],
   [{ rl: { maxTokens: 128 } }, /no room for a prompt/],
   [{ rl: { maxTokens: 127 }, tokenizer: { vocabularySize: 257 } }, /18 of 18 training prompts, such as .*longer than/],
   [{ rl: { klWeight: 0.1 } }, /needs model\.lora/],

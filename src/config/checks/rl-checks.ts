@@ -5,10 +5,6 @@ import { HelioError } from '../../util/errors.ts';
 import { checkCombinations } from './combination-checks.ts';
 import type { Rule } from './rule.ts';
 
-/** Whether scoring runs the operator's code. Only a run file on the host's own disk may ask for that. */
-export const runsCode = ({ rl }: Pick<Job, 'rl'>): boolean =>
-  rl?.reward?.kind === 'function' || rl?.reward?.kind === 'command';
-
 /** @throws HelioError HELIO-1001 if the job's settings do not work with reinforcement learning */
 export function checkRl(job: Job): void {
   if (job.rl === undefined) return;
@@ -22,7 +18,7 @@ export function refuseRl({ rl }: Pick<Job, 'rl'>, what: string, remedy: string):
   if (rl !== undefined) throw new HelioError('HELIO-1006', `${what} does not support reinforcement learning.`, remedy);
 }
 
-function rulesOf({ model, data, batch, context, islands }: Job, rl: RlSettings): readonly Rule[] {
+function rulesOf({ model, data, batch, context, islands, outer }: Job, rl: RlSettings): readonly Rule[] {
   const { reward, groupSize, maxTokens, learners } = rl;
   return [
     {
@@ -55,6 +51,11 @@ function rulesOf({ model, data, batch, context, islands }: Job, rl: RlSettings):
       broken: islands <= learners,
       what: `islands is ${islands} and rl.learners is ${learners}, so no island would generate rollouts.`,
       remedy: `Use at least ${learners + 1} islands.`,
+    },
+    {
+      broken: outer.quorum !== 'all' && outer.quorum > learners,
+      what: `outer.quorum ${outer.quorum} is more than rl.learners ${learners}, and only learners send updates.`,
+      remedy: `Set outer.quorum to at most ${learners}, or raise rl.learners.`,
     },
     {
       broken: maxTokens >= context,

@@ -81,3 +81,7 @@ export const rlSchema = z.strictObject({
   heldOutPrompts: count(10_000).default(128).describe('Maximum held-out prompts per validation.'),
 });
 export type RlSettings = z.output<typeof rlSchema>;
+
+/** Whether scoring runs the operator's code. Only a run file on the host's own disk may ask for that. */
+export const runsCode = ({ rl }: { readonly rl?: RlSettings | undefined }): boolean =>
+  rl?.reward?.kind === 'function' || rl?.reward?.kind === 'command';

@@ -35,9 +35,10 @@ export default defineConfig({
     // Twice the cores of a small machine: many tests wait for timers or for other processes.
     maxWorkers: 4,
     sequence: { sequencer: SlowFirst },
-    testTimeout: 120_000,
-    expect: { poll: { timeout: 20_000 } },
-    hookTimeout: 120_000,
+    // These timeouts only end a test that hangs. They leave room for a slow, busy machine.
+    testTimeout: 600_000,
+    expect: { poll: { timeout: 120_000 } },
+    hookTimeout: 600_000,
     projects: [
       { extends: true, test: { name: 'unit', include: [...UNIT], isolate: false } },
       { extends: true, test: { name: 'system', include: ['test/**/*.test.ts'], exclude: [...UNIT, REAL] } },

@@ -90,7 +90,7 @@ it('saves a checkpoint when the calling program is killed', async () => {
   const caller = spawn(process.execPath, ['--input-type=module', '--eval', script], { stdio: 'inherit' });
   expect(await once(caller, 'exit')).toEqual([null, 'SIGKILL']);
   const file = path.join(cwd, 'runs/orphan/summary.json');
-  await expect.poll(() => existsSync(file), { timeout: 90_000 }).toBe(true);
+  await expect.poll(() => existsSync(file)).toBe(true);
   expect(JSON.parse(readFileSync(file, 'utf8')).status).toBe('interrupted');
 });
 

@@ -308,7 +308,7 @@ describe('a hostile archive', () => {
     writeFileSync(file, Buffer.concat([gzipSync(tarOf(entriesOf())), ...Array(20).fill(member)]));
     const into = newFolder();
     await expect(unpackRun(file, into, false)).rejects.toMatchObject(foreign('far more data than a run would'));
-  }, 60_000);
+  });
 
   it('that is invalid, truncated or missing is reported as such', async () => {
     const { context, runs } = place();

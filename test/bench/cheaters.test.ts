@@ -7,7 +7,7 @@ it('recomputation confirms honest rounds and detects every cheat', async () => {
   const { honest, cheats } = await checkedRounds(2);
   for (const judgement of honest) expect(judgement).toMatchObject({ verdict: 'stands' });
   for (const { name } of CHEATS) expect(cheats.get(name), name).toMatchObject([{ verdict: 'false' }]);
-}, 120_000);
+});
 
 it('a cheater who is caught earns less than an honest island, however long the cheating is delayed', () => {
   const gain = (costs: number, found: number, honestFor: number) =>

@@ -15,7 +15,7 @@ function temporaryFolder(): string {
   return folder;
 }
 
-it('accepts the earlier names of a benchmark and its sections', { timeout: 300_000 }, () => {
+it('accepts the earlier names of a benchmark and its sections', () => {
   // The unknown section stops the benchmark before it measures anything.
   const args = ['planet', '--only', 'right', '--only', 'one-thin', '--only', 'moon'];
   const { status, stderr } = spawnSync(process.execPath, [path.join(BENCH, 'main.ts'), ...args], { encoding: 'utf8' });

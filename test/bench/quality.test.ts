@@ -11,7 +11,7 @@ it.each([
   ['rounds', auto('small', 12, 2, { innerSteps: 4 })],
   ['shared momentum', auto('small', 12, 2, { innerSteps: 3, shareMomentumEvery: 2 })],
   ['streaming fragments', streaming('small', 12, 2, { innerSteps: 8 })],
-])('islands keep merging until the end of a trial: %s', { timeout: 60_000 }, async (_, trial) => {
+])('islands keep merging until the end of a trial: %s', async (_, trial) => {
   const untrained = await runTrial({ ...base('small', 12, 2, { who: 'untrained' }), seed: 1 });
   const result = await runTrial({ ...trial, seed: 1 });
   expect(result.merges).toBeGreaterThan(1);
@@ -20,13 +20,13 @@ it.each([
   expect(result.test).toBeLessThan(untrained.test - 0.1);
 });
 
-it('a lost update costs one round and does not affect later ones', { timeout: 60_000 }, async () => {
+it('a lost update costs one round and does not affect later ones', async () => {
   const trial = auto('small', 60, 4, { innerSteps: 3, graceS: 60 }, { lost: 0.25, batch: 1 });
   const { goodput } = await runTrial({ ...trial, seed: 2 });
   expect(goodput).toBeGreaterThan(0.5);
 });
 
-it('sites that take turns according to grid intensity upload their partial work', { timeout: 60_000 }, async () => {
+it('sites that take turns according to grid intensity upload their partial work', async () => {
   const origin = { quality: 'assumed', method: 'typed in a test' } as const;
   const turns = (turn: number) =>
     seriesOf(

@@ -72,14 +72,10 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
     // Without a GPU, Chromium emulates one: a step takes seconds.
     ...(IS_SOAK ? [['GPT-2 with AdamW', { ...gpt2, steps: 8 }] as const] : []),
     ['Llama with Muon and micro-batches', { ...llama, steps: IS_SOAK ? 6 : 2, batchSize: 2, microBatches: 2 }],
-  ])(
-    'trains %s on WebGPU with the same losses as in Node, keeping parameters on the device',
-    { timeout: 240_000 },
-    async (_, work) => {
-      const here = await train(nodeRuntime(), work, 1);
-      const there = await page.work<Outcome>({ ...work, provider: 'webgpu', threads: 1 });
-      expect(maxDifference(there, here)).toBeLessThan(1e-3);
-      expect(there.parameterSum).toBeCloseTo(here.parameterSum, 1);
-    },
-  );
+  ])('trains %s on WebGPU with the same losses as in Node, keeping parameters on the device', async (_, work) => {
+    const here = await train(nodeRuntime(), work, 1);
+    const there = await page.work<Outcome>({ ...work, provider: 'webgpu', threads: 1 });
+    expect(maxDifference(there, here)).toBeLessThan(1e-3);
+    expect(there.parameterSum).toBeCloseTo(here.parameterSum, 1);
+  });
 });

@@ -30,7 +30,7 @@ async function resume({ start, text, expected }: ReturnType<typeof open>, name: 
 
 const WITH_FEATURES = RELEASES.filter(({ hasFeatureData }) => hasFeatureData);
 
-describe.each(WITH_FEATURES)('feature data written by $version', { timeout: 300_000 }, ({ commit }) => {
+describe.each(WITH_FEATURES)('feature data written by $version', ({ commit }) => {
   it('has its RL run resumed to the end', async () => {
     const data = open(commit);
     expect((await resume(data, 'rl')).merges).toBeGreaterThan(data.expected.rl.summary.merges);

@@ -63,7 +63,7 @@ function worldOf(seed: number, outer: Partial<OuterSettings>, chances: Partial<C
 it.each<[string, Partial<Chances>]>([
   ['connections break and stall', { cut: 0.01, stall: 0.005, duplicate: 0.02 }],
   ['islands crash or pause, and the coordinator is killed', { crash: 0.005, kill: 0.002, rest: 0.005 }],
-])('no step is merged twice and all sides hold the same bits when %s', { timeout: 120_000 }, (_, chances) => {
+])('no step is merged twice and all sides hold the same bits when %s', (_, chances) => {
   let [carried, adjusted] = [0, 0];
   for (const seed of seeds(8)) {
     const world = worldOf(seed, { adaptiveRates: true, rate: 0.8, momentum: 0.7 }, chances);

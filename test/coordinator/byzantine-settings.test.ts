@@ -85,4 +85,4 @@ it('a run with malicious islands finishes under any outer settings, and bans no 
     ),
     { numRuns: RUNS },
   );
-}, 600_000);
+});

@@ -52,7 +52,7 @@ const TROUBLE: Readonly<Record<string, Partial<Chances>>> = {
   'islands crash and the coordinator is killed': { crash: 0.005, kill: 0.002, cut: 0.003 },
 };
 
-describe.each(Object.entries(TROUBLE))('whatever the outer settings, when %s', { timeout: 300_000 }, (_, chances) => {
+describe.each(Object.entries(TROUBLE))('whatever the outer settings, when %s', (_, chances) => {
   it('all sides hold the same bits, and the reported loss is the model’s', () => {
     for (const seed of seeds(100)) {
       const random = seededRandom(seed, 17);

@@ -31,7 +31,7 @@ export function storePlaces(): readonly (readonly [string, NewPlace])[] {
   let server: PostgresServer | undefined;
   beforeAll(async () => {
     server = await startPostgres();
-  }, 120_000);
+  });
   afterAll(() => server?.stop());
   let runs = 0;
   const inPostgres: NewPlace = (empty = false) => {

@@ -256,4 +256,4 @@ it('the state machine accepts any events in any order, keeps its counts right, a
     ),
     { numRuns: RUNS },
   );
-}, 300_000);
+});

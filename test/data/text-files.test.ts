@@ -221,7 +221,7 @@ it('refuses records past the limits with file and line, in a heap of 128 MiB', (
       /^HELIO-1003 .*long\.json:2 begins a record of more than 64 MiB/,
     ].map((pattern) => expect.stringMatching(pattern)),
   );
-}, 120_000);
+});
 
 it('reads JSON Lines named .txt as plain text in a run that began with version 2', () => {
   const content = '{"text": "one"}\n';

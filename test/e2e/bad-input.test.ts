@@ -27,7 +27,7 @@ const text = (name: string, content: string): string => {
   return path.join(folder, name);
 };
 
-describe('bad input fails with one clear message and leaves no partial output', { timeout: 120_000 }, () => {
+describe('bad input fails with one clear message and leaves no partial output', () => {
   const words = 'A sentence about a house, a garden and a walk to the sea. '.repeat(40);
   it.each<[string, () => string, number, RegExp]>([
     ['a missing run file', () => path.join(folder, 'none.yaml'), 2, /HELIO-1001.*none\.yaml does not exist/],
@@ -97,9 +97,9 @@ describe('bad input fails with one clear message and leaves no partial output', 
     ],
     [
       'mixing without overlap',
-      () => tinyRun(folder, 'mixing', { outer: { localShare: 0.5 } }),
+      () => tinyRun(folder, 'mixing', { outer: { mixingAlpha: 0.5 } }),
       2,
-      /outer\.localShare 0\.5 mixes in.*outer\.overlapSteps is 0/,
+      /outer\.mixingAlpha 0\.5 mixes in.*outer\.overlapSteps is 0/,
     ],
     [
       'more fragments than tensors',
@@ -203,7 +203,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
         const file = path.join(disk, 'runs/filled/metrics.jsonl');
         return existsSync(file) ? readFileSync(file, 'utf8').split('"kind":"merge"').length - 1 : 0;
       };
-      await expect.poll(lines, { timeout: 60_000 }).toBeGreaterThan(2);
+      await expect.poll(lines).toBeGreaterThan(2);
       const filler = path.join(disk, 'filler');
       // Also fill any space that is freed in the meantime.
       const fill = setInterval(() => spawnSync('sh', ['-c', `cat /dev/zero >> ${filler}`]), 20);
@@ -218,7 +218,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
       const merged = lines();
       rmSync(filler);
       const resumed = start(['train', '--resume', 'filled', ...place], folder);
-      await expect.poll(lines, { timeout: 60_000 }).toBeGreaterThan(merged);
+      await expect.poll(lines).toBeGreaterThan(merged);
       resumed.child.kill('SIGINT');
       expect((await resumed.done).status).toBe(130);
     });

@@ -29,7 +29,7 @@ describe.each([
   ['qwen3-biases', { num_hidden_layers: 2, head_dim: 8, attention_bias: true, num_key_value_heads: 1 }],
   ['mistral-window', { sliding_window: 5, tie_word_embeddings: true }],
   ['gpt2-unscaled', { scale_attn_weights: false }],
-])('two islands fine-tune the base model %s', { timeout: 240_000 }, (name, kept) => {
+])('two islands fine-tune the base model %s', (name, kept) => {
   beforeAll(() => makeBase(name));
 
   it("full fine-tuning uses the run's context length and a padded vocabulary, and preserves the architecture", async () => {
@@ -71,7 +71,7 @@ it.each([
   240_000,
 );
 
-describe('a base model in bfloat16', { timeout: 240_000 }, () => {
+describe('a base model in bfloat16', () => {
   it('is sent as stored and only once, and trains exactly like its float32 copy', async () => {
     makeBase('llama');
     const home = path.join(folder, 'halves');
@@ -101,7 +101,7 @@ describe('a base model in bfloat16', { timeout: 240_000 }, () => {
   });
 });
 
-describe('evaluating an external base model', { timeout: 240_000 }, () => {
+describe('evaluating an external base model', () => {
   it('requires --data and evaluates on that text', async () => {
     makeBase('llama');
     const { stdout } = await run(['eval', './llama', '--data', novel, '--tokens', '512', '--json'], folder);
@@ -122,7 +122,7 @@ describe('evaluating an external base model', { timeout: 240_000 }, () => {
   });
 });
 
-describe('rejects a context length that the base model does not support', { timeout: 240_000 }, () => {
+describe('rejects a context length that the base model does not support', () => {
   it.each([
     ['gpt2-unscaled', 17, /sequenceLength is 17, but the base model supports only 16 positions.*16 or less/s],
     ['mistral-window', 17, /sequenceLength is 17, but the base model supports only 16 positions/],

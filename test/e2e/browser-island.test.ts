@@ -22,7 +22,7 @@ beforeAll(async () => {
     executablePath,
     args: ['--no-sandbox', '--disable-background-networking', '--disable-component-update'],
   });
-}, 300_000);
+});
 afterAll(async () => {
   await browser?.close();
   for (const each of processes) each.kill('SIGKILL');
@@ -99,7 +99,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     );
     await page.getByText(/It has contributed to/).waitFor();
     // The page polls the run's totals every few seconds.
-    await expect.poll(() => figure(page, 'Your share of the run'), { timeout: 60_000 }).toMatch(/%$/);
+    await expect.poll(() => figure(page, 'Your share of the run')).toMatch(/%$/);
     await page.getByText(/validation loss went from/).waitFor({ timeout: 120_000 });
 
     // When the user pauses, the island becomes `away` and merges do not wait for it.
@@ -122,7 +122,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     const summary = await lines.first((line) => (line.kind === 'result' ? line.summary : undefined));
     expect(summary.islandDetails.map(({ island }) => island.split('-')[0]).toSorted()).toEqual(['browser', 'node']);
     expect(summary.validationLoss.after!).toBeLessThan(summary.validationLoss.before! - 1);
-  }, 600_000);
+  });
 
   it('shows an error for a truncated link', async () => {
     const page = await browser.newPage();
@@ -137,5 +137,5 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     expect(await page.getByRole('button', { name: 'Start' }).count()).toBe(0);
     await page.close();
     serve.kill('SIGINT');
-  }, 300_000);
+  });
 });

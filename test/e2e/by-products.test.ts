@@ -11,9 +11,7 @@ homes:
     policy: { mode: always }
 `;
 
-it('a run in simulated homes is labeled as simulated, and succeeds even if its reports cannot be written', {
-  timeout: 240_000,
-}, async () => {
+it('a run in simulated homes is labeled as simulated, and succeeds even if its reports cannot be written', async () => {
   const cwd = scratch();
   writeFileSync(path.join(cwd, 'homes.yaml'), HOMES);
   const tiny = { islands: 1, stop: { steps: 10 }, evaluation: { tokens: 256 }, sample: { tokens: 1 } };

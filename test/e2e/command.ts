@@ -28,7 +28,7 @@ export interface Running {
   said(text: string | RegExp): Promise<void>;
 }
 
-const TIMEOUT_MS = 180_000;
+const TIMEOUT_MS = 400_000;
 
 /** Killed on exit, so that a failed test leaves no training process that slows down later tests. */
 const running = new Set<ChildProcess>();

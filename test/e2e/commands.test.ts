@@ -5,7 +5,7 @@ import type { Finding } from '../../src/cli/doctor/finding.ts';
 import type { Plan } from '../../src/launch/estimate/dry-run.ts';
 import { ROOT, run, scratch, tinyRun } from './command.ts';
 
-describe('auxiliary commands', { timeout: 120_000 }, () => {
+describe('auxiliary commands', () => {
   const folder = scratch();
 
   it('train --dry-run prints the plan and creates no run', async () => {

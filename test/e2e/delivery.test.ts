@@ -30,7 +30,7 @@ function machine(name: string): { readonly folder: string; join(link: string): R
   return { folder, join: (link) => started(['join', link, '--name', name, '--threads', '1'], folder) };
 }
 
-describe('an island that joins by link', { timeout: 240_000 }, () => {
+describe('an island that joins by link', () => {
   it('trains, and reuses its cached pieces after it is killed', async () => {
     const { serving, link } = await serve({ islands: 2, stop: { steps: 300 }, outer: { innerSteps: 20, graceS: 60 } });
     const [attic, lab] = [machine('attic'), machine('lab')];

@@ -7,7 +7,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { IS_SOAK } from '../soak.ts';
 import { LEARNING, run, scratch, tinyRun } from './command.ts';
 
-describe('train --dry-run', { timeout: 240_000 }, () => {
+describe('train --dry-run', () => {
   it('counts merge and validation time toward stop.minutes', () => {
     const timeOf = (steps: number): number => 0.1 * steps + 0.5 * Math.ceil(steps / 5);
     expect(plannedSteps({ steps: ENDLESS_STEPS, minutes: 2 }, 512, timeOf)).toBe(600);

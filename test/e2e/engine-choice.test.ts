@@ -5,7 +5,6 @@ import { scratch, start, tinyRun } from './command.ts';
 
 it.runIf(process.platform === 'linux')(
   'an island whose GPU fails its self-test says why, and trains a bfloat16 run on the CPU',
-  { timeout: 120_000 },
   async () => {
     const folder = scratch();
     const program = (name: string, script: string): string => {

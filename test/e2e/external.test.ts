@@ -39,9 +39,7 @@ const invitationOf = async (serve: Running): Promise<string> => {
 const half = (value: number): number => value / 2 + 1;
 const eightTimes = (value: number): number => Array.from({ length: 8 }).reduce<number>((x) => half(x), value);
 
-it('an external PyTorch model trains across a coordinator crash and is exported in its original layout', {
-  timeout: 170_000,
-}, async () => {
+it('an external PyTorch model trains across a coordinator crash and is exported in its original layout', async () => {
   const folder = scratch();
   writeModel(path.join(folder, 'mystery'));
   const file = path.join(folder, 'ours.yaml');
@@ -115,9 +113,7 @@ checkpoints: { everyMerges: 2 }\n`,
   }
 });
 
-it('a run without weights reports that it waits for the first island to upload the model', {
-  timeout: 60_000,
-}, async () => {
+it('a run without weights reports that it waits for the first island to upload the model', async () => {
   const folder = scratch();
   writeFileSync(path.join(folder, 'open.yaml'), 'model: { architecture: external }\n');
   const serve = start(['serve', 'open.yaml', '--port', '0'], folder);

@@ -41,7 +41,7 @@ it('an island that skips three of four steps is detected and not paid, and the l
   };
 
   // Work that was merged before the detection is billed but not paid out.
-  await expect.poll(async () => (await mineOf('lazy')).payments.length, { timeout: 20_000 }).toBeGreaterThan(0);
+  await expect.poll(async () => (await mineOf('lazy')).payments.length).toBeGreaterThan(0);
   const [honest, lazy] = [await mineOf('honest'), await mineOf('lazy')];
   const findings = Object.values(checks.islands);
   expect(findings.find(({ island }) => island.startsWith('honest'))).toMatchObject({ refuted: null });
@@ -58,4 +58,4 @@ it('an island that skips three of four steps is detected and not paid, and the l
   expect(rented.leases.length).toBe(2);
   const verified = await run(['ledger', 'verify', '--operator', ...books], folder);
   expect(verified.stdout).toContain('the balances sum to 0');
-}, 280_000);
+});

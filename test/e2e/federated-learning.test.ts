@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
 import { run, scratch, start, trainInOneProcess } from './command.ts';
 
-describe('federated learning with heterogeneous sites', { timeout: 120_000 }, () => {
+describe('federated learning with heterogeneous sites', () => {
   const records = (label: (x: number, y: number) => boolean): string => {
     const rows = Array.from({ length: 200 }, (_, i) => {
       const [x, y] = [((i * 37) % 100) / 50 - 1, ((i * 61) % 100) / 50 - 1];

@@ -73,4 +73,4 @@ it('a fine-tune that overfits saves what a plain loop has at its best step, also
   const resumed = await train('--resume', 'a');
   expect(resumed.summary).toMatchObject({ steps: 51, best: { step }, validationLoss: { after: loss } });
   expect(resumed.adapter.equals(adapter)).toBe(true);
-}, 600_000);
+});

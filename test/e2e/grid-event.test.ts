@@ -19,11 +19,9 @@ const ends: (() => unknown)[] = [];
 afterEach(async () => {
   for (const end of ends.splice(0).reverse()) await end();
 });
-const soon = { timeout: 30_000, interval: 300 };
+const soon = { interval: 300 };
 
-it('an unannounced event stops training without loss and persists while the VTN is down; another event limits power', {
-  timeout: 180_000,
-}, async () => {
+it('an unannounced event stops training without loss and persists while the VTN is down; another event limits power', async () => {
   const folder = scratch();
   const vtn = await localVtn();
   ends.push(() => vtn.device.stop());

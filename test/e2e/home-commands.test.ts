@@ -23,9 +23,7 @@ const nicenessOfThreads = (pid: number): readonly number[] =>
     .sort((a, b) => Number(a[19]) - Number(b[19]))
     .map((fields) => Number(fields[16]));
 
-it('applies a mode change immediately, reports its status, and trains at the lowest priority', {
-  timeout: 360_000,
-}, async () => {
+it('applies a mode change immediately, reports its status, and trains at the lowest priority', async () => {
   const folder = scratch();
   const status = async () => run(['status'], folder);
   const none = await status();

@@ -54,7 +54,7 @@ async function device(reply: () => unknown): Promise<string> {
 
 // The balcony home repeats the policy of the home without a battery, with other hardware.
 for (const home of HOMES.filter(({ title }) => IS_SOAK || !title.includes('balcony')))
-  it(`a home ${home.title}`, { timeout: 600_000 }, async () => {
+  it(`a home ${home.title}`, async () => {
     const folder = scratch();
     let storedWh = (home.batteryWh ?? 0) / 2;
     let flows = flowsOf(home, 11, IDLE_W, storedWh);

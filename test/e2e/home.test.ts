@@ -44,7 +44,7 @@ const energyLogIn = (folder: string): readonly EnergyInterval[] =>
     .flatMap((file) => readFileSync(path.join(folder, file), 'utf8').trim().split('\n'))
     .map((line) => readInterval(line, 'here'));
 
-describe('an island in a home', { timeout: 180_000 }, () => {
+describe('an island in a home', () => {
   it('exits promptly when stopped, even while waiting for unresponsive meters', async () => {
     const folder = scratch();
     const asked = Promise.withResolvers<void>();
@@ -78,14 +78,14 @@ describe('an island in a home', { timeout: 180_000 }, () => {
       JSON.parse((await run(['status', 'sunny', '--json'], folder)).stdout) as Status;
     const attic = async () => (await status()).islands.find(({ island }) => island === 'attic');
     await serving.said('attic is ready');
-    await expect.poll(async () => (await attic())?.tokens, { timeout: 30_000, interval: 500 }).toBeGreaterThan(0);
+    await expect.poll(async () => (await attic())?.tokens, { interval: 500 }).toBeGreaterThan(0);
     const paused = await run(['pause', '--for', '2h'], folder);
     expect([paused.status, paused.stdout]).toEqual([
       0,
       expect.stringMatching(/^Paused until \w+ \d\d:\d\d; to resume earlier: heliotrope resume/),
     ]);
     await home.said('not training: Paused by you until');
-    await expect.poll(async () => (await attic())?.status, { timeout: 20_000, interval: 300 }).toBe('away');
+    await expect.poll(async () => (await attic())?.status, { interval: 300 }).toBe('away');
     const away = (await attic())!;
     expect(away.standing).toMatchObject({
       reason: 'paused-by-owner',
@@ -93,17 +93,13 @@ describe('an island in a home', { timeout: 180_000 }, () => {
     });
     expect(away.standing.next!.atS! - Date.now() / 1000).toBeGreaterThan(7_000);
     const merges = (await status()).merges;
-    await expect
-      .poll(async () => (await status()).merges, { timeout: 30_000, interval: 500 })
-      .toBeGreaterThan(merges + 1);
+    await expect.poll(async () => (await status()).merges, { interval: 500 }).toBeGreaterThan(merges + 1);
     const later = (await attic())!;
     expect(later.status).toBe('away');
     const resumed = await run(['resume'], folder);
     expect(resumed.stdout).toBe('The energy policy applies again.\n');
-    await expect.poll(async () => (await attic())?.status, { timeout: 30_000, interval: 300 }).toBe('training');
-    await expect
-      .poll(async () => (await attic())?.tokens, { timeout: 30_000, interval: 500 })
-      .toBeGreaterThan(later.tokens);
+    await expect.poll(async () => (await attic())?.status, { interval: 300 }).toBe('training');
+    await expect.poll(async () => (await attic())?.tokens, { interval: 500 }).toBeGreaterThan(later.tokens);
     for (const each of [home, lab, serving]) each.child.kill('SIGINT');
     await Promise.all([home.done, lab.done, serving.done]);
     // The energy log has 200 W (from site.yaml) during training and nothing during the pause.
@@ -136,13 +132,13 @@ policy: { mode: always }
     const status = async (): Promise<Counted> =>
       JSON.parse((await run(['status', 'counted', '--json'], folder)).stdout) as Counted;
     const attic = async () => (await status()).islands.find(({ island }) => island === 'attic')!;
-    await expect.poll(async () => (await attic()).tokens, { timeout: 30_000, interval: 500 }).toBeGreaterThan(0);
+    await expect.poll(async () => (await attic()).tokens, { interval: 500 }).toBeGreaterThan(0);
     first.child.kill('SIGKILL');
     await first.done;
     await serving.said('attic is gone');
     const trained = (await attic()).tokens;
     const home = join('attic', ['--site', site]);
-    await expect.poll(async () => (await attic()).tokens, { timeout: 60_000, interval: 500 }).toBeGreaterThan(trained);
+    await expect.poll(async () => (await attic()).tokens, { interval: 500 }).toBeGreaterThan(trained);
     // Until the island shares energy data with the host, its energy is estimated from CPU time.
     expect((await attic()).energy).toMatchObject({ coveredS: 0, qualityWh: { measured: 0, modelled: 0 } });
     // The owner shuts down cleanly and restarts. The energy that was already reported is kept.
@@ -155,7 +151,7 @@ policy: { mode: always }
     expect(shown.stdout).toMatch(/\n +\S+ k?Wh in [\d.]+ m?s: .*(sun|unallocated|grid)/);
     const again = join('attic', ['--site', site]);
     const tokens = (await attic()).tokens;
-    await expect.poll(async () => (await attic()).tokens, { timeout: 60_000, interval: 500 }).toBeGreaterThan(tokens);
+    await expect.poll(async () => (await attic()).tokens, { interval: 500 }).toBeGreaterThan(tokens);
     await run(['run', 'stop', 'counted'], folder);
     await Promise.all([serving.done, again.done]);
     lab.child.kill('SIGINT');
@@ -240,14 +236,14 @@ policy: { mode: always }
     await serving.said('attic is ready');
     const status = async (): Promise<Status['islands'][number]> =>
       (JSON.parse((await run(['status', 'dimmed', '--json'], folder)).stdout) as Status).islands[0]!;
-    await expect.poll(async () => (await status()).tokens, { timeout: 30_000, interval: 500 }).toBeGreaterThan(0);
+    await expect.poll(async () => (await status()).tokens, { interval: 500 }).toBeGreaterThan(0);
     const answer = await fetch(`${url}/v1/limit`, {
       method: 'PUT',
       body: '{"limitW": 0, "from": "The grid operator"}',
     });
     expect(answer.status).toBe(200);
     await home.said('The grid operator allows 0 W');
-    await expect.poll(async () => (await status()).status, { timeout: 15_000, interval: 300 }).toBe('away');
+    await expect.poll(async () => (await status()).status, { interval: 300 }).toBe('away');
     const { tokens, standing } = await status();
     expect(standing.reason).toBe('grid-signal');
     // All trained tokens are merged, and the island takes no further step.
@@ -256,11 +252,11 @@ policy: { mode: always }
         async () =>
           (JSON.parse((await run(['status', 'dimmed', '--json'], folder)).stdout) as { mergedTokens: number })
             .mergedTokens,
-        { timeout: 15_000, interval: 300 },
+        { interval: 300 },
       )
       .toBe(tokens);
     await fetch(`${url}/v1/limit`, { method: 'DELETE' });
-    await expect.poll(async () => (await status()).tokens, { timeout: 30_000, interval: 500 }).toBeGreaterThan(tokens);
+    await expect.poll(async () => (await status()).tokens, { interval: 500 }).toBeGreaterThan(tokens);
     for (const each of [home, serving]) each.child.kill('SIGINT');
     await Promise.all([home.done, serving.done]);
   });
@@ -305,14 +301,14 @@ policy: { mode: always }
       (JSON.parse((await run(['status', 'planned', '--json'], folder)).stdout) as Status).islands[0]!;
     // The island trains until its throughput is known. Then the schedule is computed.
     await home.said("The run's schedule defers training to");
-    await expect.poll(async () => (await attic()).status, { timeout: 20_000, interval: 300 }).toBe('away');
+    await expect.poll(async () => (await attic()).status, { interval: 300 }).toBe('away');
     const { standing, tokens } = await attic();
     expect([standing.reason, standing.next!.atS]).toEqual(['planned-later', startMs / 1000 + 3 * 3600]);
     expect(tokens).toBeGreaterThan(0);
     const told = await run(['status', 'planned'], folder);
     expect(told.stdout).toMatch(/plan: 0 of 1 islands train in this hour.* on solar power/);
     expect((await run(['resume', '--for', '1h'], folder)).status).toBe(0);
-    await expect.poll(async () => (await attic()).tokens, { timeout: 30_000, interval: 500 }).toBeGreaterThan(tokens);
+    await expect.poll(async () => (await attic()).tokens, { interval: 500 }).toBeGreaterThan(tokens);
     for (const each of [home, serving]) each.child.kill('SIGINT');
     await Promise.all([home.done, serving.done]);
   });
@@ -335,9 +331,7 @@ policy: { mode: always }
     await home.said(used);
     const attic = async (): Promise<Status['islands'][number]> =>
       (JSON.parse((await run(['status', 'metered', '--json'], folder)).stdout) as Status).islands[0]!;
-    await expect
-      .poll(async () => (await attic()).standing.reason, { timeout: 20_000, interval: 300 })
-      .toBe('data-budget');
+    await expect.poll(async () => (await attic()).standing.reason, { interval: 300 }).toBe('data-budget');
     const { tokens } = await attic();
     home.child.kill('SIGINT');
     await home.done;
@@ -348,7 +342,7 @@ policy: { mode: always }
     expect(kept.bytes).toBeGreaterThan(100_000);
     const again = join();
     await again.said(used);
-    await expect.poll(async () => (await attic()).status, { timeout: 20_000, interval: 300 }).toBe('away');
+    await expect.poll(async () => (await attic()).status, { interval: 300 }).toBe('away');
     expect((await attic()).tokens).toBe(tokens);
     for (const each of [again, serving]) each.child.kill('SIGINT');
     await Promise.all([again.done, serving.done]);

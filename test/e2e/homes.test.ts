@@ -22,9 +22,7 @@ homes:
     cloudiness: 0
 `;
 
-it('train --homes trains only in the sunny home, alternates between homes, and reports their daily curves', {
-  timeout: 240_000,
-}, async () => {
+it('train --homes trains only in the sunny home, alternates between homes, and reports their daily curves', async () => {
   const folder = scratch();
   const homes = path.join(folder, 'homes.yaml');
   writeFileSync(homes, HOMES);

@@ -4,9 +4,7 @@ import { expect, it } from 'vitest';
 import type { RunLine } from '../../src/api-schemas/runs.ts';
 import { ROOT, run, scratch, start } from './command.ts';
 
-it('a multi-run host resumes active runs after a crash and controls each run independently', {
-  timeout: 300_000,
-}, async () => {
+it('a multi-run host resumes active runs after a crash and controls each run independently', async () => {
   const folder = scratch();
   const data = path.join(ROOT, 'data/iris');
   const file = path.join(folder, 'irises.yaml');
@@ -45,7 +43,7 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   };
   const step = async (): Promise<number> => (await lines()).get('irises')?.runStep ?? 0;
   const island = start(['join', invitation, '--name', 'attic', '--threads', '1'], folder);
-  await expect.poll(step, { timeout: 60_000 }).toBeGreaterThan(0);
+  await expect.poll(step).toBeGreaterThan(0);
 
   first.child.kill('SIGKILL');
   await first.done;
@@ -54,12 +52,12 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   const again = serve(port);
   await again.said(/irises: waiting for 1 island/);
   const resumedAt = await step();
-  await expect.poll(step, { timeout: 60_000 }).toBeGreaterThan(resumedAt);
+  await expect.poll(step).toBeGreaterThan(resumedAt);
 
   expect((await run(['run', 'stop', 'irises'], folder)).status).toBe(0);
   expect((await island.done).status).toBe(0);
   const stateOf = async (name: string): Promise<string | undefined> => (await lines()).get(name)?.state;
-  await expect.poll(() => stateOf('irises'), { timeout: 60_000 }).toBe('interrupted');
+  await expect.poll(() => stateOf('irises')).toBe('interrupted');
   expect(existsSync(path.join(folder, 'runs/irises/report.html'))).toBe(true);
   expect(await stateOf('others')).toBe('gathering');
   expect((await run(['run', 'remove', 'others'], folder)).stderr).toMatch(/is already running/);

@@ -35,7 +35,7 @@ const table: Preparation = {
   outputs: 2,
 };
 
-describe('an island that joins without --data, given a malicious run file', { timeout: 60_000 }, () => {
+describe('an island that joins without --data, given a malicious run file', () => {
   it.each<[string, (canary: string) => object, Preparation]>([
     ['text by an absolute path', (canary) => ({ data: canary }), text],
     ['text by a glob', (canary) => ({ data: `${path.dirname(canary)}/c*.txt` }), text],
@@ -72,7 +72,7 @@ describe('an island that joins without --data, given a malicious run file', { ti
   );
 });
 
-describe('a host that sends terminal escape sequences', { timeout: 60_000 }, () => {
+describe('a host that sends terminal escape sequences', () => {
   it('has its control characters stripped from the output', async () => {
     const folder = scratch();
     const nasty = 'no\u001b[2J\u0007 entry';

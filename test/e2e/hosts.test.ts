@@ -120,11 +120,11 @@ async function join(link: string, name: string): Promise<void> {
   });
 }
 
-describe.skipIf(findPostgres() === undefined)('hosts that share a database', { timeout: 400_000 }, () => {
+describe.skipIf(findPostgres() === undefined)('hosts that share a database', () => {
   beforeAll(async () => {
     [database, blobs] = await Promise.all([startPostgres() as Promise<PostgresServer>, startS3()]);
     proxy = await CuttableProxy.open(Number(new URL(database.url).port));
-  }, 120_000);
+  });
   afterAll(async () => {
     leaving.abort();
     for (const { process } of hosts) process.child.kill('SIGKILL');

@@ -52,7 +52,7 @@ const weightsOf = (folder: string): string =>
     .update(readFileSync(path.join(folder, 'runs/novel/model.safetensors')))
     .digest('hex');
 
-describe('a run on a streamed data set', { timeout: 400_000 }, () => {
+describe('a run on a streamed data set', () => {
   it('keeps within its cache, and gives the same bits after a Hub outage and a resume', async () => {
     const [straight, broken] = [scratch(), scratch()];
     let peakBytes = 0;

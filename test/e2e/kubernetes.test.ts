@@ -67,7 +67,7 @@ const answersOf = (port: string, probes: readonly Probe[]): Promise<readonly unk
     }),
   );
 
-describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () => {
+describe.skipIf(tools === undefined)('the manifests', () => {
   it.each(OVERLAYS)('of %s pass Kubernetes schema validation', (overlay) => {
     const { status, output } = validated(rendered(overlay));
     expect([status, output]).toEqual([0, expect.stringContaining('passed')]);
@@ -122,9 +122,7 @@ describe.skipIf(tools === undefined)('the manifests', { timeout: 60_000 }, () =>
     return launch(command, { HOSTNAME: 'islands-0', HELIOTROPE_STATE: volume, HELIOTROPE_INVITATION: link });
   }
 
-  it('start an island that rejoins after a restart, and is admitted after it loses its volume', {
-    timeout: 300_000,
-  }, async () => {
+  it('start an island that rejoins after a restart, and is admitted after it loses its volume', async () => {
     const folder = scratch();
     // The run waits for more islands than ever join, so it cannot end.
     const host = start(['serve', tinyRun(folder, 'pods'), '--port', '0'], folder);

@@ -20,7 +20,7 @@ async function codeOf(serving: Running): Promise<{ readonly code: string; readon
   return { code: line.exec(serving.stderr())![1]!, at: `${HOST}:${port}` };
 }
 
-describe.skipIf(process.platform !== 'linux')('on a local network', { timeout: 120_000 }, () => {
+describe.skipIf(process.platform !== 'linux')('on a local network', () => {
   it('a join code suffices to connect over TLS, and wrong codes are reported and counted', async () => {
     const folder = scratch();
     const serving = serve(folder, 'coded', '--tls', 'self-signed');

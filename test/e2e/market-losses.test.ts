@@ -36,7 +36,7 @@ it('a home that loses solar power withdraws, a killed one is replaced, and both 
   });
   const tenant = train('tenant', file, '--budget', '2');
   const leaseOf = async (who: string) => (await mine(who)).leases[0];
-  const within = { timeout: 90_000, interval: 1_000 };
+  const within = { interval: 1_000 };
   for (const who of ['attic', 'barn', 'cellar'])
     await expect.poll(async () => (await leaseOf(who))?.tokens, within).toBeGreaterThan(0);
 
@@ -64,7 +64,7 @@ it('a home that loses solar power withdraws, a killed one is replaced, and both 
   const due = sumOf(homes.map(({ funds, payments }) => funds.availableMicro + sumOf(payments.map(pendingMicro))));
   expect(due).toBe(rented.billedMicro);
   expect((await operate('ledger', 'verify', '--operator')).stdout).toContain('the balances sum to 0');
-}, 300_000);
+});
 
 /** Returns the tokens for which an island holds receipts signed by the host. */
 function accountIn(folder: string): number {

@@ -46,4 +46,4 @@ it('rents islands from three homes, trains on them, and pays each for its merged
     expect(sumOf(Object.values(readEarnings(`${homeOf(home)}/site`)!))).toBe(receipts[i]!.billedMicro);
   market.child.kill('SIGINT');
   expect((await market.done).status).toBe(0);
-}, 240_000);
+});

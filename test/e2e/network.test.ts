@@ -15,7 +15,7 @@ async function invited(serving: Running): Promise<string> {
   return link.exec(serving.stderr())![1]!;
 }
 const join = (link: string, folder: string, env: NodeJS.ProcessEnv = {}, ...more: readonly string[]) =>
-  start(['join', link, '--name', 'attic', '--threads', '1', '--patience', '20', ...more], folder, env);
+  start(['join', link, '--name', 'attic', '--threads', '1', '--reconnect-timeout', '300', ...more], folder, env);
 
 interface Listed {
   readonly invitation: string;
@@ -24,7 +24,7 @@ interface Listed {
   readonly expiresAt: string;
 }
 
-describe('over the network', { timeout: 120_000 }, () => {
+describe('over the network', () => {
   it('an island connects with TLS over IPv6, using the second address when the first is unreachable', async () => {
     const folder = scratch();
     // Nothing listens on port 9 (discard).

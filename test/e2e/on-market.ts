@@ -21,7 +21,7 @@ export async function openedMarket(words: readonly string[] = []) {
 
   const ask = async <T>(who: string, ...asked: readonly string[]): Promise<T> => {
     const { stdout, stderr, status } = await run([...asked, '--market', url, '--json'], folder, at(who));
-    expect([status, stderr]).toEqual([0, expect.any(String)]);
+    expect(status, stdout + stderr).toBe(0);
     return JSON.parse(stdout) as T;
   };
   /** Equivalent to `heliotrope market status`, but in-process because tests poll it. */

@@ -12,7 +12,7 @@ const summaryIn = (folder: string, name: string): Summary =>
   JSON.parse(readFileSync(path.join(folder, 'runs', name, 'summary.json'), 'utf8')) as Summary;
 const linkIn = (stderr: string): string => /heliotrope join '(http:[^']+)'/.exec(stderr)![1]!;
 
-describe('a coordinator as a service', { timeout: 300_000 }, () => {
+describe('a coordinator as a service', () => {
   it('applies --islands on resume, and warns about run file changes that it ignores', async () => {
     const folder = scratch();
     /** Returns the stderr of a `serve` that is stopped once it waits for islands. */
@@ -154,7 +154,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
 
   it.each<[string, string, NodeJS.ProcessEnv, RegExp]>([
     ['an unknown option in its file', 'prot: 1', {}, /serve\.yaml: unknown option prot.*port/s],
-    ['a wrong value in its file', 'lease: soon', {}, /serve\.yaml: lease is "soon".*number from 1 to 3600/s],
+    ['a wrong value in its file', 'lease: soon', {}, /serve\.yaml: lease is "soon".*from 1 to 3600 seconds/s],
     ['a wrong value in its environment', 'lease: 9', { HELIOTROPE_PORT: 'x' }, /HELIOTROPE_PORT is "x".*whole number/s],
     ['a file that is not YAML', 'a: [', {}, /serve\.yaml is not YAML/],
     ['an unknown kind of store', 'store: mysql://x', {}, /--store mysql:\/\/x is not a database URL/],
@@ -196,7 +196,7 @@ describe('a coordinator as a service', { timeout: 300_000 }, () => {
   });
 });
 
-describe('moving a run', { timeout: 300_000 }, () => {
+describe('moving a run', () => {
   it('exports a run and resumes it elsewhere, and rejects a corrupt archive without leaving files', async () => {
     const [here, there] = [scratch(), scratch()];
     const training = start(['train', tinyRun(here, 'moving', { islands: 1, stop: { steps: 500 } })], here);

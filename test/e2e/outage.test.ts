@@ -42,9 +42,9 @@ async function served(
   };
 }
 
-const soon = { timeout: 40_000, interval: 300 };
+const soon = { interval: 300 };
 
-describe('a grid outage', { timeout: 180_000 }, () => {
+describe('a grid outage', () => {
   it('reserves the battery for the home: the island uploads its work, pauses, and resumes once grid and battery recover', async () => {
     const folder = scratch();
     const home = { gridW: 0, batteryW: 700, percent: 80, mains: 'on' };
@@ -118,7 +118,7 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
   });
 });
 
-describe('an uplink failure', { timeout: 180_000 }, () => {
+describe('an uplink failure', () => {
   it('is detected by the coordinator and fails over to the second uplink, with no token lost or counted twice', async () => {
     const folder = scratch();
     const { serving, link, status } = await served(folder, 'uplinks');

@@ -14,9 +14,7 @@ const [header, ...rows] = readFileSync(path.join(ROOT, 'data/iris/iris.csv'), 'u
 /** Sorted by species, so that no site has all of them. */
 const irises = rows.toSorted((a, b) => a.split(',')[4]!.localeCompare(b.split(',')[4]!));
 
-it('a query over three sites matches the pooled table, and each site can review its answer first', {
-  timeout: 240_000,
-}, async () => {
+it('a query over three sites matches the pooled table, and each site can review its answer first', async () => {
   const folder = scratch();
   const names = ['north', 'east', 'south'];
   for (const [i, name] of names.entries())

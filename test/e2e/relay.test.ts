@@ -19,9 +19,7 @@ async function relayed(link: string, name: string, folder: string): Promise<{ re
   return { relay, link: (JSON.parse(told) as { link: string }).link };
 }
 
-it('a run survives a relay crash: its islands keep their names and lose at most one round', {
-  timeout: 180_000,
-}, async () => {
+it('a run survives a relay crash: its islands keep their names and lose at most one round', async () => {
   const folder = scratch();
   const file = tinyRun(folder, 'regions', { islands: 3, stop: { steps: 60 } });
   const serving = start(['serve', file, '--port', '0', '--json'], folder);

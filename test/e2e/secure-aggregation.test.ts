@@ -1,10 +1,11 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
+import { parse } from 'yaml';
 import type { Summary } from '../../src/report/summary.ts';
 import { ROOT, type Running, run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
 
-describe('secure aggregation between real islands', { timeout: 120_000 }, () => {
+describe('secure aggregation between real islands', () => {
   const folder = scratch();
 
   const trained = async (name: string, outer: object, steps: number) => {
@@ -32,7 +33,7 @@ describe('secure aggregation between real islands', { timeout: 120_000 }, () => 
   });
 });
 
-it('a run with differential privacy stops before it exceeds its ε budget', { timeout: 120_000 }, async () => {
+it('a run with differential privacy stops before it exceeds its ε budget', async () => {
   const folder = scratch();
   const file = path.join(folder, 'private.yaml');
   const outer = {
@@ -57,9 +58,7 @@ it('a run with differential privacy stops before it exceeds its ε budget', { ti
   expect([merges, steps, privacy]).toEqual([4, 20, { epsilon: expect.closeTo(4.7285, 3), delta: 1e-5, sums: 4 }]);
 });
 
-it('with site sampling, ε is computed for the site that took part in the most rounds', {
-  timeout: 120_000,
-}, async () => {
+it('with site sampling, ε is computed for the site that took part in the most rounds', async () => {
   const folder = scratch();
   const job = {
     model: { architecture: 'mlp', hidden: [8] },
@@ -94,7 +93,7 @@ it('with site sampling, ε is computed for the site that took part in the most r
   expect(Math.max(...times.values())).toBe(privacy!.sums);
 });
 
-describe('a federation of sites with private data', { timeout: 300_000 }, () => {
+describe('a federation of sites with private data', () => {
   const running: Running[] = [];
   afterAll(() => {
     for (const { child } of running) child.kill('SIGKILL');
@@ -102,10 +101,13 @@ describe('a federation of sites with private data', { timeout: 300_000 }, () => 
 
   it('keeps learning when one site leaves permanently', async () => {
     const folder = scratch();
-    // The guide's run file, plus the settings that it leaves to the reader.
+    // The guide's run file, with a longer run.
     const guide = readFileSync(path.join(ROOT, 'docs/guides/federation.md'), 'utf8');
     const [, file] = /```yaml\n(.*?)```/s.exec(guide)!;
-    writeFileSync(path.join(folder, 'federation.yaml'), `${file}stop: { steps: 300 }\ninner: { optimizer: adamw }\n`);
+    writeFileSync(
+      path.join(folder, 'federation.yaml'),
+      JSON.stringify({ ...parse(file!), stop: { steps: 300 }, inner: { optimizer: 'adamw' } }),
+    );
     writeFileSync(path.join(folder, 'example-records.csv'), records(0));
     const serving = start(['serve', 'federation.yaml', '--port', '0', '--json'], folder);
     running.push(serving);
@@ -171,7 +173,7 @@ describe('a federation of sites with private data', { timeout: 300_000 }, () => 
   });
 });
 
-it('a site leaves when its approval is revoked, and can audit what it sent', { timeout: 120_000 }, async () => {
+it('a site leaves when its approval is revoked, and can audit what it sent', async () => {
   const folder = scratch();
   const data = { data: { table: 'records.csv', target: 'outcome', private: true } };
   const file = { ...data, model: { architecture: 'mlp', hidden: [8] }, islands: 1, stop: { steps: 1_000_000 } };
@@ -188,7 +190,7 @@ it('a site leaves when its approval is revoked, and can audit what it sent', { t
   const [shown] = JSON.parse(readFileSync(path.join(folder, 'dry-run/messages.json'), 'utf8')) as [{ sha256: string }];
   const site = start(['join', link, ...own, '--threads', '1', '--contract', 'contract.json'], folder);
   const metrics = path.join(folder, 'runs/open/metrics.jsonl');
-  await expect.poll(() => readFileSync(metrics, 'utf8'), { timeout: 90_000 }).toContain('"kind":"merge"');
+  await expect.poll(() => readFileSync(metrics, 'utf8')).toContain('"kind":"merge"');
   expect((await run(['site', 'revoke', 'contract.json'], folder)).status).toBe(0);
   const { status, stderr } = await site.done;
   expect([status, /the approval was revoked/.test(stderr)]).toEqual([130, true]);

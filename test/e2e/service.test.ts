@@ -51,8 +51,7 @@ function service(command: readonly string[], cwd: string, env: NodeJS.ProcessEnv
   const ended = new Promise<number | string | null>((resolve) =>
     child.once('close', (status, signal) => resolve(status ?? signal)),
   );
-  const said = (text: string): Promise<void> =>
-    expect.poll(() => stderr, { timeout: 60_000, interval: 100 }).toContain(text);
+  const said = (text: string): Promise<void> => expect.poll(() => stderr, { interval: 100 }).toContain(text);
   return { child, ended, said, stderr: () => stderr };
 }
 
@@ -71,7 +70,7 @@ describe.skipIf(!has('systemd-analyze', '--version'))('the systemd units', () =>
   });
 });
 
-describe('a service', { timeout: 180_000 }, () => {
+describe('a service', () => {
   /** Runs as an unprivileged user if the test is able to. That user needs access to Node and the source. */
   const NOBODY = ['--reuid=10001', '--regid=10001', '--clear-groups', '--bounding-set=-all', '--inh-caps=-all'];
   const asNobody =

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
 import { run, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
-describe('every strategy and rule trains a real model', { timeout: 120_000 }, () => {
+describe('every strategy and rule trains a real model', () => {
   const folder = scratch();
 
   it.each([

@@ -10,7 +10,7 @@ import { run, scratch, tinyRun } from './command.ts';
 const python = orUndefined(() => findPython(process.env));
 
 describe('Python islands on this machine', () => {
-  it.skipIf(python === undefined)('train next to a full island', { timeout: 120_000 }, async () => {
+  it.skipIf(python === undefined)('train next to a full island', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'mixed', { islands: 2, stop: { steps: 40 } });
     const { status, stdout, stderr } = await run(['train', file, '--torch', '1', '--json'], folder, {

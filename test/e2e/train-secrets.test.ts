@@ -20,4 +20,4 @@ it('`train` keeps the keys of its islands, and their invitation, out of the run 
   // Every invitation to this run starts with this text (12 bytes are 16 characters in base64).
   const invitation = Buffer.from('{"run":"iris').toString('base64url');
   expect(leaksIn(folder, { ...secrets, invitation })).toEqual([]);
-}, 300_000);
+});

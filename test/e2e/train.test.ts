@@ -38,7 +38,7 @@ function mergesSoFar(folder: string): readonly (LiveRecord & { readonly kind: 'm
   return lines.map((line) => JSON.parse(line) as LiveRecord).filter((record) => record.kind === 'merge');
 }
 
-describe('heliotrope train', { timeout: 300_000 }, () => {
+describe('heliotrope train', () => {
   it('reaches a lower loss with four islands than with one, and writes a complete run folder', async () => {
     const folder = scratch();
     const { status, stdout } = await run(['train', tinyRun(folder, 'four', LEARNING), '--json'], folder);
@@ -250,7 +250,7 @@ describe('heliotrope train', { timeout: 300_000 }, () => {
     const file = tinyRun(folder, 'early');
     const training = start(['train', file], folder);
     const serving = (): number => processesWith('serve', file, '--jsonl').length;
-    await expect.poll(serving, { timeout: 60_000, interval: 5 }).toBe(1);
+    await expect.poll(serving, { interval: 5 }).toBe(1);
     training.child.kill('SIGINT');
     const { status, stderr } = await training.done;
     expect([status, stderr]).toEqual([130, expect.not.stringContaining('error HELIO')]);

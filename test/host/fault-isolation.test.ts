@@ -33,7 +33,7 @@ interface Outcome {
 
 const PROGRAM = path.join(import.meta.dirname, 'two-runs.ts');
 
-describe('of two runs on one host, one', { timeout: 300_000 }, () => {
+describe('of two runs on one host, one', () => {
   it.for<[string, Fault, RegExp, RegExp]>([
     ['fills its disk', 'full disk', /No space left/, /Free some space/],
     ['loses its store', 'store gone', /Could not (write|delete) .*victim.blobs/, /Fix the cause/],

@@ -79,7 +79,7 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
     writeFileSync(path.join(project, 'files.json'), JSON.stringify(files.filter(isFile)));
     const node = [process.execPath, '--input-type=module', '--eval', script];
     const resolved: string[] = JSON.parse(await output(node, project, env));
-    const isModule = (file: string): boolean => /^(src|dist)\/(?!web\/)/.test(file);
+    const isModule = (file: string): boolean => /^(src|dist)\/(?!web\/|package\.json$)/.test(file);
     expect(resolved.filter(isModule).toSorted()).toEqual(released.toSorted());
     expect(files).toContain('dist/hub/client.js');
     expect(resolved).not.toContain('dist/hub/client.js');

@@ -109,7 +109,7 @@ it('a paused island stops stepping, uploads its work and disconnects', async () 
   } finally {
     await run.end();
   }
-}, 60_000);
+});
 
 it('respects the owner’s duty cycle', async () => {
   const run = await running();
@@ -128,7 +128,7 @@ it('respects the owner’s duty cycle', async () => {
   } finally {
     await run.end();
   }
-}, 60_000);
+});
 
 it('delays the next step by the duty cycle, except after a step during which it was paused', () => {
   const owner = new Owner();

@@ -11,7 +11,7 @@ type Reference = Awaited<ReturnType<typeof trainingReference>> & {
 const written = JSON.parse(readFileSync(file, 'utf8')) as Reference;
 
 /** After an intended change, run node scripts/generate/write-training-reference.ts and then the tests in python/. */
-it('reproduces the reference losses for Python islands', { timeout: 60_000 }, async () => {
+it('reproduces the reference losses for Python islands', async () => {
   const { runs } = await trainingReference();
   expect(runs.map(({ name }) => name)).toEqual(written.runs.map(({ name }) => name));
   for (const [i, { job, parameters, losses }] of runs.entries()) {

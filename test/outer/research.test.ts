@@ -65,7 +65,7 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
     writeFileSync(kept, longer.replace('restart', 'nesterov').replace('averaging: even', 'averaging: mean'));
     const resumed = await run(['train', '--resume', 'own'], copy);
     expect(resumed.status, resumed.stderr).toBe(0);
-  }, 240_000);
+  });
 
   it.each([
     ['averaging', 'even', 'into[i]! += scale', 'into[i]! += NaN', /outer\.averaging even produced NaN or infinity/],

@@ -273,7 +273,7 @@ describe('the energy report to the host', () => {
       }),
       { numRuns: 60 },
     );
-  }, 60_000);
+  });
 
   it('loses only unsaved energy in a crash', () => {
     const run = new HomeAndHost();

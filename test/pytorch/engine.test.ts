@@ -164,7 +164,7 @@ async function expectParity(run: object, choice: Partial<PyTorchChoice> = {}): P
   expect(found.state).toMatchObject({ step: 7, age: 5, lossScale: 1, goodSteps: 0 });
 }
 
-describe.skipIf(PYTHON === undefined)('the PyTorch engine', { timeout: 180_000 }, () => {
+describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
   it.each(CASES.filter(({ name }) => IS_SOAK || CORE_CASES.test(name)))(
     'matches the embedded engine: $name',
     ({ run }) => expectParity(run),
@@ -234,7 +234,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', { timeout: 180_000 }
     process.kill(pids[2]!, 'SIGABRT');
     await expect(step(engine)).rejects.toMatchObject({ code: 'HELIO-2005' });
     await engine.release();
-    await expect.poll(() => pids.filter(isRunning), { timeout: 10_000 }).toEqual([]);
+    await expect.poll(() => pids.filter(isRunning)).toEqual([]);
   });
 
   it.each(IS_SOAK ? [1, 2] : [1])('ends with a parent that is killed (%i ranks)', async (gpus) => {
@@ -252,7 +252,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', { timeout: 180_000 }
     const pids = engineProcesses(parent.pid!);
     expect(pids).toHaveLength(gpus === 1 ? 1 : 3);
     parent.kill('SIGKILL');
-    await expect.poll(() => pids.filter(isRunning), { timeout: 10_000 }).toEqual([]);
+    await expect.poll(() => pids.filter(isRunning)).toEqual([]);
   });
 
   it('says what is lacking: the device, or memory', async () => {

@@ -30,7 +30,7 @@ async function open(model: LanguageConfig, parameters: ParameterArrays, base: st
   return decoder;
 }
 
-describe.skipIf(PYTHON === undefined)('the PyTorch decoder', { timeout: 180_000 }, () => {
+describe.skipIf(PYTHON === undefined)('the PyTorch decoder', () => {
   decoderContract(open, firstVariants(1, ['qwen3', 'gpt2-by-layer']));
 
   it('samples the same tokens as the embedded engine from the same seeds', async () => {

@@ -40,7 +40,7 @@ interface Span {
 const spansIn = (file: string): readonly Span[] => JSON.parse(`${readFileSync(file, 'utf8')}{}]`);
 const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
-describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', { timeout: 400_000 }, () => {
+describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () => {
   it('follows its home’s policy beside an embedded island, and counts its Python process', async () => {
     const folder = scratch();
     const [site, trace, smi] = ['site.yaml', 'trace.json', 'bin/nvidia-smi'].map((name) => path.join(folder, name)) as [
@@ -89,7 +89,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', { tim
         ({ island }: { island: string }) => island === 'attic',
       );
     const trainsBeyond = (tokens: number) =>
-      expect.poll(async () => (await attic()).tokens, { timeout: 90_000, interval: 500 }).toBeGreaterThan(tokens);
+      expect.poll(async () => (await attic()).tokens, { interval: 500 }).toBeGreaterThan(tokens);
 
     await serving.said('attic is ready');
     // Three rounds of 40 steps with 256 tokens each.
@@ -100,7 +100,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', { tim
     await run(['pause', '--for', '2h'], folder);
     await home.said('not training: Paused by you until');
     const pausedMicros = 1000 * Date.now();
-    await expect.poll(async () => (await attic()).status, { timeout: 30_000, interval: 300 }).toBe('away');
+    await expect.poll(async () => (await attic()).status, { interval: 300 }).toBe('away');
     await expect.poll(limitW).toBe(100);
     const [pausedCpuS, { tokens }] = [cpuSecondsOf(python), await attic()];
     await sleep(3_000);
@@ -141,7 +141,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', { tim
       const finding = Object.values(checks.islands).find(({ island }) => island.startsWith(name))!;
       expect(finding.refuted).toBeNull();
       expect(finding.stood).toBeGreaterThan(0);
-      await expect.poll(async () => (await mine(name)).funds.availableMicro, { timeout: 20_000 }).toBeGreaterThan(0);
+      await expect.poll(async () => (await mine(name)).funds.availableMicro).toBeGreaterThan(0);
       const { funds, leases } = await mine(name);
       expect(funds.availableMicro).toBe(leases[0]!.billedMicro);
     }

@@ -5,7 +5,7 @@ import { PYTHON } from './python.ts';
 
 const ON_CPU = { kind: 'pytorch', python: PYTHON ?? '', device: 'cpu' } as const;
 
-describe.skipIf(PYTHON === undefined)('a learner on the PyTorch engine', { timeout: 300_000 }, () => {
+describe.skipIf(PYTHON === undefined)('a learner on the PyTorch engine', () => {
   itMatchesTrl(ON_CPU, IS_SOAK ? undefined : ['stale']);
   describe.runIf(IS_SOAK)('with two ranks [soak]', () => itMatchesTrl({ ...ON_CPU, gpus: 2 }, ['stale']));
 });

@@ -63,7 +63,7 @@ async function serve(folder: string, isResumed = false) {
 
 const AS_ROLLOUT = { platform: { role: 'rollout' } } as const;
 
-describe('a reinforcement learning run', { timeout: 300_000 }, () => {
+describe('a reinforcement learning run', () => {
   test('trains, validates, pays for accepted rollouts, and bans an island that cheats', async () => {
     const { link, summary, of, runFolder } = await serve(writeRun('whole'));
     const learner = await scriptedIsland(link, 'learner');

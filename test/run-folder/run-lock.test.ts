@@ -64,7 +64,7 @@ describe('the lock of a run', () => {
     unlock();
     refuseIfHosted(folder);
     expect(existsSync(path.join(folder, 'run.lock'))).toBe(false);
-  }, 60_000);
+  });
 
   it('is not held just because run.lock names a live process', () => {
     for (const content of [String(process.ppid), '1', JSON.stringify({ pid: 1, host: 'a', since: 'b' }), '']) {
@@ -78,7 +78,7 @@ describe('the lock of a run', () => {
     const all = Array.from({ length: 4 }, () => another(`globalThis.unlock = lockRun(${JSON.stringify(folder)})`));
     const said = await Promise.all(all.map((one) => one.said));
     expect(said.toSorted()).toEqual(['HELIO-1005', 'HELIO-1005', 'HELIO-1005', 'has it']);
-  }, 60_000);
+  });
 
   it("respects a version 0.2.0 coordinator's database lock and changes none of its files", async () => {
     const runs = path.join(folder, 'runs');
@@ -97,7 +97,7 @@ describe('the lock of a run', () => {
     await killed(child);
     refuseIfHosted(run);
     lockRun(run)();
-  }, 60_000);
+  });
 
   it('is not released by probes', () => {
     const unlock = lockRun(folder);
@@ -121,5 +121,5 @@ describe('the lock of a run', () => {
     const { keptAs, unlock } = createRunFolder(runs, 'a');
     expect(keptAs).toMatch(/a-\d+$/);
     unlock();
-  }, 60_000);
+  });
 });

@@ -90,11 +90,11 @@ beforeAll(async () => {
   const options = { ...site, device: 'cpu', threads: 1, dataCache: 1, patience: 60, evaluate: true } as const;
   joined = JSON.parse(await printed(() => join(link, options, context)));
   summary = (await over)!;
-}, 300_000);
+});
 
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 
-describe('the result of a federation', { timeout: 120_000 }, () => {
+describe('the result of a federation', () => {
   it('reaches a site before the host exits, and scores as the host’s model does', async () => {
     expect([summary.status, notices]).toEqual(['finished', ['1 site downloaded the result']]);
     expect(filesBelow(joined.result)).toEqual(FILES);

@@ -86,7 +86,7 @@ describe('heliotrope simulate with a run file', () => {
       return (JSON.parse(stdout) as WorldOutcome).curve!.at(-1)!.loss;
     };
     expect(await lastLoss('behind.yaml', { relay: { uplinkMbitPerS: 100 } })).toBe(await lastLoss('direct.yaml', {}));
-  }, 60_000);
+  });
 
   it('trains a hundred clients with two digits each, sampling ten per round', async () => {
     const world = path.join(PACKAGE_FOLDER, 'examples/worlds/clients.yaml');
@@ -94,5 +94,5 @@ describe('heliotrope simulate with a run file', () => {
     expect(status, stderr).toBe(0);
     expect(stdout).toMatch(/merge +40 {3}loss [\d.]+ {3}accuracy [89]\d\.\d\d %/);
     expect(stdout).toMatch(/^finished: 100 islands merged 32,000 examples in /m);
-  }, 60_000);
+  });
 });

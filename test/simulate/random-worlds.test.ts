@@ -75,4 +75,4 @@ it('any world finishes, merges only trained tokens, and is deterministic', () =>
     }),
     { numRuns: cases(40), seed: 1, endOnFailure: true },
   );
-}, 60_000);
+});

@@ -40,7 +40,7 @@ describe('heliotrope simulate', () => {
       expect(pv + battery + grid).toBeLessThanOrEqual((450 * computedMs) / 3_600_000 + 1);
       expect(pv).toBeGreaterThan(100);
     }
-  }, 120_000);
+  });
 
   it('reports the outcome of each group', async () => {
     const { status, stdout, stderr } = await run(['simulate', world('data-centers')], scratch());
@@ -48,7 +48,7 @@ describe('heliotrope simulate', () => {
     expect(stdout).toMatch(/^finished: 4 islands merged [\d,]+ tokens in /);
     expect(stdout).toMatch(/texas\n {4}time +\d+ % training/);
     expect(stdout).toMatch(/energy +[\d.]+ .Wh, [\d.]+ kgCO2e, assumed/);
-  }, 120_000);
+  });
 
   it('gives up when no home has enough sun', async () => {
     const folder = scratch();
@@ -58,7 +58,7 @@ describe('heliotrope simulate', () => {
     const { status, stdout, stderr } = await run(['simulate', file], folder);
     expect(status, stderr).toBe(1);
     expect(stdout).toMatch(/^(?:stalled|failed): 8 islands merged 0 tokens.*\n.*: islands may be too slow, or too few/);
-  }, 120_000);
+  });
 
   it.each(readdirSync(WORLDS))('reads %s', (file) => {
     const read = parseWorld(readFileSync(path.join(WORLDS, file), 'utf8'), file);

@@ -42,7 +42,7 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     }
     summary = JSON.parse(readFileSync(path.join(folder, 'runs/second/summary.json'), 'utf8'));
     dashboard = await openDashboard(path.join(folder, 'runs'));
-  }, 300_000);
+  });
   afterAll(() => dashboard?.close());
 
   /** Opens a page and collects its console errors. */

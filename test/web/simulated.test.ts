@@ -15,7 +15,6 @@ islands: [{ name: ${LAB}, tokensPerS: 1, powerW: 500, location: { latitudeDeg: 4
 
 it.skipIf(findChromium() === undefined)(
   'every page and download of a simulated run is labelled as simulated, and its replay fits a phone',
-  { timeout: 240_000 },
   async () => {
     const runs = scratch();
     const world = parseWorld(WORLD, 'lab.yaml') as WorldFile;

@@ -12,7 +12,7 @@ import { expectAccessible } from './page-checks.ts';
 
 const PHONE = { viewport: { width: 390, height: 844 }, reducedMotion: 'reduce' } as const;
 
-describe.skipIf(findChromium() === undefined)("a run's page", { timeout: 300_000 }, () => {
+describe.skipIf(findChromium() === undefined)("a run's page", () => {
   let dashboard: OpenDashboard;
   let page: Page;
   const errors: string[] = [];
@@ -26,7 +26,7 @@ describe.skipIf(findChromium() === undefined)("a run's page", { timeout: 300_000
     page = await dashboard.open(PHONE);
     page.setDefaultTimeout(0);
     page.on('pageerror', (error) => errors.push(String(error)));
-  }, 300_000);
+  });
   afterAll(() => dashboard?.close());
 
   it('chats with the base and the trained model, and downloads a GGUF file', async () => {

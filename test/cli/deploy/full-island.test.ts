@@ -14,7 +14,6 @@ const island = { ...ISLAND, nodes: 1, gpus: 0, cpus: 1, script: undefined, argum
 // A Python island is refused by such a run.
 it.skipIf(PYTHON === undefined)(
   'the files for a host, Slurm and Kubernetes train a run with secure aggregation in PyTorch',
-  { timeout: 600_000 },
   async () => {
     const folder = scratch();
     const settings = { islands: 3, outer: { innerSteps: 5, secureAggregation: { minSites: 3 } }, stop: { steps: 10 } };

@@ -35,7 +35,7 @@ time.sleep(100)
 `;
 
 describe.skipIf(PYTHON === undefined)('torchrun', () => {
-  it('restarts all ranks when one crashes, and lets them exit cleanly on SIGTERM', { timeout: 180_000 }, async () => {
+  it('restarts all ranks when one crashes, and lets them exit cleanly on SIGTERM', async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-torchrun-'));
     const script = path.join(folder, 'train.py');
     writeFileSync(script, SCRIPT);
@@ -73,7 +73,7 @@ describe.skipIf(PYTHON === undefined)('torchrun', () => {
     }
   });
 
-  it('trains with the built-in loop, and leaves the run cleanly at SIGTERM', { timeout: 180_000 }, async () => {
+  it('trains with the built-in loop, and leaves the run cleanly at SIGTERM', async () => {
     const folder = scratch();
     const host = start(
       ['serve', tinyRun(folder, 'our', { islands: 1, stop: { steps: 50_000 } }), '--port', '0'],

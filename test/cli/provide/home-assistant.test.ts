@@ -145,7 +145,7 @@ meters: [{ template: mine.yaml, token: "@key", password: "@home99" }]`,
   });
 });
 
-it('the guide’s command sets a home up over TLS without another option', { timeout: 120_000 }, async () => {
+it('the guide’s command sets a home up over TLS without another option', async () => {
   const config = { latitude: 48.13743, longitude: 11.57549, time_zone: 'Europe/Berlin' };
   const { port } = await serve({ tls, config });
   const folder = folderWith({ 'token.txt': 'expired\n', 'ca.pem': tls.cert });

@@ -118,7 +118,7 @@ it('any answers give a valid site file that can be simulated', async () => {
     ),
     { numRuns: cases(40) },
   );
-}, 60_000);
+});
 
 it('prompts for missing options, uses the default for an empty line, and repeats after an invalid answer', async () => {
   const asked: string[] = [];
@@ -238,7 +238,7 @@ describe('the service', () => {
     expect(readFileSync(calls, 'utf8')).toMatch(/--user disable --now heliotrope-home\.service/);
     expect([existsSync(unit), existsSync(path.join(folder, 'state'))]).toEqual([false, false]);
     expect(readdirSync(path.join(folder, 'user/.config/systemd/user'))).toEqual([]);
-  }, 60_000);
+  });
 
   it("keeps other islands' data and the key that they need on uninstall", async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-provide-'));
@@ -265,7 +265,7 @@ describe('the service', () => {
     // On the second call there is no site file that names the island.
     const again = await run(['provide', '--uninstall'], folder, env);
     expect([again.status, readdirSync(islands).length, existsSync(key)]).toEqual([0, 3, true]);
-  }, 60_000);
+  });
 });
 
 it.each([
@@ -286,7 +286,7 @@ it.each([
   30_000,
 );
 
-it('with evcc, skips the questions about the home and gives cars priority', { timeout: 60_000 }, async () => {
+it('with evcc, skips the questions about the home and gives cars priority', async () => {
   const state = {
     grid: { power: -300 },
     pvPower: 2_000,

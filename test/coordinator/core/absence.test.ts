@@ -103,7 +103,7 @@ describe('a run whose islands are all away', () => {
     expect(merged).toBe(w.islands.reduce((sum, i) => sum + i.steps, 0));
     w.run(7 * 3_600_000);
     expect(w.end?.status).toBe('finished');
-  }, 120_000);
+  });
 
   it('fails when none has returned a day after its announced time', () => {
     const w = world({ islands: 1, settings: settingsFor({}, { expectedIslands: 1 }) });
@@ -115,7 +115,7 @@ describe('a run whose islands are all away', () => {
     expect(w.end).toBeUndefined();
     w.run(26 * 3_600_000);
     expect(w.end?.status).toBe('failed');
-  }, 120_000);
+  });
 });
 
 it('an island that is away before the run starts is not awaited, and trains later', () => {

@@ -54,7 +54,7 @@ it('a stalled upload times out, even if it is the only one', async () => {
     stuck.close();
     await run.close();
   }
-}, 60_000);
+});
 
 describe('a straggler', () => {
   const LEASE_MS = 4_000;

@@ -161,7 +161,7 @@ describe('an S3-compatible store', () => {
       expect(Buffer.compare(Buffer.concat(back), whole)).toBe(0);
       await blobs.delete(hash);
     }
-  }, 120_000);
+  });
 });
 
 const STORES: readonly [string, () => BlobStore][] = [

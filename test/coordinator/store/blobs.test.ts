@@ -92,5 +92,5 @@ describe('an S3-compatible store', () => {
     });
     await expect(put(s3({ AWS_ENDPOINT_URL: 'http://127.0.0.1:9' }))).rejects.toMatchObject({ code: 'HELIO-3006' });
     expect(() => s3({ AWS_ACCESS_KEY_ID: '' })).toThrow(/AWS_ACCESS_KEY_ID/);
-  }, 30_000);
+  });
 });

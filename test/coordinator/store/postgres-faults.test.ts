@@ -29,7 +29,7 @@ const heard: string[] = [];
 describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () => {
   beforeAll(async () => {
     server = await startPostgres();
-  }, 120_000);
+  });
   afterAll(() => server?.stop());
   beforeEach(async () => {
     run = `run-${runs++}`;
@@ -287,7 +287,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     // Every acknowledged event is stored, in order.
     expect(acknowledged.length).toBeGreaterThan(20);
     expect(there.slice(0, acknowledged.length)).toEqual(acknowledged);
-  }, 240_000);
+  });
 
   it('shares its host’s connection pool, and loses nothing when connections are cut', async () => {
     const setup = await openPostgres(near(), `setup-${run}`);

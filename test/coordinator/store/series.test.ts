@@ -231,7 +231,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     expect((await store.unfinishedSeries(nowS)).every(({ bucketS }) => bucketS <= nowS)).toBe(true);
     expect(await store.unfinishedSeries(nowS)).not.toEqual([]);
     await store.close();
-  }, 60_000);
+  });
 
   it('are retained at 10 s for an hour, at 1 min for a day, and at 10 min indefinitely', async () => {
     const { store } = await opened();
@@ -303,7 +303,7 @@ describe.each(here)('series and records in %s', (_, newPlace) => {
     );
     expect(Number(row!.rows)).toBe(10_000);
     await store.close();
-  }, 60_000);
+  });
 
   it('are buffered within limits during a store outage, and the loss is reported', async () => {
     const { store } = await opened();

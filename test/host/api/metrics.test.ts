@@ -51,7 +51,7 @@ describe('the Prometheus endpoint', () => {
     const asked = queries.flatMap((query) => [...query.matchAll(/heliotrope_\w+/g)].map(([name]) => name));
     expect(asked.length).toBeGreaterThan(15);
     for (const name of asked) expect(there).toContain(name.replace(/_bucket$/, ''));
-  }, 60_000);
+  });
 
   it.skipIf(findPrometheus() === undefined)(
     'is scraped by a real Prometheus, which answers every dashboard and alert query',

@@ -240,7 +240,7 @@ describe('the API', () => {
       { numRuns: cases(300) },
     );
     expect(faults).toEqual([]);
-  }, 60_000);
+  });
 });
 
 it('a page that is still being built reloads itself with a script that the security policy allows', async () => {

@@ -64,7 +64,7 @@ it('a live run answers from its base at once, and from its newest checkpoint onc
     await checkpointed.promise;
     leaving.abort();
     await island;
-    await expect.poll(async () => (await described()).trained, { timeout: 60_000 }).not.toBeNull();
+    await expect.poll(async () => (await described()).trained).not.toBeNull();
     const trained = await answer('live', 'trained');
     expect(trained.at(-1)).toEqual({ kind: 'done', runStep: expect.toSatisfy((step: number) => step >= 10) });
     expect(textOf(trained)).not.toBe(base);
@@ -72,4 +72,4 @@ it('a live run answers from its base at once, and from its newest checkpoint onc
     leaving.abort();
     await host.close();
   }
-}, 300_000);
+});

@@ -54,7 +54,7 @@ it('runs tasks in turn in one low-priority process, with a bounded queue, and ex
   first.abort();
   await Promise.all([running, next]);
   expect(seen.at(-1)).toEqual([{ kind: 'text', text: expect.any(String) }, pid]);
-  await expect.poll(() => isAlive(pid) || existsSync(scratch), { timeout: 60_000 }).toBe(false);
+  await expect.poll(() => isAlive(pid) || existsSync(scratch)).toBe(false);
 });
 
 it('reports a process that has stalled or died, and starts another for the next task', async () => {

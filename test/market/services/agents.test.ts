@@ -129,7 +129,7 @@ it('a provider that leaves gives notice, is paid, and is replaced during the run
   expect(paid.every((micro) => micro > 0)).toBe(true);
   expect(paid[0]! + paid[1]!).toBe(billedMicro);
   expect((await client.mine()).funds.availableMicro).toBe(5e6 - billedMicro);
-}, 90_000);
+});
 
 it("a banned island's pending work is not paid, and its order reopens", async () => {
   const { provide, rent, over, banned, client } = await opened();
@@ -145,7 +145,7 @@ it("a banned island's pending work is not paid, and its order reopens", async ()
   expect((await client.mine()).orders[0]!.standing.state).toBe('open');
   over.abort();
   await rented;
-}, 90_000);
+});
 
 it('a solar home is rented until sunset', async () => {
   const { provide, rent, over } = await opened();
@@ -157,7 +157,7 @@ it('a solar home is rented until sunset', async () => {
   expect(leaseOf(await here.mine())!.hours).toMatchObject({ untilS: nowS + 305 });
   over.abort();
   await rented;
-}, 90_000);
+});
 
 it('a home that is rented for tomorrow still bids for today', async () => {
   const { provide, client } = await opened();
@@ -178,7 +178,7 @@ it('a home that is rented for tomorrow still bids for today', async () => {
   };
   await client.send({ kind: 'accept', bid: await bidOf(nowS + 86_400), islands: 1, invitation: 'https://host/join#…' });
   await bidOf(nowS);
-}, 90_000);
+});
 
 it('a crashed provider resumes its lease with the same key; the tenant exits when its last lease closes', async () => {
   const { provide, rent, client } = await opened();
@@ -196,7 +196,7 @@ it('a crashed provider resumes its lease with the same key; the tenant exits whe
   expect(leaseOf(await client.mine())!.keys).toEqual(before.keys);
   await client.send({ kind: 'close-lease', lease: before.id });
   expect((await rented).leases).toMatchObject([{ id: before.id, standing: { reason: 'closed-by-tenant' } }]);
-}, 90_000);
+});
 
 it('a provider that leaves during a market outage trains for its notice period, then exits', async () => {
   const { provide, rent, over, client } = await opened();
@@ -211,4 +211,4 @@ it('a provider that leaves during a market outage trains for its notice period, 
   expect(performance.now() - leftMs).toBeGreaterThan(900);
   over.abort();
   await rented;
-}, 90_000);
+});

@@ -116,7 +116,7 @@ const { texts, tokenizers } = JSON.parse(readFileSync(`${FIXTURES}/tokenizers/re
   readonly tokenizers: Readonly<Record<string, { readonly plain: readonly (readonly number[])[] }>>;
 };
 
-describe.skipIf(!existsSync(library))('llama.cpp', { timeout: 120_000 }, () => {
+describe.skipIf(!existsSync(library))('llama.cpp', () => {
   it('tokenizes like Hugging Face’s tokenizers, except where the export warns', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-gguf-tokens-'));
     writeFileSync(path.join(folder, 'texts.json'), JSON.stringify(texts));

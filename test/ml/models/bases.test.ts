@@ -22,7 +22,7 @@ const ROOT = path.resolve(FIXTURES, '../..');
 const NO_GGUF = ['gpt2-by-layer', 'gpt2-erf', 'gpt2-unscaled', 'llama-yarn-set', 'qwen2-yarn', 'qwen3-biases'];
 
 describe.each(BASE_NAMES)('the base model %s from transformers', (name) => {
-  it('matches transformers in training, LoRA, saving, export and generation', { timeout: 120_000 }, async () => {
+  it('matches transformers in training, LoRA, saving, export and generation', async () => {
     const { whole, lora, onnx, gguf, savedAgain, next } = await measureBase(name);
     const { model } = openBase(name);
     expect(whole.logits).toBeLessThan(1e-4);
@@ -83,7 +83,7 @@ describe('transformers and PEFT', () => {
 
 describe('llama.cpp', () => {
   const library = path.join(ROOT, '.heliotrope/llama-cpp/node_modules/node-llama-cpp');
-  it.skipIf(!existsSync(library))('loads every exported file and reproduces the logits', { timeout: 300_000 }, () => {
+  it.skipIf(!existsSync(library))('loads every exported file and reproduces the logits', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-gguf-'));
     const names = BASE_NAMES.filter((name) => !NO_GGUF.includes(name));
     for (const name of names) saveForLlamaCpp(name, folder);

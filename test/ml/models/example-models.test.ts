@@ -64,7 +64,7 @@ describe('inconsistent sizes', () => {
     [
       'heads of an odd width',
       () => decoder.check({ ...llama, heads: 8 }),
-      /width 24 divided by model\.heads 8 must be an even integer.*1, 2, 4/,
+      /hiddenSize 24 divided by model\.heads 8 must be an even integer.*1, 2, 4/,
     ],
     [
       'key heads that do not divide',

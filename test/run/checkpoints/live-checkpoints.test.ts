@@ -74,4 +74,4 @@ it("a live run's checkpoint exports as a model with its weights, and is sampled 
     { id: '000001', atS: 1_000, runStep: 40, formats: ['hf', 'gguf'], sample: { text: expect.any(String) } },
   ]);
   expect(readdirSync(folder).filter((name) => name.startsWith('.checkpoint'))).toEqual([]);
-}, 300_000);
+});

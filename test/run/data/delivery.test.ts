@@ -138,7 +138,7 @@ beforeAll(() => {
   writeFileSync(table, `time,wave,day,y\n${rows.join('\n')}\n`);
 });
 
-describe('delivered data', { timeout: 300_000 }, () => {
+describe('delivered data', () => {
   it.each<[string, () => Job]>([
     ['text, end to end', () => jobOf(NOVEL)],
     [
@@ -232,7 +232,7 @@ describe('delivered data', { timeout: 300_000 }, () => {
 const MLP = { model: { architecture: 'mlp' } };
 const DIGITS = { images: 'data/digits/images.idx.gz', labels: 'data/digits/labels.idx.gz' };
 
-describe('access to data', { timeout: 300_000 }, () => {
+describe('access to data', () => {
   it('is limited to islands of the run, each to its own shard', async () => {
     const host = await serve(jobOf(NOVEL));
     const [one, two] = [await offerTo(host, 'island-1'), await offerTo(host, 'island-2')];

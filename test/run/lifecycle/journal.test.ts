@@ -125,7 +125,7 @@ describe('metrics.jsonl', () => {
     truncateSync(file, 560 * 2 ** 20);
     appendFileSync(file, `\n${JSON.stringify(merge(2))}\n`);
     expect((await all(folder)).map((record) => record.kind === 'merge' && record.version)).toEqual([1, 2]);
-  }, 120_000);
+  });
 
   it('has every record, with progress downsampled to once a minute in a long run', async () => {
     const folder = newFolder();

@@ -89,7 +89,7 @@ describe('a run of Python islands', () => {
     const run = { model, outer: { strategy: 'fedavg', innerSteps: 5 }, stop: { steps: 10 }, islands: 1 };
     return (await host.submit({ file: JSON.stringify(run), name: 'tuned' })).invitation;
   }
-  const gathering = () => expect.poll(() => host.hosted('tuned')?.stage.kind, { timeout: 30_000 }).toBe('live');
+  const gathering = () => expect.poll(() => host.hosted('tuned')?.stage.kind).toBe('live');
 
   async function post(link: string, description?: ModelDescription, tensors = {}, token?: string) {
     const { addresses, run, invitation } = readLink(link);
@@ -101,7 +101,7 @@ describe('a run of Python islands', () => {
   }
   const taken = async (link: string, description: ModelDescription, tensors: object): Promise<void> => {
     expect(await post(link, description, tensors)).toMatchObject({ state: 'taken' });
-    await expect.poll(() => post(link), { timeout: 30_000 }).toMatchObject({ state: 'settled' });
+    await expect.poll(() => post(link)).toMatchObject({ state: 'settled' });
   };
 
   const inResult = (name: string): Buffer => readFileSync(path.join(folder, 'runs/tuned', name));
@@ -147,7 +147,7 @@ describe('a run of Python islands', () => {
       'norm.num_batches_tracked': [...COUNT],
     });
     expect(inResult('config.json').toString()).toBe(DESCRIPTION.files['config.json']);
-  }, 120_000);
+  });
 
   it('trains all tensors of the file with an island that sends no description, and keeps the buffers', async () => {
     const link = await submit();
@@ -160,7 +160,7 @@ describe('a run of Python islands', () => {
       'norm.num_batches_tracked': [...COUNT],
     });
     expect(inResult('config.json').toString()).toBe('{"num_labels": 2, "torch_dtype": "float32"}');
-  }, 120_000);
+  });
 
   it('saves an adapter without its base, and stays open after a rejected description', async () => {
     const adapter: ModelDescription = {
@@ -182,7 +182,7 @@ describe('a run of Python islands', () => {
     await takePart(link);
     expect(await result('adapter_model.safetensors')).toEqual({ 'base_model.model.stem.lora_A.weight': [3] });
     expect(inResult('adapter_config.json').toString()).toBe('{"lora_alpha": 16}');
-  }, 120_000);
+  });
 });
 
 describe("matching an island's model with model.weights", () => {

@@ -114,7 +114,7 @@ const merged = async (ward: Puppet): Promise<number> => {
   return frame.readFloatLE(frame.length - 4);
 };
 
-describe('a secure sum over real connections', { timeout: 30_000 }, () => {
+describe('a secure sum over real connections', () => {
   it('is unmasked although one of four islands drops out after uploading', async () => {
     const [north, east, south, west] = await pulled();
     await Promise.all([north!.handsIn(1), east!.handsIn(2), south!.handsIn(3), west!.handsIn(6)]);

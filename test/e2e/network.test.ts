@@ -35,7 +35,7 @@ describe('over the network', () => {
     const port = /listening on \S*:(\d+)/.exec(serving.stderr())![1]!;
     const both = `${link}&at=${encodeURIComponent(`[::1]:${port}`)}`;
     const foreign = both.replace(/(?<=fingerprint=)./, (digit) => (digit === '0' ? '1' : '0'));
-    const outcome = await join(foreign, folder, {}, '--patience', '3').done;
+    const outcome = await join(foreign, folder, {}, '--reconnect-timeout', '3').done;
     expect([outcome.status, outcome.stderr]).toEqual([
       3,
       expect.stringContaining('does not match the fingerprint in the invitation'),

@@ -23,8 +23,23 @@ const succeeds = (stdio, command, ...args) => spawnSync(command, args, { stdio }
 
 function install() {
   const base = PYTHONS.find((name) => succeeds('ignore', name, '-c', 'import sys; assert sys.version_info >= (3, 12)'));
-  if (base === undefined) return 'The Modbus tests need Python 3.12 or newer on the PATH.';
-  if (!succeeds('inherit', base, '-m', 'venv', '--clear', folder)) return `${base} could not create ${folder}.`;
+  const create =
+    base === undefined
+      ? [
+          'micromamba',
+          'create',
+          '--yes',
+          '--quiet',
+          '--prefix',
+          folder,
+          '--channel',
+          'conda-forge',
+          'python=3.13',
+          'pip',
+        ]
+      : [base, '-m', 'venv', '--clear', folder];
+  if (!succeeds('inherit', ...create))
+    return `${create[0]} could not create ${folder}. The Modbus tests need Python 3.12 or newer, or micromamba.`;
   if (!succeeds('inherit', python, '-m', 'pip', 'install', '--quiet', '--no-compile', ...PACKAGES))
     return `pip could not install ${PACKAGES.join(', ')}.`;
   writeFileSync(stamp, PACKAGES.join(' '));

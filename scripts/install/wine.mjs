@@ -59,6 +59,8 @@ function unpackWine(downloads) {
   // Debian's wrapper script would start the system's own server.
   rmSync(path.join(PROGRAMS, 'wineserver'));
   symlinkSync('wineserver64', path.join(PROGRAMS, 'wineserver'));
+  // Relative to itself, Debian's server looks for the locale tables in share/wine/wine/nls.
+  symlinkSync('.', path.join(FOLDER, 'usr/share/wine/wine'));
   // Wine loads a library from its own folder only if the DOS stub has this mark. Debian adds it after unpacking.
   const zlib = readFileSync(path.join(FOLDER, 'usr/x86_64-w64-mingw32/lib/zlib1.dll'));
   zlib.fill(0, 64, 96).write('Wine builtin DLL', 64);

@@ -70,7 +70,9 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
       const compiled = compiledPath(file);
       return compiled === undefined ? [file] : [file, compiled, compiled.replace(/js$/, 'd.ts')];
     });
-    const files = filesIn(installed).filter((file) => !/^(node_modules|\.runtime)\//.test(file));
+    // The package.json files of src/ and dist/ only mark a package scope.
+    const notOffered = /^(node_modules|\.runtime)\/|^(src|dist)\/package\.json$/;
+    const files = filesIn(installed).filter((file) => !notOffered.test(file));
     const isFile = (file: string): boolean => statSync(path.join(installed, file)).isFile();
     const script = `
       import { readFileSync } from 'node:fs';
@@ -79,7 +81,7 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
     writeFileSync(path.join(project, 'files.json'), JSON.stringify(files.filter(isFile)));
     const node = [process.execPath, '--input-type=module', '--eval', script];
     const resolved: string[] = JSON.parse(await output(node, project, env));
-    const isModule = (file: string): boolean => /^(src|dist)\/(?!web\/|package\.json$)/.test(file);
+    const isModule = (file: string): boolean => /^(src|dist)\/(?!web\/)/.test(file);
     expect(resolved.filter(isModule).toSorted()).toEqual(released.toSorted());
     expect(files).toContain('dist/hub/client.js');
     expect(resolved).not.toContain('dist/hub/client.js');

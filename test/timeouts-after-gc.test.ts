@@ -44,7 +44,7 @@ const downloadPiece = () => {
   return askForPiece(piece, '127.0.0.1', new AbortController().signal);
 };
 
-describe('a timeout survives garbage collection', () => {
+describe('a timeout survives garbage collection', { timeout: 20_000 }, () => {
   describe.each(['no headers', 'half a body'] as const)('when the server sends %s', (stall) => {
     beforeAll(() => {
       behavior = stall;

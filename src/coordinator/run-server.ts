@@ -24,6 +24,7 @@ import type { Machine } from './server/peer.ts';
 import { Peers } from './server/peers.ts';
 import { Receipts } from './server/receipts.ts';
 import { ShardServer } from './server/shard-server.ts';
+import { offerForSplitRule } from './server/split-readers.ts';
 import { offerForReader } from './server/table-readers.ts';
 import { offerForTextReader } from './server/text-readers.ts';
 import { UpdateReceiver } from './server/update-receiver.ts';
@@ -301,7 +302,7 @@ export class RunServer {
       startMergeTimer: () => this.#metrics.merges.startTimer(),
       dataFor: ({ name, key, capabilities }) => {
         const offer = offerForReader(this.#shards.offerTo(name!, key), options, capabilities);
-        return offerForTextReader(offer, options, capabilities);
+        return offerForTextReader(offerForSplitRule(offer, options, capabilities), options, capabilities);
       },
       ended: (effect) => this.#ended.resolve(effect),
       failed: (error) => this.fail(error),

@@ -1,10 +1,11 @@
 /** Loads a job's images: class folders of PNG and JPEG files, or a pair of IDX files. */
 import { existsSync } from 'node:fs';
-import { type ExampleSet, isHeldOut, type Scaling } from '../data/examples.ts';
+import type { ExampleSet, Scaling } from '../data/examples.ts';
 import { readIdx } from '../data/images/idx.ts';
 import { type ImageFormat, readImageFolders } from '../data/images/image-folder.ts';
 import { isFolder } from '../data/images/listing.ts';
 import type { ImageListing } from '../data/images/original-listing.ts';
+import { type Split, type SplitRequest, type SplitRule, splitImages } from '../data/row-order.ts';
 import { quoted } from '../formats/problems.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -21,9 +22,10 @@ export interface ImagePreparation {
   readonly format?: ImageFormat;
   /** The files that the run began with, if its images are in folders. */
   readonly listing?: ImageListing | undefined;
+  readonly split?: SplitRule;
 }
 
-export interface JobImages {
+export interface JobImages extends Split {
   /** In the shape of the model's input, not yet standardized. */
   readonly set: ExampleSet;
   readonly channels: number;
@@ -40,7 +42,12 @@ const DEFAULT_STAGES = 2;
  * @param given the preprocessing of an existing run
  * @throws HelioError HELIO-1003 if the images cannot be read or do not match the run
  */
-export async function readImages(job: Job, files: readonly string[], given?: ImagePreparation): Promise<JobImages> {
+export async function readImages(
+  job: Job,
+  files: readonly string[],
+  given?: ImagePreparation,
+  request: SplitRequest = { share: heldOutShare(job), rule: given?.split },
+): Promise<JobImages> {
   const { model, data } = job;
   const size = 'images' in data ? data.size : undefined;
   const read = files.every(isFolder)
@@ -53,12 +60,14 @@ export async function readImages(job: Job, files: readonly string[], given?: Ima
       })
     : { ...readIdxPair(files, given, size !== undefined), listing: undefined };
   const { set, format } = read;
+  const split = splitImages(set, request);
   return {
+    ...split,
     set: model.architecture === 'mlp' ? { ...set, shape: [productOf(set.shape)] } : set,
     channels: format.channels,
     format: given === undefined ? format : given.format,
     listing: (given ?? read).listing,
-    notices: [...read.notices, ...(given === undefined ? splitNotices(job, set, format) : [])],
+    notices: [...read.notices, ...(given === undefined ? splitNotices(job, set, split, format) : [])],
   };
 }
 
@@ -135,11 +144,10 @@ export function checkIdxShape(
   );
 }
 
-/** Warns about a degenerate split. Every n-th image is held out, which removes whole classes if the files alternate. */
-function splitNotices(job: Job, { targets }: ExampleSet, { classes }: ImageFormat): readonly string[] {
-  const share = heldOutShare(job);
-  const [trained, heldOut] = [new Set<number>(), new Set<number>()];
-  for (const [row, label] of targets.entries()) (isHeldOut(row, share) ? heldOut : trained).add(Number(label));
+/** Warns about a degenerate split, which very small classes can cause. */
+function splitNotices(job: Job, { targets }: ExampleSet, split: Split, { classes }: ImageFormat): readonly string[] {
+  const labelsOf = (rows: Uint32Array) => new Set(Array.from(rows, (row) => Number(targets[row])));
+  const [trained, heldOut] = [labelsOf(split.training), labelsOf(split.validation)];
   const untrained = [...heldOut].find((label) => !trained.has(label));
   const remedy = 'Change data.validationFraction, or add images.';
   if (untrained !== undefined) return [`All images of the class ${quoted(classes[untrained])} are held out. ${remedy}`];

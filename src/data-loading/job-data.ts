@@ -4,6 +4,7 @@ import path from 'node:path';
 import type { ExampleSet } from '../data/examples.ts';
 import type { ImageFormat } from '../data/images/image-folder.ts';
 import type { ImageListing } from '../data/images/original-listing.ts';
+import type { Split } from '../data/row-order.ts';
 import { readTableExamples } from '../data/tables/index.ts';
 import type { ColumnReading } from '../data/tables/infer-layout.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
@@ -24,7 +25,7 @@ import { HelioError } from '../util/errors.ts';
 import { stateFolder } from '../util/state-folder.ts';
 import { trustedFiles } from './data-files.ts';
 import { readImages } from './image-data.ts';
-import type { Preparation } from './preparation.ts';
+import { type Preparation, splitRuleFor } from './preparation.ts';
 
 /** Warnings about content that the text reader dropped, converted or had to guess in these files. */
 export const textNotices = (
@@ -65,25 +66,42 @@ const unpacked = (data: Job['data'], files: readonly string[], options: ReadOpti
 
 const fieldOf = (data: Job['data']): string | undefined => ('paths' in data ? data.field : undefined);
 
-/** @param files for images: folders, or the IDX files of the images and of their labels */
+/**
+ * Reads examples, in the order of their files, and splits them by the run's rule.
+ *
+ * @param files for images: folders, or the IDX files of the images and of their labels
+ * @param given the preparation of an existing run
+ * @param share the fraction to hold out
+ */
 export async function readExamples(
   job: Job,
   files: readonly string[],
   given: Preparation | undefined,
-): Promise<{
-  readonly set: ExampleSet;
-  readonly layout: TableLayout | undefined;
-  readonly channels?: number;
-  readonly format?: ImageFormat | undefined;
-  readonly listing?: ImageListing | undefined;
-  readonly notices?: readonly string[];
-  readonly readings?: readonly ColumnReading[];
-}> {
+  share = heldOutShare(job),
+): Promise<
+  Split & {
+    readonly set: ExampleSet;
+    readonly layout: TableLayout | undefined;
+    readonly channels?: number;
+    readonly format?: ImageFormat | undefined;
+    readonly listing?: ImageListing | undefined;
+    readonly notices?: readonly string[];
+    readonly readings?: readonly ColumnReading[];
+  }
+> {
   const { data, model } = job;
+  const rule = given === undefined ? splitRuleFor(job) : given.split;
   if ('images' in data)
-    return { ...(await readImages(job, files, given?.kind === 'images' ? given : undefined)), layout: undefined };
+    return {
+      ...(await readImages(job, files, given?.kind === 'images' ? given : undefined, { share, rule })),
+      layout: undefined,
+    };
   if (!('table' in data)) throw new TypeError('text cannot be read as examples');
-  return readTableExamples(files, { ...data, task: model.task }, given?.kind === 'table' ? given.layout : undefined);
+  return readTableExamples(
+    files,
+    { ...data, task: model.task, heldOut: share, split: rule },
+    given?.kind === 'table' ? given.layout : undefined,
+  );
 }
 
 /** Whether documents are concatenated instead of taking one row each. */

@@ -1,9 +1,11 @@
 import { END_OF_TEXT } from '../data/bpe-training.ts';
 import type { Scaling } from '../data/examples.ts';
+import type { SplitRule } from '../data/row-order.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
 import { type ReadOptions, TEXT_READER_VERSION } from '../data/text/corpus.ts';
 import type { FilesBeside } from '../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import type { ImagePreparation } from './image-data.ts';
 
@@ -17,6 +19,8 @@ export type Preparation =
       readonly endOfText?: string;
       /** The text reader version that the run started with. Default: 1. */
       readonly reader?: number;
+      /** Absent if rows are split by position: in streamed runs, and in runs that began before version 0.4.0. */
+      readonly split?: SplitRule;
     }
   | {
       readonly kind: 'table';
@@ -26,10 +30,15 @@ export type Preparation =
       readonly outputs: number;
       /** For regression: how targets are scaled in training. Saved models predict in the original units. */
       readonly targetScaling?: Scaling;
+      readonly split?: SplitRule;
     }
   | ImagePreparation;
 
 export type TextPreparation = Preparation & { readonly kind: 'text' };
+
+/** The split rule of a new run. */
+export const splitRuleFor = ({ inner }: Pick<Job, 'inner'>): SplitRule =>
+  inner.differentialPrivacy === undefined ? 'stratified' : 'independent';
 
 export const tokenizerOf = ({ tokenizerJson, beside, endOfText }: TextPreparation): Tokenizer =>
   loadTokenizer(tokenizerJson, "the run's tokenizer", {
@@ -60,3 +69,9 @@ export function readOptionsOf(reader: number | undefined, tokenizer: Tokenizer |
     addedTokens: { begin, end: tokenizer.endOfText },
   };
 }
+
+/** The options with which an existing run reads and splits its text. */
+export const runReadOptions = (
+  { reader, split }: Pick<TextPreparation, 'reader' | 'split'>,
+  tokenizer: Tokenizer | undefined,
+): ReadOptions => ({ ...readOptionsOf(reader, tokenizer), split });

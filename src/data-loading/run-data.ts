@@ -1,14 +1,7 @@
 import { createHash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import {
-  applyScaling,
-  applyTargetScaling,
-  checkExamples,
-  type ExampleSet,
-  shardOfRows,
-  splitExamples,
-} from '../data/examples.ts';
+import { applyScaling, applyTargetScaling, checkExamples, type ExampleSet, shardOfRows } from '../data/examples.ts';
 import type { Passages } from '../data/text/corpus.ts';
 import { checkPairing } from '../data/text/encode-pairs.ts';
 import { type TokenizedText, tokenizePassages } from '../data/text/tokenized-text.ts';
@@ -16,7 +9,7 @@ import type { Tokenizer } from '../data/tokenizer.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { checkText, openJobCorpus, openOwnPassages, readExamples, textNotices, tokensNeeded } from './job-data.ts';
-import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } from './preparation.ts';
+import { type Preparation, runReadOptions, type TextPreparation, tokenizerOf } from './preparation.ts';
 import type { DownloadOptions } from './web-files.ts';
 
 /** Encodes a run's data and splits it into shards, identically for local islands and for delivery to remote ones. */
@@ -53,7 +46,7 @@ export async function openRunText(
   options: TextOptions,
 ): Promise<RunText> {
   const tokenizer = tokenizerOf(preparation);
-  const corpus = await openJobCorpus(job, files, readOptionsOf(preparation.reader, tokenizer));
+  const corpus = await openJobCorpus(job, files, runReadOptions(preparation, tokenizer));
   const tokensOf = tokenizing(job, preparation, tokenizer, options);
   return {
     training(shard) {
@@ -80,7 +73,7 @@ export async function openOwnText(
   say?: (notice: string) => void,
 ): Promise<TokenizedText> {
   const tokenizer = tokenizerOf(preparation);
-  const reading = readOptionsOf(preparation.reader, tokenizer);
+  const reading = runReadOptions(preparation, tokenizer);
   const passages = await openOwnPassages(job, files, reading);
   if (say !== undefined) for (const notice of textNotices(job, passages, reading)) say(notice);
   const own = tokenizing(job, preparation, tokenizer, options)(passages, 'training', 'own');
@@ -129,10 +122,12 @@ export async function openRunExamples(
   files: readonly string[],
   scaled = true,
 ): Promise<RunExamples> {
-  const { set, notices = [] } = await (scaled
-    ? scaledExamples(job, preparation, files)
-    : readExamples(job, files, preparation));
-  const { training, validation } = splitExamples(set.count, heldOutShare(job));
+  const {
+    set,
+    training,
+    validation,
+    notices = [],
+  } = await (scaled ? scaledExamples(job, preparation, files) : readExamples(job, files, preparation));
   checkExamples(training, 'The training part of the data');
   return {
     training({ index, count }) {
@@ -151,16 +146,15 @@ export async function openOwnExamples(
   files: readonly string[],
 ): Promise<ExampleSubset> {
   const own = preparation.kind === 'images' ? { ...preparation, listing: undefined } : preparation;
-  const { set, notices } = await scaledExamples(job, own, files);
-  const { training } = splitExamples(set.count, 0);
+  const { set, training, notices } = await scaledExamples(job, own, files, 0);
   checkExamples(training, 'The training part of the data');
   return { set, rows: training, notices };
 }
 
-async function scaledExamples(job: Job, preparation: ExamplePreparation, files: readonly string[]) {
-  const { set, notices = [] } = await readExamples(job, files, preparation);
+async function scaledExamples(job: Job, preparation: ExamplePreparation, files: readonly string[], share?: number) {
+  const { set, training, validation, notices = [] } = await readExamples(job, files, preparation, share);
   applyScaling(set, preparation.scaling);
   if (preparation.kind === 'table' && preparation.targetScaling !== undefined)
     applyTargetScaling(set, preparation.targetScaling);
-  return { set, notices };
+  return { set, training, validation, notices };
 }

@@ -30,7 +30,7 @@ export interface RawTable {
   readonly isWorkbook?: true;
   /** For each skipped blank row within the table, the index of the row that follows it. */
   readonly blankRows?: readonly number[];
-  /** The decimal mark and date order that the unambiguous values in the first rows use. */
+  /** The decimal mark and date order that the unambiguous values use. */
   readonly decimalMark?: DecimalMark | undefined;
   readonly dateOrder?: DateOrder | undefined;
   /** What was skipped or assumed, as sentences. */
@@ -227,7 +227,6 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
   );
   const header = kept.map((at, i) => names[at] || `column${i + 1}`);
   checkDistinct(header, source);
-  const cells = rows.slice(0, Math.ceil(SAMPLE_CELLS / header.length)).flatMap((row) => row.cells);
   return {
     header,
     unnamed: hasHeader ? header.filter((_, i) => names[kept[i]!] === '') : [],
@@ -235,10 +234,22 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
     blankRows: blankRowsOf(all, rows, first.line),
     preamble: records.slice(0, start),
     separator,
-    decimalMark: decimalMarkOf(cells),
-    dateOrder: evidentDateOrder(cells),
+    decimalMark: firstEvidence(rows, header.length, decimalMarkOf),
+    dateOrder: firstEvidence(rows, header.length, evidentDateOrder),
     notices,
   };
+}
+
+/** Evidence from the first rows, or else from rows throughout: in a sorted table the first ones may all be ambiguous. */
+function firstEvidence<T>(
+  rows: readonly TableRecord[],
+  width: number,
+  evidenceIn: (cells: readonly Cell[]) => T | undefined,
+): T | undefined {
+  const size = Math.ceil(SAMPLE_CELLS / width);
+  const within = (some: readonly TableRecord[]): T | undefined => evidenceIn(some.flatMap((row) => row.cells));
+  const step = Math.ceil(rows.length / size);
+  return within(rows.slice(0, size)) ?? (step > 1 ? within(rows.filter((_, i) => i % step === 0)) : undefined);
 }
 
 /** Replaces a header of several rows at the start of `records` by one row. */

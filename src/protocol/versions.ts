@@ -21,6 +21,7 @@ export const OLDEST_PROTOCOL = 7;
  * - tables: reads table layout version 2, with missing values and dates.
  * - text (island): has version 2 of the text reader (`reader` in the preparation).
  * - text-4 (island): has version 4 of the text reader.
+ * - content-split (island): splits the run's files by the rule `split` in the preparation.
  * - stream: the island can train on streamed text (`streamIndexSchema` in `delivery.ts`).
  * - rl: the island can be a learner or a rollout island in reinforcement learning (`rl.ts`).
  * - preview: `admitted` describes a run that has a base model, so that the island can check it before the download.
@@ -48,6 +49,7 @@ export const CAPABILITIES = [
   'dpo',
   'modules-to-save',
   'attn-factor',
+  'content-split',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

@@ -171,6 +171,10 @@ function answersIn({ name, value }: Field, where: string, reward: RewardSettings
 export const textOf = ({ content }: Prompt): string =>
   typeof content === 'string' ? content : String(content.at(-1)?.content ?? '');
 
+/** A prompt with its answers, as text that is the same in every file format. */
+export const contentOf = ({ content, template, answer, alternatives }: Prompt): string =>
+  JSON.stringify([content, template, answer, alternatives], withoutBigInts);
+
 /** Prompts that differ only in surrounding spaces, line ends or Unicode normalization are duplicates. */
 const keyOf = ({ content }: Prompt): string => hash('sha1', JSON.stringify(content, foldedText), 'base64');
 const foldedText = (_: string, value: unknown): unknown =>

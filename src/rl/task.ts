@@ -7,6 +7,7 @@ import { promptRenderer } from '../data/chat/encode-chat.ts';
 import { chatStopIds, withStopTokens } from '../data/chat/stop-tokens.ts';
 import { permutation } from '../data/permutation.ts';
 import { ReadingReport } from '../data/reading-report.ts';
+import { inContentOrder, type SplitRule } from '../data/row-order.ts';
 import { TEXT_READER_VERSION } from '../data/text/corpus.ts';
 import { filesOf } from '../data/text/corpus-files.ts';
 import { isBeforeV4 } from '../data/text/field-names.ts';
@@ -18,7 +19,7 @@ import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { HelioError } from '../util/errors.ts';
 import { count } from '../util/format.ts';
-import { chooseHeldOut, type Prompt, readPrompts, textOf, withoutHeldOut } from './prompts.ts';
+import { chooseHeldOut, contentOf, type Prompt, readPrompts, textOf, withoutHeldOut } from './prompts.ts';
 import { type RewardInput, settingsProblem } from './rewards.ts';
 import { Scorer } from './scorer.ts';
 
@@ -34,7 +35,7 @@ interface RlRun {
   readonly job: Job;
   readonly dataFolder: string;
   readonly tokenizer?: Tokenizer | undefined;
-  readonly preparation?: { readonly kind: string; readonly reader?: number } | undefined;
+  readonly preparation?: { readonly kind: string; readonly reader?: number; readonly split?: SplitRule } | undefined;
 }
 
 /** Runs that began before version 4 recorded no version. */
@@ -52,8 +53,13 @@ async function readSplit({ job, dataFolder: folder, tokenizer, preparation }: Rl
   const [report, fileNotices] = [new ReadingReport(), new Set<string>()];
   const onNotice = (sentence: string) => fileNotices.add(sentence);
   const options = { version: readerOf(preparation), chat: usesChat(job, tokenizer), report, onNotice };
-  const all = await readPrompts(trustedFiles(job, folder), rl, options);
-  const named = rl.heldOut === undefined ? undefined : await readPrompts(filesOf(rl.heldOut, folder), rl, options);
+  const keepsFileOrder = preparation !== undefined && preparation.split === undefined;
+  const read = async (files: readonly string[]): Promise<readonly Prompt[]> => {
+    const prompts = await readPrompts(files, rl, options);
+    return keepsFileOrder ? prompts : inContentOrder(prompts, contentOf);
+  };
+  const all = await read(trustedFiles(job, folder));
+  const named = rl.heldOut === undefined ? undefined : await read(filesOf(rl.heldOut, folder));
   const heldOut = named?.slice(0, rl.heldOutPrompts) ?? chooseHeldOut(all, heldOutShare(job), rl.heldOutPrompts);
   const training = withoutHeldOut(all, named ?? heldOut);
   if (training.length === 0)
@@ -71,7 +77,7 @@ async function readSplit({ job, dataFolder: folder, tokenizer, preparation }: Rl
       ? []
       : [`Left out of training, because rl.validationFile has them too: ${count(leaked, 'prompt')}.`]),
     ...(named !== undefined && named.length > heldOut.length
-      ? [`Only the first ${heldOut.length} of ${named.length} held-out prompts are used (rl.validationPrompts).`]
+      ? [`Only ${heldOut.length} of ${named.length} held-out prompts are used (rl.validationPrompts).`]
       : []),
   ];
   return { training, heldOut, notices };
@@ -139,11 +145,17 @@ export async function preparePrompts(job: Job, folder: string, existing: TextPre
     mentionsReasoning(tokenizer.chatTemplate ?? '') &&
     sample.some(({ template }) => template?.chat_template_kwargs?.enable_thinking !== false);
   const tooShort = `If this model reasons before it answers, rl.maxTokens ${maxTokens} is too low: a completion that ends inside its reasoning has no answer.`;
-  const { reader: stored, ...preparation } = { ...made, ...beside };
+  const { reader: stored, split: storedSplit, ...preparation } = { ...made, ...beside };
+  const split = isNew ? 'stratified' : storedSplit;
   const reader = isNew ? TEXT_READER_VERSION : stored;
   const perEpoch = training.length * groupSize * maxTokens;
   return {
-    preparation: { ...preparation, endOfText: tokenizer.endOfText, ...(reader === undefined ? {} : { reader }) },
+    preparation: {
+      ...preparation,
+      endOfText: tokenizer.endOfText,
+      ...(reader === undefined ? {} : { reader }),
+      ...(split && { split }),
+    },
     sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize } as const,
     // Upper bounds, because completions may end early.
     training: perEpoch,

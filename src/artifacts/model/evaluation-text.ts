@@ -8,7 +8,7 @@ import { type TokenizedText, tokenizePassages } from '../../data/text/tokenized-
 import { isMasked, MASKED, type TokenStream, targetsIn } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { checkText, isPacked, openValidationText, textNotices } from '../../data-loading/job-data.ts';
-import { readOptionsOf } from '../../data-loading/preparation.ts';
+import { readOptionsOf, runReadOptions } from '../../data-loading/preparation.ts';
 import { heldOutBatches } from '../../island/node/data/island-data.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { storedReaderVersion } from '../../run/prepare/prepare-run.ts';
@@ -57,7 +57,7 @@ export async function heldOutText(
   tokenizer: Tokenizer,
   maxTokens = job.evaluation.tokens,
 ): Promise<EvaluationText> {
-  const reading = readOptionsOf(storedReaderVersion(folder).reader, tokenizer);
+  const reading = runReadOptions(storedReaderVersion(folder), tokenizer);
   const text = tokenized(tokenizer, await openValidationText(job, folder, undefined, reading));
   checkText(text.tokens.length, job, "The run's held-out text");
   const batches = heldOutBatches(job, text, maxTokens);

@@ -14,6 +14,7 @@ import { requireCapabilities } from './capabilities.ts';
 import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
+import { requireSplitRule } from './split-readers.ts';
 import { requireTableReader } from './table-readers.ts';
 import { requireTextReader } from './text-readers.ts';
 
@@ -216,6 +217,7 @@ export class Handshake {
     this.#context.inspect(peer, hello, isVerified);
     requireCapabilities(this.#options, hello);
     requireTableReader(this.#options, hello);
+    requireSplitRule(this.#options, hello.capabilities);
     requireTextReader(this.#options, hello.capabilities);
     const leaseMs = leaseOf(hello.host, settings.leaseMs);
     // Federation sites download the final model, unless the model is personalized.

@@ -3,6 +3,7 @@ import { areDayNumbers, expandDate, isDate } from '../../formats/dates.ts';
 import { clockOf, parseDuration } from '../../formats/durations.ts';
 import { numberReadings, type ParsedColumn, symbolOf } from '../../formats/numbers.ts';
 import { quoted } from '../../formats/problems.ts';
+import { sampleByContent } from '../row-order.ts';
 import { isBirthDate, isNamedDate, isNamedDay, isNamedId } from './identifiers.ts';
 import { labelText } from './labels.ts';
 import type { TableFormat } from './layout.ts';
@@ -92,14 +93,13 @@ function hasShortDates(name: string, cells: readonly unknown[], sample: readonly
   return dates.length === sample.length && new Set(dates).size > 2;
 }
 
-/** An evenly spaced sample of the cells that are not missing. */
-function sampleOf(cells: readonly unknown[]): readonly unknown[] {
-  const step = Math.ceil(cells.length / SAMPLE_CELLS);
-  const sample = cells.filter((cell, i) => i % step === 0 && !isMissingNumber(cell));
-  return sample.length >= SAMPLE_CELLS / 10 || step === 1
-    ? sample
-    : cells.filter((cell) => !isMissingNumber(cell)).slice(0, SAMPLE_CELLS);
-}
+/** A sample of the cells that are not missing. It does not depend on their order. */
+const sampleOf = (cells: readonly unknown[]): readonly unknown[] =>
+  sampleByContent(
+    cells.filter((cell) => !isMissingNumber(cell)),
+    SAMPLE_CELLS,
+    labelText,
+  );
 
 /** The unit that follows the numbers, if there is only one. Some cells may leave it out. */
 function commonUnit(sample: readonly unknown[]): string | undefined {

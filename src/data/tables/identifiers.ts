@@ -69,8 +69,11 @@ export const isNamedDate = (name: string): boolean =>
 export const isBirthDate = (name: string): boolean =>
   /birth|geburt|naissance|nacimiento|nascita|(?:^| )(?:dob|born|geboren)(?: |$)/.test(wordsOf(name));
 
-const isOrdered = (values: Float64Array): boolean =>
-  [1, -1].some((sign) => values.every((n, i) => i === 0 || sign * (n - values[i - 1]!) > 0));
+/** Whether distinct values lie close together for their size, as issued numbers do and amounts seldom do. */
+function isNarrow(values: Float64Array): boolean {
+  const sorted = values.toSorted();
+  return sorted.at(-1)! - sorted[0]! < Math.max(sorted[0]! / 10, 4 * sorted.length);
+}
 
 /** Whether all values are different integers with the same number of digits, as issued numbers are. */
 function isFixedWidth(values: Float64Array, minDigits: number): boolean {
@@ -89,7 +92,7 @@ export function mayBeIdentifier(name: string, values: Float64Array): boolean {
   if (ROW_OR_VALUE_NAME.test(wordsOf(name))) return true;
   // Treat a column with many round numbers as amounts: IDs are rarely round.
   if (values.length < MIN_ROWS || values.filter((n) => n % 10 === 0).length > values.length / 2) return false;
-  return isFixedWidth(values, 4) || isOrdered(values) || values.every((n) => n >= 100_000);
+  return isFixedWidth(values, 4) || isNarrow(values) || values.every((n) => n >= 100_000);
 }
 
 /** Whether a column's name says that it holds postal codes. */
@@ -108,19 +111,17 @@ export function numericIdentifier(place: ColumnPlace, values: Float64Array): str
   if (distinct < values.length) return undefined;
   const sorted = given.toSorted();
   if (ROW_NAME.test(words)) {
-    const isDense = sorted.at(-1)! - sorted[0]! < 1.25 * sorted.length;
-    const isPlaced = isOrdered(given) || isDense || (place.isFirst && given.length >= MIN_ROWS);
+    const isPlaced = isNarrow(given) || (place.isFirst && given.length >= MIN_ROWS);
     return isPlaced || !ROW_OR_VALUE_NAME.test(words) ? 'row numbers' : undefined;
   }
   if (place.isOnly) return undefined;
   if (KEY_NAME.test(words) && !isPostalCode(place.name) && isFixedWidth(given, 3)) return 'IDs';
   const isYears = sorted[0]! >= 1800 && sorted.at(-1)! <= 2100;
   const isMeasured = isYears || isMeasure(words);
-  if (place.isFirst && !isMeasured && isFixedWidth(given, 5) && isOrdered(given) && mayBeIdentifier(place.name, given))
+  if (place.isFirst && !isMeasured && isFixedWidth(given, 5) && isNarrow(given) && mayBeIdentifier(place.name, given))
     return 'IDs';
   const isConsecutive = sorted.at(-1)! - sorted[0]! === sorted.length - 1 && !isMeasured;
-  const isCounter =
-    place.isFirst && given.length > 3 && (given[0] === 0 || given[0] === 1) && given.every((n, i) => n === sorted[i]);
+  const isCounter = place.isFirst && given.length > 3 && (sorted[0] === 0 || sorted[0] === 1);
   return isConsecutive &&
     (isCounter || (given.length >= MIN_ROWS && (place.isFirst || sorted[0] === 0 || sorted[0] === 1)))
     ? 'row numbers'

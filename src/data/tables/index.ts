@@ -1,8 +1,10 @@
-import { applyScaling, type ExampleSet, type Scaling } from '../examples.ts';
+import { applyScaling, type ExampleSet, type Scaling, splitExamples } from '../examples.ts';
+import type { Split } from '../row-order.ts';
 import { encodeFeatures, encodeTargets, inputCount, rowCountOf } from './encode-rows.ts';
 import { type ColumnReading, inferLayout, type TableRequest } from './infer-layout.ts';
 import type { TableLayout } from './layout.ts';
 import { readRows, toExamples } from './reader-v1.ts';
+import { splitTable } from './split-table.ts';
 import { fileNotices, openTable, type TablePart } from './table-parts.ts';
 
 /**
@@ -10,7 +12,7 @@ import { fileNotices, openTable, type TablePart } from './table-parts.ts';
  * `encode-rows.ts` applies that layout to the host's table, a site's, or new rows.
  */
 
-export interface TableExamples {
+export interface TableExamples extends Split {
   /** The examples, with features not yet standardized. Rows without a target are left out. */
   readonly set: ExampleSet;
   readonly layout: TableLayout;
@@ -26,14 +28,19 @@ export async function readTableExamples(
   request: TableRequest,
   given?: TableLayout,
 ): Promise<TableExamples> {
-  if (given !== undefined && given.version === undefined)
-    return { set: toExamples(await readRows(files), given, files.join(', ')), layout: given, notices: [] };
+  if (given !== undefined && given.version === undefined) {
+    const set = toExamples(await readRows(files), given, files.join(', '));
+    return { set, ...splitExamples(set.count, request.heldOut), layout: given, notices: [] };
+  }
   const parts = await openTable(files, request.target);
-  const { layout, ...inferred } = given === undefined ? inferLayout(parts, request) : { layout: given, notices: [] };
-  const { rows, targets, outputs, notices: targetNotices } = encodeTargets(parts, layout);
+  const { layout, split, ...inferred } =
+    given === undefined ? inferLayout(parts, request) : { layout: given, split: undefined, notices: [] };
+  const labeled = encodeTargets(parts, layout);
+  const { rows, targets, outputs, notices: targetNotices } = labeled;
   const { features, width, notices } = encodeFeatures(parts, layout, rows, 'refuse');
   return {
     ...inferred,
+    ...(split ?? splitTable(parts, layout, labeled, { share: request.heldOut, rule: request.split })),
     set: { count: rows.length, shape: [width], features, targets, outputs },
     layout,
     notices: [...new Set([...fileNotices(parts), ...inferred.notices, ...targetNotices, ...notices])],

@@ -1,12 +1,14 @@
 import { columnFinder } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
-import { isHeldOut } from '../examples.ts';
+import type { Split, SplitRule } from '../row-order.ts';
 import { type ColumnType, typeColumn } from './column-types.ts';
+import { encodeTargets } from './encode-rows.ts';
 import { isNamedId, isPostalCode, mayBeIdentifier, numericIdentifier, textIdentifier } from './identifiers.ts';
 import { isMissingLabel, type Label, labelsOf } from './labels.ts';
 import type { Column, TableFormat, TableLayout } from './layout.ts';
 import { checkNumbers } from './number-column.ts';
+import { splitTable } from './split-table.ts';
 import { listed, requireColumn, type TablePart, unusable } from './table-parts.ts';
 
 /** Decides, once for a run and from the host's table, which columns are features and how each becomes numbers. */
@@ -20,6 +22,8 @@ export interface TableRequest extends Pick<TableFormat, 'decimal' | 'dateOrder'>
   readonly columns?: readonly string[] | Readonly<Record<string, ColumnType>> | undefined;
   /** Fraction of rows held out for validation. They are excluded from the means that impute missing values. */
   readonly heldOut: number;
+  /** Default: rows are held out by position. */
+  readonly split?: SplitRule | undefined;
   /** Whether the host's table is only a schema example for private site data. Constant columns are then kept. */
   readonly private?: boolean | undefined;
 }
@@ -35,6 +39,8 @@ export interface ColumnReading {
 
 export interface InferredLayout {
   readonly layout: TableLayout;
+  /** Indexes among the rows that have a target. */
+  readonly split: Split;
   readonly readings: readonly ColumnReading[];
   readonly notices: readonly string[];
 }
@@ -55,6 +61,8 @@ interface Decision {
   /** The input columns that this feature yields: its value and missing-value indicator; none if it is ignored. */
   readonly columns: readonly Column[];
   readonly labels?: readonly Label[];
+  /** A numeric feature's value in each row; NaN if it is missing. */
+  readonly values?: Float64Array;
   /** A feature whose values look like IDs. */
   readonly isIdLike?: boolean;
 }
@@ -80,11 +88,10 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
   const targets = [...targetNames].map((name) =>
     decideTarget(context, name, types.get(name), request.task, targetNames.size),
   );
-  // 1 for the rows that are trained on, 2 for those held out, 0 for those without a target.
+  // 1 for the rows that have a target.
   const use = new Uint8Array(parts.reduce((sum, part) => sum + part.rowCount, 0));
-  let kept = 0;
-  for (let row = 0; row < use.length; row++)
-    if (targets.every(({ hasValue }) => hasValue(row))) use[row] = isHeldOut(kept++, request.heldOut) ? 2 : 1;
+  for (let row = 0; row < use.length; row++) if (targets.every(({ hasValue }) => hasValue(row))) use[row] = 1;
+  const kept = use.reduce((sum, used) => sum + used, 0);
   if (kept === 0) throw unusable(files, `no row has all of ${listed([...targetNames])}`, 'Correct data.target.');
 
   const byName = new Map<string, Decision>(targets.map((target) => [target.reading.name, target]));
@@ -114,13 +121,25 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
     ...(isInDoubt ? { hostDecimal: decimalMark, separator } : {}),
     ...(order === undefined ? {} : { dateOrder: order }),
   };
+  const unfilled: TableLayout = {
+    version: 2,
+    features,
+    targets: targets.flatMap(({ columns }) => columns),
+    ...(Object.keys(stored).length === 0 ? {} : { format: stored }),
+  };
+  const labeled = encodeTargets(parts, unfilled);
+  const split = splitTable(parts, unfilled, labeled, { share: request.heldOut, rule: request.split });
+  const trainingRows = split.training.map((i) => labeled.rows[i]!);
+  const valuesOf = new Map(decisions.map(({ columns, values }) => [columns[0], values]));
+  const withFill = (column: Column): Column => {
+    const values = valuesOf.get(column);
+    return column.kind === 'number' && values !== undefined
+      ? { ...column, fill: meanOf(values, trainingRows) }
+      : column;
+  };
   return {
-    layout: {
-      version: 2,
-      features,
-      targets: targets.flatMap(({ columns }) => columns),
-      ...(Object.keys(stored).length === 0 ? {} : { format: stored }),
-    },
+    layout: { ...unfilled, features: features.map(withFill) },
+    split,
     readings: decisions.map(({ reading }) => reading),
     notices: [
       ...(ignored.length === 0
@@ -279,10 +298,11 @@ function decideFeature(
     if (identifier !== undefined) return ignore(identifier);
     if (!isCode || values.some((value) => value % 1 > 0)) {
       checkNumbers(parts, typed.column, typed.parsed);
-      const column = { ...typed.column, fill: meanOf(values, use) };
+      const { column } = typed;
       const isPlain = !isNamed && !place.isOnly && (column.date ?? column.unit ?? column.symbol) === undefined;
       return {
         ...feature(column, describeNumbers(column, values), (row) => Number.isNaN(values[row])),
+        values,
         isIdLike: isPlain && mayBeIdentifier(name, values),
       };
     }
@@ -316,8 +336,8 @@ function mostFrequent(labels: readonly Label[]): readonly Label[] {
 }
 
 /** The mean over the training rows, which every site already receives with the run's scaling; 0 if they have no value. */
-function meanOf(values: Float64Array, use: Uint8Array): number {
-  const given = values.filter((value, row) => use[row] === 1 && !Number.isNaN(value));
+function meanOf(values: Float64Array, trainingRows: Uint32Array): number {
+  const given = Float64Array.from(trainingRows, (row) => values[row]!).filter((value) => !Number.isNaN(value));
   return given.reduce((sum, value) => sum + value, 0) / Math.max(1, given.length);
 }
 

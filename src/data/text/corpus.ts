@@ -1,8 +1,11 @@
 import { HelioError } from '../../util/errors.ts';
-import { heldOutOfFirst, isHeldOut } from '../examples.ts';
+import { heldOutOfFirst, isHeldOut, shardOfRows } from '../examples.ts';
+import { permutation } from '../permutation.ts';
 import { ReadingReport } from '../reading-report.ts';
+import { type Split, type SplitRule, splitByContent } from '../row-order.ts';
 import { type CorpusKind, isTableFile, kindOf } from './corpus-files.ts';
 import { beginsWithRecords, type NormalizedFile, normalizeFile } from './normalize-file.ts';
+import { RecordIndex } from './record-index.ts';
 import { COMMENTS_SKIPPED, type Document, documentOf, type RecordOptions } from './records.ts';
 import { documentOfV1 } from './records-v1.ts';
 import { notText } from './table-corpus.ts';
@@ -20,6 +23,10 @@ export const TEXT_READER_VERSION = 4;
 export interface ReadOptions extends Omit<RecordOptions, 'report'> {
   /** Where converted copies of files are cached. Default: a temporary folder. */
   readonly folder?: string;
+  /** How records are split and ordered. Default: by their position in the files. */
+  readonly split?: SplitRule | undefined;
+  /** Bytes of records up to which they are ordered by content. Default: {@link MAX_INDEXED_BYTES}. */
+  readonly maxIndexedBytes?: number;
 }
 
 /** A file of a corpus: one text document, or one document per line. */
@@ -44,6 +51,8 @@ export interface Corpus {
   readonly validation: Passages;
   /** Shard `index` of `count` of the training text. Shards have nearly equal sizes in bytes. */
   shard(index: number, count: number): Passages;
+  /** Like `shard`, but contiguous in a corpus that is too large to index, so that it is read without the rest. */
+  section(index: number, count: number): Passages;
 }
 
 /**
@@ -52,6 +61,9 @@ export interface Corpus {
  * Whole documents are held out, evenly spaced: `share` of the text files, and `share` of all records. If that gives
  * fewer than two text files or no record, the end of each document is held out instead. Completions and conversations
  * are never split; the last one is held out.
+ *
+ * With `options.split`, records are first ordered by content, so their order in the files makes no difference. Records
+ * that are too many for that stay in file order, and are dealt to the shards at random.
  *
  * @param places literal paths, not globs
  * @param field the text field of JSON Lines
@@ -83,13 +95,90 @@ export function openFiles(
   });
   requireText(parts);
   const total = parts.reduce((sum, part) => sum + lengthOf(part, false), 0);
-  const shard = (index: number, count: number): Passages =>
-    passagesOf(parts, false, Math.floor((total * index) / count), Math.floor((total * (index + 1)) / count));
-  return {
+  const section = (index: number, count: number): Passages => sectionOf(parts, index, count);
+  const training = passagesOf(parts, false, 0, total);
+  const validation = passagesOf(parts, true, 0, Number.MAX_SAFE_INTEGER);
+  const inFileOrder = { files, training, validation, shard: section, section };
+  if (options.split === undefined || lines === 0) return inFileOrder;
+  if (isIndexable(files, options)) return inContentOrder(parts, share, options.split);
+  return { ...inFileOrder, shard: (index, count) => dealtShard(parts, index, count) };
+}
+
+/** Ordering records parses all of them whenever a corpus is opened, and reads them by random access. */
+const MAX_INDEXED_BYTES = 2 ** 28;
+const MAX_INDEXED_RECORDS = 2 ** 22;
+
+const isRecords = ({ file }: Pick<FilePart, 'file'>): boolean => file.kind === 'lines';
+
+function isIndexable(files: readonly CorpusFile[], { maxIndexedBytes = MAX_INDEXED_BYTES }: ReadOptions): boolean {
+  const sum = (key: 'bytes' | 'documents'): number =>
+    files.reduce((total, file) => total + (isRecords({ file }) ? file[key] : 0), 0);
+  return sum('bytes') <= maxIndexedBytes && sum('documents') <= MAX_INDEXED_RECORDS;
+}
+
+/** The text files as they are, followed by the records of all files in the order of their content's hash. */
+function inContentOrder(parts: readonly FilePart[], share: number, rule: SplitRule): Corpus {
+  const files = parts.map(({ file }) => file);
+  const texts = parts.filter((part) => !isRecords(part));
+  const records = parts.filter(isRecords);
+  const recordBytes = records.reduce((sum, { file }) => sum + file.bytes, 0);
+  let opened: { readonly index: RecordIndex; readonly split: Split } | undefined;
+  function* documents(held: boolean, shard: number, shards: number): Generator<Document> {
+    if (opened === undefined) {
+      const report = new ReadingReport();
+      const index = new RecordIndex(records.map((part) => ({ file: part.file, read: lineReader(part, report) })));
+      opened = { index, split: splitByContent(index.keys, { share, rule }) };
+    }
+    const { training, validation } = opened.split;
+    if (share === 0 || validation.length > 0)
+      return yield* opened.index.documents(held ? validation : shardOfRows(training, shard, shards));
+    const heldOut = { kind: 'lines', first: 0, of: training.length, share, whole: false } as const;
+    let place = Math.floor((training.length * shard) / shards);
+    for (const document of opened.index.documents(shardOfRows(training, shard, shards)))
+      yield* endOrRest(document, heldOut, place++, held);
+  }
+  const passages = (ofTexts: Passages, held: boolean, shard = 0, shards = 1): Passages => ({
+    bytes: ofTexts.bytes + Math.ceil((recordBytes * (held ? share : 1 - share)) / shards),
     files,
-    training: passagesOf(parts, false, 0, total),
-    validation: passagesOf(parts, true, 0, Number.MAX_SAFE_INTEGER),
-    shard,
+    *documents() {
+      yield* ofTexts.documents();
+      yield* documents(held, shard, shards);
+    },
+  });
+  const shard = (index: number, count: number): Passages =>
+    passages(sectionOf(texts, index, count), false, index, count);
+  const validation = passages(passagesOf(texts, true, 0, Number.MAX_SAFE_INTEGER), true);
+  return { files, training: shard(0, 1), validation, shard, section: shard };
+}
+
+/** Part `index` of `count` of the training text, contiguous in the files. */
+function sectionOf(parts: readonly FilePart[], index: number, count: number): Passages {
+  const total = parts.reduce((sum, part) => sum + lengthOf(part, false), 0);
+  return passagesOf(parts, false, Math.floor((total * index) / count), Math.floor((total * (index + 1)) / count));
+}
+
+/** A section of the text files, and one record, at a random place, of every `count` consecutive ones. */
+function dealtShard(parts: readonly FilePart[], index: number, count: number): Passages {
+  const texts = sectionOf(
+    parts.filter((part) => !isRecords(part)),
+    index,
+    count,
+  );
+  let dealt = { round: -1, place: 0 };
+  const isOwn = (record: number): boolean => {
+    const round = Math.floor(record / count);
+    if (dealt.round !== round) dealt = { round, place: permutation(count, round)(index) };
+    return record % count === dealt.place;
+  };
+  const own = parts.filter(isRecords).map((part) => ({ ...part, isOwn }));
+  const records = passagesOf(own, false, 0, Number.MAX_SAFE_INTEGER);
+  return {
+    bytes: texts.bytes + Math.ceil(records.bytes / count),
+    files: parts.map(({ file }) => file),
+    *documents() {
+      yield* texts.documents();
+      yield* records.documents();
+    },
   };
 }
 
@@ -97,6 +186,9 @@ export function openFiles(
 export function openWhole(places: readonly (string | TextFile)[], field?: string, options: ReadOptions = {}): Passages {
   const parts = places.map((place) => wholePart(inspect(place, field, options), field, options));
   requireText(parts);
+  const files = parts.map(({ file }) => file);
+  if (options.split !== undefined && isIndexable(files, options))
+    return inContentOrder(parts, 0, options.split).training;
   return passagesOf(parts, false, 0, Number.MAX_SAFE_INTEGER);
 }
 
@@ -197,6 +289,8 @@ interface FilePart {
   readonly field: string | undefined;
   readonly options: ReadOptions;
   readonly heldOut: HeldOut;
+  /** Selects records by their index among those of all files. Default: all. */
+  readonly isOwn?: (record: number) => boolean;
 }
 
 /** The byte range of a file that may contain training or held-out documents. */
@@ -263,15 +357,11 @@ function* readText(file: CorpusFile, begin: number, end: number): Generator<Docu
   }
 }
 
-function* readLines(
-  { file, field, options, heldOut }: FilePart,
-  held: boolean,
-  begin: number,
-  end: number,
-  report: ReadingReport,
-): Generator<Document> {
+/** Parses a line, given with its number. */
+function lineReader({ file, field, options }: FilePart, report: ReadingReport) {
   const recordOptions = { ...options, report };
-  const read = (line: string, number: number): Document | undefined => {
+  return (line: string, number: number): Document | undefined => {
+    if (!FILLED.test(line)) return undefined;
     if (options.version === 1) return documentOfV1(line, `${file.name}:${number}`, field);
     const tab = file.hasPlaces === true ? line.indexOf('\t') : -1;
     return documentOf(
@@ -281,6 +371,17 @@ function* readLines(
       recordOptions,
     );
   };
+}
+
+function* readLines(
+  part: FilePart,
+  held: boolean,
+  begin: number,
+  end: number,
+  report: ReadingReport,
+): Generator<Document> {
+  const { file, heldOut, isOwn } = part;
+  const read = lineReader(part, report);
   const before = begin === 0 ? { lines: 0, filled: 0 } : countLines(file, begin);
   let [number, index] = [before.lines, before.filled];
   for (const { text } of readPieces(file, begin, end, 'whole lines')) {
@@ -294,6 +395,7 @@ function* readLines(
       const isWhole = heldOut.kind !== 'lines' || heldOut.whole;
       const place = index++;
       if (isWhole && isLineHeldOut(heldOut, place) !== held) continue;
+      if (heldOut.kind === 'lines' && isOwn?.(heldOut.first + place) === false) continue;
       const document = read(line, number);
       if (document === undefined) continue;
       yield* isWhole ? [document] : endOrRest(document, heldOut, place, held);

@@ -65,7 +65,7 @@ export function* readPieces(
   begin: number,
   end: number,
   lines: 'whole lines' | 'anywhere',
-): Generator<{ readonly text: string; readonly last: boolean }> {
+): Generator<{ readonly text: string; readonly last: boolean; readonly end: number }> {
   const decoder = new TextDecoder('utf-8', { fatal: true });
   for (let at = begin; at < end; ) {
     const reach = at + PIECE_BYTES;
@@ -78,7 +78,7 @@ export function* readPieces(
       throw notUtf8(text, encodingOf(bytes, false) ?? 'binary data', at);
     }
     at = next;
-    yield { text: piece, last: at >= end };
+    yield { text: piece, last: at >= end, end: at };
   }
 }
 
@@ -133,18 +133,27 @@ export function countLines(text: TextFile, end: number): { readonly lines: numbe
 }
 
 /** @throws HelioError HELIO-1003 when the file cannot be read */
-export function readBytes({ file, name }: TextFile, begin: number, end: number): Uint8Array {
+export const readBytes = (text: TextFile, begin: number, end: number): Uint8Array =>
+  readRanges(text, [{ begin, end }])[0]!;
+
+/** Like {@link readBytes} for several ranges, opening the file once. */
+export function readRanges(
+  { file, name }: TextFile,
+  ranges: readonly { readonly begin: number; readonly end: number }[],
+): readonly Uint8Array[] {
   let descriptor: number | undefined;
   try {
     descriptor = openSync(file, 'r');
-    const bytes = new Uint8Array(end - begin);
-    let filled = 0;
-    while (filled < bytes.length) {
-      const got = readSync(descriptor, bytes, filled, bytes.length - filled, begin + filled);
-      if (got === 0) break;
-      filled += got;
-    }
-    return bytes.subarray(0, filled);
+    return ranges.map(({ begin, end }) => {
+      const bytes = new Uint8Array(end - begin);
+      let filled = 0;
+      while (filled < bytes.length) {
+        const got = readSync(descriptor!, bytes, filled, bytes.length - filled, begin + filled);
+        if (got === 0) break;
+        filled += got;
+      }
+      return bytes.subarray(0, filled);
+    });
   } catch (error) {
     const code = (error as NodeJS.ErrnoException).code ?? 'unknown error';
     throw new HelioError(

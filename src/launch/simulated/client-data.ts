@@ -1,14 +1,13 @@
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { BatchList } from '../../data/batches.ts';
-import { type ExampleSet, exampleEvaluationBatches, rowsOfSet, splitExamples } from '../../data/examples.ts';
+import { type ExampleSet, exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
 import { encodeTargets } from '../../data/tables/encode-rows.ts';
 import { labelKey, labelText } from '../../data/tables/labels.ts';
 import { listed, openTable, requireColumn } from '../../data/tables/table-parts.ts';
 import type { TokenizedText } from '../../data/text/tokenized-text.ts';
-import { openRunExamples, openRunText } from '../../data-loading/run-data.ts';
+import { type ExampleSubset, openRunExamples, openRunText } from '../../data-loading/run-data.ts';
 import { exampleBatches, heldOutBatches, textBatches } from '../../island/node/data/island-data.ts';
-import { heldOutShare } from '../../protocol/run-file/job.ts';
 import type { BuiltinRun } from '../../run/prepare/prepare-run.ts';
 import type { LearningContext } from '../../simulate/learning/learner.ts';
 import { partitionRows as deal, type Partitioning } from '../../simulate/learning/partition.ts';
@@ -54,7 +53,10 @@ export async function clientData(
   const heldOut = (batch: number): BatchList =>
     exampleEvaluationBatches(rowsOfSet(set), held, batch, job.evaluation.tokens);
   const own = heldOut(job.batch / job.inner.microBatches);
-  const partitions = dealing === undefined ? undefined : await partitionRows(dealing, { job, preparation }, files, set);
+  const partitions =
+    dealing === undefined
+      ? undefined
+      : await partitionRows(dealing, { job, preparation }, files, examples.training({ index: 0, count: 1 }));
   const dataOf: LearningContext['dataOf'] = (index, seed) => {
     const some = partitions === undefined ? examples.training({ index, count }) : { set, rows: partitions[index]! };
     return { ...exampleBatches(job, some, seed), heldOut: own };
@@ -66,10 +68,9 @@ async function partitionRows(
   dealing: Partitioning,
   run: Pick<BuiltinRun, 'job' | 'preparation'>,
   files: readonly string[],
-  set: ExampleSet,
+  { set, rows: training }: ExampleSubset,
 ) {
   const { job, preparation } = run;
-  const { training } = splitExamples(set.count, heldOutShare(job));
   const groupOf = dealing.kind === 'by' ? await valuesOf(dealing.column, preparation, files) : labelsOf(dealing, set);
   return deal(dealing, training, groupOf, job.islands, job.seed);
 }

@@ -1,16 +1,9 @@
-import {
-  checkExamples,
-  type ExampleSet,
-  measureScaling,
-  measureTargets,
-  type Scaling,
-  splitExamples,
-} from '../../data/examples.ts';
+import { checkExamples, type ExampleSet, measureScaling, measureTargets, type Scaling } from '../../data/examples.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { readExamples } from '../../data-loading/job-data.ts';
-import type { Preparation } from '../../data-loading/preparation.ts';
-import { heldOutShare, holdsOutOwn } from '../../protocol/run-file/job.ts';
+import { type Preparation, splitRuleFor } from '../../data-loading/preparation.ts';
+import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { DataSummary } from './data-summary.ts';
 
@@ -23,8 +16,9 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     listing,
     notices = [],
     readings,
+    training,
+    validation,
   } = await readExamples(job, trustedFiles(job, folder), given);
-  const { training, validation } = splitExamples(set.count, heldOutShare(job));
   checkExamples(training, 'The training part');
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
   if (!holdsOutOwn(job)) checkExamples(validation, 'The held-out part');
@@ -33,7 +27,8 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);
   const scaling = known?.scaling ?? measureScaling(set, training, groups);
   const outputs = known?.outputs ?? set.outputs;
-  const common = { scaling, shape: set.shape, outputs };
+  const split = given === undefined ? splitRuleFor(job) : given.split;
+  const common = { scaling, shape: set.shape, outputs, ...(split && { split }) };
   const preparation: Preparation =
     layout === undefined
       ? { kind: 'images', ...common, ...(format && { format }), ...(listing && { listing }) }

@@ -8,9 +8,15 @@ import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts'
 import { targetsIn } from '../../data/token-stream.ts';
 import { type Tokenizer, withEndOfText } from '../../data/tokenizer.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
-import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
+import { cachedShareOf, streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import { checkText, isPacked, openJobCorpus, textNotices } from '../../data-loading/job-data.ts';
-import { type Preparation, readOptionsOf, type TextPreparation, tokenizerOf } from '../../data-loading/preparation.ts';
+import {
+  type Preparation,
+  runReadOptions,
+  splitRuleFor,
+  type TextPreparation,
+  tokenizerOf,
+} from '../../data-loading/preparation.ts';
 import { filesBeside } from '../../ml/models/tokenizer-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -37,7 +43,12 @@ export async function prepareText(
   const files = trustedFiles(job, folder);
   const existing = given?.kind === 'text' ? given : namedTokenizer(job, folder);
   const loaded = existing && tokenizerOf(existing);
-  const options = readOptionsOf(isNew ? TEXT_READER_VERSION : existing?.reader, loaded);
+  // A stream holds out rows by their position in its row groups (`hub/dataset-rows.ts`), and shuffles the others.
+  const rule = isNew ? (streamedDatasetOf(job) === undefined ? splitRuleFor(job) : undefined) : existing?.split;
+  const options = runReadOptions(
+    { reader: isNew ? TEXT_READER_VERSION : (existing?.reader ?? 1), ...(rule && { split: rule }) },
+    loaded,
+  );
   const corpus = await openJobCorpus(job, files, options);
   const notices = isNew ? textNotices(job, corpus, options) : [];
   const made = existing ?? trainTokenizer(job, corpus.training);
@@ -46,7 +57,8 @@ export async function prepareText(
   const reader = isNew ? readerVersionFor(corpus.files, field, options, tokenizer) : existing?.reader;
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
-  const { reader: _, ...preparation } = { ...made, ...beside };
+  const split = corpus.files.some(({ kind }) => kind === 'lines') ? rule : undefined;
+  const { reader: _, split: _ofBase, ...preparation } = { ...made, ...beside };
   const survey = (): RecordSurvey => surveyRecords(tokenizer, corpus, cachedShareOf(job));
   const records = hasRecords(job, corpus) ? survey() : undefined;
   const settled = settle(records);
@@ -57,7 +69,12 @@ export async function prepareText(
   checkText(summary.training, settled, 'The training text');
   checkText(summary.heldOut, settled, 'The held-out text');
   return {
-    preparation: { ...preparation, endOfText: tokenizer.endOfText, ...(reader === undefined ? {} : { reader }) },
+    preparation: {
+      ...preparation,
+      endOfText: tokenizer.endOfText,
+      ...(reader === undefined ? {} : { reader }),
+      ...(split && { split }),
+    },
     sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
     ...summary,
     records,

@@ -56,7 +56,7 @@ export function surveyRecords(
     arePairs ??= document.rejected !== undefined;
     checkPairing(document, arePairs);
   };
-  const sample = sampleRecords(corpus.training, check, corpus.shard).map((r) => ({ ...r, weight: r.weight / share }));
+  const sample = sampleRecords(corpus.training, check, corpus.section).map((r) => ({ ...r, weight: r.weight / share }));
   const heldOutSample = corpus.validation === undefined ? [] : sampleRecords(corpus.validation, check);
   const training = measure(tokenizer, sample);
   const heldOut = measure(tokenizer, heldOutSample);

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fetchModel, modelChain, openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
-import type { Preparation } from '../../data-loading/preparation.ts';
+import type { Preparation, TextPreparation } from '../../data-loading/preparation.ts';
 import { placeOfModel } from '../../hub/model.ts';
 import { jobModelOf } from '../../island/core/layout.ts';
 import {
@@ -80,13 +80,15 @@ export function folderPreparation(folder: string): Preparation {
   return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...storedReaderVersion(folder) };
 }
 
-/** The text reader version that the run started with. Version 1 runs did not record it. */
-export function storedReaderVersion(folder: string): { readonly reader?: number } {
+type Reading = Pick<TextPreparation, 'reader' | 'split'>;
+
+/** The text reader version and the split rule that the run started with. Version 1 runs recorded neither. */
+export function storedReaderVersion(folder: string): Reading {
   const file = path.join(folder, 'preparation.json');
   if (!existsSync(file)) return {};
   try {
-    const { reader } = JSON.parse(readFileSync(file, 'utf8')) as { readonly reader?: number };
-    return reader === undefined ? {} : { reader };
+    const { reader, split } = JSON.parse(readFileSync(file, 'utf8')) as Reading;
+    return { ...(reader === undefined ? {} : { reader }), ...(split && { split }) };
   } catch (error) {
     throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a backup.', { cause: error });
   }

@@ -1,0 +1,75 @@
+/** Random access to the records of JSON Lines files, so that they can be read in an order other than the files'. */
+import { RowHashes } from '../row-order.ts';
+import type { Document } from './document.ts';
+import { readPieces, readRanges, type TextFile } from './text-file.ts';
+
+export interface RecordFile {
+  readonly file: TextFile & { readonly bytes: number; readonly documents: number };
+  /** Parses the line with this number, from 1. Undefined for a blank line or a record that is left out. */
+  read(line: string, number: number): Document | undefined;
+}
+
+/** Records are fetched in groups, so that a file is opened once for many of them. */
+const GROUP = { records: 4_096, bytes: 2 ** 22 };
+
+/** What a record contributes to training, without its place in the files. */
+const contentOf = (document: Document): string =>
+  JSON.stringify(document, (key, value: unknown) =>
+    key === 'source' ? undefined : typeof value === 'bigint' ? String(value) : value,
+  );
+
+/** Takes 24 bytes of memory for each record, and holds none of their text. */
+export class RecordIndex {
+  /** The hash of each record's content. */
+  readonly keys: Float64Array;
+  readonly #files: readonly RecordFile[];
+  /** For each record: its file, its line number, and the offsets of its first byte and after its last. */
+  readonly #places: Uint32Array;
+
+  /** Parses all records once. Each file must be smaller than 4 GiB. */
+  constructor(files: readonly RecordFile[]) {
+    const lines = files.reduce((sum, { file }) => sum + file.documents, 0);
+    const hashes = new RowHashes(lines);
+    this.#files = files;
+    this.#places = new Uint32Array(4 * lines);
+    let count = 0;
+    for (const [index, { file, read }] of files.entries()) {
+      let number = 0;
+      for (const { text, end: pieceEnd } of readPieces(file, 0, file.bytes, 'whole lines')) {
+        // Counted from the end, because decoding drops a byte order mark.
+        let begin = pieceEnd - Buffer.byteLength(text);
+        for (const line of text.replace(/\n$/, '').split('\n')) {
+          const end = begin + Buffer.byteLength(line);
+          const document = read(line, ++number);
+          if (document !== undefined) {
+            this.#places.set([index, number, begin, end], 4 * count);
+            hashes.addText(count++, contentOf(document));
+          }
+          begin = end + 1;
+        }
+      }
+    }
+    this.keys = hashes.keys().subarray(0, count);
+  }
+
+  *documents(records: Uint32Array): Generator<Document> {
+    for (let next = 0; next < records.length; ) {
+      const group: { file: number; number: number; begin: number; end: number }[] = [];
+      for (let bytes = 0; next < records.length && group.length < GROUP.records && bytes < GROUP.bytes; next++) {
+        const [file, number, begin, end] = this.#places.subarray(4 * records[next]!, 4 * records[next]! + 4);
+        group.push({ file: file!, number: number!, begin: begin!, end: end! });
+        bytes += end! - begin!;
+      }
+      const lines = new Map(
+        [...Map.groupBy(group, ({ file }) => file)].map(([file, ranges]) => [
+          file,
+          readRanges(this.#files[file]!.file, ranges).values(),
+        ]),
+      );
+      for (const { file, number } of group) {
+        const document = this.#files[file]!.read(Buffer.from(lines.get(file)!.next().value!).toString(), number);
+        if (document !== undefined) yield document;
+      }
+    }
+  }
+}

@@ -1,0 +1,235 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import fc from 'fast-check';
+import { afterAll, describe, expect, it } from 'vitest';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { offerForSplitRule, requireSplitRule } from '../../src/coordinator/server/split-readers.ts';
+import { rowsOfSet, shardOfRows } from '../../src/data/examples.ts';
+import { keysOfTexts, splitByContent } from '../../src/data/row-order.ts';
+import { openFiles, openWhole, type Passages } from '../../src/data/text/corpus.ts';
+import { trustedFiles } from '../../src/data-loading/data-files.ts';
+import { type Preparation, tokenizerOf } from '../../src/data-loading/preparation.ts';
+import { type ExampleSubset, openOwnExamples, openRunExamples, openRunText } from '../../src/data-loading/run-data.ts';
+import type { DataOffer } from '../../src/protocol/delivery.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import { openRlTask } from '../../src/rl/task.ts';
+import { prepareData } from '../../src/run/data/prepare-data.ts';
+import { seededRandom } from '../../src/util/random.ts';
+
+/** The same rows in any order give the same preparation, validation split and shards. */
+
+const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-row-order-'));
+afterAll(() => rmSync(home, { recursive: true, force: true }));
+
+const SHARDS = [0, 1, 2].map((index) => ({ index, count: 3 }));
+const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
+const jobOf = (file: object): Job => resolveJob(parseRunFile(JSON.stringify(file), 'run.yaml'), 'run');
+
+function folderWith(files: Readonly<Record<string, string | Uint8Array>>): string {
+  const folder = mkdtempSync(path.join(home, 'data-'));
+  for (const [name, content] of Object.entries(files)) writeFileSync(path.join(folder, name), content);
+  return folder;
+}
+
+/** Checks that `resultOf` is the same for the rows as given, sorted, reversed and in random orders. */
+async function expectOrderFree<T>(rows: readonly T[], resultOf: (rows: readonly T[]) => Promise<unknown>) {
+  const expected = JSON.stringify(await resultOf(rows));
+  const sorted = rows.toSorted((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1));
+  await fc.assert(
+    fc.asyncProperty(fc.shuffledSubarray([...rows], { minLength: rows.length }), async (permuted) => {
+      expect(JSON.stringify(await resultOf(permuted))).toBe(expected);
+    }),
+    { numRuns: 5, examples: [[sorted], [sorted.toReversed()]], endOnFailure: true },
+  );
+}
+
+function contentOf({ set, rows }: ExampleSubset): number[][] {
+  const { features, targets } = rowsOfSet(set);
+  return Array.from(rows, (row) => [...Array.from(targets(row)), ...Array.from(features(row))]);
+}
+
+async function examplesOf(job: Job, folder: string, given?: Preparation) {
+  const { preparation } = await prepareData(job, folder, given);
+  if (preparation.kind === 'text') throw new Error('expected examples');
+  const files = trustedFiles(job, folder);
+  const run = await openRunExamples(job, preparation, files);
+  return {
+    preparation,
+    heldOut: contentOf(run.heldOut()),
+    shards: SHARDS.map((shard) => contentOf(run.training(shard))),
+    own: contentOf(await openOwnExamples(job, preparation, files)),
+  };
+}
+
+describe('a table', () => {
+  const random = seededRandom(1);
+  // More rows than type inference samples, with gaps, spelling variants, stray words and repeated rows.
+  const rows = range(1200).map((i) => [
+    i % 10 === 0 ? 'ill' : 'well',
+    i % 17 === 0 ? '' : String(random.integer(40) / 8),
+    ['north', 'North', 'south', 'west'][random.integer(4)]!,
+    i % 2 === 0 ? String(random.integer(3)) : ['low', 'high'][random.integer(2)]!,
+    String(random.integer(30) / 4),
+  ]);
+  const folderOf = (some: readonly (readonly string[])[]): string =>
+    folderWith({ 'a.csv': ['outcome,dose,ward,level,days', ...some.map((row) => row.join(','))].join('\n') });
+  const data = { table: 'a.csv', target: 'outcome' };
+  const classification = jobOf({ data });
+  const dpSgd = jobOf({ data: { ...data, private: true }, inner: { differentialPrivacy: { epsilon: 4 } } });
+
+  it.each([
+    ['classification', classification],
+    ['regression', jobOf({ data: { ...data, target: 'days' }, model: { task: 'regression' } })],
+    ["a site's holdout under DP-SGD", dpSgd],
+  ])('gives the same result in any row order: %s', (_, job) =>
+    expectOrderFree(rows, (some) => examplesOf(job, folderOf(some))),
+  );
+
+  it('recognizes IDs in any row order', () =>
+    expectOrderFree(
+      range(60).map((i) => `${50_000 + 7 * i},${i % 3},${i % 2}`),
+      async (some) => {
+        const folder = folderWith({ 'a.csv': ['chart,dose,outcome', ...some].join('\n') });
+        const { readings } = await prepareData(classification, folder);
+        expect(readings![0]).toMatchObject({ role: 'ignored', description: 'IDs' });
+        return readings;
+      },
+    ));
+
+  it('gives the validation split and each shard its share of a rare class', async () => {
+    // Every tenth row is ill, so a split by position would hold out none of them.
+    const { heldOut, shards } = await examplesOf(classification, folderOf(rows));
+    const counts = (part: number[][]) => [part.length, part.filter(([label]) => label === 0).length];
+    expect([heldOut, ...shards].map(counts)).toEqual([[120, 12], ...SHARDS.map(() => [360, 36])]);
+  });
+
+  it('keeps the split by position in a run that recorded no rule', async () => {
+    const folder = folderOf(rows);
+    const { split: _, ...older } = (await prepareData(classification, folder)).preparation;
+    const { preparation, heldOut, own } = await examplesOf(classification, folder, older);
+    expect(preparation).not.toHaveProperty('split');
+    expect(own.map(([label]) => label)).toEqual(rows.map(([outcome]) => (outcome === 'ill' ? 0 : 1)));
+    expect(heldOut).toEqual(own.filter((_, i) => i % 10 === 9));
+  });
+
+  it('records the independent rule for DP-SGD', async () => {
+    expect((await prepareData(dpSgd, folderOf(rows))).preparation.split).toBe('independent');
+  });
+});
+
+it('images give the same result in any order', async () => {
+  const random = seededRandom(2);
+  const images = range(90).map((i) => [i % 3, ...range(16).map(() => random.integer(256))]);
+  const job = jobOf({ data: { images: 'images.idx', labels: 'labels.idx' }, model: { architecture: 'mlp' } });
+  const idx = (sizes: readonly number[], values: readonly number[]): Uint8Array =>
+    Uint8Array.from([0, 0, 8, sizes.length, ...sizes.flatMap((size) => [0, 0, 0, size]), ...values]);
+  await expectOrderFree(images, (some) => {
+    const [labels, pixels] = [some.map(([label]) => label!), some.flatMap((image) => image.slice(1))];
+    return examplesOf(job, folderWith({ 'images.idx': idx([90, 4, 4], pixels), 'labels.idx': idx([90], labels) }));
+  });
+});
+
+describe('records', () => {
+  const linesOf = (records: readonly object[]): string => records.map((record) => JSON.stringify(record)).join('\n');
+  const turns = (i: number) => [
+    { role: 'user', content: `Größe ${i}?` },
+    { role: 'assistant', content: `${i % 7}` },
+  ];
+  const textsOf = (passages: Passages): string[] => Array.from(passages.documents(), ({ text }) => text);
+
+  it.each<[string, (i: number) => object, object]>([
+    ['texts', (i) => ({ text: `Größe ${i % 50} is a text of a few words.` }), {}],
+    ['completions', (i) => ({ prompt: `Question ${i}:`, completion: ` answer ${i % 7}` }), {}],
+    ['preference pairs', (i) => ({ prompt: `Question ${i % 30}:`, chosen: ' yes', rejected: ` no ${i}` }), { dpo: {} }],
+  ])('give the same tokens in any order, across files: %s', (_, recordOf, more) => {
+    const job = jobOf({ data: { paths: ['a.jsonl', 'b.jsonl'], packing: false }, context: 32, ...more });
+    return expectOrderFree(range(60).map(recordOf), async (some) => {
+      const folder = folderWith({ 'a.jsonl': linesOf(some.slice(0, 25)), 'b.jsonl': JSON.stringify(some.slice(25)) });
+      const { preparation } = await prepareData(job, folder);
+      if (preparation.kind !== 'text') throw new Error('expected text');
+      const text = await openRunText(job, preparation, trustedFiles(job, folder), { cache: folder, onProgress() {} });
+      const parts = [text.heldOut(), ...SHARDS.map((shard) => text.training(shard))];
+      expect(parts.map(({ documents }) => documents.length / (job.dpo ? 2 : 1))).toEqual([6, 18, 18, 18]);
+      return [preparation, parts.map(({ tokens }) => [...tokens.read(0, tokens.length)])];
+    });
+  });
+
+  it("give the same conversations in any order, also as a site's own data", () =>
+    expectOrderFree(
+      range(40).map((i) => ({ messages: turns(i) })),
+      async (some) => {
+        const files = [path.join(folderWith({ 'a.jsonl': `\ufeff${linesOf(some)}\r\n\r\n` }), 'a.jsonl')];
+        const options = { split: 'stratified', hasChatTemplate: true } as const;
+        const { validation, shard } = openFiles(files, 0.1, undefined, options);
+        const parts = [validation, ...SHARDS.map(({ index }) => shard(index, 3))].map(textsOf);
+        const own = textsOf(openWhole(files, undefined, options));
+        expect(new Set(own).size).toBe(40);
+        expect(parts.flat().sort()).toEqual(own.toSorted());
+        return [parts, own];
+      },
+    ));
+
+  it.each([
+    ['sorted', (i: number) => i < 1000],
+    ['periodic', (i: number) => i % 3 === 0],
+  ])('that are too many to index give equally mixed shards when %s', (_, isMarked) => {
+    const records = range(3000).map((i) => ({ text: `${isMarked(i) ? 'marked' : 'plain'} ${i}` }));
+    const files = [path.join(folderWith({ 'a.jsonl': linesOf(records) }), 'a.jsonl')];
+    const { validation, shard } = openFiles(files, 0.1, undefined, { split: 'stratified', maxIndexedBytes: 0 });
+    const parts = [validation, ...SHARDS.map(({ index }) => shard(index, 3))].map(textsOf);
+    expect(parts.flat().sort()).toEqual(records.map(({ text }) => text).sort());
+    // Three standard deviations of a share of 1/3 among 900 records are 0.047.
+    for (const part of parts)
+      expect(Math.abs(part.filter((text) => text.startsWith('marked')).length / part.length - 1 / 3)).toBeLessThan(
+        0.047,
+      );
+  });
+
+  it('give the same RL prompts in any order', () => {
+    const job = jobOf({ data: 'a.jsonl', context: 64, rl: { reward: { kind: 'numeric' }, maxTokens: 8 } });
+    const prompts = range(40).map((i) => ({ prompt: `${i} + 1 =`, answer: String(i + 1) }));
+    return expectOrderFree(prompts, async (some) => {
+      const dataFolder = folderWith({ 'a.jsonl': linesOf(some) });
+      const { preparation } = await prepareData(job, dataFolder);
+      if (preparation.kind !== 'text') throw new Error('expected text');
+      const task = (await openRlTask({ job, dataFolder, preparation, tokenizer: tokenizerOf(preparation) }, () => {}))!;
+      await task.close();
+      return [task.heldOut.map(({ text }) => text), range(50).map((position) => task.trainingPrompt(position)!.text)];
+    });
+  });
+});
+
+describe('the split rules', () => {
+  const keysOf = (values: readonly number[]): Float64Array => keysOfTexts(values.length, (i) => String(values[i]));
+
+  it('stay as they are, because a resumed run derives its split again', () => {
+    const keys = keysOf(range(30));
+    const { validation, training } = splitByContent(keys, { share: 0.2, rule: 'stratified' }, (row) => row % 2);
+    expect([validation, shardOfRows(training, 0, 4)].join(' ')).toMatchInlineSnapshot();
+    expect(splitByContent(keys, { share: 0.2, rule: 'independent' }).validation.join()).toMatchInlineSnapshot();
+  });
+
+  it('for DP-SGD change the training set by at most one row when a row is added', () => {
+    const trained = (values: readonly number[]): number[] =>
+      Array.from(splitByContent(keysOf(values), { share: 0.1, rule: 'independent' }).training, (row) => values[row]!);
+    fc.assert(
+      fc.property(fc.array(fc.nat(60), { minLength: 3, maxLength: 200, size: 'max' }), (values) => {
+        const [smaller, larger] = [trained(values.slice(1)), trained(values)];
+        const copies = (some: number[], value: number): number => some.filter((each) => each === value).length;
+        const changes = range(61).map((value) => Math.abs(copies(larger, value) - copies(smaller, value)));
+        expect(changes.reduce((a, b) => a + b)).toBeLessThanOrEqual(1);
+      }),
+    );
+  });
+
+  it('are not left to an older island, which would split by position', () => {
+    const run = { job: jobOf({ data: 'a.jsonl' }), preparation: '{"kind":"text","split":"stratified"}' };
+    const offer = { kind: 'delivered', files: [] } as unknown as DataOffer;
+    expect(offerForSplitRule(offer, run, [])).toEqual({ kind: 'delivered' });
+    expect(offerForSplitRule(offer, run, ['content-split'])).toBe(offer);
+    expect(offerForSplitRule(offer, { ...run, preparation: '{"kind":"text"}' }, [])).toBe(offer);
+    expect(() => requireSplitRule(run, ['files'])).toThrow(/would split the run's files differently/);
+    expect(() => requireSplitRule(run, [])).not.toThrow();
+  });
+});

@@ -206,8 +206,8 @@ describe('the split rules', () => {
   it('stay as they are, because a resumed run derives its split again', () => {
     const keys = keysOf(range(30));
     const { validation, training } = splitByContent(keys, { share: 0.2, rule: 'stratified' }, (row) => row % 2);
-    expect([validation, shardOfRows(training, 0, 4)].join(' ')).toMatchInlineSnapshot();
-    expect(splitByContent(keys, { share: 0.2, rule: 'independent' }).validation.join()).toMatchInlineSnapshot();
+    expect([validation, shardOfRows(training, 0, 4)].join(' ')).toMatchInlineSnapshot(`"16,7,10,29,8,5 28,9,0,19,6,17"`);
+    expect(splitByContent(keys, { share: 0.2, rule: 'independent' }).validation.join()).toMatchInlineSnapshot(`"9,28,0,6,22,19"`);
   });
 
   it('for DP-SGD change the training set by at most one row when a row is added', () => {

@@ -34,11 +34,19 @@ function folderWith(files: Readonly<Record<string, string | Uint8Array>>): strin
 
 /** Checks that `resultOf` is the same for the rows as given, sorted, reversed and in random orders. */
 async function expectOrderFree<T>(rows: readonly T[], resultOf: (rows: readonly T[]) => Promise<unknown>) {
-  const expected = JSON.stringify(await resultOf(rows));
+  // Lines keep the difference of a failure short.
+  const linesOf = async (some: readonly T[]): Promise<string[]> =>
+    JSON.stringify(await resultOf(some), null, 1).split('\n');
+  const expected = await linesOf(rows);
   const sorted = rows.toSorted((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1));
   await fc.assert(
     fc.asyncProperty(fc.shuffledSubarray([...rows], { minLength: rows.length }), async (permuted) => {
-      expect(JSON.stringify(await resultOf(permuted))).toBe(expected);
+      const lines = await linesOf(permuted);
+      const from = Math.max(0, expected.findIndex((line, i) => line !== lines[i]) - 5);
+      expect([lines.length, ...lines.slice(from, from + 10)]).toEqual([
+        expected.length,
+        ...expected.slice(from, from + 10),
+      ]);
     }),
     { numRuns: 5, examples: [[sorted], [sorted.toReversed()]], endOnFailure: true },
   );
@@ -74,7 +82,7 @@ describe('a table', () => {
   ]);
   const folderOf = (some: readonly (readonly string[])[]): string =>
     folderWith({ 'a.csv': ['outcome,dose,ward,level,days', ...some.map((row) => row.join(','))].join('\n') });
-  const data = { table: 'a.csv', target: 'outcome' };
+  const data = { table: 'a.csv', target: 'outcome', heldOut: 0.1 };
   const classification = jobOf({ data });
   const dpSgd = jobOf({ data: { ...data, private: true }, inner: { differentialPrivacy: { epsilon: 4 } } });
 
@@ -141,9 +149,13 @@ describe('records', () => {
   it.each<[string, (i: number) => object, object]>([
     ['texts', (i) => ({ text: `Größe ${i % 50} is a text of a few words.` }), {}],
     ['completions', (i) => ({ prompt: `Question ${i}:`, completion: ` answer ${i % 7}` }), {}],
-    ['preference pairs', (i) => ({ prompt: `Question ${i % 30}:`, chosen: ' yes', rejected: ` no ${i}` }), { dpo: {} }],
+    [
+      'preference pairs',
+      (i) => ({ prompt: `Question ${i % 30}:`, chosen: ' yes', rejected: ` no ${i}` }),
+      { dpo: { beta: 0.1 } },
+    ],
   ])('give the same tokens in any order, across files: %s', (_, recordOf, more) => {
-    const job = jobOf({ data: { paths: ['a.jsonl', 'b.jsonl'], packing: false }, context: 32, ...more });
+    const job = { ...jobOf({ data: { paths: ['a.jsonl', 'b.jsonl'], packing: false }, context: 32 }), ...more };
     return expectOrderFree(range(60).map(recordOf), async (some) => {
       const folder = folderWith({ 'a.jsonl': linesOf(some.slice(0, 25)), 'b.jsonl': JSON.stringify(some.slice(25)) });
       const { preparation } = await prepareData(job, folder);
@@ -206,8 +218,12 @@ describe('the split rules', () => {
   it('stay as they are, because a resumed run derives its split again', () => {
     const keys = keysOf(range(30));
     const { validation, training } = splitByContent(keys, { share: 0.2, rule: 'stratified' }, (row) => row % 2);
-    expect([validation, shardOfRows(training, 0, 4)].join(' ')).toMatchInlineSnapshot(`"16,7,10,29,8,5 28,9,0,19,6,17"`);
-    expect(splitByContent(keys, { share: 0.2, rule: 'independent' }).validation.join()).toMatchInlineSnapshot(`"9,28,0,6,22,19"`);
+    expect([validation, shardOfRows(training, 0, 4)].join(' ')).toMatchInlineSnapshot(
+      `"16,7,10,29,8,5 28,9,0,19,6,17"`,
+    );
+    expect(splitByContent(keys, { share: 0.2, rule: 'independent' }).validation.join()).toMatchInlineSnapshot(
+      `"9,28,0,6,22,19"`,
+    );
   });
 
   it('for DP-SGD change the training set by at most one row when a row is added', () => {

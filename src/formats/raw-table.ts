@@ -45,6 +45,8 @@ export interface TableOptions {
   readonly hasHeader?: boolean | undefined;
   /** Memory that the cells may take. `table-file.ts` sets it from the size of the JavaScript heap. */
   readonly memoryBytes?: number | undefined;
+  /** The part of `memoryBytes` that earlier files of the same table take. */
+  readonly heldBytes?: number | undefined;
 }
 
 /** The header and the separator are found from this many records, and about this many cells, at the start. */
@@ -367,13 +369,29 @@ export const columnCells = ({ rows }: Pick<RawTable, 'rows'>, index: number): re
 const BYTES_PER_CELL = 32;
 const BYTES_PER_ROW = 160;
 
-/** @throws HelioError if the table would exhaust the heap, which would end the process without a message */
-export function checkTableMemory(rows: number, cells: number, { source, memoryBytes = Infinity }: TableOptions): void {
-  const megabytes = Math.ceil((rows * BYTES_PER_ROW + cells * BYTES_PER_CELL) / 2 ** 20);
-  if (megabytes * 2 ** 20 <= memoryBytes) return;
+/** Fraction of the heap that cells may use. The rest holds the file's text and the columns being converted. */
+const HEAP_SHARE = 0.6;
+/** The program's own code and data. */
+const PROGRAM_BYTES = 48 * 2 ** 20;
+
+/** The memory that cells may take in a heap of this size. */
+export const cellBudgetOf = (heapBytes: number): number =>
+  HEAP_SHARE * Math.max(heapBytes - PROGRAM_BYTES, heapBytes / 4);
+
+export const tableBytesOf = (rows: number, cells: number): number => rows * BYTES_PER_ROW + cells * BYTES_PER_CELL;
+
+/**
+ * @param copies how many times the parser holds the table at once
+ * @throws HelioError if the table would exhaust the heap, which would end the process without a message
+ */
+export function checkTableMemory(rows: number, cells: number, options: TableOptions, copies = 1): void {
+  const { source, memoryBytes = Infinity, heldBytes = 0 } = options;
+  const bytes = heldBytes + copies * tableBytesOf(rows, cells);
+  if (bytes <= memoryBytes) return;
+  const megabytes = (some: number): number => Math.ceil(some / 2 ** 20);
   throw unreadable(
     source,
-    `its ${counted(rows, 'line')} need about ${megabytes} MiB of memory`,
-    `Use fewer rows or columns, or allow more memory: NODE_OPTIONS=--max-old-space-size=${2 * megabytes}.`,
+    `its ${counted(rows, 'line')}${heldBytes > 0 ? ' and the earlier files' : ''} need about ${megabytes(bytes)} MiB of memory`,
+    `Use fewer rows or columns, or allow more memory: NODE_OPTIONS=--max-old-space-size=${megabytes(2 * bytes + PROGRAM_BYTES)}.`,
   );
 }

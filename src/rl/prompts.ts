@@ -10,12 +10,13 @@ import { PROMPT_FIELDS, type Question, readQuestion } from '../data/text/questio
 import { readRecords, withNumbers } from '../data/text/record-files.ts';
 import { withNestedValues } from '../data/text/table-cells.ts';
 import type { FileRecord } from '../data/text/table-records.ts';
+import { isLabeledTotal, totalRows } from '../formats/totals.ts';
 import type { RewardSettings, RlSettings } from '../protocol/run-file/rl.ts';
 import { HelioError } from '../util/errors.ts';
 import { answerProblem, needsAnswer } from './rewards.ts';
 import { withoutBigInts } from './scorer.ts';
 
-/** Reads prompts with their answers. Nothing is skipped: a record that cannot be used is an error. */
+/** Reads prompts with their answers. A record that cannot be used is an error, except for a table's units and totals. */
 
 export interface Prompt {
   /** The file and line. */
@@ -36,6 +37,8 @@ export interface PromptOptions {
   readonly version?: number;
   /** Whether text prompts are sent as user messages. */
   readonly chat?: boolean;
+  /** Whether a table's totals count as prompts, as they did in runs that began before version 0.4.0. */
+  readonly keepsTotals?: boolean;
   readonly report?: ReadingReport;
   readonly onNotice?: (sentence: string) => void;
 }
@@ -63,14 +66,17 @@ export async function readPrompts(
     const isIndex = settings.reward.kind === 'exact' && new RecordFields(this, '').has(CHOICES);
     return context?.source === String(value) && (isIndex || !isOriginal) ? value : (context?.source ?? value);
   }
+  const columns = [settings.promptField, settings.answerField].filter((name) => name !== undefined);
   const prompts: Prompt[] = [];
   for (const file of files) {
     const {
-      records,
+      records: all,
       delimiter,
       isTable = false,
       notices,
-    } = await readRecords(file, { reviver, keepsBigInts: true, keepsPadding: isBeforeV4(options.version) });
+    } = await readRecords(file, { reviver, columns, keepsBigInts: true, keepsPadding: isBeforeV4(options.version) });
+    const records =
+      isTable && !options.keepsTotals ? dataRows(all, namesOf(settings.promptField, PROMPT_FIELDS), options) : all;
     if (records.length === 0) throw invalid(`${file} has no prompts.`);
     for (const notice of notices) options.onNotice?.(notice);
     const hasCommas = delimiter === ';' && settings.reward.kind === 'numeric';
@@ -82,6 +88,37 @@ export async function readPrompts(
 
 const namesOf = (chosen: string | undefined, usual: readonly string[]): readonly string[] =>
   chosen === undefined ? usual : [chosen];
+
+/** A table's rows without its row of units, repetitions of its header, and totals. Each skipped row is reported. */
+function dataRows(
+  records: readonly FileRecord[],
+  promptNames: readonly string[],
+  { onNotice }: PromptOptions,
+): readonly FileRecord[] {
+  const rows = records.map((record) => ({ record, cells: Object.values(record.fields).map(String) }));
+  const sums = new Set(totalRows(rows));
+  const kindOf = (row: (typeof rows)[number], index: number): string | undefined => {
+    const { record, cells } = row;
+    if (cells.length > 1 && Object.keys(record.fields).every((name, i) => name === cells[i]!.trim()))
+      return 'a repetition of the header';
+    const prompt = String(fieldOf(record, promptNames)?.value ?? '').trim();
+    // A prompt may ask for a total, so it takes a bare label, and either the last place or numbers that add up.
+    const isBare = /^(?:(?:grand |sub-?)?totals?|sum|summe|gesamt(?:summe)?):?$/i.test(prompt);
+    if (
+      (isBare && index > 0 && index === rows.length - 1) ||
+      (sums.has(row) && (prompt === '' || isBare || isLabeledTotal({ cells: [prompt, 0] })))
+    )
+      return 'a row of totals';
+    const isUnit = (cell: string): boolean => /^\s*(?:[[(].{0,20}[)\]]|-*)\s*$/.test(cell);
+    const hasPrompts = prompt === '' && rows[1] !== undefined && fieldOf(rows[1].record, promptNames) !== undefined;
+    return index === 0 && hasPrompts && cells.every(isUnit) ? 'a row of units' : undefined;
+  };
+  return rows.flatMap((row, index) => {
+    const kind = kindOf(row, index);
+    if (kind !== undefined) onNotice?.(`Skipped ${row.record.where}, ${kind}.`);
+    return kind === undefined ? [row.record] : [];
+  });
+}
 
 /**
  * Excel separates with semicolons where the comma is the decimal mark, so 1,500 may mean 1.5. An answer such as 3,5

@@ -55,7 +55,7 @@ async function readSplit({ job, dataFolder: folder, tokenizer, preparation }: Rl
   const options = { version: readerOf(preparation), chat: usesChat(job, tokenizer), report, onNotice };
   const keepsFileOrder = preparation !== undefined && preparation.split === undefined;
   const read = async (files: readonly string[]): Promise<readonly Prompt[]> => {
-    const prompts = await readPrompts(files, rl, options);
+    const prompts = await readPrompts(files, rl, { ...options, keepsTotals: keepsFileOrder });
     return keepsFileOrder ? prompts : inContentOrder(prompts, contentOf);
   };
   const all = await read(trustedFiles(job, folder));

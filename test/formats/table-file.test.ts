@@ -248,3 +248,25 @@ it.each([
 ])('reports whether the rows of %s are reordered', (text, count) => {
   expect(read(text).notices).toEqual(Array(count).fill(expect.stringContaining('sorted by their index')));
 });
+
+it('reads JSON in one line up to the limit for JSON, which is above that for a line', async () => {
+  const row = JSON.stringify({ note: 'x'.repeat(2 ** 20), dose: 1 });
+  const jsonOf = (rows: number): string => file(`${rows}.json`, `[${Array(rows).fill(row).join()}]`);
+  expect((await readTableFile(jsonOf(19), { source })).rows).toHaveLength(19);
+  await expect(readTableFile(jsonOf(33), { source })).rejects.toThrow('it holds more than 32 MiB of JSON');
+});
+
+it('refuses tables that the old generation of a small heap cannot hold', () => {
+  const numbers = Array.from({ length: 20 }, (_, i) => 10.25 + i);
+  const files = [
+    file('heap.csv', `${numbers.join()}\n`.repeat(300_000)),
+    file('heap.json', JSON.stringify(Array(70_000).fill({ ...numbers }))),
+  ];
+  const script = `import { readTableFile } from '${new URL('../../src/formats/table-file.ts', import.meta.url)}';
+    for (const file of process.argv.slice(1))
+      await readTableFile(file, { source: { name: 't', code: 'HELIO-1003' } }).catch((error) => console.log(error.what));`;
+  const flags = ['--max-old-space-size=256', '--input-type=module', '-e'];
+  expect(execFileSync(process.execPath, [...flags, script, ...files]).toString()).toMatch(
+    /its 300,000 lines need about 229 MiB of memory\.\n.*its 70,000 lines need about \d+ MiB of memory/,
+  );
+});

@@ -1,8 +1,15 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { columnFinder } from '../../formats/cells.ts';
 import { type Source, unreadable } from '../../formats/problems.ts';
-import { checkTableSize, columnCells, type RawTable } from '../../formats/raw-table.ts';
-import { readTableFile } from '../../formats/table-file.ts';
+import {
+  checkTableMemory,
+  checkTableSize,
+  columnCells,
+  type RawTable,
+  type TableOptions,
+  tableBytesOf,
+} from '../../formats/raw-table.ts';
+import { readTableFile, tableMemoryBytes } from '../../formats/table-file.ts';
 import { binaryFormatOf } from '../../formats/text-encoding.ts';
 import { HelioError } from '../../util/errors.ts';
 import { parquetRows, parquetShape } from '../parquet.ts';
@@ -30,7 +37,13 @@ export async function openTable(files: readonly string[], expected: readonly str
   let cells = 0;
   for (const file of files) {
     const source = { name: `The table ${file}`, code: 'HELIO-1003' } as const;
-    const part = await (isParquet(file) ? parquetPart(file, source) : spreadsheetPart(file, source, expected));
+    const options = {
+      source,
+      expected,
+      memoryBytes: tableMemoryBytes(),
+      heldBytes: tableBytesOf(rowsIn(parts), cells),
+    };
+    const part = await (isParquet(file) ? parquetPart(file, options) : spreadsheetPart(file, options));
     cells += part.rowCount * part.header.length;
     checkTableSize(part.header.length, cells, source);
     if (part.rowCount > 0) parts.push(part);
@@ -39,8 +52,11 @@ export async function openTable(files: readonly string[], expected: readonly str
   return parts;
 }
 
-async function spreadsheetPart(file: string, source: Source, expected: readonly string[]): Promise<TablePart> {
-  const { rows, preamble: _, isJson, ...table } = await readTableFile(file, { source, expected });
+const rowsIn = (parts: readonly TablePart[]): number => parts.reduce((sum, { rowCount }) => sum + rowCount, 0);
+
+async function spreadsheetPart(file: string, options: TableOptions): Promise<TablePart> {
+  const { source } = options;
+  const { rows, preamble: _, isJson, ...table } = await readTableFile(file, options);
   const find = columnFinder(table.header);
   return {
     ...table,
@@ -68,10 +84,12 @@ function isParquet(file: string): boolean {
   }
 }
 
-async function parquetPart(file: string, source: Source): Promise<TablePart> {
+async function parquetPart(file: string, options: TableOptions): Promise<TablePart> {
+  const { source } = options;
   try {
     const { columns: header, rowCount } = await parquetShape(file);
     checkTableSize(header.length, header.length * rowCount, source);
+    checkTableMemory(rowCount, header.length * rowCount, options);
     const rows = await parquetRows(file, MAX_PARQUET_BYTES);
     const find = columnFinder(header);
     const column = (name: string | undefined) => (name === undefined ? undefined : rows.map((row) => row[name]));

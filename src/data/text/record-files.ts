@@ -23,6 +23,8 @@ export interface RecordFileOptions {
   readonly keepsBigInts?: boolean;
   /** See {@link csvRecords}. */
   readonly keepsPadding?: boolean;
+  /** Column names from the run file, which help to find a table's header. */
+  readonly columns?: readonly string[];
   /** The code of every error. Default: HELIO-1003. */
   readonly code?: Source['code'];
   /** A `JSON.parse` reviver, for numbers that must keep their spelling. */
@@ -47,7 +49,7 @@ export async function readRecords(file: string, options: RecordFileOptions = {})
       };
     }
     const bytes = readUnpacked(file);
-    if (binaryFormatOf(bytes) === 'ZIP') return await workbookRecords(bytes, source, MAX_FILE_BYTES);
+    if (binaryFormatOf(bytes) === 'ZIP') return await workbookRecords(bytes, source, MAX_FILE_BYTES, options.columns);
     return parseRecords(bytes, file, options);
   } catch (error) {
     if (error instanceof HelioError) throw error;
@@ -89,13 +91,13 @@ export function readUnpacked(file: string): Uint8Array {
 export function parseRecords(
   bytes: Uint8Array,
   file: string,
-  { code = 'HELIO-1003', reviver, keepsPadding }: RecordFileOptions,
+  { code = 'HELIO-1003', reviver, keepsPadding, columns }: RecordFileOptions,
 ): FileRecords {
   const source = { name: file, code };
   const { text, encoding } = decodeText(bytes, source);
   const notices = encoding === 'windows-1252' ? [`${file} is not UTF-8, and is read as Windows-1252.`] : [];
   if (isTableFile(file)) {
-    const table = csvRecords(text, source, keepsPadding);
+    const table = csvRecords(text, source, keepsPadding, columns);
     return { ...table, notices: [...notices, ...table.notices] };
   }
   const split = splitJsonRecords([text.replace(/\r\n?/g, '\n')], source, !MESSAGE_LIST.test(text));

@@ -3,7 +3,7 @@ import type { Source } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import type { JsonObject } from '../record-fields.ts';
-import { CHOSEN, fieldsNamed, MESSAGES, NAMES, TEXT } from './field-names.ts';
+import { CHOSEN, fieldsNamed, MESSAGES, NAMES, REFERENCES, TEXT } from './field-names.ts';
 
 /**
  * The rows of a CSV file or a workbook as records. Unlike the reader of numeric tables in `formats/`, it keeps every
@@ -39,20 +39,27 @@ const CSV_REMEDY = 'Give every row as many cells as the header, and quote cells 
 const invalid = ({ name, code }: Source, line: number, what: string, remedy: string): HelioError =>
   new HelioError(code, `${name}:${line}: ${what}.`, remedy);
 const isFilled = (cell: string): boolean => cell.trim() !== '';
-const hasKnownColumn = (cells: readonly string[]): boolean => fieldsNamed(cells).has(KNOWN_COLUMNS);
+const hasKnownColumn = (cells: readonly string[], named: readonly string[] = []): boolean =>
+  fieldsNamed(cells).has([...KNOWN_COLUMNS, ...named]);
 
 /**
  * CSV with a header row, separated by commas, tabs, semicolons or bars.
  *
  * @param keepsPadding whether a space after each separator stays in the cells, even if the header has such spaces
+ * @param named column names from the run file, which help to find the header
  * @throws HelioError with the source's code
  */
-export function csvRecords(content: string, source: Source, keepsPadding = false): FileRecords {
+export function csvRecords(
+  content: string,
+  source: Source,
+  keepsPadding = false,
+  named: readonly string[] = [],
+): FileRecords {
   const unfenced = content.startsWith('```') ? content.trimEnd().replace(/^```.*|```$/g, '') : content;
   // Excel reads a first line such as `sep=;`, so some programs write one.
   const text = unfenced.replace(/\r\n?/g, '\n').replace(/^"?sep=[,;\t|]"?(?=\n)/i, '');
   const top = text.trimStart().split('\n', MAX_TITLE_LINES);
-  const header = top.find((line) => hasKnownColumn(line.split(/[,\t;|"]/))) ?? top[0]!;
+  const header = top.find((line) => hasKnownColumn(line.split(/[,\t;|"]/), named)) ?? top[0]!;
   const delimiter = DELIMITERS.toSorted((a, b) => header.split(b).length - header.split(a).length)[0]!;
   let parsed: readonly { readonly record: readonly string[]; readonly info: { readonly lines: number } }[];
   try {
@@ -78,7 +85,7 @@ export function csvRecords(content: string, source: Source, keepsPadding = false
     line: info.lines - record.join('').split('\n').length + 1,
     cells: record,
   }));
-  const table = recordsOfRows(rows, source);
+  const table = recordsOfRows(rows, source, named);
   const notices = delimiter === '\t' ? strayQuoteNotices(rows, source) : [];
   return { ...table, notices: [...table.notices, ...notices], delimiter };
 }
@@ -96,7 +103,12 @@ function strayQuoteNotices(rows: readonly Row[], { name }: Source): readonly str
 }
 
 /** Reads the first sheet that has a known column, or else the first that is not empty. */
-export async function workbookRecords(bytes: Uint8Array, source: Source, maxBytes: number): Promise<FileRecords> {
+export async function workbookRecords(
+  bytes: Uint8Array,
+  source: Source,
+  maxBytes: number,
+  named: readonly string[] = [],
+): Promise<FileRecords> {
   const { readSheets } = await import('../../formats/workbook.ts');
   // Excel shows 15 digits, so that a formula's 0.1 + 0.2 is 0.3.
   const textOf = (cell: string | number): string =>
@@ -108,17 +120,18 @@ export async function workbookRecords(bytes: Uint8Array, source: Source, maxByte
     rows: records.map(({ line, cells }) => ({ line, cells: cells.map(textOf) })),
   }));
   const chosen =
-    sheets.find(({ rows }) => rows.slice(0, MAX_TITLE_LINES).some(({ cells }) => hasKnownColumn(cells))) ?? sheets[0];
-  const table = recordsOfRows(chosen?.rows ?? [], source);
+    sheets.find(({ rows }) => rows.slice(0, MAX_TITLE_LINES).some(({ cells }) => hasKnownColumn(cells, named))) ??
+    sheets[0];
+  const table = recordsOfRows(chosen?.rows ?? [], source, named);
   if (sheets.length <= 1) return table;
   const notice = `${source.name}: of ${sheets.length} sheets, only ${JSON.stringify(chosen!.sheet)} is read.`;
   return { ...table, notices: [notice, ...table.notices] };
 }
 
-function recordsOfRows(all: readonly Row[], source: Source): FileRecords {
+function recordsOfRows(all: readonly Row[], source: Source, named: readonly string[]): FileRecords {
   // Spreadsheets write cleared rows as separators alone.
   const rows = all.filter(({ cells }) => cells.some(isFilled));
-  const start = headerIndex(rows.slice(0, MAX_TITLE_LINES));
+  const start = headerIndex(rows.slice(0, MAX_TITLE_LINES), named);
   const names = rows[start]?.cells.map((name) => name.trim()) ?? [];
   const repeated = names.find((name, i) => name !== '' && names.indexOf(name) < i);
   if (repeated !== undefined)
@@ -141,11 +154,19 @@ function recordsOfRows(all: readonly Row[], source: Source): FileRecords {
   return { records, isTable: true, notices };
 }
 
-/** A first row that is as wide as the one with known names is the header, whatever its names are. */
-function headerIndex(top: readonly Row[]): number {
-  const widthAt = (index: number): number => top[index]!.cells.filter(isFilled).length;
-  return Math.max(
-    0,
-    top.findIndex(({ cells }, i) => hasKnownColumn(cells) && (i === 0 || widthAt(i) > widthAt(0))),
-  );
+/**
+ * The first row with a known column name. A cell of data may be such a word too, so a row that is no wider than the
+ * first counts only if it has a name from the run file, names nothing but known columns, or follows a blank line.
+ */
+function headerIndex(top: readonly Row[], named: readonly string[]): number {
+  const filledAt = (index: number): readonly string[] => top[index]!.cells.filter(isFilled);
+  const isHeader = ({ cells, line }: Row, i: number): boolean => {
+    if (!hasKnownColumn(cells, named)) return false;
+    if (i === 0 || filledAt(i).length > filledAt(0).length || fieldsNamed(cells).has(named)) return true;
+    const above = top[i - 1]!;
+    const isAfterGap = line > above.line + above.cells.join('').split('\n').length;
+    const areAllKnown = filledAt(i).every((cell) => hasKnownColumn([cell], REFERENCES));
+    return isAfterGap || (areAllKnown && filledAt(i).length > 1);
+  };
+  return Math.max(0, top.findIndex(isHeader));
 }

@@ -1,6 +1,6 @@
 /** Which folder of src/ may import which. `scripts/test/check-dependencies.mjs` applies these rules and finds folder cycles. */
 
-const BASE = ['util', 'formats', 'protocol'];
+const BASE = ['util', 'formats', 'protocol', 'model-metrics'];
 const LIBRARIES = [...BASE, 'data', 'ml', 'outer', 'combinations', 'privacy', 'energy', 'meters', 'plan'];
 const CORE = [...LIBRARIES, 'net', 'data-loading', 'coordinator', 'island'];
 const SUPPORT = [...CORE, 'hub', 'api-schemas', 'accelerator', 'simulate', 'config', 'report', 'market'];
@@ -12,6 +12,7 @@ export const ALLOWED_IMPORTS = {
   util: [],
   formats: ['util'],
   protocol: ['util'],
+  'model-metrics': ['util', 'protocol'],
   data: ['util', 'formats'],
   ml: ['util', 'formats', 'data'],
   outer: ['util', 'protocol'],
@@ -61,7 +62,7 @@ const rules = [
     name: 'pure-modules',
     comment: 'Time, randomness and I/O are passed in as arguments.',
     from: {
-      path: '^src/(outer|combinations|protocol|energy|formats|market/core|privacy|plan|simulate|coordinator/(core|features)|island/core)/',
+      path: '^src/(outer|combinations|protocol|model-metrics|energy|formats|market/core|privacy|plan|simulate|coordinator/(core|features)|island/core)/',
       pathNot: '^src/energy/sources/|^src/formats/table-file\\.ts$|/features/[^/]+/server[^/]*\\.ts$',
     },
     to: { dependencyTypes: ['core'], pathNot: '^(node:)?crypto$' },

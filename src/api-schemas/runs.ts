@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { runEnergySchema } from '../coordinator/features/energy/run-energy.ts';
+import { modelMetricsSchema } from '../model-metrics/metrics.ts';
 import { explainedStatusSchema } from '../protocol/status.ts';
 import { amount, count, known, unit } from './fields.ts';
 import { simulationSchema } from './simulation-label.ts';
@@ -65,6 +66,10 @@ export const runSchema = runLineSchema.extend({
   nextMergeStep: known,
   perplexity: known,
   accuracy: known,
+  /** The final table or image model on held-out examples, once the run has finished. */
+  metrics: modelMetricsSchema.optional(),
+  /** Why a finished federation has no `metrics`, and where to find them. */
+  metricsNotice: z.string().optional(),
   /** Present only in reinforcement learning; null before the first validation. */
   heldOutReward: known.optional(),
   /** Scores on the run file's `tasks`, once the run has finished. */

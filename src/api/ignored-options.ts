@@ -86,7 +86,20 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
     {
       names: [
         ...['name', 'threads', 'device', 'engine', 'yes', 'state', 'site', 'contract', 'data', 'epsilon', 'dataCache'],
-        ...['at', 'patience', 'evaluate', 'role', 'fetch', 'parent', 'quiet', 'trace', 'uplink', 'listen', 'maxUp'],
+        ...[
+          'at',
+          'patience',
+          'evaluate',
+          'role',
+          'fetch',
+          'compare',
+          'parent',
+          'quiet',
+          'trace',
+          'uplink',
+          'listen',
+          'maxUp',
+        ],
         ...['maxDown', 'streams'],
       ],
       when: ({ argument }) => argument === undefined,
@@ -94,7 +107,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
       or: 'give an invitation or a join code',
     },
     { names: ['at'], when: isLink, why: "with an invitation link, which has the host's address" },
-    needs('data', ['epsilon', 'fetch']),
+    needs('data', ['epsilon', 'fetch', 'compare']),
     {
       names: ['listen'],
       when: ({ listen, data }) => isSet(listen) && isSet(data),

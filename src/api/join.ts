@@ -39,6 +39,7 @@ import { VERSION } from '../util/package.ts';
 import { siteFolder, stateFolder } from '../util/state-folder.ts';
 import type { OperationContext } from './context.ts';
 import { joinedRunWarnings } from './ignored-options.ts';
+import { showComparison } from './show-comparison.ts';
 import type { JoinResult } from './types.ts';
 
 /**
@@ -90,6 +91,8 @@ export interface JoinOptions extends LinkOptions, EngineOptions {
   readonly role?: 'learner' | 'rollout' | undefined;
   /** False: do not download the result when a federated run ends. */
   readonly fetch?: boolean;
+  /** False: do not compare the result of a federation with a model trained on `data` alone. */
+  readonly compare?: boolean;
   readonly parent?: boolean;
   readonly quiet?: boolean;
   readonly trace?: string;
@@ -194,6 +197,7 @@ export async function joinRun(
   const audit =
     approved === undefined ? undefined : openAudit(path.join(islandFolder(approved.run), 'audit.jsonl'), log);
   let result: string | null = null;
+  let ownModel: string | undefined;
   const fetchResult = async (run: string): Promise<void> => {
     const out = path.resolve(islandFolder(run), `result-${run}`);
     const onRequest = (at: string, authorization: string): void =>
@@ -226,12 +230,17 @@ export async function joinRun(
     listen: options.listen === false ? undefined : (options.listen ?? 0),
     signal,
     fetchResult: access.kind === 'own' && options.fetch !== false ? fetchResult : undefined,
+    onOwnModel: (folder) => {
+      ownModel = folder;
+    },
     contract: approved,
     over: (connection) => audit?.over(connection) ?? connection,
   }).finally(() => {
     ownLink.close();
     return home?.close();
   });
+  const model = ownModel ?? result;
+  if (model !== null) await showComparison(model, { ...options, threads }, log, signal);
   const isStopped = ending === 'interrupted' && signal.aborted;
   const stopped = revoked.signal.aborted
     ? 'stopped because the approval was revoked'

@@ -86,7 +86,15 @@ const serveOptions = optionsOf<api.ServeOptions>({
 
 const joinOptions = optionsOf<api.JoinOptions>({
   ...{ name: text, threads: integer(1, 1_024), device, state: text, site: text, contract: text, at: z.array(text) },
-  ...{ data: z.array(text).min(1), epsilon: number(0, 1e6), evaluate: flag, fetch: flag, engine, yes: flag },
+  ...{
+    data: z.array(text).min(1),
+    epsilon: number(0, 1e6),
+    evaluate: flag,
+    fetch: flag,
+    compare: flag,
+    engine,
+    yes: flag,
+  },
   ...{ maxUplinkMbitPerS: mbitPerS, maxUp: bitsPerS, maxDownlinkMbitPerS: mbitPerS, maxDown: bitsPerS },
   ...named('dataCacheGB', 'dataCache', number(0, 1e6)),
   ...named('reconnectTimeoutS', 'patience', number(0, 1e7)),

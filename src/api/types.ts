@@ -156,6 +156,8 @@ export interface JoinOptions extends TaskOptions {
   readonly evaluate?: boolean;
   /** Download the trained model when a run on private data finishes. Default: true. */
   readonly fetch?: boolean;
+  /** False: do not compare a federation's model with one trained on `data` alone. Default: true. */
+  readonly compare?: boolean;
   /** Port for connections from other islands in a butterfly run; false opens none. Default: any free port. */
   readonly listen?: number | false;
   /** Upload bandwidth limit, in Mbit/s. */

@@ -32,7 +32,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   },
   join: {
     [EVERYDAY]: 'name device threads site yes',
-    'Private data:': 'data contract epsilon no-fetch',
+    'Private data:': 'data contract epsilon no-fetch no-compare',
     'Training:': 'engine role no-evaluate',
     'Storage:': 'state data-cache',
     'Network:': 'at reconnect-timeout max-up max-down streams bind-address listen no-listen',

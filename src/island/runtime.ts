@@ -291,7 +291,12 @@ export class IslandSession {
     this.#context.send({ kind: 'saved', checkpoint });
   }
 
-  async #evaluate({ evaluation, parts, of }: CoordinatorMessage & { kind: 'evaluate' }): Promise<void> {
+  async #evaluate({
+    evaluation,
+    parts,
+    of,
+    metrics: isAsked,
+  }: CoordinatorMessage & { kind: 'evaluate' }): Promise<void> {
     const { trainer, longTask } = this.#context;
     for (const part of parts) {
       const [own, ofOwn] = this.#holdsOutOwn ? [0, 1] : [part, of];
@@ -299,7 +304,9 @@ export class IslandSession {
       const accuracy = correct === undefined ? {} : { correct: Math.round(correct) };
       // A diverged model's loss is not finite. The coordinator discards a huge loss without blaming the island.
       const finite = Number.isFinite(lossSum) ? lossSum : Number.MAX_VALUE;
-      this.#context.send({ kind: 'evaluated', evaluation, part, lossSum: finite, tokens, ...accuracy });
+      const metrics = isAsked === true && trainer.siteMetrics !== undefined && (await longTask(trainer.siteMetrics()));
+      const totals = metrics ? { metrics } : {};
+      this.#context.send({ kind: 'evaluated', evaluation, part, lossSum: finite, tokens, ...accuracy, ...totals });
     }
     if (this.#context.state.training) this.#context.reportProgress();
   }

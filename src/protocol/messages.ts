@@ -41,6 +41,7 @@ import {
   sumSchema,
   witnessSchema,
 } from './secure-sum.ts';
+import { siteMetricsSchema } from './site-metrics.ts';
 import { slowLinkSettingsSchema } from './slow-link.ts';
 import { explainedStatusSchema } from './status.ts';
 
@@ -173,6 +174,8 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     tokens: counter,
     /** For a classifier: the number of correct predictions. */
     correct: counter.optional(),
+    /** A federation site's totals, if `evaluate` asked for them. */
+    metrics: siteMetricsSchema.optional().catch(undefined),
   }),
   z.object({ kind: z.literal('saved'), checkpoint }),
   /** After a secure aggregation round: the island's new public key for the next round's masks. */
@@ -383,6 +386,8 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     evaluation: counter,
     parts: z.array(counter).max(1_000),
     of: z.int().min(1),
+    /** Asks a federation site for `metrics` in its answer. */
+    metrics: z.boolean().optional(),
   }),
   z.object({ kind: z.literal('checkpoint'), checkpoint }),
   z.object({ kind: z.literal('stop'), reason: z.enum(['finished', 'interrupted', 'failed']) }),

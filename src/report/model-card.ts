@@ -4,6 +4,8 @@ import { namedData } from '../data-loading/data-access.ts';
 import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
 import { hubNameOf, nameOfModel } from '../hub/model.ts';
 import { isLanguage, type ModelConfig, needsPyTorch, titleOf } from '../ml/models/model.ts';
+import { errorText, shareText, scoreText as unitlessText } from '../model-metrics/format.ts';
+import { metricWarnings } from '../model-metrics/warnings.ts';
 import { innerStepsAt } from '../outer/settings.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -42,8 +44,8 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | | before | after |
 | --- | --- | --- |
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
-${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${(s.tasks ?? []).map(taskRow).join('')}
-${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${integer(s.steps)} steps, ${integer(s.tokens)} ${unit}, ${duration(s.wallS)}.
+${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
+${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${integer(s.steps)} steps, ${integer(s.tokens)} ${unit}, ${duration(s.wallS)}.
 ${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${bytes(s.bytesPerIsland)} per island${s.bytesPerIsland > s.bytesPerIslandDataParallel ? ', including the initial download' : ''}; per-step data-parallel training in float32 would have needed ${bytes(s.bytesPerIslandDataParallel)}.
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
@@ -57,6 +59,26 @@ ${
 ${model === null ? WITH_OWN_CODE : isLanguage(model) ? inTransformers(autoClass) : IN_PYTORCH}
 `;
 }
+
+function metricRows({ metrics }: Summary): string {
+  if (metrics === undefined) return '';
+  const rows =
+    metrics.task === 'regression'
+      ? metrics.targets.flatMap(({ name, unit, rmse, mae, r2 }) => [
+          [`RMSE of ${name}`, errorText(rmse, unit)],
+          [`MAE of ${name}`, errorText(mae, unit)],
+          [`R² of ${name}`, unitlessText(r2)],
+        ])
+      : [
+          ['accuracy of the majority baseline', shareText(metrics.baseline.accuracy)],
+          ['balanced accuracy', shareText(metrics.balancedAccuracy)],
+          ['AUC', unitlessText(metrics.auc)],
+        ];
+  return rows.map(([name, value]) => `| ${markdownText(name!)} | | ${markdownText(value!)} |\n`).join('');
+}
+
+const warningItems = ({ metrics }: Summary): string =>
+  (metrics === undefined ? [] : metricWarnings(metrics)).map((warning) => `- ${markdownText(warning)}\n`).join('');
 
 const taskRow = (score: TaskScore): string =>
   `| ${markdownText(`${score.task}, ${score.metric}`)} ± standard error (${taskSetupText(score)}) | ${scoreText(score.before)} | ${scoreText(score.after)} |\n`;

@@ -2,6 +2,7 @@ import { statSync } from 'node:fs';
 import path from 'node:path';
 import pc from 'picocolors';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
+import { metricFacts } from '../model-metrics/text.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
@@ -67,6 +68,8 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ),
     ...(risen === null ? [] : [fact('', risen)]),
     ...(second === null || rl !== undefined ? [] : [fact(second.name, change(second.before, second.after))]),
+    ...(s.metrics === undefined ? [] : metricFacts(s.metrics)).map(([label, text]) => fact(label, text)),
+    ...(s.metricsNotice === undefined ? [] : [fact('warning', sanitized(s.metricsNotice))]),
     ...(s.tasks ?? []).map((score, i) =>
       fact(
         i === 0 ? 'task scores' : '',

@@ -5,6 +5,7 @@ import type { GroupCounts } from '../coordinator/core/rl-state.ts';
 import type { SiteQuality } from '../coordinator/core/site-quality.ts';
 import type { IslandShare, RunEnergy } from '../coordinator/features/energy/run-energy.ts';
 import type { Quality } from '../energy/figure.ts';
+import type { ModelMetrics } from '../model-metrics/metrics.ts';
 import type { Answer } from '../privacy/federated-analytics/answer.ts';
 import type { Role } from '../protocol/rl.ts';
 import type { Unit } from '../protocol/run-file/job.ts';
@@ -61,6 +62,10 @@ export interface Summary {
   readonly perplexity: { readonly before: number | null; readonly after: number | null } | null;
   /** A classifier's accuracy on held-out examples. */
   readonly accuracy: { readonly before: number | null; readonly after: number | null } | null;
+  /** The saved table or image model on held-out examples. Absent in earlier versions. */
+  readonly metrics?: ModelMetrics;
+  /** Why a federation has no `metrics`, and where to find them. */
+  readonly metricsNotice?: string;
   /** Set for DPO. Losses are then means over pairs, and `accuracy` is the share of pairs ranked correctly. */
   readonly dpo?: { readonly beta: number };
   /** Set for reinforcement learning, which has no validation loss. */

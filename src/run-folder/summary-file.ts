@@ -3,6 +3,7 @@ import { z } from 'zod';
 import { taskScoreSchema } from '../api-schemas/task-scores.ts';
 import { siteQualitySchema } from '../coordinator/core/site-quality.ts';
 import { islandShareSchema, runEnergySchema } from '../coordinator/features/energy/run-energy.ts';
+import { modelMetricsSchema } from '../model-metrics/metrics.ts';
 import { readJson } from '../util/files.ts';
 
 /** The displayed fields of `summary.json`. Validated, because the file may be old or from an imported archive. */
@@ -27,6 +28,8 @@ const summarySchema = z.object({
   validationLoss: z.object({ after: known }),
   trainingLoss: known.optional(),
   accuracy: z.object({ after: known }).nullish(),
+  metrics: modelMetricsSchema.optional().catch(undefined),
+  metricsNotice: z.string().optional().catch(undefined),
   tasks: z.array(taskScoreSchema).optional().catch(undefined),
   bytesPerIsland: amount,
   bytesPerIslandDataParallel: amount,

@@ -1,4 +1,4 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
@@ -11,15 +11,24 @@ import { findClassRoot, isFolder } from '../../data/images/listing.ts';
 import { namedData } from '../../data-loading/data-access.ts';
 import { ownFiles, trustedFiles } from '../../data-loading/data-files.ts';
 import { classesOf } from '../../data-loading/image-data.ts';
+import { outputLabelsOf } from '../../data-loading/output-labels.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
-import { type ExampleSubset, openOwnExamples, openRunExamples } from '../../data-loading/run-data.ts';
+import {
+  type ExamplePreparation,
+  type ExampleSubset,
+  openOwnExamples,
+  openRunExamples,
+} from '../../data-loading/run-data.ts';
 import { type DeviceOption, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
 import { trainingOf } from '../../island/core/layout.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
+import { predictBatches } from '../../ml/inference/predict-batches.ts';
 import type { SavedModel } from '../../ml/models/hugging-face.ts';
 import { isLanguage, isRegression, type LanguageConfig, modelForContext } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { Trainer } from '../../ml/training/trainer.ts';
+import { type ModelMetrics, metricsOf } from '../../model-metrics/metrics.ts';
+import { isMeasurable } from '../../model-metrics/totals.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
@@ -30,6 +39,7 @@ import { count, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { evaluateText, type PreferenceScores } from './evaluate-text.ts';
 import { type EvaluationText, heldOutText, type TextOptions, targetsOfText, textOfFiles } from './evaluation-text.ts';
+import { readPreparation, withoutTargetScaling } from './saved-preparation.ts';
 
 export interface EvalOptions extends TextOptions, DeviceOption {
   readonly data?: readonly string[];
@@ -50,6 +60,8 @@ export interface ModelEvaluation {
   readonly bitsPerCharacter?: number;
   readonly r2?: number;
   readonly accuracy?: number;
+  /** For tables and images, over all files. Absent if the model's outputs are not finite. */
+  readonly metrics?: ModelMetrics;
   readonly tokens: number;
   readonly preferences?: PreferenceScores;
   readonly data: readonly string[] | string;
@@ -90,7 +102,9 @@ export async function evaluateModel(
     const isHostSample = options.data === undefined && holdsOutOwn(job!);
     const data = options.data ?? 'held-out data of the run';
     if (!isLanguage(model)) {
-      const parts = await heldOutExamples(job!, folder, options, notify);
+      // The saved model predicts in the targets' original units, so they are not scaled.
+      const preparation = withoutTargetScaling(readPreparation(folder));
+      const parts = await heldOutExamples(job!, folder, preparation, options, notify);
       if (isHostSample)
         checkHostExamples(
           job!,
@@ -99,7 +113,16 @@ export async function evaluateModel(
           notify,
         );
       onDataReady();
-      return { run: folder, ...(await evaluateExamples(job!, opened, parts)), data };
+      const scores = await evaluateExamples(job!, opened, parts);
+      const outputs = await predictBatches(
+        model,
+        opened.parameters,
+        batchesOf(parts),
+        nodeRuntime(),
+        availableParallelism(),
+      );
+      const metrics = isMeasurable(outputs) ? { metrics: metricsOf(outputs, outputLabelsOf(preparation)) } : {};
+      return { run: folder, ...scores, ...metrics, data };
     }
     const text = await textFor(model, job, folder, options);
     for (const notice of text.notices) say(notice);
@@ -115,6 +138,10 @@ export async function evaluateModel(
   } finally {
     opened.close();
   }
+}
+
+function* batchesOf(parts: readonly Part[]): Generator<Batch> {
+  for (const { batches } of parts) yield* batches;
 }
 
 function checkTextOptions(options: EvalOptions, isText: boolean): void {
@@ -231,16 +258,10 @@ function varianceOf(batches: readonly Batch[]): number {
 async function heldOutExamples(
   job: Job,
   folder: string,
+  preparation: ExamplePreparation,
   { data, tokens = job.evaluation.tokens }: EvalOptions,
   notify: Notify,
 ): Promise<readonly Part[]> {
-  // The saved model predicts in the targets' original units, so they are not scaled.
-  const file = path.join(folder, 'preparation.json');
-  if (!existsSync(file))
-    throw new HelioError('HELIO-3001', `${folder} has no preparation.json.`, 'Restore the folder from a backup.');
-  const { targetScaling: _, ...preparation } = JSON.parse(readFileSync(file, 'utf8')) as Preparation & {
-    readonly kind: 'table';
-  };
   const batch = job.batch / job.inner.microBatches;
   const partOf = ({ set, rows }: ExampleSubset, file?: string): Part => {
     if (rows.length > tokens)

@@ -1,11 +1,15 @@
 import { Option } from 'commander';
+import { compareWithLocal } from '../../artifacts/model/compare-with-local.ts';
 import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../artifacts/model/evaluate-model.ts';
 import type { PreferenceScores } from '../../artifacts/model/evaluate-text.ts';
 import type { TaskOptions } from '../../data/tasks/read-task.ts';
 import { type DeviceOption, INFERENCE_DEVICES } from '../../engine-choice/open-inference.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
+import { comparisonLines } from '../../model-metrics/comparison.ts';
+import { metricLines } from '../../model-metrics/text.ts';
 import { scoreText, taskSetupText } from '../../report/task-text.ts';
 import { evaluateTasks } from '../../run/tasks/evaluate-tasks.ts';
+import { findModel } from '../../run-folder/find-model.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer, percent } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
@@ -15,6 +19,7 @@ import { RenamedOption } from '../common/renamed.ts';
 
 export interface EvalCommandOptions extends EvalOptions, TaskOptions {
   readonly task?: readonly string[];
+  readonly compare?: boolean;
 }
 
 export function registerEval({ command, finish, context }: Registrar): void {
@@ -24,6 +29,10 @@ export function registerEval({ command, finish, context }: Registrar): void {
     '  heliotrope eval quickstart\n  heliotrope eval quickstart --data other.txt\n  heliotrope eval irises --data patients.csv\n  heliotrope eval mine --task quiz.jsonl --task arc.yaml --limit 200',
   )
     .option('--data <path>', "data to evaluate on instead of the run's held-out data; may be repeated", collect)
+    .option(
+      '--compare',
+      "for a federation site: compare the model with one trained on the site's --data alone, on its held-out examples",
+    )
     .option('--tokens <n>', 'maximum tokens or examples to evaluate', whole(1, 1e9))
     .addOption(
       new RenamedOption(
@@ -48,6 +57,7 @@ export function registerEval({ command, finish, context }: Registrar): void {
 export async function evaluate(run: string, options: EvalCommandOptions, context: CommandContext): Promise<number> {
   checkOptions(options);
   if (options.task !== undefined) return scoreTasks(run, options.task, options, context);
+  if (options.compare === true) return compare(run, options.data!, context);
   const progress = progressLines();
   const result = await evaluateModel(context.runs, run, options, tell, exitOnSignals, (share) =>
     progress('the text', share),
@@ -60,7 +70,17 @@ export async function evaluate(run: string, options: EvalCommandOptions, context
       print(
         `  ${file}: loss ${loss.toPrecision(4)}${accuracy === undefined ? '' : ` · ${(100 * accuracy).toFixed(2)} % accuracy`} · ${count(tokens, 'example')}`,
       );
+    if (result.metrics !== undefined) for (const line of metricLines(result.metrics)) print(line);
   }
+  return 0;
+}
+
+async function compare(run: string, data: readonly string[], context: CommandContext): Promise<number> {
+  const folder = await findModel(context.runs, run);
+  exitOnSignals();
+  const comparison = await compareWithLocal(folder, data, { notify: (notice) => tell(sanitized(notice, 2_000)) });
+  if (context.json) printJson({ run: folder, ...comparison });
+  else for (const line of comparisonLines(comparison)) print(line);
   return 0;
 }
 
@@ -70,6 +90,15 @@ function exitOnSignals(): void {
 }
 
 function checkOptions(options: EvalCommandOptions): void {
+  const unrelated = (['task', 'tokens', 'context', 'field', 'device'] as const).some(
+    (name) => options[name] !== undefined,
+  );
+  if (options.compare === true && (options.data === undefined || unrelated))
+    throw new HelioError(
+      'HELIO-1006',
+      '--compare takes --data and no other option.',
+      'Pass the files that this site joined with: --compare --data FILE.',
+    );
   const hasTask = options.task !== undefined;
   const others = hasTask ? (['data', 'tokens', 'context', 'field'] as const) : (['limit', 'fewshot', 'chat'] as const);
   const given = others.find((name) => options[name] !== undefined);

@@ -78,6 +78,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
         .env('HELIOTROPE_ROLE'),
     )
     .option('--no-fetch', 'do not download the trained model when a run on private data finishes')
+    .option('--no-compare', 'do not compare that model with one trained on the --data files alone')
     .addOption(exitOnStdinCloseOption())
     .option('--quiet', 'print errors only')
     .option('--trace <file>', "write a trace of this island's activity, for ui.perfetto.dev")

@@ -1,3 +1,5 @@
+import type { SiteMetrics } from '../../protocol/site-metrics.ts';
+
 /** The state of a validation in progress, as plain JSON. The logic is in `evaluation.ts`. */
 
 export interface Evaluation {
@@ -45,6 +47,8 @@ export interface PartAnswer {
   readonly tokens: number;
   /** Correctly classified examples; null if the task has no accuracy. */
   readonly correct: number | null;
+  /** A federation site's totals, in the final validation. */
+  readonly metrics?: SiteMetrics;
 }
 
 /** Present if unconfirmed outliers were clamped, so that the validation loss is not the plain weighted mean. */

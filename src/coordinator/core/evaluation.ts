@@ -14,6 +14,7 @@ import type { Event } from './events.ts';
 import { validationPanel } from './sampling.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { type MeasuredSite, withSiteResult } from './site-quality.ts';
+import { siteTotalsOf } from './site-totals.ts';
 import type { Island, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
 
@@ -209,11 +210,16 @@ function ask(tx: Transition, able: readonly Island[]): void {
     return { ...part, asked, wanted: isExhausted ? part.answers.length : part.wanted };
   });
   setParts(tx, parts);
+  const asksMetrics = metricsShape(tx, evaluation) === undefined ? {} : { metrics: true };
   for (const [island, mine] of assigned) {
     sendLatest(tx, island);
-    tx.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length });
+    tx.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length, ...asksMetrics });
   }
 }
+
+/** Sites report metrics only for the final model: each further report would reveal more about the same examples. */
+const metricsShape = ({ settings }: Transition, { label }: Evaluation) =>
+  label === 'after' ? settings.evaluation.metrics : undefined;
 
 const islandsOf = ({ asked, answers, passed }: EvaluationPart): readonly string[] => [
   ...[...asked, ...answers].map(({ island }) => island),
@@ -275,7 +281,8 @@ export function answerEvaluation(tx: Transition, event: Event & { readonly kind:
   const wasAsked = request !== undefined || part.passed.includes(island);
   if (!wasAsked || part.answers.some((answer) => answer.island === island)) return;
   const asked = part.asked.filter((other) => other !== request);
-  const answer = { island, lossSum, tokens, correct };
+  const metrics = metricsShape(tx, evaluation) && event.metrics;
+  const answer = { island, lossSum, tokens, correct, ...(metrics && { metrics }) };
   if (isPlausible(answer)) {
     if (request !== undefined) recordDuration(tx, request, answer);
     const changed = { ...part, asked, answers: [...part.answers, answer] };
@@ -319,6 +326,8 @@ function conclude(tx: Transition): void {
     ...(tx.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
+  const shape = metricsShape(tx, evaluation);
+  if (shape !== undefined) tx.update({ siteTotals: siteTotalsOf(parts, shape, merges) });
   const sites = recordSiteResults(tx, parts, label);
   tx.record({
     kind: 'evaluation',

@@ -3,6 +3,7 @@ import type { OuterRates } from '../../outer/strategies.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { CoordinatorMessage, Progress } from '../../protocol/messages.ts';
 import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts';
+import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
 import type { ValidatedModel } from './divergence-state.ts';
@@ -108,6 +109,7 @@ export type Event =
       readonly lossSum: number;
       readonly tokens: number;
       readonly correct?: number | undefined;
+      readonly metrics?: SiteMetrics | undefined;
     }
   | { readonly kind: 'saved'; readonly island: string; readonly checkpoint: string }
   /** The island has rotated the key from which its secure aggregation masks derive. */

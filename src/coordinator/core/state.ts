@@ -1,3 +1,4 @@
+import type { TotalsShape } from '../../model-metrics/totals.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import type { UpCodec } from '../../outer/up-codecs.ts';
 import type { Progress } from '../../protocol/messages.ts';
@@ -13,6 +14,7 @@ import type { PersistentMap } from './persistent-map.ts';
 import type { RlState } from './rl-state.ts';
 import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';
+import type { SiteTotals } from './site-totals.ts';
 
 /** A run's settings and state, as plain JSON. Checkpoints store it, so field names and values must not change. */
 
@@ -37,6 +39,8 @@ export interface RunSettings {
     readonly parts: number;
     /** Whether each island validates on its own private data, which other islands cannot cross-check. */
     readonly own?: boolean;
+    /** Set if the final validation asks the sites for their metrics. */
+    readonly metrics?: TotalsShape;
   };
   readonly checkpointEveryMerges: number;
   /** Stops the run if it diverges. Absent in simulations, and in logs from earlier versions. */
@@ -136,6 +140,7 @@ export interface RunState {
   /** A classifier's validation accuracy, initially and at the last evaluation. */
   readonly firstAccuracy: number | null;
   readonly lastAccuracy: number | null;
+  readonly siteTotals?: SiteTotals;
   /** The run's merge count at the time of the last validation loss. */
   readonly lastLossMerges: number;
   /** For early stopping: the best loss, and the number of validations since. */

@@ -8,6 +8,7 @@ import type { DataOffer } from '../../protocol/delivery.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Completion, RlBatch, RlPrompts, RlVerdicts, Role } from '../../protocol/rl.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
 import type { FragmentClock } from './fragment-clock.ts';
@@ -44,6 +45,8 @@ export interface IslandTrainer {
   take(fragment: number, parameters: Floats, kept: KeptProgress, place: number): Promise<void>;
   /** Evaluates the global parameters on part `part` of `of` of the held-out data: summed loss in nats, and tokens. */
   evaluate(part: number, of: number): Promise<Evaluation>;
+  /** A federation site's totals for the global parameters on its held-out data; null if it must not report any. */
+  siteMetrics?(): Promise<SiteMetrics | null>;
   /** Saves a local checkpoint. The buffers of `exchange` are transferred, so the caller must not reuse them. */
   save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void>;
   /**

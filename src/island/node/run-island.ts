@@ -92,6 +92,8 @@ export interface NodeIslandOptions {
   readonly contract?: Terms | undefined;
   /** Downloads the result of a finished run. Called only when the host offers it. */
   readonly fetchResult?: ((run: string) => Promise<void>) | undefined;
+  /** Called with the folder of the island's personalized model, once it is saved. */
+  readonly onOwnModel?: ((folder: string) => void) | undefined;
   /** Wraps the coordinator connection, for the audit log or for tests. */
   readonly over?: (connection: CoordinatorConnection) => CoordinatorConnection;
 }
@@ -234,6 +236,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
       options.log(
         `personalized model (its last layer never left this machine): ${own} · heliotrope eval ${own} · heliotrope predict ${own} --data NEW_DATA`,
       );
+    if (own !== null) options.onOwnModel?.(own);
     if (ending === 'finished' && session.resultOf !== undefined) {
       // The host writes the result after the islands disconnect, so do not reconnect meanwhile.
       connection.close();

@@ -32,6 +32,7 @@ const chosen: Required<IslandTrainer> = {
     trainer.snapshotInto?.(fragment, target) ?? target.set(await trainer.snapshot(fragment), 0),
   take: (...args) => trainer.take(...args),
   evaluate: (part, of) => trainer.evaluate(part, of),
+  siteMetrics: async () => (await trainer.siteMetrics?.()) ?? null,
   save: (...args) => trainer.save(...args),
   restore: (...args) => trainer.restore(...args),
   skipTo: (runStep) => trainer.skipTo(runStep),

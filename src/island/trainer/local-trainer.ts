@@ -1,16 +1,20 @@
 import type { Batch } from '../../data/batches.ts';
-import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
+import { predictBatches } from '../../ml/inference/predict-batches.ts';
+import { isLanguage, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { countParameters, type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import { joinArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Evaluation, StepResult, TrainerOptions, TrainerState } from '../../ml/training/trainer.ts';
 import type { TrainingEngine } from '../../ml/training/training-engine.ts';
 import { writeKeeping } from '../../ml/training/training-engine.ts';
+import { reportOf } from '../../model-metrics/totals.ts';
 import { unpack } from '../../outer/fragments/fragments.ts';
 import { targetUpdates } from '../../outer/sampling.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { digest } from '../../protocol/hash.ts';
+import { sendsMetrics } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { Work } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, hold, loadFloats, release, type StoredFloats, zerosLike } from '../../util/floats.ts';
@@ -237,6 +241,19 @@ export class LocalTrainer implements IslandTrainer {
       for (let i = part; i < data.heldOut.length; i += of) yield (await data.heldOut.at(i))!;
     };
     return trainer.evaluate(mine());
+  }
+
+  async siteMetrics(): Promise<SiteMetrics | null> {
+    const { trainer, data, model, assignment } = this.#ready();
+    // The site decides this itself, whatever the host asks for.
+    if (isLanguage(model) || !sendsMetrics(assignment.job)) return null;
+    // A PyTorch island may lack ONNX Runtime. It still trains and validates.
+    const runtime = await this.#platform.runtime('cpu', assignment.threads).catch(() => undefined);
+    if (runtime === undefined) return null;
+    const all = async function* (): AsyncGenerator<Batch> {
+      for (let i = 0; i < data.heldOut.length; i++) yield (await data.heldOut.at(i))!;
+    };
+    return reportOf(await predictBatches(model, await trainer.measured(), all(), runtime, assignment.threads));
   }
 
   async save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void> {

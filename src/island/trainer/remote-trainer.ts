@@ -1,5 +1,6 @@
 import type { DataOffer } from '../../protocol/delivery.ts';
 import type { RlBatch, RlPrompts } from '../../protocol/rl.ts';
+import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
@@ -48,6 +49,9 @@ export class RemoteTrainer implements IslandTrainer {
   }
   evaluate(part: number, of: number): ReturnType<IslandTrainer['evaluate']> {
     return this.#thread.call('evaluate', [part, of]);
+  }
+  siteMetrics(): Promise<SiteMetrics | null> {
+    return this.#thread.call('siteMetrics', []);
   }
   save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void> {
     return this.#thread.call('save', [checkpoint, clocks, exchange], buffersOf(exchange));

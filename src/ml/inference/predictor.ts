@@ -30,8 +30,9 @@ export class Predictor {
     parameters: ParameterArrays,
     runtime: Runtime,
     threads: number,
+    maxBatch = MAX_BATCH,
   ): Promise<Predictor> {
-    const batch = Math.max(1, Math.min(MAX_BATCH, Math.floor(MAX_BATCH_VALUES / inputSizeOf(model))));
+    const batch = Math.max(1, Math.min(maxBatch, Math.floor(MAX_BATCH_VALUES / inputSizeOf(model))));
     const weights = Object.fromEntries(
       parametersOf(model).map(({ name, shape }) => [name, new Tensor('float32', parameters.get(name)!, shape)]),
     );

@@ -22,6 +22,10 @@ export const heldOutShare = ({ data }: Pick<Job, 'data'>): number => ('heldOut' 
 export const holdsOutOwn = ({ data }: Pick<Job, 'data'>): boolean =>
   data.private && ('table' in data || 'images' in data);
 
+/** Whether the sites report metrics. Under differential privacy they do not, because ε would not cover them. */
+export const sendsMetrics = (job: Pick<Job, 'data' | 'inner' | 'outer'>): boolean =>
+  holdsOutOwn(job) && job.inner.differentialPrivacy === undefined && job.outer.differentialPrivacy === undefined;
+
 /** Maximum parse attempts. Each drops the unknown keys at one nesting level of a newer version's run file. */
 const MAX_TRIES = 8;
 

@@ -26,6 +26,7 @@ import { writeReport } from '../views/write-report.ts';
 import { withBestModel } from './best-summary.ts';
 import type { CostCounter } from './costs.ts';
 import { withDivergence } from './diverged-summary.ts';
+import { finalMetrics } from './final-metrics.ts';
 import type { OpenedRun } from './open-run.ts';
 import { sampleBoth, summarize } from './summarize.ts';
 
@@ -73,9 +74,14 @@ export async function conclude(
     ending.status === 'finished' && prepared.job.tasks?.length
       ? await tryOptionalOutput('the task scores', say, () => scoreRun(folder, say, signal))
       : undefined;
+  const metrics =
+    ending.status === 'finished'
+      ? await tryOptionalOutput('the metrics', say, () => finalMetrics(prepared, server.state, { ...kept, parameters }))
+      : undefined;
   const outcome = withDivergence(withRlResult(totals, prepared.job, server.state), prepared.job, server.state, kept);
   const summary: Summary = {
     ...(prepared.job.checkpoints.keepBest === true ? withBestModel(outcome, kept) : outcome),
+    ...metrics,
     ...(tasks === undefined ? {} : { tasks }),
     ...(simulation === undefined ? {} : { simulation }),
   };

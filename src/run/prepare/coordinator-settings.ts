@@ -1,7 +1,8 @@
 import { whyOff } from '../../combinations/lookup.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
+import { isLanguage, isRegression } from '../../ml/models/model.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
-import { holdsOutOwn } from '../../protocol/run-file/job.ts';
+import { holdsOutOwn, sendsMetrics } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type RunKind, runKindOf } from '../../protocol/run-file/run-kind.ts';
 import type { PreparedRun } from './prepare-run.ts';
@@ -9,7 +10,7 @@ import type { PreparedRun } from './prepare-run.ts';
 const RESUME_GATHER_MS = 300_000;
 
 export function settingsOf(
-  { job, heldOutTokens, records, fragments, trainedCount }: PreparedRun,
+  { job, model, heldOutTokens, records, fragments, trainedCount }: PreparedRun,
   { gatherS, leaseS }: { readonly gatherS: number; readonly leaseS: number },
 ): RunSettings {
   const kind = runKindOf(job);
@@ -29,6 +30,9 @@ export function settingsOf(
       everyMerges: job.evaluation.everyMerges,
       parts: evaluationParts(kind, job, heldOut),
       own: holdsOutOwn(job),
+      ...(model !== null && !isLanguage(model) && sendsMetrics(job)
+        ? { metrics: { task: isRegression(model) ? 'regression' : 'classification', width: model.outputs } }
+        : {}),
     },
     checkpointEveryMerges: job.checkpoints.everyMerges,
     ...(hasLoss && job.stop.divergence !== false ? { divergence: divergenceOf(job, trainedCount) } : {}),

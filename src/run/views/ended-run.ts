@@ -196,6 +196,8 @@ function concluded(
     trainingLoss: summary.trainingLoss ?? null,
     ...(summary.tasks === undefined ? {} : { tasks: summary.tasks }),
     accuracy: summary.accuracy?.after ?? null,
+    ...(summary.metrics === undefined ? {} : { metrics: summary.metrics }),
+    ...(summary.metricsNotice === undefined ? {} : { metricsNotice: summary.metricsNotice }),
     tokens: summary.tokens,
     tokensPerS: null,
     wallS: summary.wallS,

@@ -58,6 +58,8 @@ export type RunNow = Pick<
   | 'validationLoss'
   | 'trainingLoss'
   | 'accuracy'
+  | 'metrics'
+  | 'metricsNotice'
   | 'tasks'
   | 'tokens'
   | 'tokensPerS'

@@ -1,0 +1,70 @@
+import { statSync } from 'node:fs';
+import type { RunState } from '../../coordinator/core/state.ts';
+import { trustedFiles } from '../../data-loading/data-files.ts';
+import { outputLabelsOf } from '../../data-loading/output-labels.ts';
+import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
+import { isLanguage, parametersOf } from '../../ml/models/model.ts';
+import { type ModelMetrics, metricsOfTotals } from '../../model-metrics/metrics.ts';
+import { holdsOutOwn, sendsMetrics } from '../../protocol/run-file/job.ts';
+import { MIN_REPORTED_EXAMPLES } from '../../protocol/site-metrics.ts';
+import type { Summary } from '../../report/summary.ts';
+import { ThreadClient } from '../../util/threads.ts';
+import type { KeptModel } from '../checkpoints/best-model.ts';
+import { heldOutMetrics, type MetricsRequest } from '../checkpoints/held-out-metrics.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
+
+/** Larger data are read in a thread, so that the host's other runs continue. Smaller ones take less than its start. */
+const MAX_INLINE_BYTES = 2 ** 18;
+
+/**
+ * The metrics of the saved table or image model, or why a federation has none. The host measures them on its own
+ * held-out data. In a federation they are the totals that the sites reported in the final validation.
+ */
+export async function finalMetrics(
+  { job, model, preparation, dataFolder }: PreparedRun,
+  { siteTotals, merges }: RunState,
+  { parameters, validated }: KeptModel,
+): Promise<Pick<Summary, 'metrics' | 'metricsNotice'>> {
+  if (model === null || isLanguage(model) || preparation.kind === 'text' || preparation.kind === 'external') return {};
+  const labels = outputLabelsOf(preparation);
+  if (holdsOutOwn(job)) {
+    const isCurrent = siteTotals?.merges === merges && validated === undefined;
+    if (isCurrent && siteTotals.sites.reported > 0)
+      return {
+        metrics: { ...metricsOfTotals(siteTotals.totals, siteTotals.examples, labels), sites: siteTotals.sites },
+      };
+    const why = !sendsMetrics(job)
+      ? 'Under differential privacy, sites do not send them.'
+      : validated !== undefined
+        ? 'Sites report them only for the last model, and the saved model is an earlier one.'
+        : `A site reports them only if it has ${MIN_REPORTED_EXAMPLES} held-out examples and version 0.4.0 or later.`;
+    const isRegression = model.architecture === 'mlp' && model.task === 'regression';
+    const missing = isRegression
+      ? 'RMSE, MAE and R² are not known here.'
+      : 'Accuracy alone can hide a missed class, and recall, AUC and the majority baseline are not known here.';
+    return {
+      metricsNotice: `${missing} ${why} Each site sees its own at the end of \`heliotrope join\`, and with \`heliotrope eval MODEL --data FILE --compare\`.`,
+    };
+  }
+  // A host without ONNX Runtime, such as an Intel Mac, still finishes the run that other machines trained.
+  if (onnxRuntimeError() !== undefined) return {};
+  const metrics = await measure({
+    job,
+    preparation,
+    files: trustedFiles(job, dataFolder),
+    model,
+    parameters: new Map(parametersOf(model).map(({ name }) => [name, parameters.get(name)!])),
+  });
+  return metrics === undefined ? {} : { metrics };
+}
+
+async function measure(request: MetricsRequest): Promise<ModelMetrics | undefined> {
+  const sizes = request.files.map((file) => statSync(file));
+  if (sizes.every((file) => file.isFile() && file.size <= MAX_INLINE_BYTES)) return heldOutMetrics(request);
+  const thread = new ThreadClient(new URL('../checkpoints/metrics-thread', import.meta.url), 'metrics');
+  try {
+    return await thread.call<ModelMetrics | undefined>('heldOutMetrics', [request]);
+  } finally {
+    await thread.end();
+  }
+}

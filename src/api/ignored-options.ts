@@ -206,11 +206,6 @@ const JOINED_RUN_RULES: readonly NoEffectRule<Job>[] = [
     why: 'because this run is not reinforcement learning',
   },
   {
-    names: ['epsilon'],
-    when: (job) => runKindOf(job).name !== 'analytics',
-    why: 'on training: it limits only federated queries, and adds no noise to updates',
-  },
-  {
     names: ['listen'],
     when: ({ outer }) => outer.topology !== 'butterfly',
     why: "because this run's outer.topology is not butterfly",

@@ -13,12 +13,15 @@ import { type KnownRun, selectEngine, withoutRepeats } from '../engine-choice/se
 import { readSelection } from '../engine-choice/selection.ts';
 import { requireApproved, type Terms } from '../island/core/contract.ts';
 import { minParameterCounts } from '../island/core/memory-need.ts';
-import { answeredIn } from '../island/node/federation/answer-log.ts';
 import { AuditFile } from '../island/node/federation/audit-log.ts';
 import { readContract } from '../island/node/federation/contract-file.ts';
 import { type FetchResultOptions, fetchResult } from '../island/node/federation/fetch-result.ts';
+import { openLedgerAccess } from '../island/node/federation/ledger-access.ts';
 import { readTerms } from '../island/node/federation/read-terms.ts';
+import { openedSumsIn } from '../island/node/ledger/opened-sums.ts';
+import { PrivacyLedger } from '../island/node/ledger/privacy-ledger.ts';
 import { BaseCache, baseCacheFolder } from '../island/node/storage/base-cache.ts';
+import { runFolderIn } from '../island/node/storage/run-state.ts';
 import { routesOf } from '../island/node/transport/routes.ts';
 import { openSimulatedHome } from '../launch/simulated/simulated-home.ts';
 import { findRuns } from '../net/lan/discovery.ts';
@@ -32,6 +35,7 @@ import { type LinkOptions, openIslandLink } from '../provider/bandwidth-limits.t
 import type { OpenSite } from '../provider/control-loop.ts';
 import { openHomeOf } from '../provider/home.ts';
 import { readSiteFile } from '../provider/site-file.ts';
+import { privacyWarnings } from '../report/site-warnings.ts';
 import { nameIn } from '../run-folder/run-identity.ts';
 import { readClock } from '../simulate/homes/site-clock.ts';
 import { HelioError } from '../util/errors.ts';
@@ -79,7 +83,7 @@ export interface JoinOptions extends LinkOptions, EngineOptions {
   readonly selected?: string;
   readonly state?: string;
   readonly data?: readonly string[];
-  /** Total differential privacy budget for federated queries on `data`. */
+  /** Cap on the total ε per row of `data`, over all runs and queries. */
   readonly epsilon?: number;
   readonly dataCache: number;
   /** The folder of a run that is hosted on this machine; `train` sets it. */
@@ -112,7 +116,7 @@ export const JOIN_DEFAULTS = { device: 'auto', dataCache: 4, patience: 3_600, ev
 
 /** The island's name: from the options, else from the site file, else from the hostname. @throws HelioError HELIO-1006 */
 export function islandNameOf(options: JoinOptions): string {
-  const name = options.name ?? (options.site === undefined ? defaultName() : readSiteFile(options.site).name);
+  const name = options.name ?? (options.site === undefined ? defaultName(options) : readSiteFile(options.site).name);
   if (!/^[a-z0-9][a-z0-9-]{0,62}$/.test(name)) {
     throw new HelioError(
       'HELIO-1006',
@@ -137,10 +141,10 @@ export async function joinRun(
   const name = islandNameOf(options);
   const { notify: log } = context;
   // `train` sets HELIOTROPE_KEY_FILE: its islands keep their checkpoints in the run folder, but not their keys.
-  const identity = await loadOrCreateIdentity(
+  const keyFile =
     context.environment.HELIOTROPE_KEY_FILE ||
-      path.join(options.state ?? stateFolder(context.environment), 'island.key'),
-  );
+    path.join(options.state ?? stateFolder(context.environment), 'island.key');
+  const identity = await loadOrCreateIdentity(keyFile);
   const revoked = new AbortController();
   // Also aborted when the contract is revoked.
   const signal = AbortSignal.any([context.signal, revoked.signal]);
@@ -150,7 +154,7 @@ export async function joinRun(
   if (link === undefined) return undefined;
   const { addresses, invitation } = link;
   log(`joining ${addresses[0]}`);
-  const access = accessOf(options, answeredIn(options.state ?? stateFolder(context.environment)));
+  const access = await accessOf(options, identity, context.environment);
   if (access.kind === 'own') log('training on local data, which stays on this machine');
   const approved = options.contract === undefined ? undefined : await approvedTerms(options.contract, identity, log);
   if (options.contract !== undefined)
@@ -159,7 +163,9 @@ export async function joinRun(
       revoked.abort();
     });
   const islandFolder = (run: string): string =>
-    options.state ?? path.join(stateFolder(context.environment), 'islands', `${run}-${name}`);
+    options.state === undefined
+      ? path.join(stateFolder(context.environment), 'islands', `${run}-${name}`)
+      : runFolderIn(options.state, run);
   const routes = routesOf(link, options.uplink ?? [], options.streams);
   const threads = options.threads ?? availableParallelism();
   const island = { name, identity, invitation, software: `heliotrope ${VERSION}`, threads, data: access };
@@ -210,6 +216,9 @@ export async function joinRun(
     selectPyTorch: async (job) => (await selectEngine(options, { ...selecting, run: { job, counts: undefined } }))[0]!,
     onJob(job) {
       for (const warning of joinedRunWarnings(options, job)) log(warning);
+      if (access.kind !== 'own') return;
+      const { isCapped } = new PrivacyLedger(access.ledger!);
+      for (const warning of privacyWarnings(job, { evaluates: options.evaluate, isCapped })) log(warning);
     },
     link: ownLink,
     rules: home?.governor,
@@ -234,6 +243,7 @@ export async function joinRun(
       ownModel = folder;
     },
     contract: approved,
+    openedSums: access.kind === 'own' ? openedSumsIn(path.dirname(keyFile), identity.publicKey) : undefined,
     over: (connection) => audit?.over(connection) ?? connection,
   }).finally(() => {
     ownLink.close();
@@ -303,13 +313,16 @@ async function openHome(
 }
 
 /** The data source: local files if given, else the run folder of a local run, else downloads from the coordinator. */
-function accessOf({ data, epsilon, runFolder }: JoinOptions, answered: string): DataAccess {
-  if (data !== undefined)
-    return {
-      kind: 'own',
-      paths: data.map((p) => path.resolve(p)),
-      answers: { file: answered, mostEpsilon: epsilon },
-    };
+async function accessOf(
+  { data, epsilon, state, runFolder }: JoinOptions,
+  { publicKey }: Identity,
+  environment: NodeJS.ProcessEnv,
+): Promise<DataAccess> {
+  if (data !== undefined) {
+    const paths = data.map((p) => path.resolve(p));
+    const ledger = await openLedgerAccess(paths, publicKey, state, environment);
+    return { kind: 'own', paths, ledger: { ...ledger, maxEpsilon: epsilon } };
+  }
   if (runFolder === undefined) return { kind: 'delivered' };
   const [job, folder] = [storedJobOf(runFolder), path.resolve(runFolder)];
   return { kind: 'shared', data: job.data, folder };
@@ -344,13 +357,14 @@ async function redeemCode(
   }
 }
 
-/** The hostname, with a suffix that distinguishes processes on one machine. */
-function defaultName(): string {
+/** The hostname, with a suffix that distinguishes islands on one machine. A site gets the same name when it rejoins. */
+function defaultName({ data, state }: JoinOptions): string {
+  const own = data === undefined ? process.pid : [state ?? [], data].flat().map((each) => path.resolve(each));
   const host =
     hostname()
       .toLowerCase()
       .replace(/[^a-z0-9]+/g, '-')
       .replace(/^-+|-+$/g, '')
       .slice(0, 40) || 'island';
-  return `${host}-${createHash('sha256').update(`${hostname()} ${process.pid}`).digest('hex').slice(0, 4)}`;
+  return `${host}-${createHash('sha256').update(`${hostname()} ${own}`).digest('hex').slice(0, 4)}`;
 }

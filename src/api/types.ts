@@ -140,7 +140,7 @@ export interface JoinOptions extends TaskOptions {
   readonly state?: string;
   /** Local files to train on instead of the run's data. */
   readonly data?: readonly string[];
-  /** Total differential privacy budget for federated queries on `data`. */
+  /** Cap on the total ε per row of `data`, over all runs and queries. Runs without noise are refused. */
   readonly epsilon?: number;
   /** Size of the disk cache for downloaded data, in GB. Default: 4. */
   readonly dataCacheGB?: number;

@@ -13,10 +13,28 @@ export type DataAccess =
   | {
       readonly kind: 'own';
       readonly paths: readonly string[];
-      /** The log of answered analytics queries, and the owner's total privacy budget. */
-      readonly answers?: { readonly file: string; readonly mostEpsilon?: number | undefined };
+      /** The privacy ledger that records what is released from these files. Absent where nothing is, as in a dry run. */
+      readonly ledger?: LedgerAccess;
     }
   | { readonly kind: 'shared'; readonly data: Job['data']; readonly folder: string };
+
+/** Where a site's privacy ledger is, and whose releases it records. Plain data, so that threads can pass it on. */
+export interface LedgerAccess {
+  readonly folders: readonly string[];
+  /** The site's public key. */
+  readonly key: string;
+  /** The fingerprint of the site's files (`privacy/ledger/data-sets.ts`). */
+  readonly data: {
+    readonly id: string;
+    readonly paths: readonly string[];
+    readonly rows: string;
+    readonly columns: string;
+  };
+  /** A cap from the command line. Caps stored in the ledger hold as well. */
+  readonly maxEpsilon?: number | undefined;
+  /** Total ε of the queries that versions before 0.4.0 logged in `answered.jsonl`. */
+  readonly earlierEpsilon?: number;
+}
 
 /** A job's files, folders and globs. For images: a folder, or images and then labels. Empty for external models. */
 export function namedData({ data }: Pick<Job, 'data'>): readonly string[] {

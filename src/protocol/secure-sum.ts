@@ -90,6 +90,10 @@ export function countHiding(steps: readonly number[], innerSteps: number): numbe
   return steps.filter((own) => own > 0 && own >= MIN_STEP_FRACTION * maxSteps).length;
 }
 
+/** The steps that changed an update. A site whose DP-SGD budget is spent takes empty steps, which hide nobody. */
+export const trainedSteps = ({ steps, tokens }: { readonly steps: number; readonly tokens: number }): number =>
+  tokens > 0 ? steps : 0;
+
 export const maskingKeyText = (run: string, island: string, masking: string): string =>
   `heliotrope masking key\n${run}\n${island}\n${masking}`;
 

@@ -2,13 +2,15 @@ import type { Terms } from '../island/core/contract.ts';
 import { roundsIn } from '../outer/settings.ts';
 import { reachOf } from '../privacy/secure-sum/ring.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import { heldOutShare, holdsOutOwn, unitOf } from '../protocol/run-file/job.ts';
+import { heldOutShare, holdsOutOwn, sendsMetrics, unitOf } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { MAX_COMMITTEE, MAX_COMPLETE_SITES, type ShareHolders } from '../protocol/secure-sum.ts';
+import { MIN_REPORTED_EXAMPLES } from '../protocol/site-metrics.ts';
 import { bytes, count, duration, integer, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { questionTerms } from './question-terms.ts';
+import { privacyWarnings } from './site-warnings.ts';
 
 /** Which sites hold the secret shares that can remove the masks. */
 const holders = (committee: ShareHolders | undefined, islands: number): string =>
@@ -34,7 +36,8 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
   const { model, outer, inner, islands, stop } = job as Job;
   const host = ['run', `${run}, hosted by the key ${hostKey}`] as const;
   const kind = runKindOf(job as Job);
-  if (kind.name === 'analytics') return [host, ...questionTerms(kind.job)].map(lineOf);
+  const warnings = privacyWarnings(job as Job).map((warning) => ['WARNING', warning] as const);
+  if (kind.name === 'analytics') return [host, ...questionTerms(kind.job), ...warnings].map(lineOf);
   const { secureAggregation: secure, differentialPrivacy: noisy } = outer;
   const merges = roundsIn(stop.steps, outer) * outer.fragments;
   const minSites = secure?.minSites ?? 1;
@@ -69,7 +72,7 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
     [
       'the host sees',
       secure === undefined
-        ? 'EACH UPDATE of this site: training data can be partly reconstructed from it'
+        ? `EACH UPDATE of this site${inner.differentialPrivacy === undefined ? ': training data can be partly reconstructed from it' : ', with noise'}`
         : `the mean of at least ${minSites} sites, and no single update`,
     ],
     ...(secure === undefined ? [] : ([['masks', holders(secure.committee, islands)]] as const)),
@@ -83,27 +86,35 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
               .join(', ')}; others once`,
           ],
         ] as const)),
-    ['and', 'when this site takes part, how many steps and examples it trained, and its losses'],
+    [
+      'and',
+      `when this site takes part, how many steps and examples it trained${inner.differentialPrivacy === undefined ? ', and its losses' : ''}`,
+    ],
     ...(holdsOutOwn(job as Job) ? ([['measures', measuresOf(job as Job)]] as const) : []),
+    ...(sendsMetrics(job as Job) ? ([['at the end', FINAL_METRICS]] as const) : []),
     [
       'noise',
       noisy === undefined
-        ? 'none: a mean over few sites can reveal information about their data'
+        ? inner.differentialPrivacy === undefined
+          ? 'none'
+          : "added to every training step (DP-SGD); it protects single examples, not this site's data as a whole"
         : `ε ${noisy.epsilon} at δ ${noisy.delta} for this site's whole data set; updates are clipped to norm ${noisy.clip}`,
     ],
     [
       'each example',
       inner.differentialPrivacy === undefined
         ? 'is not protected individually'
-        : `is protected with ε ${inner.differentialPrivacy.epsilon} at δ ${inner.differentialPrivacy.delta}: this site trains with noise`,
+        : `that is trained on is protected with ε ${inner.differentialPrivacy.epsilon} at δ ${inner.differentialPrivacy.delta} in this run; ε adds up over runs`,
     ],
     ...((job as Job).data.private && model.personal === undefined
       ? ([['receives', 'the trained model, as does every other site']] as const)
       : []),
     ['ends', `${endOf(job as Job)}; ${count(islands, 'site')} are expected`],
   ];
-  return lines.map(lineOf);
+  return [...lines, ...warnings].map(lineOf);
 }
+
+const FINAL_METRICS = `with ${MIN_REPORTED_EXAMPLES} or more held-out examples, it sends unmasked their confusion matrix and the AUC of each class or, for regression, the sums of their errors and the variance of their targets`;
 
 function measuresOf(job: Job): string {
   const visibility =

@@ -3,6 +3,7 @@ import path from 'node:path';
 import pc from 'picocolors';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
 import { metricFacts } from '../model-metrics/text.ts';
+import { epsilonText } from '../privacy/ledger/totals.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
@@ -87,7 +88,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       : [
           fact(
             'privacy',
-            `ε ${bold(s.examplePrivacy.epsilon.toFixed(2))} at δ ${s.examplePrivacy.delta} for each training example`,
+            `ε ${bold(epsilonText(s.examplePrivacy.epsilon))} at δ ${s.examplePrivacy.delta} for each training example`,
           ),
         ]),
     ...(s.privacy === undefined
@@ -95,7 +96,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       : [
           fact(
             'privacy',
-            `ε ${bold(s.privacy.epsilon.toFixed(2))} at δ ${s.privacy.delta} for each island's whole data set, after ${count(s.privacy.sums, 'sum')}`,
+            `ε ${bold(epsilonText(s.privacy.epsilon))} at δ ${s.privacy.delta} for each island's whole data set, after ${count(s.privacy.sums, 'sum')}`,
           ),
         ]),
     fact(

@@ -87,6 +87,19 @@ export function writePiecesAtomic(file: string, pieces: Iterable<Uint8Array>, mo
   }
 }
 
+/** Makes the names in a folder survive a power failure. Windows and some file systems cannot sync a folder. */
+export function syncFolder(folder: string): void {
+  let descriptor: number | undefined;
+  try {
+    descriptor = openSync(folder, 'r');
+    fsyncSync(descriptor);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EIO') throw explainSystemError(error, `write ${folder}`);
+  } finally {
+    if (descriptor !== undefined) closeSync(descriptor);
+  }
+}
+
 /** @returns the parsed file, or undefined if it is missing or malformed */
 export function readJson<T>(file: string): T | undefined {
   try {

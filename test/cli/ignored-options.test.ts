@@ -22,7 +22,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   serve: `${ADDRESS} resume wait lease lan store blobs maxUp dataRoot withMarket standby config jsonl parent localIslands`,
   run: 'host name',
   join: 'selected simulatedHome siteClock runFolder config',
-  site: 'name data out threads patience state html',
+  site: 'cap delta name data out threads patience state html',
   deploy: 'name gpus script island out image nodes cpus memory maxPrice namespace claim',
   invite: 'list',
   receipts: 'island host',
@@ -135,5 +135,5 @@ it("uses the API's names for its options", () => {
 it('reports the options of `join` that the run does not use', () => {
   const job = resolveRunFile('{ data: a.txt, outer: { topology: butterfly } }', 'run.yaml', '.');
   const warnings = joinedRunWarnings({ role: 'learner', epsilon: 1, listen: 7_000 }, job);
-  expect(warnings.map((warning) => warning.split(' ')[0])).toEqual(['--role', '--epsilon']);
+  expect(warnings.map((warning) => warning.split(' ')[0])).toEqual(['--role']);
 });

@@ -74,6 +74,6 @@ it('a query over three sites matches the pooled table, and each site can review 
   expect(species.categories.map(({ count }) => count.value)).toEqual([50, 50, 50, 0]);
   expect(answer!.sites).toBe(3);
   expect(existsSync(path.join(folder, 'runs/petals/answer.csv'))).toBe(true);
-  // The site logs its answers next to its key.
-  expect(readFileSync(path.join(folder, 'south/answered.jsonl'), 'utf8').trim().split('\n')).toHaveLength(1);
+  const { stdout: budget } = await run(['site', 'budget', '--data', 'south.csv'], folder);
+  expect(budget).toMatch(/total +NOT BOUNDED, because of 1 run without noise.*petals-\w+: no noise/s);
 });

@@ -2,14 +2,8 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import {
-  type Answered,
-  addAnswered,
-  answeredIn,
-  describeAnswered,
-  readAnswered,
-  requireEpsilon,
-} from '../../src/island/node/federation/answer-log.ts';
+import { addAnswered, describeAnswered, requireEpsilon } from '../../deprecated/answer-log.ts';
+import { type Answered, answeredIn, readAnswered } from '../../src/island/node/federation/answer-log.ts';
 
 const answer = (epsilon: number | null): Answered => ({ atS: 1_800_000_000, run: 'ages-1', columns: ['age'], epsilon });
 

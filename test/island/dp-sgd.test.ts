@@ -99,17 +99,25 @@ describe('DP-SGD on an island', () => {
     expect(said.at(-1)).toMatch(/will not train on its data/);
   });
 
-  it('restores the spent budget after a restart, and overestimates it after a crash', async () => {
+  it('restores the spent budget after a restart, without the steps that were never released', async () => {
     const place = memory();
     const said = (steps: number) => nearlyExactEpsilon([{ noise: 4, rate: BATCH / EXAMPLES, steps }], 1e-5);
     const before = await opened('{ epsilon: 3, noise: 4 }', place);
-    for (let step = 0; step < 41; step++) await before.examples.draw(step);
-    expect((await opened('{ epsilon: 3 }', place)).examples.epsilon).toBeCloseTo(said(44), 6);
-    await before.examples.close();
+    for (let step = 0; step < 44; step++) {
+      await before.examples.draw(step);
+      if (step === 40) await before.examples.commit();
+    }
     const { examples } = await opened('{ epsilon: 3 }', place);
     expect(examples.epsilon).toBeCloseTo(said(41), 6);
     // The remaining budget lasts for the rest of the run.
     for (let step = 41; step < STEPS; step++) expect(await examples.draw(step)).not.toBeNull();
+    expect(examples.epsilon).toBeLessThanOrEqual(3);
+  });
+
+  it('makes the budget last when a late round is lost and trained again', async () => {
+    const { examples } = await opened('{ epsilon: 3 }');
+    for (let step = 0; step < 140; step++) await examples.draw(step);
+    for (let step = 130; step < STEPS; step++) expect(await examples.draw(step)).not.toBeNull();
     expect(examples.epsilon).toBeGreaterThan(2.9);
     expect(examples.epsilon).toBeLessThanOrEqual(3);
   });

@@ -55,7 +55,7 @@ export function registerJoin({ command, finish, context }: Registrar): void {
     .option('--data <path>', "train on these local files instead of the run's data; may be repeated", collect)
     .option(
       '--epsilon <ε>',
-      'total differential privacy budget for federated queries on the --data files',
+      'cap on the total ε per row of the --data files, over all runs and queries; runs without noise are refused',
       number(0, 1e6),
     )
     .option(

@@ -8,18 +8,21 @@ import type { Preparation } from '../../data-loading/preparation.ts';
 import { openOwnExamples } from '../../data-loading/run-data.ts';
 import { requirePyTorch } from '../../engine-choice/local-devices.ts';
 import { type Contract, contractText } from '../../island/core/contract.ts';
-import { answeredIn, describeAnswered, readAnswered } from '../../island/node/federation/answer-log.ts';
 import { type AuditEntry, readAudit } from '../../island/node/federation/audit-log.ts';
 import { readContract } from '../../island/node/federation/contract-file.ts';
 import { type FirstRound, trainFirstRound } from '../../island/node/federation/dry-run.ts';
+import { openLedgerAccess } from '../../island/node/federation/ledger-access.ts';
 import { ownNumbers } from '../../island/node/federation/question-data.ts';
 import { type RunOffer, readModel, readTerms } from '../../island/node/federation/read-terms.ts';
+import { LedgerStore } from '../../island/node/ledger/ledger-store.ts';
+import { PrivacyLedger } from '../../island/node/ledger/privacy-ledger.ts';
 import { BaseFiles } from '../../island/node/storage/base-file.ts';
 import { writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import type { AnalyticsJob } from '../../protocol/run-file/job.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { auditHtml } from '../../report/audit-html.ts';
+import { capText, totalText } from '../../report/budget-text.ts';
 import { columnLines } from '../../report/column-text.ts';
 import { contractLines } from '../../report/contract-text.ts';
 import { numberLines } from '../../report/question-terms.ts';
@@ -29,11 +32,12 @@ import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes, count } from '../../util/format.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { json, sanitized } from '../../util/terminal-text.ts';
-import { collect, reconnectTimeoutOption, seconds, whole } from '../common/arguments.ts';
+import { collect, number, reconnectTimeoutOption, seconds, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, stopSignal } from '../common/context.ts';
 import { RenamedOption } from '../common/renamed.ts';
 import { type PreviewOptions, previewConnection, previewIdentity } from '../common/run-preview.ts';
 import { type FetchOptions, fetchRun } from './share.ts';
+import { type BudgetOptions, budget, spendingIn } from './site-budget.ts';
 
 export function registerSite({ command, finish, context }: Registrar): void {
   const site = command(
@@ -91,6 +95,19 @@ export function registerSite({ command, finish, context }: Registrar): void {
     )
     .option(...keyFolder)
     .action(async (link: string, options: FetchOptions) => finish(await fetchRun(link, options, context())));
+  site
+    .command('budget')
+    .description("show the privacy budget that this site's data have spent over all runs, or cap it")
+    .option('--data <path>', 'only this data set; may be repeated; default: every data set', collect)
+    .option(
+      '--cap <ε>',
+      'refuse runs and queries without noise, and those that take ε per row above this',
+      number(0, 1e6),
+    )
+    .option('--no-cap', 'lift the cap')
+    .option('--delta <δ>', "δ at which ε is shown or capped; default: the cap's, or 0.00001", number(1e-15, 0.1))
+    .option(...keyFolder)
+    .action(async (options: BudgetOptions) => finish(await budget(options, context())));
   site
     .command('audit <file>')
     .description('summarize an audit log and verify that it was not modified')
@@ -209,8 +226,10 @@ async function dryRunWith({ sink }: BaseFiles, options: DryRunOptions, context: 
       engine,
     );
     const written = writeRound(round, options.out);
-    if (context.json) printJson({ steps: round.steps, tokens: round.tokens, loss: round.loss, files: written });
-    else for (const line of linesOf(round, options.out)) print(sanitized(line));
+    // DP-SGD does not compute the loss, which has no noise.
+    const loss = offer.job.inner.differentialPrivacy === undefined ? round.loss : null;
+    if (context.json) printJson({ steps: round.steps, tokens: round.tokens, loss, files: written });
+    else for (const line of linesOf(round, loss, options.out)) print(sanitized(line));
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }
@@ -228,11 +247,15 @@ function writeRound({ sent, update }: FirstRound, folder: string): readonly stri
   return [...updates, 'messages.json', 'moved.safetensors'].map(at);
 }
 
-function linesOf({ steps, loss, sent }: FirstRound, folder: string): readonly string[] {
+function linesOf({ steps, sent }: FirstRound, loss: FirstRound['loss'] | null, folder: string): readonly string[] {
   const size = sent.reduce((sum, { payload }) => sum + payload.length, 0);
+  const progress =
+    loss === null
+      ? ', with DP-SGD, which reports no loss. The privacy ledger does not count these files, so do not share them'
+      : `: the loss went from ${loss[0].toFixed(4)} to ${loss[1].toFixed(4)}`;
   const isMasked = sent.some(({ shares }) => shares !== undefined);
   return [
-    `Trained ${count(steps, 'step')} on your data here: the loss went from ${loss[0].toFixed(4)} to ${loss[1].toFixed(4)}. Nothing was sent.`,
+    `Trained ${count(steps, 'step')} on your data here${progress}. Nothing was sent.`,
     '',
     `In ${folder}:`,
     `  update*.bin         the exact upload of one round: ${bytes(size)}${isMasked ? ', hidden by masks' : ''}`,
@@ -255,18 +278,45 @@ export async function review(options: ReviewOptions, context: CommandContext): P
   writeFileAtomic(options.out, `${JSON.stringify(contract, null, 2)}\n`);
   if (!context.json) for (const line of contractLines(offer.terms)) print(line);
   const more = options.data === undefined ? {} : await checkOwnData(offer, options, context);
-  if (context.json) printJson({ ...contract, ...more });
+  const spent =
+    options.data === undefined ? {} : await checkBudget(offer, identity.identity.publicKey, options, context);
+  if (context.json) printJson({ ...contract, ...more, ...spent });
   else print(`\nThe full terms are in ${options.out}. If this site agrees: heliotrope site approve ${options.out}`);
   return 0;
 }
 
+/** Prints what the site's data have spent so far, and whether its cap rules the run out. */
+async function checkBudget(
+  { terms, job }: RunOffer,
+  key: string,
+  { data, state }: ReviewOptions,
+  { environment, json: asJson }: CommandContext,
+): Promise<object> {
+  const files = data!.map((file) => path.resolve(file));
+  const access = await openLedgerAccess(files, key, state, environment);
+  const store = new LedgerStore(access.folders);
+  store.locked(() => {});
+  const spent = spendingIn(store, access.data, access.earlierEpsilon ?? 0);
+  let refusal: string | null = null;
+  try {
+    new PrivacyLedger(access).check(terms.run, job);
+  } catch (error) {
+    if (!(error instanceof HelioError) || error.code !== 'HELIO-4012') throw error;
+    refusal = error.what;
+  }
+  if (asJson) return { spent, refusal };
+  print(`${'spent so far'.padEnd(14)} ${totalText(spent)}`);
+  for (const cap of spent.caps) print(`${'your cap'.padEnd(14)} ${capText(cap)}; no loss or validation score is sent`);
+  if (refusal !== null) print(`${'WILL REFUSE'.padEnd(14)} ${refusal}`);
+  return {};
+}
+
 /** Checks the site's data against the run, and prints the findings. */
-async function checkOwnData(offer: RunOffer, { data, state }: ReviewOptions, context: CommandContext): Promise<object> {
+async function checkOwnData(offer: RunOffer, { data }: ReviewOptions, context: CommandContext): Promise<object> {
   const files = data!.map((file) => path.resolve(file));
   const { job } = offer;
   const kind = runKindOf(job);
-  if (kind.name === 'analytics')
-    return previewAnswer(kind.job, files, answeredIn(state ?? stateFolder(context.environment)), context);
+  if (kind.name === 'analytics') return previewAnswer(kind.job, files, context);
   const preparation = JSON.parse(offer.preparation) as Preparation;
   // Text has no columns.
   if (preparation.kind === 'text') return {};
@@ -286,13 +336,11 @@ async function checkOwnData(offer: RunOffer, { data, state }: ReviewOptions, con
 async function previewAnswer(
   { question }: AnalyticsJob,
   files: readonly string[],
-  answered: string,
   { json: asJson }: CommandContext,
 ): Promise<object> {
   const own = await ownNumbers(question, files, () => {});
   if (asJson) return { numbers: [...own.numbers] };
   print(`\nSums over ${count(own.rows, 'row')} of your data, before noise and masking. Only these would be uploaded:`);
   for (const line of [...numberLines(question, own.numbers), ...own.notes]) print(sanitized(line));
-  print(`\nEarlier queries: ${describeAnswered(readAnswered(answered))}.`);
   return {};
 }

@@ -97,7 +97,10 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
   }
   const known = islandOf(tx.state.islands, name);
   const { fragments } = tx.state;
-  const merged = known?.merged ?? fragments.map(() => 0);
+  const twins = tx.settings.outer.secureAggregation === undefined ? [] : islandsWithKey(tx.state, key);
+  const before = known === undefined ? twins : [known, ...twins];
+  const merged = fragments.map((_, index) => Math.max(0, ...before.map((each) => each.merged[index]!)));
+  const sums = Math.max(0, ...before.map((each) => each.sums ?? 0));
   const kept = fragments.map((_, index) => canResume(tx, index, holds[index], merged[index]!));
   const island: Island = {
     name,
@@ -131,7 +134,7 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     ...(known?.energy === undefined ? {} : { energy: known.energy }),
     ...(known?.fellBehind === undefined ? {} : { fellBehind: known.fellBehind }),
     ...(known?.partMs === undefined ? {} : { partMs: known.partMs }),
-    ...(known?.sums === undefined ? {} : { sums: known.sums }),
+    ...(sums === 0 ? {} : { sums }),
     ...(known?.measured === undefined ? {} : { measured: known.measured }),
     ...(masking === undefined ? {} : { masking }),
     ...(role === undefined ? {} : { role }),
@@ -149,6 +152,10 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     state: tx.state,
   });
 }
+
+/** Sites count rounds and privacy budget by key, so a site that returns under another name continues its counts. */
+const islandsWithKey = ({ islands }: RunState, key: string): readonly Island[] =>
+  key === '' ? [] : allIslands(islands).filter((island) => island.key === key);
 
 /** The time of the first join; unknown for islands that joined under an earlier version. */
 function sinceOf(known: Island | undefined, { atS }: Event & { readonly kind: 'joined' }): Pick<Island, 'sinceS'> {
@@ -238,6 +245,8 @@ export function totalProgress({ progress, past }: Pick<Island, 'progress' | 'pas
   if (progress === null || past === null) return progress ?? past;
   return {
     ...progress,
+    // ε already includes earlier processes, but is reported only after a step.
+    ...(past.epsilon === undefined ? {} : { epsilon: Math.max(past.epsilon, progress.epsilon ?? 0) }),
     tokens: past.tokens + progress.tokens,
     skippedSteps: past.skippedSteps + progress.skippedSteps,
     computeS: past.computeS + progress.computeS,

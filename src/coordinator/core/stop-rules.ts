@@ -11,6 +11,7 @@ export function whyComplete(tx: Transition): string | null {
   const { state, settings } = tx;
   const { tokens, loss, minutes, patience } = settings.stop;
   if (isBudgetSpent(tx)) return `ε ${settings.outer.differentialPrivacy!.epsilon} is spent`;
+  if (state.isSpent === true && !isMerging(tx)) return 'too few sites have privacy budget left';
   // Early stopping.
   if (patience !== undefined && (state.lowest?.validations ?? 0) >= patience)
     return `the loss has not improved for ${patience === 1 ? 'one validation' : `${patience} validations`}`;

@@ -142,6 +142,20 @@ export function holdsUntilMs(
   return untilMs > nowMs ? untilMs : null;
 }
 
+/** Whether every fragment has all the steps of its round, so that no merge can need another. */
+export function isRoundOver(
+  clocks: readonly FragmentClock[],
+  outer: Pick<OuterSettings, 'overlapSteps' | 'secureAggregation' | 'stepsBySpeed' | 'innerSteps'>,
+): boolean {
+  // A secure sum is repeated until the slowest site's shortened round is long enough to hide the others.
+  const minSteps = outer.secureAggregation !== undefined && outer.stepsBySpeed ? outer.innerSteps : 0;
+  return clocks.every(
+    (clock) =>
+      clock.stepsUntilDue === 0 ||
+      clock.steps >= Math.max(minSteps, clock.stepsUntilDue + overlapStepsOf(clock, outer)),
+  );
+}
+
 /** Records when the island began waiting for each fragment whose inner steps and overlap steps are used up. */
 export function holding(clocks: readonly FragmentClock[], outer: WaitSettings, nowMs: number): FragmentClock[] {
   // After a pause, fragments may be pulled one by one with no step in between. They share one grace period.

@@ -51,8 +51,9 @@ export function onWelcome(turn: IslandTransition, welcome: Welcome): void {
   if (welcome.fragments.some((fragment) => fragment >= countFragments(outer)))
     throw malformedMessage(`announced fragment ${Math.max(...welcome.fragments)} of ${countFragments(outer)}`);
   const { thriftyCodecs } = welcome.manifest;
+  const budgeted = welcome.job.inner?.differentialPrivacy === undefined ? {} : ({ isBudgeted: true } as const);
   turn.update({
-    work: { run: welcome.run, outer, ...(thriftyCodecs === undefined ? {} : { thriftyCodecs }) },
+    work: { run: welcome.run, outer, ...budgeted, ...(thriftyCodecs === undefined ? {} : { thriftyCodecs }) },
     awaited: { welcome, preparation: !prepared, base: !prepared && withBase, fragments: welcome.fragments },
   });
   finishJoining(turn);

@@ -1,5 +1,6 @@
 import type { DataAccess } from '../../data-loading/data-access.ts';
 import type { MemoryNeed, Provider } from '../../ml/engine/session.ts';
+import type { RoundBudget } from '../../privacy/ledger/site-ledger.ts';
 import type { EnergyReportMessage } from '../../protocol/energy.ts';
 import type { EngineReport } from '../../protocol/engine-report.ts';
 import type { GridPlan, SiteShare } from '../../protocol/forecast.ts';
@@ -43,6 +44,9 @@ export interface IslandPlatform {
   readonly place?: IslandLocation | undefined;
   /** Approved terms that the run must match; undefined if no approval is required. */
   readonly contract?: Terms | undefined;
+  /** The privacy ledger of a site that trains on its own data. */
+  readonly privacy?: SitePrivacy | undefined;
+  readonly openedSums?: OpenedSumsStore | undefined;
   /** The owner's rules for when to train; undefined to train at all times. */
   readonly rules?: OwnerRules | undefined;
   /** The owner's energy log, if there is one. */
@@ -65,6 +69,32 @@ export interface IslandPlatform {
   peakMemoryBytes(): number;
   trace(span: Span): void;
   say(sentence: string): void;
+}
+
+/** A site's durable privacy budget. Each method throws HELIO-4012 rather than exceed the run's budget or a cap. */
+export interface SitePrivacy {
+  /** Whether the owner has capped ε. The site then sends no loss, because losses have no noise. */
+  readonly isCapped: boolean;
+  /** Called once, before the data are loaded. */
+  admit(run: string, job: Job): void;
+  /** Called before each upload, so that a run without noise is recorded too. */
+  beforeUpload(run: string): void;
+  /** Charges a round of site-level differential privacy before it is uploaded. */
+  spendRound(run: string, rule: RoundBudget, round: number): void;
+}
+
+/** The secure sums of a run that a site helped to open. */
+export interface OpenedSums {
+  /** The latest round, by fragment and public key. */
+  readonly rounds: Readonly<Record<string, number>>;
+  /** The keys of the sites in the federated query that was opened. */
+  readonly answering: string | null;
+}
+
+export interface OpenedSumsStore {
+  read(run: string): OpenedSums | undefined;
+  /** Returns once the record is durable. */
+  write(run: string, opened: OpenedSums): void;
 }
 
 /** What the machine's owner currently allows. The rules override the run and are checked before every step. */

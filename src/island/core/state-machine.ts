@@ -9,7 +9,7 @@ import type { CoordinatorMessage } from '../../protocol/messages.ts';
 import { MODEL_AWAITED } from '../../protocol/refusal.ts';
 import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { HelioError } from '../../util/errors.ts';
-import { holding, holdsUntilMs, stepped } from './fragment-clock.ts';
+import { holding, holdsUntilMs, isRoundOver, stepped } from './fragment-clock.ts';
 import { finishJoining, onAdmitted, onChallenge, onWelcome, prepared, takeFull } from './joining.ts';
 import { begin, contribute, KEEP_ALL, opened, reportDue, writeAll } from './rounds.ts';
 import type {
@@ -31,7 +31,10 @@ export function activity(
   const hold = (untilMs: number): Activity => ({ kind: 'hold', untilMs });
   if (!state.training || state.work === null || state.rest !== null || state.isResuming === true)
     return { state, activity: hold(Number.POSITIVE_INFINITY) };
-  const { outer } = state.work;
+  const { outer, isBudgeted = false } = state.work;
+  // A secure sum can wait a long time for a site, and DP-SGD pays for each step, so neither trains past the round.
+  if ((isBudgeted || outer.secureAggregation !== undefined) && isRoundOver(state.clocks, outer))
+    return { state, activity: hold(Number.POSITIVE_INFINITY) };
   const clocks = holding(state.clocks, outer, nowMs);
   const untilMs = holdsUntilMs(clocks, outer, nowMs, state.link === 'joined');
   return { state: { ...state, clocks }, activity: untilMs === null ? { kind: 'step' } : hold(untilMs) };

@@ -26,6 +26,8 @@ export interface IslandState {
     readonly run: string;
     readonly outer: OuterSettings;
     readonly thriftyCodecs?: Welcome['manifest']['thriftyCodecs'];
+    /** Set with DP-SGD, where every step spends privacy budget. */
+    readonly isBudgeted?: true;
   } | null;
   /** Downloads still pending while joining. */
   readonly awaited: {

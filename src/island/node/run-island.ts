@@ -33,6 +33,7 @@ import type { OpenWire } from '../transport/coordinator-socket.ts';
 import { ReconnectingConnection } from '../transport/reconnecting-connection.ts';
 import type { Route } from '../transport/route-search.ts';
 import { deletePieceCache } from './data/piece-files.ts';
+import { PrivacyLedger } from './ledger/privacy-ledger.ts';
 import type { BaseCache } from './storage/base-cache.ts';
 import { BaseFiles } from './storage/base-file.ts';
 import { modelSink } from './storage/model-sink.ts';
@@ -90,6 +91,7 @@ export interface NodeIslandOptions {
   readonly signal: AbortSignal;
   /** Approved terms that the run must match. */
   readonly contract?: Terms | undefined;
+  readonly openedSums?: IslandPlatform['openedSums'];
   /** Downloads the result of a finished run. Called only when the host offers it. */
   readonly fetchResult?: ((run: string) => Promise<void>) | undefined;
   /** Called with the folder of the island's personalized model, once it is saved. */
@@ -115,6 +117,10 @@ const THREAD_OPTIONS = { sharesFiles: true, maxYoungGenerationSizeMb: 12 } as co
  */
 export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   const minStoredBytes = spillBytes(process.env);
+  const ledger = options.data.kind === 'own' ? options.data.ledger : undefined;
+  const privacy = ledger && new PrivacyLedger(ledger);
+  const isCapped = privacy?.isCapped === true;
+  if (isCapped) options.log('this site has a privacy cap, so it sends no loss and no validation score');
   const trace = options.traceFile === undefined ? undefined : new TraceFile(options.traceFile, options.name);
   let engineReport: EngineReport | undefined;
   const logNotice = noticeLogger(options.log);
@@ -165,7 +171,9 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
       return folder;
     },
     data: options.data,
-    evaluates: options.evaluates,
+    evaluates: options.evaluates && !isCapped,
+    privacy,
+    openedSums: options.openedSums,
     role: options.role,
     exchangesDirectly,
     fetchesResult: options.fetchResult !== undefined,

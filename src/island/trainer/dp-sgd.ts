@@ -1,27 +1,28 @@
 import type { Batch } from '../../data/batches.ts';
-import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
 import type { NoisyGradients } from '../../ml/training/trainer.ts';
 import { addNoise, deviationFor, type RandomBytes } from '../../privacy/differential/grid-noise.ts';
 import { nearlyExactEpsilon } from '../../privacy/differential/loss-distribution.ts';
 import { type NoisePlan, planNoise } from '../../privacy/differential/noise-plan.ts';
 import { chanceOf, poissonSample } from '../../privacy/differential/poisson-sample.ts';
 import type { NoisySteps } from '../../privacy/differential/sampled-gaussian.ts';
+import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
+import { epsilonText } from '../../privacy/ledger/totals.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
 import type { LoadedExamples } from '../data/delivered-data.ts';
 import type { IslandCheckpointStore } from './checkpoint.ts';
+import { storedSteps } from './stored-steps.ts';
 
-/** Records the privacy budget spent in this run, across restarts. */
-const FILE = 'example-privacy.safetensors';
-/** Fraction of the run's steps charged to the privacy budget on disk in advance, so a crash never undercounts ε. */
-const WRITTEN_AHEAD = 0.02;
+/** Each time that lost rounds must be repeated, the noise is raised. The accountant slows down with each level. */
+const MAX_PLANS = 16;
 
 export interface PrivateExamplesOptions {
   readonly job: Job;
   readonly examples: LoadedExamples;
   /** Number of trainable parameters. */
   readonly trained: number;
-  /** The store in which the spent privacy budget persists across restarts. */
+  /** The ledger of a site's own data. */
+  readonly ledger?: StepLedger | undefined;
+  /** Without a ledger, the store in which the spent privacy budget persists across restarts. */
   readonly place: IslandCheckpointStore | undefined;
   readonly random: RandomBytes;
   readonly say: (sentence: string) => void;
@@ -39,24 +40,33 @@ export class PrivateExamples {
   readonly #options: PrivateExamplesOptions;
   readonly #privacy: NonNullable<Job['inner']['differentialPrivacy']>;
   readonly #samplingThreshold: number;
-  /** The DP-SGD steps that used privacy budget before this process started. */
-  readonly #before: readonly NoisySteps[];
-  readonly #epsilonBefore: number;
+  readonly #ledger: StepLedger;
+  /** The steps that used privacy budget before the current plan, and their ε. */
+  #before: readonly NoisySteps[];
+  #epsilonBefore: number;
   #plan: Plan | undefined;
+  #plans = 0;
+  /** Steps of the current plan that were taken, and that are in the ledger. */
   #taken = 0;
   #written = 0;
   #isSpent = false;
 
-  private constructor(options: PrivateExamplesOptions, before: readonly NoisySteps[]) {
+  private constructor(options: PrivateExamplesOptions, ledger: StepLedger, before: readonly NoisySteps[]) {
     this.#options = options;
     this.#privacy = options.job.inner.differentialPrivacy!;
     this.#samplingThreshold = chanceOf(options.job.batch, options.examples.count);
+    this.#ledger = ledger;
     this.#before = before;
     this.#epsilonBefore = nearlyExactEpsilon(before, this.#privacy.delta);
   }
 
+  /** @throws HelioError HELIO-4012 if the run would exceed the site's cap */
   static async open(options: PrivateExamplesOptions): Promise<PrivateExamples> {
-    return new PrivateExamples(options, await readSpent(options.place));
+    const ledger = options.ledger ?? storedSteps(options.place);
+    const examples = new PrivateExamples(options, ledger, await ledger.spent());
+    // Refuse now rather than at the first step, when the other sites count on this one.
+    if (ledger.isCapped) examples.#calibrate(0);
+    return examples;
   }
 
   /** Per-example clipping and noise settings for the trainer. */
@@ -83,11 +93,11 @@ export class PrivateExamples {
     return this.#plan?.epsilonAfter(this.#taken) ?? this.#epsilonBefore;
   }
 
-  /** Samples the examples for the run's `step` and charges the budget. Null if the step would exceed ε. */
+  /** Samples the examples for the run's `step`. Null if the step would exceed ε. */
   async draw(step: number): Promise<readonly Batch[] | null> {
     const { examples, random, say } = this.#options;
     if (this.#isSpent) return null;
-    this.#plan ??= this.#planFrom(step);
+    if (this.#needsPlan(step)) await this.#planFrom(step);
     if (this.#plan === undefined || this.#taken === this.#plan.steps) {
       this.#isSpent = true;
       say(
@@ -95,15 +105,7 @@ export class PrivateExamples {
       );
       return null;
     }
-    const { noise } = this.#plan;
     this.#taken++;
-    if (this.#taken > this.#written) {
-      this.#written = Math.min(
-        this.#plan.steps,
-        this.#taken + Math.floor(WRITTEN_AHEAD * this.#options.job.stop.steps),
-      );
-      await writeSpent(this.#options.place, [...this.#before, { noise, rate: this.#rate, steps: this.#written }]);
-    }
     const drawn = poissonSample(examples.count, this.#samplingThreshold, random);
     const batches = Array.from({ length: Math.ceil(drawn.length / this.#rows) }, (_, i) =>
       examples.read(drawn.slice(i * this.#rows, (i + 1) * this.#rows), this.#rows),
@@ -111,12 +113,20 @@ export class PrivateExamples {
     return Promise.all(batches);
   }
 
-  /** Records and logs the exact budget spent. */
+  /**
+   * Writes the steps taken so far to the ledger. Call it before parameters or optimizer state leave the process, also
+   * to a checkpoint. Steps that a crash erases before that were never released, and cost nothing.
+   */
+  async commit(): Promise<void> {
+    const steps = this.#taken - this.#written;
+    if (steps === 0) return;
+    await this.#ledger.spend({ noise: this.#plan!.noise, rate: this.#rate, steps });
+    this.#written += steps;
+  }
+
+  /** Logs the budget spent. */
   async close(): Promise<void> {
-    if (this.#plan === undefined || this.#taken === 0) return;
-    const { noise } = this.#plan;
-    await writeSpent(this.#options.place, [...this.#before, { noise, rate: this.#rate, steps: this.#taken }]);
-    if (!this.#isSpent) this.#options.say(this.#describeSpent());
+    if (this.#plan !== undefined && !this.#isSpent) this.#options.say(this.#describeSpent());
   }
 
   get #rate(): number {
@@ -125,17 +135,43 @@ export class PrivateExamples {
 
   #describeSpent(): string {
     const { epsilon, delta } = this.#privacy;
-    return `privacy budget spent per example: ε ${this.epsilon.toFixed(2)} of ${epsilon} at δ ${delta} after ${this.#taken} steps`;
+    const steps = this.#before.reduce((sum, each) => sum + each.steps, this.#taken);
+    return `privacy budget spent per example: ε ${epsilonText(this.epsilon)} of ${epsilon} at δ ${delta} after ${steps} steps`;
   }
 
-  /** Calibrates the noise for the remaining steps, unless the run file fixes the noise multiplier. */
-  #planFrom(step: number): Plan | undefined {
+  /** Whether there is no plan yet, or the run went back because a round was lost, so that the plan ends too early. */
+  #needsPlan(step: number): boolean {
+    if (this.#plan === undefined) return true;
+    const isShort = this.#plan.steps - this.#taken < this.#options.job.stop.steps - step;
+    return isShort && this.#privacy.noise === undefined && this.#plans < MAX_PLANS;
+  }
+
+  /** The noise for the steps from `step` on, unless the run file fixes the noise multiplier. */
+  #calibrate(step: number): NoisePlan | undefined {
+    const rate = this.#rate;
+    const steps = Math.max(1, this.#options.job.stop.steps - step);
+    const noise = this.#before.at(-1)?.noise;
+    // If no noise makes the budget last, what is left of it is spent at the earlier noise.
+    const plan =
+      planNoise(this.#privacy, { rate, steps }, this.#before) ??
+      (noise === undefined ? undefined : planNoise({ noise, ...this.#privacy }, { rate, steps }, this.#before));
+    if (plan !== undefined) this.#ledger.plan({ noise: plan.noise, rate, steps: plan.steps });
+    return plan;
+  }
+
+  async #planFrom(step: number): Promise<void> {
     const { job, trained, examples, say } = this.#options;
     const { delta, clip } = this.#privacy;
     const rate = this.#rate;
     const steps = Math.max(1, job.stop.steps - step);
-    const plan = planNoise(this.#privacy, { rate, steps }, this.#before);
-    if (plan === undefined) return undefined;
+    await this.commit();
+    this.#epsilonBefore = this.epsilon;
+    this.#before = await this.#ledger.spent();
+    [this.#taken, this.#written] = [0, 0];
+    const plan = this.#calibrate(step);
+    this.#plans = plan !== undefined && plan.steps < steps ? MAX_PLANS : this.#plans + 1;
+    this.#plan = plan && { ...plan, deviation: deviationFor(plan.noise, clip, trained) };
+    if (plan === undefined) return;
     const share = `each step samples ${(100 * rate).toPrecision(2)} % of the ${examples.count} examples`;
     const deltaWarning =
       delta * examples.count >= 1
@@ -143,25 +179,7 @@ export class PrivateExamples {
         : '';
     const end = plan.steps < steps ? `; the run has ${steps} steps, so this island will stop training early` : '';
     say(
-      `planned privacy loss per example: ε ${plan.epsilon.toFixed(2)} at δ ${delta} after ${plan.steps} steps; noise multiplier ${plan.noise}, ${share}${end}${deltaWarning}`,
+      `planned privacy loss per example: ε ${epsilonText(plan.epsilon)} at δ ${delta} after ${plan.steps} steps; noise multiplier ${plan.noise}, ${share}${end}${deltaWarning}`,
     );
-    return { ...plan, deviation: deviationFor(plan.noise, clip, trained) };
   }
-}
-
-async function readSpent(store: IslandCheckpointStore | undefined): Promise<readonly NoisySteps[]> {
-  if (store === undefined || !(await store.names()).includes(FILE)) return [];
-  const file = await store.open(FILE);
-  file.close();
-  const spent = JSON.parse(file.metadata.spent ?? 'null') as readonly NoisySteps[] | null;
-  if (spent?.every(({ noise, rate, steps }) => noise > 0 && rate >= 0 && rate <= 1 && steps >= 0)) return spent;
-  throw new HelioError(
-    'HELIO-3001',
-    `${FILE}, the record of this island's spent privacy budget, is corrupt.`,
-    'Restore it from a backup. Without it, the remaining budget is unknown.',
-  );
-}
-
-async function writeSpent(store: IslandCheckpointStore | undefined, spent: readonly NoisySteps[]): Promise<void> {
-  await store?.write(FILE, layOutSafetensors(new Map(), { spent: JSON.stringify(spent) }));
 }

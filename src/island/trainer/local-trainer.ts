@@ -10,6 +10,7 @@ import { writeKeeping } from '../../ml/training/training-engine.ts';
 import { reportOf } from '../../model-metrics/totals.ts';
 import { unpack } from '../../outer/fragments/fragments.ts';
 import { targetUpdates } from '../../outer/sampling.ts';
+import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
 import { digest } from '../../protocol/hash.ts';
 import { sendsMetrics } from '../../protocol/run-file/job.ts';
@@ -40,6 +41,8 @@ export interface TrainerPlatform extends EmbeddedEnginePlatform {
   openBase(base: NonNullable<Assignment['base']>): Safetensors;
   /** The checkpoint store for this run; undefined if the platform has no storage. */
   checkpoints(assignment: Assignment): Promise<IslandCheckpointStore | undefined>;
+  /** The privacy ledger for DP-SGD on a site's own data; undefined for the host's data. */
+  stepLedger?(assignment: Assignment): Promise<StepLedger | undefined>;
   /** Saves the island's full personalized model, if the platform can. @returns its folder */
   keepModel?(assignment: Assignment, model: ModelConfig, parameters: ParameterArrays): string;
   close(): void;
@@ -134,6 +137,7 @@ export class LocalTrainer implements IslandTrainer {
   async snapshot(fragment: number): Promise<Float32Array> {
     const { trainer, assignment } = this.#ready();
     const { elements, tensors } = assignment.fragments[fragment]!;
+    await this.#commit();
     const own = new Float32Array(elements);
     await trainer.read(
       tensors.map((t) => t.name),
@@ -146,7 +150,13 @@ export class LocalTrainer implements IslandTrainer {
     if (this.#variates !== undefined) return target.set(await this.snapshot(fragment), 0);
     const { trainer, assignment } = this.#ready();
     const names = assignment.fragments[fragment]!.tensors.map(({ name }) => name);
+    await this.#commit();
     await trainer.copyTo(names, target);
+  }
+
+  /** With DP-SGD, records the steps taken before anything computed from them leaves the trainer. */
+  async #commit(): Promise<void> {
+    await this.#ready().examples?.commit();
   }
 
   async take(fragment: number, parameters: Floats, kept: KeptProgress, place: number): Promise<void> {
@@ -185,6 +195,7 @@ export class LocalTrainer implements IslandTrainer {
   }
 
   async moments(hash: string): Promise<Uint8Array | StoredFloats | null> {
+    await this.#work?.examples?.commit();
     return this.#record?.moments(hash) ?? null;
   }
 
@@ -259,6 +270,7 @@ export class LocalTrainer implements IslandTrainer {
   async save(checkpoint: string, clocks: readonly FragmentClock[], exchange: ExchangeState): Promise<void> {
     const { trainer, assignment, checkpoints, personal } = this.#ready();
     if (checkpoints === undefined) return;
+    await this.#commit();
     await saveIslandCheckpoint(checkpoints, {
       run: assignment.run,
       checkpoint,
@@ -314,6 +326,7 @@ export class LocalTrainer implements IslandTrainer {
   async keep(): Promise<string | null> {
     const { trainer, assignment, model, personal } = this.#ready();
     if (personal.length === 0) return null;
+    await this.#commit();
     return this.#platform.keepModel?.(assignment, model, await trainer.measured()) ?? null;
   }
 
@@ -342,7 +355,7 @@ async function prepareWork(assignment: Assignment, packed: readonly Floats[], pl
   const model = modelOf(job, sizes);
   const { parameters, trained, personal, base } = openParameters(assignment, packed, model, platform);
   const checkpoints = await platform.checkpoints(assignment);
-  const examples = await privateExamples(job, model, data, checkpoints, platform);
+  const examples = await privateExamples(assignment, model, data, checkpoints, platform);
   const trainer = await createEngine(platform, {
     assignment,
     sizes,
@@ -388,12 +401,13 @@ const secretSeed = (): number => {
 
 /** Sets up DP-SGD if the run uses example-level differential privacy. */
 async function privateExamples(
-  job: Job,
+  assignment: Assignment,
   model: ModelConfig,
   { examples }: LoadedData,
   place: IslandCheckpointStore | undefined,
   platform: TrainerPlatform,
 ): Promise<PrivateExamples | undefined> {
+  const { job } = assignment;
   if (job.inner.differentialPrivacy === undefined) return undefined;
   if (examples === undefined)
     throw new HelioError(
@@ -403,7 +417,9 @@ async function privateExamples(
     );
   const trained = countParameters(trainable(parametersOf(model)));
   const random = (into: Uint8Array<ArrayBuffer>): void => void crypto.getRandomValues(into);
-  return PrivateExamples.open({ job, examples, trained, place, random, say: (sentence) => platform.say(sentence) });
+  const ledger = await platform.stepLedger?.(assignment);
+  const say = (sentence: string): void => platform.say(sentence);
+  return PrivateExamples.open({ job, examples, trained, ledger, place, random, say });
 }
 
 /** Seeds an island's batch order and dropout. It differs between islands on one shard, and survives restarts. */

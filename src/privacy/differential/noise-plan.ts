@@ -59,10 +59,12 @@ function minNoise(
   steps: Omit<NoisySteps, 'noise'>,
   before: readonly NoisySteps[],
 ): number | undefined {
-  let enough = noiseForSteps(epsilon, delta, steps, before);
-  if (enough === undefined) return undefined;
   const shareOf = (noise: number): number =>
     Math.log(nearlyExactEpsilon([...before, { ...steps, noise }], delta) / epsilon);
+  const previous = before.at(-1);
+  if (previous?.rate === steps.rate && previous.steps > 0) return continuedNoise(previous.noise, shareOf);
+  let enough = noiseForSteps(epsilon, delta, steps, before);
+  if (enough === undefined) return previous && continuedNoise(previous.noise, shareOf);
   let share = shareOf(enough);
   let slope = INITIAL_SLOPE;
   for (let tries = 0; tries < MAX_TRIES && share < -TOLERANCE && Number.isFinite(share); tries++) {
@@ -74,6 +76,27 @@ function minNoise(
   }
   return enough;
 }
+
+/**
+ * The noise after a restart or a lost round: as before if that fits, or else raised. The Rényi bound cannot find it late
+ * in a run, where that bound exceeds the budget. Undefined if the steps would be little but noise.
+ */
+function continuedNoise(previous: number, shareOf: (noise: number) => number): number | undefined {
+  if (shareOf(previous) <= 0) return previous;
+  let [low, high] = [previous, threeDigits(1.25 * previous)];
+  while (shareOf(high) > 0) {
+    if (high > MAX_NOISE_GROWTH * previous) return undefined;
+    [low, high] = [high, threeDigits(2 * high)];
+  }
+  while (high > 1.03 * low) {
+    const middle = threeDigits(Math.sqrt(low * high));
+    if (shareOf(middle) <= 0) high = middle;
+    else low = middle;
+  }
+  return high;
+}
+const MAX_NOISE_GROWTH = 4;
+
 /** Initial slope: ε falls roughly as noise^−p, with p between 1.5 and 3. */
 const INITIAL_SLOPE = 2;
 const TOLERANCE = 0.005;

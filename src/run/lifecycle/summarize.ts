@@ -117,9 +117,13 @@ function privacyOf({ outer }: PreparedRun['job'], state: RunState): Pick<Summary
   return { privacy: { epsilon, delta: outer.differentialPrivacy!.delta, sums: state.sums ?? 0 } };
 }
 
-function examplePrivacyOf({ inner }: PreparedRun['job'], state: RunState): Pick<Summary, 'examplePrivacy'> {
+/** A site reports the ε of its data over all its restarts. Islands that train on one shard of the host's data add up. */
+function examplePrivacyOf({ inner, data }: PreparedRun['job'], state: RunState): Pick<Summary, 'examplePrivacy'> {
   if (inner.differentialPrivacy === undefined) return {};
-  const reported = allIslands(state.islands).map((island) => totalProgress(island)?.epsilon ?? 0);
+  const byData = Map.groupBy(allIslands(state.islands), ({ name, shard }) => (data.private ? name : shard));
+  const reported = [...byData.values()].map((islands) =>
+    islands.reduce((sum, island) => sum + (totalProgress(island)?.epsilon ?? 0), 0),
+  );
   return { examplePrivacy: { epsilon: Math.max(0, ...reported), delta: inner.differentialPrivacy.delta } };
 }
 

@@ -1,7 +1,13 @@
 import { weightInMerge } from '../../../outer/merge.ts';
 import { innerStepsAt } from '../../../outer/settings.ts';
 import { nextClip } from '../../../privacy/differential/adaptive-clip.ts';
-import { countHiding, MAX_COMPLETE_SITES, MAX_SUM_SITES, type Sum } from '../../../protocol/secure-sum.ts';
+import {
+  countHiding,
+  MAX_COMPLETE_SITES,
+  MAX_SUM_SITES,
+  type Sum,
+  trainedSteps,
+} from '../../../protocol/secure-sum.ts';
 import type { Event } from '../../core/events.ts';
 import { merge } from '../../core/merging.ts';
 import { entriesOf, entryOf, keysOf, valuesOf } from '../../core/persistent-map.ts';
@@ -93,8 +99,12 @@ function endSecurePull(tx: Transition, index: number, sum: Sum, stage: Pulling):
   const { outer } = tx.settings;
   const { secureAggregation, sampling, graceS } = outer;
   const { runStep } = tx.state.fragments[index]!;
-  const steps = valuesOf(stage.arrived).map((contribution) => contribution.steps);
-  if (countHiding(steps, innerStepsAt(outer, runStep)) < secureAggregation!.minSites) {
+  const updates = valuesOf(stage.arrived);
+  if (countHiding(updates.map(trainedSteps), innerStepsAt(outer, runStep)) < secureAggregation!.minSites) {
+    // Sites whose DP-SGD budget is spent never train again, so waiting for them would not end.
+    const spent = updates.filter(({ steps, tokens }) => steps > 0 && tokens === 0).length;
+    const candidates = Math.max(stage.asked.size, tx.state.islands.training.size + tx.state.islands.away.size);
+    if (spent > 0 && candidates - spent < secureAggregation!.minSites) tx.update({ isSpent: true });
     const { round } = tx.state.fragments[index]!;
     // Pulled islands block for the grace window and then need time to train; an earlier pull would get the same update.
     const untilMs = tx.nowMs + 1000 * (graceS + (sampling?.deadlineS ?? 0));

@@ -1,3 +1,4 @@
+import { epsilonText } from '../../../privacy/ledger/totals.ts';
 import { NO_PROGRESS, type Progress } from '../../../protocol/messages.ts';
 import type { Unit } from '../../../protocol/run-file/job.ts';
 import type { IslandPlatform } from '../platform.ts';
@@ -67,16 +68,18 @@ export class Counters {
     this.#reportedMs = this.#platform.nowMs();
     const cpuS = this.#platform.cpuS() - this.#cpuBeforeS;
     const epsilon = this.#epsilon === undefined ? {} : { epsilon: this.#epsilon };
-    return { ...this.#counters, ...epsilon, step, cpuS, peakMemoryBytes: this.#platform.peakMemoryBytes() };
+    const hidden = this.#platform.privacy?.isCapped === true ? { loss: 0, gradNorm: 0 } : {};
+    return { ...this.#counters, ...epsilon, ...hidden, step, cpuS, peakMemoryBytes: this.#platform.peakMemoryBytes() };
   }
 
   /** Logs a progress line, at most once per interval. */
-  tellOwner({ step, loss, tokensPerS, tokens, computeS }: Progress): void {
+  tellOwner({ step, tokensPerS, tokens, computeS }: Progress): void {
     if (this.#reportedMs - this.#loggedMs < LOG_INTERVAL_MS || tokensPerS === 0) return;
     this.#loggedMs = this.#reportedMs;
     if (this.isGenerating)
       return this.#platform.say(`generated ${tokens} tokens · ${(tokens / computeS).toFixed(0)} tokens/s`);
-    const learned = this.#epsilon === undefined ? `loss ${loss.toFixed(4)}` : `ε ${this.#epsilon.toFixed(2)}`;
+    const { loss } = this.#counters;
+    const learned = this.#epsilon === undefined ? `loss ${loss.toFixed(4)}` : `ε ${epsilonText(this.#epsilon)}`;
     this.#platform.say(`step ${step} · ${learned} · ${tokensPerS.toFixed(0)} ${this.unit}/s`);
   }
 }

@@ -65,6 +65,7 @@ export class FragmentSync {
     const partial = this.#outbox.underWay(content, id.session);
     if (partial !== undefined) return this.#enqueue(id, () => this.#upload(partial.outgoing, partial.from));
 
+    context.platform.privacy?.beforeUpload(run);
     const own = stepsSinceRead === null ? await context.coldSnapshot(fragment) : share(this.#snapshots[fragment]!);
     if (stepsSinceRead === null && outer.carryOver) this.#keepSnapshot(fragment, share(own));
     let plan: UploadPlan | undefined;

@@ -104,6 +104,7 @@ export class SessionStartup {
     const { run, job, manifest, data: offer, shard, checked } = welcome;
     const { platform, trainer, exchange, counters, given, newest } = this.#context;
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { preparation: given.preparation });
+    platform.privacy?.admit(run, job);
     platform.onJob?.(job);
     counters.unit = unitOf(job);
     for (const feature of this.#features) feature.onPrepare?.(welcome);

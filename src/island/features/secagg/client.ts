@@ -17,10 +17,12 @@ import {
   type MaskingKey,
   maskingKeyText,
   type Sum,
+  trainedSteps,
   unmaskText,
   witnessText,
 } from '../../../protocol/secure-sum.ts';
 import { HelioError } from '../../../util/errors.ts';
+import type { IslandPlatform } from '../../core/platform.ts';
 
 interface UpdateInfo {
   readonly fragment: number;
@@ -81,15 +83,21 @@ export class SecAggClient {
   #previousKeys: MaskingKeys | undefined;
   readonly #sums = new Map<number, KnownSum>();
   /** Per fragment and island, the latest round for which this site released secret shares. */
-  readonly #unmasked = new Map<string, number>();
+  #unmasked = new Map<string, number>();
   /** The sites in the federated query for which this site released secret shares. */
   #answering: string | undefined;
+  /** The run for which both were restored from the site's record. */
+  #restored: string | undefined;
   /** Rounds uploaded since this process started. */
   readonly #rounds = new Set<number>();
   /** Size-limited cache of verified signatures. */
   readonly #verified = new Set<string>();
 
-  constructor(name: string, identity: Identity) {
+  readonly #records: Pick<IslandPlatform, 'privacy' | 'openedSums'>;
+
+  /** @param records a site's durable records; without them, the client remembers nothing after a restart */
+  constructor(name: string, identity: Identity, records: Pick<IslandPlatform, 'privacy' | 'openedSums'> = {}) {
+    this.#records = records;
     this.#name = name;
     this.#identity = identity;
   }
@@ -109,6 +117,7 @@ export class SecAggClient {
 
   /** @throws HelioError HELIO-4011 for too few sites, an unauthentic site, or a negligible weight of this island */
   async mask(run: string, outer: OuterSettings, version: number, sum: Sum, work: UpdateInfo): Promise<Masked> {
+    this.#restore(run);
     const { secureAggregation, differentialPrivacy } = outer;
     const { committee, ...rule } = secureAggregation!;
     const { minSites } = rule;
@@ -121,7 +130,7 @@ export class SecAggClient {
       throw untrusted('requested an update that it has already aggregated');
     const weight = weightInMerge(outer, { island: this.#name, tokens, steps });
     // Refuse a weight so small that this update would round to zero: the sum would then expose the other sites.
-    if (weight > 0 && (weight / steps) * outer.innerSteps < MIN_WEIGHT * sum.wholeWeight)
+    if (tokens > 0 && weight > 0 && (weight / steps) * outer.innerSteps < MIN_WEIGHT * sum.wholeWeight)
       throw untrusted(
         `set the weight of a full round to ${sum.wholeWeight}, which makes this island's weight negligible`,
       );
@@ -131,7 +140,7 @@ export class SecAggClient {
     const hiding = sum.sites.filter(({ island }) => siteWeight(outer, island) >= minWeight).length;
     if (hiding < minSites && differentialPrivacy === undefined && outer.sampling?.by !== 'weight')
       throw untrusted(`gave this island so much weight that only ${hiding - 1} other islands hide its update`);
-    if (differentialPrivacy !== undefined) this.#spend(differentialPrivacy, round);
+    if (differentialPrivacy !== undefined) this.#spend(run, differentialPrivacy, round);
     const context = contextOf(run, fragment, version, sum, committee);
     const { masks, commitments, sealed } = maskingOf(own, me, context, { round, model }, random);
     if (own === this.#keys) this.#previousKeys = undefined;
@@ -166,15 +175,30 @@ export class SecAggClient {
     };
   }
 
+  #restore(run: string): void {
+    if (this.#restored === run) return;
+    const opened = this.#records.openedSums?.read(run);
+    this.#restored = run;
+    if (opened === undefined) return;
+    this.#unmasked = new Map(Object.entries(opened.rounds));
+    this.#answering = opened.answering ?? undefined;
+  }
+
+  /** Call before the signature or the shares are sent. */
+  #record(run: string): void {
+    const opened = { rounds: Object.fromEntries(this.#unmasked), answering: this.#answering ?? null };
+    this.#records.openedSums?.write(run, opened);
+  }
+
   /** The latest round of an island for which this site released secret shares. */
   #lastUnmasked(fragment: number, key: string): number {
     return this.#unmasked.get(`${fragment} ${key}`) ?? 0;
   }
 
   /** Charges a round to the privacy budget. Every uploaded round counts, because any may be unmasked. */
-  #spend(rule: DifferentialPrivacy, round: number): void {
+  #spend(run: string, rule: DifferentialPrivacy, round: number): void {
     this.#rounds.add(round);
-    if (epsilonOf(rule, this.#rounds.size) <= rule.epsilon) return;
+    if (epsilonOf(rule, this.#rounds.size) <= rule.epsilon) return this.#records.privacy?.spendRound(run, rule, round);
     throw untrusted(
       `requested update ${this.#rounds.size}, which would exceed the privacy budget of ε ${rule.epsilon}`,
     );
@@ -231,7 +255,10 @@ export class SecAggClient {
     const sealed = contributors.map((who) => ({ ...who, sealed: fromBase64(who.sealed) }));
     const shares = sharesOf(own, me, context, sealed);
     if (shares === undefined) return [];
-    if (sum.isWhole) this.#answering = sitesIn(contributors.map(({ site }) => context.sites[site]!.key));
+    if (sum.isWhole) {
+      this.#answering = sitesIn(contributors.map(({ site }) => context.sites[site]!.key));
+      this.#record(run.run);
+    }
     return Array.from({ length: Math.ceil(shares.length / ANSWER_PART_BYTES) }, (_, part) => ({
       kind: 'unmasked',
       fragment,
@@ -268,6 +295,7 @@ export class SecAggClient {
       throw untrusted('requested a second sum of the same values over a different set of sites');
     sum.list = list;
     for (const who of contributors) this.#unmasked.set(`${fragment} ${keyOf(who)}`, who.round);
+    this.#record(run);
     return sum;
   }
 }
@@ -301,7 +329,7 @@ async function hideOneAnother(
     }),
   );
   if (signed.includes(false)) throw untrusted('requested unmasking of an update that its site has not signed');
-  const steps = contributors.map(({ work }) => work.steps);
+  const steps = contributors.map(({ work }) => trainedSteps(work));
   return countHiding(steps, outer.innerSteps) >= outer.secureAggregation!.minSites;
 }
 

@@ -25,7 +25,7 @@ export const secaggFeature: IslandFeature = {
 
 function secaggSession(context: SessionContext): SessionHooks {
   const { platform, exchange } = context;
-  const client = new SecAggClient(platform.name, platform.identity);
+  const client = new SecAggClient(platform.name, platform.identity, platform);
   /** The run's settings with the current inner steps per round, to check that enough sites trained substantially. */
   const runAt = (fragment: number) => {
     const { work, newest } = context.state;

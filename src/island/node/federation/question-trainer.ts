@@ -1,15 +1,23 @@
+import { chacha20 } from '@noble/ciphers/chacha.js';
 import { dataArePrivate } from '../../../data-loading/data-access.ts';
 import type { Evaluation, StepResult } from '../../../ml/training/trainer.ts';
-import { measuresOf, noiseOf } from '../../../privacy/federated-analytics/measures.ts';
 import { withNoise } from '../../../privacy/federated-analytics/tally.ts';
 import { toPairs } from '../../../privacy/secure-sum/whole-numbers.ts';
 import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Assignment, IslandTrainer } from '../../core/trainer-interface.ts';
-import { addAnswered, describeAnswered, readAnswered, requireEpsilon } from './answer-log.ts';
+import { PrivacyLedger } from '../ledger/privacy-ledger.ts';
 import { ownNumbers } from './question-data.ts';
 
-const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Array(bytes));
+/** The ChaCha20 keystream of a secret 32-byte seed. */
+function randomFrom(seed: Uint8Array): (bytes: number) => Uint8Array {
+  let block = 0;
+  return (bytes) => {
+    const stream = chacha20(seed, new Uint8Array(12), new Uint8Array(bytes), undefined, block);
+    block += Math.ceil(bytes / 64);
+    return stream;
+  };
+}
 
 /**
  * Answers a federated analytics query through the trainer interface. It takes a single step, and its "parameters" are
@@ -18,7 +26,7 @@ const random = (bytes: number): Uint8Array => crypto.getRandomValues(new Uint8Ar
 export class QuestionTrainer implements IslandTrainer {
   readonly #say: (sentence: string) => void;
   #pairs: Float32Array<ArrayBuffer> | undefined;
-  #recordAnswer = (): void => {};
+  #answer: (() => Float32Array<ArrayBuffer>) | undefined;
 
   constructor(say: (sentence: string) => void) {
     this.#say = say;
@@ -28,24 +36,15 @@ export class QuestionTrainer implements IslandTrainer {
     const kind = runKindOf(job);
     if (kind.name !== 'analytics') throw new TypeError('the run has no question');
     if (data.access.kind !== 'own') throw dataArePrivate();
-    const { paths, answers } = data.access;
+    const { paths, ledger } = data.access;
     const { question } = kind;
-    const epsilon = noiseOf(question, measuresOf(question))?.epsilon ?? null;
-    if (answers !== undefined) {
-      const answered = readAnswered(answers.file);
-      this.#say(describeAnswered(answered));
-      requireEpsilon(answered, epsilon, answers.mostEpsilon);
-      const columns = Object.keys(question.columns);
-      this.#recordAnswer = () => {
-        // Check the budget again: another query may have been answered meanwhile.
-        requireEpsilon(readAnswered(answers.file), epsilon, answers.mostEpsilon);
-        addAnswered(answers.file, { atS: Math.floor(Date.now() / 1000), run, columns, epsilon });
-      };
-    }
     const { rows, numbers, notes } = await ownNumbers(question, paths, this.#say);
     for (const note of notes) this.#say(note);
-    this.#pairs = toPairs(withNoise(question, numbers, random));
-    if (fragments.length !== 1 || fragments[0]!.elements !== this.#pairs.length)
+    this.#answer = () => {
+      const seed = ledger && new PrivacyLedger(ledger).spendAnswer(run, question, numbers);
+      return toPairs(withNoise(question, numbers, randomFrom(seed ?? crypto.getRandomValues(new Uint8Array(32)))));
+    };
+    if (fragments.length !== 1 || fragments[0]!.elements !== toPairs(numbers).length)
       throw new HelioError(
         'HELIO-4006',
         'The coordinator expects a different number of values than its question produces.',
@@ -55,14 +54,13 @@ export class QuestionTrainer implements IslandTrainer {
   }
 
   async step(): Promise<StepResult> {
-    // Log the privacy loss before any data can be sent.
-    this.#recordAnswer();
-    this.#recordAnswer = () => {};
     return { loss: 0, gradNorm: 0, tokens: 1, skipped: false };
   }
 
   async snapshot(): Promise<Float32Array> {
-    return this.#pairs!.slice();
+    // The values exist only once the ledger has recorded them.
+    this.#pairs ??= this.#answer!();
+    return this.#pairs.slice();
   }
 
   async evaluate(): Promise<Evaluation> {

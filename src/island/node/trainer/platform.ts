@@ -1,6 +1,8 @@
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { stringify } from 'yaml';
+import { reportTable } from '../../../data/tables/column-report.ts';
+import { columnWarnings } from '../../../data/tables/column-warnings.ts';
 import { namedData, withData, withOwnData } from '../../../data-loading/data-access.ts';
 import { type Preparation, tokenizerOf } from '../../../data-loading/preparation.ts';
 import { isWebFile } from '../../../data-loading/web-files.ts';
@@ -17,6 +19,7 @@ import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { readSafetensors, type Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
+import type { StepLedger } from '../../../privacy/ledger/site-ledger.ts';
 import type { EngineReport } from '../../../protocol/engine-report.ts';
 import { pyTorchReason } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
@@ -28,9 +31,11 @@ import type { LoadedData } from '../../data/delivered-data.ts';
 import type { IslandCheckpointStore } from '../../trainer/checkpoint.ts';
 import type { EngineRequest, TrainerPlatform } from '../../trainer/local-trainer.ts';
 import type { DecoderRequest, OpenedDecoder, RolloutPlatform } from '../../trainer/rollout-trainer.ts';
+import { storedSteps } from '../../trainer/stored-steps.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { openIslandData } from '../data/island-data.ts';
 import { PieceFiles, piecesIn } from '../data/piece-files.ts';
+import { PrivacyLedger } from '../ledger/privacy-ledger.ts';
 import { DataRequests } from '../transport/data-requests.ts';
 import { pyTorchDecoderFor, pyTorchEngineFor } from './pytorch-engine.ts';
 
@@ -174,6 +179,10 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
         patienceMs,
       },
     );
+    if (data.access.kind === 'own' && preparation.kind === 'table') {
+      const columns = await reportTable(data.access.paths, preparation.layout, preparation.scaling);
+      for (const warning of columnWarnings(columns)) this.#say(warning);
+    }
     return { sizes: sizesOf(preparation), data: loaded };
   }
 
@@ -197,6 +206,12 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
 
   async checkpoints({ stateFolder }: Assignment): Promise<IslandCheckpointStore> {
     return checkpointFolder(stateFolder);
+  }
+
+  async stepLedger({ run, job, data: { access }, stateFolder }: Assignment): Promise<StepLedger | undefined> {
+    if (access.kind !== 'own' || access.ledger === undefined) return undefined;
+    const earlier = await storedSteps(checkpointFolder(stateFolder)).spent();
+    return new PrivacyLedger(access.ledger).stepsOf(run, job.inner.differentialPrivacy!, earlier);
   }
 
   keepModel(assignment: Assignment, model: ModelConfig, parameters: ParameterArrays): string {

@@ -1,0 +1,20 @@
+/** Installs Google's `dp-accounting` from PyPI into an environment of its own, because it pins old dependencies. */
+import { execFileSync } from 'node:child_process';
+import { existsSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+
+const VERSION = '0.7.0';
+
+/** @returns {string} a Python that has `dp_accounting` */
+export function installDpAccounting() {
+  const folder = path.resolve(import.meta.dirname, '../../.heliotrope/dp-accounting', VERSION);
+  const isWindows = process.platform === 'win32';
+  const python = path.join(folder, isWindows ? 'Scripts/python.exe' : 'bin/python');
+  const marker = path.join(folder, 'installed');
+  if (existsSync(marker)) return python;
+  execFileSync(isWindows ? 'python' : 'python3', ['-m', 'venv', '--clear', folder], { stdio: 'inherit' });
+  const install = ['-m', 'pip', 'install', '--quiet', '--no-compile', `dp-accounting==${VERSION}`];
+  execFileSync(python, install, { stdio: 'inherit' });
+  writeFileSync(marker, '');
+  return python;
+}

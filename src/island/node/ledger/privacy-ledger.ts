@@ -1,0 +1,261 @@
+/** A site's privacy budget: every release is checked against the run's budget and the site's caps, and recorded. */
+import { createHash, randomBytes } from 'node:crypto';
+import type { LedgerAccess } from '../../../data-loading/data-access.ts';
+import { maxRoundsPerIsland } from '../../../outer/sampling.ts';
+import { roundsIn } from '../../../outer/settings.ts';
+import { epsilonOf } from '../../../privacy/differential/accountant.ts';
+import { nearlyExactEpsilon } from '../../../privacy/differential/loss-distribution.ts';
+import type { NoisySteps } from '../../../privacy/differential/sampled-gaussian.ts';
+import { measuresOf, noiseOf } from '../../../privacy/federated-analytics/measures.ts';
+import { type Cap, DEFAULT_DELTA, type Release } from '../../../privacy/ledger/entries.ts';
+import type { RoundBudget, StepLedger } from '../../../privacy/ledger/site-ledger.ts';
+import {
+  epsilonText,
+  groupSteps,
+  type RowCost,
+  rhoOfAnswer,
+  rhoOfRound,
+  rowCostOf,
+  rowEpsilon,
+  siteEpsilon,
+} from '../../../privacy/ledger/totals.ts';
+import type { Question } from '../../../protocol/run-file/question.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
+import { HelioError } from '../../../util/errors.ts';
+import type { SitePrivacy } from '../../core/platform.ts';
+import { LedgerStore, type NewEntry } from '../ledger/ledger-store.ts';
+
+/** Absorbs rounding differences between two computations of the same ε. */
+const ROUNDING = 1 + 1e-9;
+
+type Spending<E = NewEntry> = E extends { readonly run: string } ? Omit<E, 'key' | 'data'> : never;
+
+export class PrivacyLedger implements SitePrivacy {
+  readonly #access: LedgerAccess;
+  readonly #store: LedgerStore;
+  /** The ids of the data sets that count as this one, and the number of data sets that were compared. */
+  #ids: ReadonlySet<string> = new Set();
+  #compared = -1;
+  /** How many releases preceded this process. */
+  readonly #earlier: number;
+  #hasStepNoise = false;
+  #isPlain = false;
+
+  /** @throws HelioError HELIO-3001 if the ledger is damaged */
+  constructor(access: LedgerAccess) {
+    this.#access = access;
+    this.#store = new LedgerStore(access.folders);
+    this.#earlier = this.#locked(() => this.#store.releases.length);
+  }
+
+  get isCapped(): boolean {
+    return this.#caps().length > 0;
+  }
+
+  /** @throws HelioError HELIO-4012 if the run exceeds a cap. DP-SGD is checked later, when its noise is known. */
+  check(run: string, job: Job): void {
+    this.#locked(() => {
+      const kind = runKindOf(job);
+      if (kind.name === 'analytics') {
+        const isAnswered = this.#inRun(run).some((release) => release.kind === 'answer');
+        const cost = answerCost(kind.question);
+        if (cost === undefined) this.#requireUncapped('answers');
+        else if (!isAnswered) this.#requireCaps(cost);
+      } else if (job.inner.differentialPrivacy === undefined) {
+        const rule = job.outer.differentialPrivacy;
+        if (rule === undefined) return this.#requireUncapped('trains');
+        const remaining = Math.max(0, plannedRounds(job, rule) - this.#rounds(run).length);
+        this.#requireCaps({ steps: [], rho: remaining * rhoOfRound(rule.noise) });
+      }
+    });
+  }
+
+  admit(run: string, job: Job): void {
+    this.check(run, job);
+    this.#hasStepNoise = job.inner.differentialPrivacy !== undefined;
+    this.#isPlain =
+      runKindOf(job).name !== 'analytics' && !this.#hasStepNoise && job.outer.differentialPrivacy === undefined;
+  }
+
+  beforeUpload(run: string): void {
+    if (this.#isPlain) this.#locked(() => this.#spendPlain(run, 'trains'));
+  }
+
+  spendRound(run: string, rule: RoundBudget, round: number): void {
+    this.#locked(() => {
+      const rounds = this.#rounds(run);
+      // The committee opens each round of a key at most once, so uploading it again costs nothing.
+      if (rounds.some((each) => each.key === this.#access.key && each.round === round && each.noise === rule.noise))
+        return;
+      const entry = { kind: 'round', run, round, noise: rule.noise, hasStepNoise: this.#hasStepNoise } as const;
+      if (
+        siteEpsilon([...rounds, { ...entry, id: '', atS: 0, key: '', data: '' }], rule.delta) >
+        rule.epsilon * ROUNDING
+      )
+        throw overRunBudget(`Update ${rounds.length + 1}`, rule.epsilon);
+      if (!this.#hasStepNoise) this.#requireCaps({ steps: [], rho: rhoOfRound(rule.noise) });
+      this.#append(entry);
+    });
+  }
+
+  /**
+   * Records the answer to a query.
+   * @param numbers the site's exact statistics
+   * @returns the seed of the noise. It is the same after a restart, so a repeated answer reveals nothing new.
+   */
+  spendAnswer(run: string, question: Question, numbers: Float64Array): Uint8Array {
+    return this.#locked(() => {
+      const measures = measuresOf(question);
+      const added = noiseOf(question, measures);
+      if (added === undefined) {
+        this.#spendPlain(run, 'answers');
+        return randomBytes(32);
+      }
+      const digest = createHash('sha256').update(JSON.stringify(question)).update(numbers).digest('hex');
+      const answers = this.#inRun(run).filter((release) => release.kind === 'answer');
+      const same = answers.find((answer) => answer.digest === digest && answer.key === this.#access.key);
+      if (same !== undefined) return Buffer.from(same.seed, 'hex');
+      if (answers.length > 0) throw overRunBudget('A second, different answer', question.differentialPrivacy!.epsilon);
+      this.#requireCaps(answerCost(question)!);
+      const seed = randomBytes(32);
+      const { noise } = added;
+      this.#append({ kind: 'answer', run, noise, steps: measures.length, digest, seed: seed.toString('hex') });
+      return seed;
+    });
+  }
+
+  /** @param imported steps that an earlier version recorded for this run in the island's state folder */
+  stepsOf(run: string, budget: Cap, imported: readonly NoisySteps[] = []): StepLedger {
+    const spent = (): readonly NoisySteps[] => groupSteps(this.#inRun(run).filter((each) => each.kind === 'steps'));
+    this.#locked(() => {
+      for (const [i, { noise, rate, steps }] of imported.entries()) {
+        const id = `imported ${run} ${this.#access.key} ${i} ${noise} ${steps}`;
+        if (!this.#store.has(id)) this.#append({ kind: 'steps', run, noise, rate, steps }, id);
+      }
+    });
+    let remaining: NoisySteps | undefined;
+    // The accountant takes about a second, so the plan is checked again only after another process changed the ledger.
+    let checked = this.#situation();
+    const require = (steps: NoisySteps): void => {
+      if (nearlyExactEpsilon(groupSteps([...spent(), steps]), budget.delta) > budget.epsilon * (1 + 1e-4))
+        throw overRunBudget('Further training', budget.epsilon);
+      this.#requireCaps({ steps: [steps], rho: 0 });
+    };
+    return {
+      isCapped: this.isCapped,
+      spent: async () =>
+        this.#locked(() => {
+          checked = this.#situation();
+          return spent();
+        }),
+      plan: (steps) => {
+        remaining = steps;
+        this.#locked(() => this.#requireCaps({ steps: [steps], rho: 0 }));
+      },
+      spend: async ({ noise, rate, steps }) =>
+        this.#locked(() => {
+          if (this.#situation() !== checked) require(remaining!);
+          this.#append({ kind: 'steps', run, noise, rate, steps });
+          remaining = { noise, rate, steps: remaining!.steps - steps };
+          checked = this.#situation();
+        }),
+    };
+  }
+
+  /** Changes whenever a cap changes or a release is added that DP-SGD must make room for. */
+  #situation(): string {
+    const costly = this.#ofData().filter((each) => !(each.kind === 'round' && each.hasStepNoise === true));
+    return JSON.stringify([costly.length, this.#caps()]);
+  }
+
+  #locked<T>(task: () => T): T {
+    return this.#store.locked(() => {
+      if (this.#compared !== this.#store.dataSets.length) this.#ids = this.#store.idsLike(this.#access.data);
+      this.#compared = this.#store.dataSets.length;
+      return task();
+    });
+  }
+
+  #append(spending: Spending, id?: string): void {
+    const { key, data } = this.#access;
+    this.#store.append({ ...spending, key, data: data.id }, data, id);
+  }
+
+  #ofData(): readonly Release[] {
+    return this.#store.releases.filter(({ data }) => this.#ids.has(data));
+  }
+
+  /** What counts against a run's budget: releases from this data, and earlier ones of this key, whatever their data. */
+  #inRun(run: string): readonly Release[] {
+    return this.#store.releases.filter(
+      (each, i) =>
+        each.run === run && (this.#ids.has(each.data) || (i < this.#earlier && each.key === this.#access.key)),
+    );
+  }
+
+  #rounds(run: string) {
+    return this.#inRun(run).filter((release) => release.kind === 'round');
+  }
+
+  #caps(): readonly Cap[] {
+    const { maxEpsilon } = this.#access;
+    const given = maxEpsilon === undefined ? [] : [{ epsilon: maxEpsilon, delta: DEFAULT_DELTA }];
+    return [...this.#store.capsOn(this.#ids), ...given];
+  }
+
+  #spendPlain(run: string, does: 'trains' | 'answers'): void {
+    this.#requireUncapped(does);
+    if (!this.#ofData().some((each) => each.kind === 'plain' && each.run === run)) this.#append({ kind: 'plain', run });
+  }
+
+  #requireUncapped(does: 'trains' | 'answers'): void {
+    if (!this.isCapped) return;
+    throw new HelioError(
+      'HELIO-4012',
+      `The run adds no noise, but this site has a privacy cap and ${does} only with differential privacy.`,
+      `The host can add ${does === 'trains' ? 'inner' : 'analytics'}.differentialPrivacy. The site sees its cap with: heliotrope site budget`,
+    );
+  }
+
+  /** The host receives the error, so it omits the site's total, which would reveal its other runs. */
+  #requireCaps(cost: RowCost): void {
+    for (const { epsilon, delta } of this.#caps()) {
+      const total = rowEpsilon([rowCostOf(this.#ofData()), cost], delta) + (this.#access.earlierEpsilon ?? 0);
+      if (total <= epsilon * ROUNDING) continue;
+      throw new HelioError(
+        'HELIO-4012',
+        `The run costs ε ${epsilonText(rowEpsilon([cost], delta))} per row at δ ${delta}, which would take this site's total above its cap of ε ${epsilon}.`,
+        'The host can use a smaller ε. The site sees its total and changes its cap with: heliotrope site budget',
+      );
+    }
+  }
+}
+
+function answerCost(question: Question): RowCost | undefined {
+  const measures = measuresOf(question);
+  const added = noiseOf(question, measures);
+  return added && { steps: [], rho: rhoOfAnswer(added.noise, measures.length) };
+}
+
+/** The most rounds that the run's length and budget allow one site. */
+function plannedRounds({ outer, stop, islands }: Job, rule: RoundBudget): number {
+  const merges = roundsIn(stop.steps, outer);
+  let [fitting, over] = [
+    0,
+    1 + (outer.sampling === undefined ? merges : maxRoundsPerIsland(outer.sampling, islands, merges)),
+  ];
+  while (over - fitting > 1) {
+    const middle = Math.floor((fitting + over) / 2);
+    if (epsilonOf(rule, middle) <= rule.epsilon) fitting = middle;
+    else over = middle;
+  }
+  return fitting;
+}
+
+const overRunBudget = (what: string, epsilon: number): HelioError =>
+  new HelioError(
+    'HELIO-4012',
+    `${what} would exceed the run's privacy budget of ε ${epsilon}, which counts every process that joined it with this site's data.`,
+    'Join a run once with each data set. To see what was spent: heliotrope site budget',
+  );

@@ -1,0 +1,42 @@
+import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
+import type { NoisySteps } from '../../privacy/differential/sampled-gaussian.ts';
+import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
+import { groupSteps } from '../../privacy/ledger/totals.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { IslandCheckpointStore } from './checkpoint.ts';
+
+const FILE = 'example-privacy.safetensors';
+
+/**
+ * Records DP-SGD steps among an island's checkpoints. This is for a shard of the host's data, whose islands the host
+ * adds up. Versions before 0.4.0 recorded the steps on a site's own data here as well.
+ */
+export function storedSteps(store: IslandCheckpointStore | undefined): StepLedger {
+  let known: readonly NoisySteps[] | undefined;
+  const spent = async (): Promise<readonly NoisySteps[]> => {
+    known ??= await readSpent(store);
+    return known;
+  };
+  return {
+    isCapped: false,
+    spent,
+    plan() {},
+    async spend(steps) {
+      known = groupSteps([...(await spent()), steps]);
+      await store?.write(FILE, layOutSafetensors(new Map(), { spent: JSON.stringify(known) }));
+    },
+  };
+}
+
+async function readSpent(store: IslandCheckpointStore | undefined): Promise<readonly NoisySteps[]> {
+  if (store === undefined || !(await store.names()).includes(FILE)) return [];
+  const file = await store.open(FILE);
+  file.close();
+  const spent = JSON.parse(file.metadata.spent ?? 'null') as readonly NoisySteps[] | null;
+  if (spent?.every(({ noise, rate, steps }) => noise > 0 && rate >= 0 && rate <= 1 && steps >= 0)) return spent;
+  throw new HelioError(
+    'HELIO-3001',
+    `${FILE}, the record of this island's spent privacy budget, is corrupt.`,
+    'Restore it from a backup. Without it, the remaining budget is unknown.',
+  );
+}

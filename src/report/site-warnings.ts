@@ -1,0 +1,31 @@
+import { holdsOutOwn } from '../protocol/run-file/job.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
+import { runKindOf } from '../protocol/run-file/run-kind.ts';
+
+/** What a site reveals in a run beyond any privacy budget. `site review` and `join` both print these. */
+export function privacyWarnings(job: Job, { evaluates = true, isCapped = false } = {}): readonly string[] {
+  const kind = runKindOf(job);
+  if (kind.name === 'analytics')
+    return kind.question.differentialPrivacy === undefined
+      ? ['the answer has no noise: a host that asks again without this site learns its exact numbers']
+      : ['outside the privacy budget, and sent without noise: when this site takes part, and how long it computes'];
+  const { inner, outer } = job;
+  const isPerExample = inner.differentialPrivacy !== undefined;
+  if (!isPerExample && outer.differentialPrivacy === undefined)
+    return [
+      outer.secureAggregation === undefined
+        ? 'the host sees each update of this site, without noise: training data can be partly reconstructed from it'
+        : 'the run adds no noise: a mean over few sites can reveal information about their data',
+    ];
+  const exact = [
+    ...(holdsOutOwn(job) && evaluates && !isCapped
+      ? [
+          'the validation loss, accuracy and number of its held-out examples, which can reveal one of them (`join --no-evaluate` sends none)',
+        ]
+      : []),
+    ...(isPerExample || isCapped ? [] : ['its training loss and gradient norm']),
+    'its step and example counts, which can reveal the size of its data',
+    'when it takes part, its speed and its hardware',
+  ];
+  return [`outside the privacy budget, and sent without noise: ${exact.join('; ')}`];
+}

@@ -92,3 +92,19 @@ export const predictionSchema = z.object({
   warning: z.string().nullable(),
 });
 export type Prediction = z.output<typeof predictionSchema>;
+
+/** POST /v1/runs/{run}/predict-table: the body is a table file, in any format that `heliotrope predict` reads. */
+export const tablePredictionSchema = z.object({
+  runStep: count,
+  /** All rows, those with a prediction, and those with a warning. */
+  rows: count,
+  predicted: count,
+  warned: count,
+  /** What was skipped, imputed or guessed. */
+  notices: z.array(z.string()),
+  /** The first rows as plain text, with the added columns first. */
+  preview: z.object({ columns: z.array(z.string()), rows: z.array(z.array(z.string())) }),
+  /** What `heliotrope predict` writes. */
+  csv: z.string(),
+});
+export type TablePrediction = z.output<typeof tablePredictionSchema>;

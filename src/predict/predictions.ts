@@ -50,21 +50,25 @@ export function distinctName(name: string, taken: Set<string>): string {
   return distinct;
 }
 
-/** The lines of a CSV file (RFC 4180), each with its line end. */
-export function* csvLines({ task, columns, rows }: Predictions, separator = ','): Generator<string> {
+/** The header, then each row: the input's cells, followed by the prediction. */
+export function* tableRows({ task, columns, rows }: Predictions): Generator<readonly InputCell[]> {
   const hasWarnings = rows.some(({ warning }) => warning !== undefined);
   const added = [
     ...predictedNames(task).map((name) => `predicted_${name}`),
     ...(task.kind === 'classification' ? task.classes.map((name) => `probability_${name}`) : []),
   ];
   const taken = new Set(columns);
-  const line = (cells: readonly InputCell[]): string => `${cells.map(csvCell).join(separator)}\n`;
-  yield line([...columns, ...[...added, ...(hasWarnings ? ['warning'] : [])].map((name) => distinctName(name, taken))]);
+  yield [...columns, ...[...added, ...(hasWarnings ? ['warning'] : [])].map((name) => distinctName(name, taken))];
   for (const { input, outputs, warning } of rows) {
     const result = outputs === undefined ? undefined : interpret(task, outputs);
     const cells = result === undefined ? added.map(() => null) : [...result.values, ...result.probabilities];
-    yield line([...input, ...cells, ...(hasWarnings ? [warning ?? null] : [])]);
+    yield [...input, ...cells, ...(hasWarnings ? [warning ?? null] : [])];
   }
+}
+
+/** The lines of a CSV file (RFC 4180), each with its line end. */
+export function* csvLines(predictions: Predictions, separator = ','): Generator<string> {
+  for (const cells of tableRows(predictions)) yield `${cells.map(csvCell).join(separator)}\n`;
 }
 
 /** What makes a spreadsheet evaluate a cell, with the full-width forms (OWASP, "CSV Injection"). */

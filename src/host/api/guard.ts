@@ -1,5 +1,6 @@
 import type { IncomingMessage } from 'node:http';
 import type { Context, MiddlewareHandler } from 'hono';
+import { MAX_TABLE_BYTES } from '../../api-schemas/table-limits.ts';
 import { rateLimitKey } from '../../net/address.ts';
 import { type Rate, RateByAddress } from '../../net/limits.ts';
 import { checkOrigin, type KnownNames } from '../../net/origin-check.ts';
@@ -93,6 +94,16 @@ function checkMutation(c: Context): Response | undefined {
     return /^\d{1,15}$/.test(c.req.header('content-length') ?? '')
       ? undefined
       : problem(c, 400, 'An upload needs a content-length.');
+  }
+  // A form cannot send this type.
+  if (c.req.method === 'POST' && /^\/v1\/runs\/[^/]+\/predict-table$/.test(c.req.path)) {
+    if (type !== 'application/octet-stream')
+      return problem(c, 415, 'A table must be sent as application/octet-stream.');
+    return Number(c.req.header('content-length')) <= MAX_TABLE_BYTES
+      ? undefined
+      : problem(c, 413, `A table needs a content-length of at most ${MAX_TABLE_BYTES / 2 ** 20} MiB.`, {
+          remedy: 'Split or compress it, or use `heliotrope predict`.',
+        });
   }
   if (type !== 'application/json')
     return problem(c, 415, 'A request that changes state must be JSON.', {

@@ -9,6 +9,8 @@ import {
   inferenceSchema,
   type Prediction,
   predictionSchema,
+  type TablePrediction,
+  tablePredictionSchema,
 } from '../../api-schemas/inference.ts';
 import { json } from '../../net/openapi.ts';
 import type { RunSource, Runs } from '../../run/views/run-source.ts';
@@ -45,10 +47,23 @@ export const INFERENCE_ROUTES = {
     request: { params, ...body(exampleSchema) },
     responses: { 200: json(predictionSchema, 'The prediction.'), ...ERROR_RESPONSES },
   }),
+  predictTable: createRoute({
+    method: 'post',
+    path: '/v1/runs/{run}/predict-table',
+    summary: 'Predicts every row of a table file of up to 16 MiB.',
+    request: {
+      params,
+      query: z.object({ name: z.string().min(1).max(255).default('The table') }),
+      body: { content: { 'application/octet-stream': { schema: { type: 'string', format: 'binary' } } } },
+    },
+    responses: { 200: json(tablePredictionSchema, 'A preview, and the predictions as CSV.'), ...ERROR_RESPONSES },
+  }),
 } as const;
 
 /** Decoding is bound by memory bandwidth, so more threads gain little. */
 const MAX_THREADS = 4;
+/** Each uploaded table is held in memory until it has been predicted. */
+const MAX_UPLOADS = 4;
 /** An empty line is sent this often, so that proxies keep a waiting response open. */
 const HEARTBEAT_MS = 10_000;
 
@@ -77,6 +92,38 @@ export function addInferenceRoutes(app: Api, { runs, onFault }: ApiOptions, runn
     });
     return c.json({ ...prediction, runStep }, 200);
   });
+  let uploads = 0;
+  app.openapi(INFERENCE_ROUTES.predictTable, async (c) => {
+    const source = await requestedRun(c, runs);
+    requireInput(source, ['table'], 'predict a table');
+    await requireTrained(source);
+    if (uploads >= MAX_UPLOADS)
+      throw new HelioError('HELIO-3006', `The model is busy with ${uploads} tables.`, 'Try again in a minute.');
+    uploads++;
+    try {
+      const upload = { name: c.req.valid('query').name, bytes: await readUpload(c.req.raw) };
+      let runStep = 0;
+      const prediction = await runner.run<Omit<TablePrediction, 'runStep'>>({
+        signal: c.req.raw.signal,
+        prepare: async (scratch) => {
+          const trained = await trainedWeights(source, scratch);
+          runStep = trained.runStep;
+          return { kind: 'predict-table', weights: trained.weights, upload };
+        },
+      });
+      return c.json({ ...prediction, runStep }, 200);
+    } finally {
+      uploads--;
+    }
+  });
+}
+
+async function readUpload(request: Request): Promise<Uint8Array> {
+  try {
+    return new Uint8Array(await request.arrayBuffer());
+  } catch (cause) {
+    throw new HelioError('HELIO-1003', 'The upload of the table was interrupted.', 'Send it again.', { cause });
+  }
 }
 
 function requireInput(source: RunSource, kinds: readonly string[], action: string): void {

@@ -20,9 +20,16 @@ export type Weights = {
   | { readonly kind: 'checkpoint'; readonly run: RunDescription; readonly blobs: Readonly<Record<string, string>> }
 );
 
+export interface Upload {
+  /** The user's name for the file, for messages. */
+  readonly name: string;
+  readonly bytes: Uint8Array;
+}
+
 export type Task = { readonly weights: Weights } & (
   | { readonly kind: 'generate'; readonly generation: Generation; readonly threads: number }
   | { readonly kind: 'predict'; readonly example: Example }
+  | { readonly kind: 'predict-table'; readonly upload: Upload }
   | { readonly kind: 'export'; readonly options: Required<ExportOptions> }
 );
 

@@ -83,6 +83,9 @@
   <Head {run} formats={model?.formats ?? []} canTry={model?.input != null} changed={() => page.refresh()} />
   {#if rental.data && awaitsLease}<RentedIslands rental={rental.data} />{/if}
   <Figures {figures} />
+  {#if run.metrics !== undefined || run.metricsNotice !== undefined}
+    {#await import('./run/ModelMetrics.svelte') then { default: ModelMetrics }}<ModelMetrics metrics={run.metrics} notice={run.metricsNotice} />{/await}
+  {/if}
   {#if run.tasks?.length}<TaskScores scores={run.tasks} />{/if}
   {#if model?.input}<TryIt run={run.run} input={model.input} trained={model.trained} />{/if}
 

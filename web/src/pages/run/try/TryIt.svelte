@@ -3,6 +3,7 @@
   import { integer } from '../../../charts/curves.ts';
   import TryImage from './TryImage.svelte';
   import TryRow from './TryRow.svelte';
+  import TryTable from './TryTable.svelte';
   import TryText from './TryText.svelte';
 
   /** Runs the model on the visitor's own input, during and after training. */
@@ -19,6 +20,7 @@
   </header>
   {#if input.kind === 'table'}
     <TryRow {run} columns={input.columns} isReady={trained !== null} />
+    <TryTable {run} isReady={trained !== null} />
   {:else if input.kind === 'images'}
     <TryImage {run} isReady={trained !== null} />
   {:else}

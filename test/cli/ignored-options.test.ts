@@ -37,7 +37,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   simulate: 'out seed speed',
   plan: `islands device devices tokensPerS up down latency hostLink hostSpeed tokens loss deadline for carbon powerPrice
     rent hours lora quantization context`,
-  eval: 'data tokens task limit fewshot chat context field device',
+  eval: 'compare data tokens task limit fewshot chat context field device',
   predict: 'data out',
   runs: 'out withKeys host name',
   dashboard: 'port public',

@@ -25,6 +25,7 @@ import { rl } from './rl/index.ts';
 import { finetune } from './sft/finetune.ts';
 import { sft } from './sft/index.ts';
 import { rates } from './sft/rates.ts';
+import { tables } from './tables/index.ts';
 import { torch } from './torch/index.ts';
 
 const { values, positionals } = parseArgs({
@@ -66,6 +67,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   robust,
   sampling,
   sft,
+  tables,
   torch,
 };
 const bench = benches[standardName(positionals[0] ?? '')];
@@ -76,7 +78,7 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a section for quality, energy, island, link, network, coordinator, torch, rl and market, and
+                 hospital, a table for tables, a section for quality, energy, island, link, network, coordinator, torch, rl and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.

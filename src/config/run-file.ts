@@ -20,6 +20,7 @@ import { resolveOuter, shortRoundIntervals, suitsTwoBits } from './defaults/oute
 import { explicitSettings, markProvisional } from './defaults/provisional.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
+import { markTableDefaults } from './defaults/table-size-defaults.ts';
 import { readFolderConfig } from './model-chain.ts';
 import { readSource } from './source-file.ts';
 import { foreignKeyAdvice } from './training-arguments.ts';
@@ -105,15 +106,18 @@ export function resolveRunFile(
     .replace(/\.ya?ml$/, '')
     .replace(/[^A-Za-z0-9._-]/g, '-');
   let written: object = {};
+  let original: unknown;
   const record = (document: unknown): unknown => {
     const expanded = expand?.(document) ?? document;
+    original = expanded;
     written = { ...(withKindDefaults(expanded) as object), ...(islands !== undefined && { islands }) };
     return expanded;
   };
   const read = withNamedModels(parseRunFile(source, file, schema, record), place);
   const base = read.model.base === undefined ? undefined : readBaseConfig(read.model.base, folder);
   const context = read.context ?? (base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT));
-  return resolveJob({ ...read, context, islands: islands ?? read.islands }, name, { baseWidth: base?.width, written });
+  const hints = { baseWidth: base?.width, written };
+  return markTableDefaults(resolveJob({ ...read, context, islands: islands ?? read.islands }, name, hints), original);
 }
 
 /** Resolves model names, which marks Hub models as such. */

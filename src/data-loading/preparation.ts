@@ -2,6 +2,7 @@ import { END_OF_TEXT } from '../data/bpe-training.ts';
 import type { Scaling } from '../data/examples.ts';
 import type { SplitRule } from '../data/row-order.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
+import type { PiecewiseEncoding } from '../data/tables/piecewise.ts';
 import { type ReadOptions, TEXT_READER_VERSION } from '../data/text/corpus.ts';
 import type { FilesBeside } from '../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
@@ -30,6 +31,8 @@ export type Preparation =
       readonly outputs: number;
       /** For regression: how targets are scaled in training. Saved models predict in the original units. */
       readonly targetScaling?: Scaling;
+      /** Applied after `scaling`. `shape` includes its ramps. */
+      readonly piecewise?: PiecewiseEncoding;
       readonly split?: SplitRule;
     }
   | ImagePreparation;

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import path from 'node:path';
 import { applyScaling, applyTargetScaling, checkExamples, type ExampleSet, shardOfRows } from '../data/examples.ts';
+import { encodePiecewise } from '../data/tables/piecewise.ts';
 import type { Passages } from '../data/text/corpus.ts';
 import { checkPairing } from '../data/text/encode-pairs.ts';
 import { type TokenizedText, tokenizePassages } from '../data/text/tokenized-text.ts';
@@ -156,5 +157,6 @@ async function scaledExamples(job: Job, preparation: ExamplePreparation, files: 
   applyScaling(set, preparation.scaling);
   if (preparation.kind === 'table' && preparation.targetScaling !== undefined)
     applyTargetScaling(set, preparation.targetScaling);
-  return { set, training, validation, notices };
+  const piecewise = preparation.kind === 'table' ? preparation.piecewise : undefined;
+  return { set: encodePiecewise(set, piecewise), training, validation, notices };
 }

@@ -7,6 +7,7 @@ import { encodeNewRows, type NewRows } from '../data/tables/index.ts';
 import { labelText, MISSING, UNKNOWN } from '../data/tables/labels.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
 import { readNumberColumn } from '../data/tables/number-column.ts';
+import { encodePiecewise } from '../data/tables/piecewise.ts';
 import { listed } from '../data/tables/table-parts.ts';
 import type { Preparation } from '../data-loading/preparation.ts';
 import { columnFinder } from '../formats/cells.ts';
@@ -51,7 +52,9 @@ export async function predictRows(
     ]);
   });
   const { warnings, notices } = rowWarnings(encoded, preparation.layout);
-  const outputs = await predictor.run(encoded.features);
+  const outputs = await predictor.run(
+    encodePiecewise({ ...encoded, shape: [encoded.width] }, preparation.piecewise).features,
+  );
   // Blank rows keep their place, so that the output lines up with the input.
   const rows: PredictedRow[] = [];
   let row = 0;

@@ -95,5 +95,5 @@ function defaultRate(optimizer: Optimizer, file: RunFile, baseWidth: number): nu
 }
 const MAX_MUON_RATE = 0.03;
 const NARROW = 128;
-const ADAM_SHARE = 0.8;
+export const ADAM_SHARE = 0.8;
 const WARM_UP_STEPS = 20;

@@ -5,10 +5,12 @@ import { encodeTargets } from '../../data/tables/encode-rows.ts';
 import { inferLayout } from '../../data/tables/infer-layout.ts';
 import { listed, openTable } from '../../data/tables/table-parts.ts';
 import { filesOf, GLOB, isTableFile } from '../../data/text/corpus-files.ts';
+import { DEFAULT_STEPS } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { TABLE_INNER } from '../defaults/table-defaults.ts';
+import { MIN_TUNED_ROWS } from '../defaults/table-size-defaults.ts';
 import type { DataSet } from './find-data.ts';
 
 export interface RunFileDraft {
@@ -200,7 +202,12 @@ async function tableSection(set: DataSet, folder: string, named: string | undefi
       '',
       '# A multilayer perceptron. The task is classification for categories, and regression for quantities.',
       `model: { architecture: mlp, hidden: [128], task: ${task} }`,
-      ...exampleLines(rows, `learningRate: ${rate}, weightDecay: ${weightDecay}, dropout: ${dropout}`),
+      ...(rows < 2 * MIN_TUNED_ROWS
+        ? exampleLines(rows, `learningRate: ${rate}, weightDecay: ${weightDecay}, dropout: ${dropout}`)
+        : [
+            '# The batch size, learning rate, weight decay and dropout follow from the table.',
+            ...scheduleLines(2, DEFAULT_STEPS),
+          ]),
     ],
     notes: [
       `The model predicts the column ${quoted(target)} (${task}).${

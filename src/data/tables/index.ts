@@ -49,7 +49,7 @@ export async function readTableExamples(
 
 export interface NewRows {
   readonly count: number;
-  /** [count, width], scaled as in training, in the order of the files' rows. */
+  /** [count, width], standardized as in training but not yet encoded by `piecewise.ts`, in the order of the files' rows. */
   readonly features: Float64Array;
   readonly width: number;
   /** For each row, how many of its cells are missing or an unknown category. */

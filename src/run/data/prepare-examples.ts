@@ -1,5 +1,14 @@
-import { checkExamples, type ExampleSet, measureScaling, measureTargets, type Scaling } from '../../data/examples.ts';
+import { MIN_TUNED_ROWS } from '../../config/defaults/table-size-defaults.ts';
+import {
+  applyScaling,
+  checkExamples,
+  type ExampleSet,
+  measureScaling,
+  measureTargets,
+  type Scaling,
+} from '../../data/examples.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
+import { fitPiecewise, type PiecewiseEncoding } from '../../data/tables/piecewise.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { readExamples } from '../../data-loading/job-data.ts';
 import { type Preparation, splitRuleFor } from '../../data-loading/preparation.ts';
@@ -28,14 +37,17 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const scaling = known?.scaling ?? measureScaling(set, training, groups);
   const outputs = known?.outputs ?? set.outputs;
   const split = given === undefined ? splitRuleFor(job) : given.split;
-  const common = { scaling, shape: set.shape, outputs, ...(split && { split }) };
+  const stored = known?.kind === 'table' ? known.piecewise : undefined;
+  const piecewise = known === undefined ? piecewiseFor(job, set, training, scaling) : stored;
+  const shape = piecewise === undefined ? set.shape : [set.shape[0]! + piecewise.ramps.length];
+  const common = { scaling, shape, outputs, ...(split && { split }) };
   const preparation: Preparation =
     layout === undefined
       ? { kind: 'images', ...common, ...(format && { format }), ...(listing && { listing }) }
-      : { kind: 'table', layout, ...common, ...targetScalingOf(set, training, known) };
+      : { kind: 'table', layout, ...common, ...targetScalingOf(set, training, known), ...(piecewise && { piecewise }) };
   return {
     preparation,
-    sizes: { kind: 'examples', shape: set.shape, outputs },
+    sizes: { kind: 'examples', shape, outputs },
     training: training.length,
     heldOut: validation.length,
     targets: { perEpoch: training.length, perStep: job.batch },
@@ -46,6 +58,23 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
       ...(job.data.private ? disclosureNotices(layout, set.count) : []),
     ],
   };
+}
+
+/**
+ * The encoding of a new run's table. Standardizes `set` in place. Bin edges are values of single rows, and every island
+ * receives them, so a run with private data, secure aggregation or differential privacy has none.
+ */
+function piecewiseFor(
+  job: Job,
+  set: ExampleSet,
+  training: Uint32Array,
+  scaling: Scaling,
+): PiecewiseEncoding | undefined {
+  const { data, inner, outer } = job;
+  const privacy = inner.differentialPrivacy ?? outer.differentialPrivacy ?? outer.secureAggregation;
+  if (!('table' in data) || data.private || privacy !== undefined || training.length < MIN_TUNED_ROWS) return undefined;
+  applyScaling(set, scaling);
+  return fitPiecewise(set, training);
 }
 
 /** Warns that a private table's category names, means and standard deviations are sent to every site. */

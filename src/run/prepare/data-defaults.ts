@@ -1,6 +1,7 @@
 /** Chooses the settings that follow from a run's data: sequence length, run length and validation interval. */
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
+import { withTableSize } from '../../config/defaults/table-size-defaults.ts';
 import { explicitRunFile, resolveAgain } from '../../config/run-file.ts';
 import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
@@ -52,7 +53,15 @@ export function withRecordDefaults(job: Job, records: RecordSurvey | undefined, 
  * @param isNew whether the run starts now
  * @throws HelioError HELIO-1001 if the epochs take too many steps
  */
-export function withRunLength(job: Job, data: Amounts, base: Base | undefined, isNew: boolean): Job {
+export function withRunLength(
+  asked: Job,
+  data: Amounts & Partial<Pick<DataSummary, 'preparation'>>,
+  base: Base | undefined,
+  isNew: boolean,
+): Job {
+  const target = data.preparation?.kind === 'table' ? data.preparation.layout.targets[0] : undefined;
+  const task = target?.kind === 'number' ? 'regression' : 'classification';
+  const job = withTableSize(asked, isNew ? { rows: data.training, task } : undefined);
   const { provisional, ...settled } = job;
   if (job.stop.epochs === undefined && (provisional === undefined || !isNew)) return settled;
   const { epochs: _, ...stop } = { ...job.stop, steps: stepsOf(job, data, isNew) };
@@ -153,7 +162,7 @@ export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly str
   if (job.data.private && hasDefaultLength(asked))
     notices.push("The host cannot count the sites' private records, so the length is a default. Set stop.steps.");
   const isBounded = !isEndless(job.stop.steps) || job.stop.tokens !== undefined;
-  const isOverlong = !job.data.private && isBounded && epochs > MANY_EPOCHS;
+  const isOverlong = !job.data.private && !('table' in job.data) && isBounded && epochs > MANY_EPOCHS;
   if (isOverlong && !hasDefaultLength(asked) && asked.stop.epochs === undefined)
     notices.push(
       `The run makes ${epochs.toFixed(1)} passes over the data: expect overfitting. \`stop: { epochs: ${DEFAULT_EPOCHS} }\` is usual for fine-tuning.`,

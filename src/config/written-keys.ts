@@ -30,14 +30,7 @@ const ANY_RUN_FILE = {
 } as const;
 
 /** Every file from `writeRunFile` has all these keys. */
-const GENERATED_MARKS = [
-  'name',
-  'seed',
-  'batch',
-  'sample.temperature',
-  'energy.wattsPerCore',
-  'energy.intensityGPerKWh',
-];
+const GENERATED_MARKS = ['name', 'seed', 'sample.temperature', 'energy.wattsPerCore', 'energy.intensityGPerKWh'];
 /** Such a file lists the defaults of these sections only once they no longer depend on the data. */
 const PROVISIONAL = /^(inner|outer|stop|evaluation|checkpoints)\./;
 /** It then has these keys, which belong to optimizers that exclude each other. */

@@ -173,6 +173,7 @@ it('two sites with opposite labels both learn when each has a personalized head'
 it('a new or returning island starts from the shared momentum', async () => {
   const { start, fragments, initial } = await site('warm', {
     model: { architecture: 'mlp', hidden: [8, 8] },
+    inner: { optimizer: 'muon' },
     outer: { shareMomentumEvery: 3 },
   });
   const theirs = pulled(new Float32Array(fragments[1]!.elements));

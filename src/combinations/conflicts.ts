@@ -32,11 +32,9 @@ export interface Conflict {
   readonly reportedIn?: string;
   /** An island that announces this capability does not have the conflict, whatever its type. */
   readonly unless?: Capability;
-  /** An earlier release accepted the pair, so a stored run with it still opens, with a notice. */
-  readonly onlyNewRuns?: true;
 }
 
-type Details = Pick<Conflict, 'reportedIn' | 'unless' | 'onlyNewRuns'>;
+type Details = Pick<Conflict, 'reportedIn' | 'unless'>;
 type Row = Omit<Conflict, 'feature'>;
 
 const row =
@@ -121,12 +119,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   ],
 
   external: [
-    refuses(
-      'secure-aggregation',
-      '{key} needs islands that mask their updates, but only Python islands train an external model, and they cannot mask yet',
-      "Remove {key}, or train one of Heliotrope's built-in models.",
-      { onlyNewRuns: true },
-    ),
     refuses(
       'butterfly',
       '{setting} needs full islands, but only Python islands train an external model, and they upload to the coordinator',
@@ -270,9 +262,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       'secure aggregation does not work through a relay: masks cancel only in the sum of all updates',
       'Let the islands join the run directly, or host it without secure aggregation.',
     ),
-    refuses('python-island', 'Python islands cannot mask their updates', USE_FULL_ISLAND, {
-      reportedIn: 'src/coordinator/core/admission.ts',
-    }),
     offWith('simulation', 'masks do not change the sum', 'Use `heliotrope train`.', IN_IGNORED_KEYS),
   ],
 

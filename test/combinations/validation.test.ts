@@ -1,14 +1,14 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { CONFLICTS } from '../../src/combinations/conflicts.ts';
 import { FEATURES, NOT_SYNCHRONOUS, RUN_FEATURES } from '../../src/combinations/features.ts';
 import { whyOff } from '../../src/combinations/lookup.ts';
-import { checkNewCombinations, combinationNotices } from '../../src/config/checks/combination-checks.ts';
+import { combinationNotices } from '../../src/config/checks/combination-checks.ts';
 import { checkOuter } from '../../src/config/checks/outer-checks.ts';
 import { checkRl } from '../../src/config/checks/rl-checks.ts';
-import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
+import { resolveRunFile } from '../../src/config/run-file.ts';
 import { type JoiningIsland, joinNotices } from '../../src/coordinator/features/combinations/server.ts';
 import { detectsSlowDownlinks } from '../../src/coordinator/features/slow-links/slow-downlinks.ts';
 import { embeddedEngineReason } from '../../src/island/node/trainer/pytorch-engine.ts';
@@ -18,7 +18,6 @@ import { upCodecsOf } from '../../src/outer/up-codecs.ts';
 import { pyTorchReason } from '../../src/protocol/run-file/requirements.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { CAPABILITIES } from '../../src/protocol/versions.ts';
-import { openRun } from '../../src/run/lifecycle/open-run.ts';
 import { whyUnverifiable } from '../../src/run/verification/verifiable.ts';
 import { ROOT, scratch } from '../e2e/command.ts';
 import {
@@ -40,7 +39,6 @@ const jobWith = (...ids: readonly ExampleId[]): Job =>
 
 function validated(ids: readonly ExampleId[]): Job {
   const job = jobWith(...ids);
-  checkNewCombinations(job);
   checkRl(job);
   checkOuter(job);
   return job;
@@ -169,19 +167,6 @@ describe('an island that joins', () => {
     expect(python.capabilities).toContain('receipts');
     expect(lifting.filter((name) => python.capabilities.includes(name))).toEqual([]);
   });
-});
-
-it('an external model with secure aggregation is refused as a new run, and still opens as a stored one', async () => {
-  const job = jobWith('external', 'secure-aggregation');
-  await expect(openRun({ kind: 'job', job, dataFolder: folder, runs: path.join(folder, 'runs') })).rejects.toThrow(
-    'only Python islands train an external model, and they cannot mask',
-  );
-  const stored = path.join(folder, 'stored');
-  mkdirSync(stored);
-  writeFileSync(path.join(stored, 'run.yaml'), writeRunFile(job));
-  (await openRun({ kind: 'resume', folder: stored })).unlock();
-  expect(() => checkOuter(job)).not.toThrow();
-  expect(combinationNotices(job)).toEqual([expect.stringContaining('they cannot mask')]);
 });
 
 it('the files that the table names exist', () => {

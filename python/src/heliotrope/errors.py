@@ -25,6 +25,7 @@ _EXIT_STATUS: Final = {
     "HELIO-4006": 4,
     "HELIO-4008": 4,
     "HELIO-4009": 4,
+    "HELIO-4011": 4,
     "HELIO-5001": 5,
     "HELIO-5002": 1,
 }

@@ -103,6 +103,10 @@ class FragmentExchange:
         state.pending = (round, _CodecState(sent.residual, sent.memory))
         return EncodedFragment("update", self._up_codec, sent.payload)
 
+    def pseudo_gradient(self, fragment: int, own: FloatArray) -> FloatArray:
+        """Base − own, for secure aggregation. Its quantization is fine enough to omit error feedback."""
+        return self._fragments[fragment].base - own
+
     def receive(
         self,
         fragment: int,

@@ -1,6 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { checkNewCombinations } from '../../config/checks/combination-checks.ts';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { movePaths } from '../../config/job-paths.ts';
@@ -78,7 +77,6 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
       : { job: origin.job, folder: origin.dataFolder };
   const placed = origin.kind === 'file' && origin.rentsIslands === true ? forRentedIslands(job) : job;
   const chosen = { ...placed, islands: islands ?? job.islands };
-  checkNewCombinations(chosen);
   checkCoordinatorMemory(chosen, dataFolder);
   const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');
   checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);

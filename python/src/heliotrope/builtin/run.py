@@ -64,6 +64,7 @@ def run_island(request: Request) -> str:
         step_timeout_s=RANK_TIMEOUT_S,
         site=request.site,
         quiet=request.quiet,
+        data=() if request.data is None else (request.data.absolute(),),
     )
     counter = ReportedTokens()
     with Island(Parts(options, name, loop, ranks, counter, ())) as island:

@@ -238,7 +238,7 @@ class CoordinatorSocket:
         if transfer is None:
             return None
         self._since_s = None
-        return Received(transfer.content, transfer.payload, since_s)
+        return Received(transfer.content, transfer.payload, since_s, transfer.hash)
 
     async def _write(self, wire: CountingWebSocket) -> None:
         with suppress(ConnectionClosed):

@@ -31,6 +31,7 @@ class Received:
     """The bytes, owned by the receiver. For `base`, a file that exists until the connection is closed."""
     since_s: float
     """Arrival time of the first byte (`time.monotonic`)."""
+    hash: str = ""
 
 
 Incoming = Connected | Lost | InboundMessage | Received

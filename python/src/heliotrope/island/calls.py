@@ -15,6 +15,7 @@ from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.clocks import Clock
 from heliotrope.island.shared_memory import Floats
+from heliotrope.privacy.accountant import NoisySteps
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +39,12 @@ class Options:
     quiet: bool = False
     # Whether the training loop has its own model, which it can describe to the host.
     describes: bool = False
+    # The site's own data, which identifies it in the privacy ledger, and its number of training examples.
+    data: tuple[Path, ...] = ()
+    examples: int | None = None
+    # Whether the loop trains with DP-SGD, so that `Trainer.noisy_steps` accounts for its updates.
+    adds_noise: bool = False
+    requires_masking: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +54,8 @@ class HostWeights:
     are_named: bool = False
     # Contents of the config.json that belongs to those weights.
     config: str | None = None
+    # Whether the run or the site protects updates. The initial weights that an island uploads are not.
+    is_protected: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +106,9 @@ class Trainer(Protocol):
 
     def evaluate(self, parameters: tuple[Floats, ...], part: int, of: int) -> Evaluation:
         """Evaluate global parameters on one part of the held-out data, then restore the local parameters."""
+
+    def noisy_steps(self) -> list[NoisySteps]:
+        """Every DP-SGD step so far. Called only with `Options.adds_noise`."""
 
     def review(self, job: Mapping[str, Any]) -> None:
         """Raise HelioError if the run's model cannot be built or fit. Called before it is downloaded."""

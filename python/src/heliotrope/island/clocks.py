@@ -78,6 +78,8 @@ class Outer:
     masked: bool = False
     # The number of inner steps grows as this factor times √step, from `inner_steps` up to 100.
     inner_steps_growth: float = 0.0
+    # Whether the island waits for a late merge without a time limit.
+    waits_for_merges: bool = False
 
 
 _MAX_GROWN_INNER_STEPS = 100
@@ -168,6 +170,11 @@ def wait_until_s(
     :param is_joined: whether the island is connected, so that a merge can arrive
     """
     if all(clock.steps_until_due == 0 or (is_joined and _is_replaced(clock, outer)) for clock in clocks):
+        return math.inf
+    # Steps beyond the round would not be merged, and with DP-SGD they would spend the privacy budget.
+    if outer.waits_for_merges and all(
+        clock.steps >= clock.steps_until_due + overlap_steps_of(clock, outer) for clock in clocks
+    ):
         return math.inf
     until = [_held_since_s(clock, now_s) + outer.grace_s for clock in clocks if _is_ahead(clock, outer)]
     latest_s = max(until, default=-math.inf)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 
 from heliotrope import _platform
 from heliotrope.connection import CoordinatorConnection, Route
@@ -36,6 +37,8 @@ class ModelOffer:
         # Whether the run may still accept a model description.
         self.may_describe = options.describes and invitation is not None
         self._failed_offers = 0
+        # Whether this island's updates are masked or noisy, which the weights that it uploads here are not.
+        self.is_protected = False
 
     async def offer_description(self) -> bool:
         """Send the model description if this is the run's first island.
@@ -53,7 +56,7 @@ class ModelOffer:
         route = self._connection.route
         self._connection.sleep()
         if answer.state == "open":
-            answer = await self._describe(route, answer.weights)
+            answer = await self._describe(route, replace(answer.weights, is_protected=self.is_protected))
         if answer.state == "taken":
             self._say(MODEL_ACCEPTED)
         elif answer.state != "settled":
@@ -72,6 +75,10 @@ class ModelOffer:
                 return answer
             self._say(f"uploading {len(answer.missing):,} tensors of this model that the run does not have")
             await self._trainer.call("write_description", file, weights, answer.missing)
+            if self.is_protected:
+                self._say(
+                    "initial weights are sent without masks or noise, so they must not depend on your data"
+                )
             answer = await asyncio.to_thread(send_description, route, self._invitation, file)
             if answer.state == "unreachable":
                 self._say("the model upload failed; retrying")

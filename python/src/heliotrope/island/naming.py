@@ -67,7 +67,9 @@ def key_file(state: Path) -> Path:
 
 def state_folder(given: str | Path | None) -> Path:
     """Return `given`, else HELIOTROPE_STATE, else the state folder that full islands use."""
-    folder = given or os.environ.get("HELIOTROPE_STATE") or os.environ.get("HELIOTROPE_HOME")
-    if folder:
-        return Path(folder)
-    return _platform.default_state_folder()
+    return Path(given or os.environ.get("HELIOTROPE_STATE") or home_folder())
+
+
+def home_folder() -> Path:
+    """The user's Heliotrope folder, which does not depend on an island's name or state folder."""
+    return Path(os.environ.get("HELIOTROPE_HOME") or _platform.default_state_folder())

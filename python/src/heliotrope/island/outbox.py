@@ -16,6 +16,8 @@ class Outgoing:
     content: Message
     payload: Bytes
     hash: str
+    # For a masked update: the `shares` message that precedes it, which names its sum.
+    shares: Message | None = None
 
 
 class Outbox:
@@ -23,8 +25,8 @@ class Outbox:
         self._outgoing: dict[int, Outgoing] = {}
         # The partial uploads that the coordinator listed in `welcome`.
         self._known: Sequence[Mapping[str, Any]] = ()
-        # For each fragment, the round whose update is queued or being sent.
-        self._in_flight: dict[int, int] = {}
+        # For each fragment, the round and secure sum whose update is queued or being sent.
+        self._in_flight: dict[int, tuple[int, str | None]] = {}
 
     def welcomed(self, beginnings: Sequence[Mapping[str, Any]]) -> None:
         self._known = beginnings
@@ -36,18 +38,18 @@ class Outbox:
         On a slow link, the coordinator repeats its request while other fragments upload. A duplicate would
         delay later updates.
         """
-        return self._in_flight.get(asked.fragment) == asked.round
+        return self._in_flight.get(asked.fragment) == (asked.round, asked.session)
 
     def leave(self, asked: Contribute, sending: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
         """Wrap an upload, and mark it as in flight until it finishes."""
         leaving = self._in_flight
-        leaving[asked.fragment] = asked.round
+        leaving[asked.fragment] = asked.round, asked.session
 
         async def leave() -> None:
             try:
                 await sending
             finally:
-                if leaving.get(asked.fragment) == asked.round:
+                if leaving.get(asked.fragment) == (asked.round, asked.session):
                     del leaving[asked.fragment]
 
         return leave()
@@ -62,6 +64,8 @@ class Outbox:
         """The interrupted upload for this request, and the number of bytes that the coordinator has."""
         outgoing = self._outgoing.get(asked.fragment)
         if outgoing is None or outgoing.content["round"] != asked.round:
+            return None
+        if outgoing.shares is not None and outgoing.shares["session"] != asked.session:
             return None
         there = next((each for each in self._known if each["hash"] == outgoing.hash), None)
         if there is None:

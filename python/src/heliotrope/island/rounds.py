@@ -24,6 +24,7 @@ from heliotrope.island.state import (
     Global,
     IslandState,
     Keep,
+    Message,
     Rebase,
     Send,
     Snapshot,
@@ -38,7 +39,8 @@ _MAX_SLACK_MS = 1e9
 _DAMP_OVERLAP = Keep(0.6)
 
 
-def contribute(turn: Transition, fragment: int) -> None:
+def contribute(turn: Transition, fragment: int, masked: Message | None = None) -> None:
+    """Upload the fragment's update. `masked` is the request, if it is for a secure sum."""
     outer = turn.outer
     if fragment >= len(turn.state.clocks):
         raise no_such_fragment(fragment)
@@ -53,8 +55,9 @@ def contribute(turn: Transition, fragment: int) -> None:
     if outer.exact_overlap:
         snapshot = clock.handed_in
     counted = snapshot or Work(clock.steps, clock.tokens)
+    was_read = snapshot is not None
     turn.effect(
-        Contribute(fragment, clock.version, clock.round, counted.steps, counted.tokens, snapshot is not None)
+        Contribute(fragment, clock.version, clock.round, counted.steps, counted.tokens, was_read, masked)
     )
     if outer.one_step_delay:
         _next_round(turn, fragment)

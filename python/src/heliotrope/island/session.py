@@ -2,6 +2,7 @@
 
 All decisions are made in `state_machine.py`; read that first. `global_model.py` holds the received
 parameters, `uploader.py` sends updates, and `model_offer.py` uploads a run's first model.
+`secure_aggregation.py` masks updates, and `disclosure.py` keeps the privacy ledger.
 """
 
 from __future__ import annotations
@@ -27,14 +28,18 @@ from heliotrope.errors import HelioError
 from heliotrope.island import state as sm
 from heliotrope.island.background import Background
 from heliotrope.island.calls import Options
+from heliotrope.island.clocks import inner_steps_at
+from heliotrope.island.disclosure import Disclosure
 from heliotrope.island.global_model import GlobalModel
 from heliotrope.island.governor import EnergyGovernor
 from heliotrope.island.hello import hello_of
 from heliotrope.island.model_offer import ModelOffer
+from heliotrope.island.naming import key_file
 from heliotrope.island.outbox import Outgoing
 from heliotrope.island.progress import Progress
 from heliotrope.island.receipts import ReceiptFile
 from heliotrope.island.rounds import is_newer_version
+from heliotrope.island.secure_aggregation import Hiding, SecureAggregation, mask_context
 from heliotrope.island.shared_memory import SharedCounters
 from heliotrope.island.state import Effect, Event, IslandState, Message
 from heliotrope.island.state_machine import activity, is_wanted, outer_of, steps_until_poll, transition
@@ -50,8 +55,8 @@ T = TypeVar("T")
 
 # Maximum single wait. Heartbeats and progress reports continue meanwhile.
 _IDLE_S = 1.0
-# Messages that are handled while the trainer computes, so that a reconnect does not wait for a step.
-_HANDSHAKE = ("challenge", "admitted", "standing", "alive")
+# Messages that are handled while the trainer computes, so that no reconnect or sum waits for a step.
+_URGENT = ("challenge", "admitted", "standing", "alive", "witness", "unmask")
 
 
 class Session:
@@ -76,11 +81,19 @@ class Session:
         self._board = board
         self._rules = rules
         self._say = say
-        self._state = IslandState()
+        self._state = IslandState(adds_noise=options.adds_noise)
         self._progress = Progress(board)
         self._receipts = ReceiptFile()
         self._background = Background(self._wake)
-        self._uploader = Uploader(trainer, identity, self._background, self._upload)
+        self._uploader = Uploader(trainer, identity, self._background, self._upload, self._release, say)
+        self._secure = SecureAggregation(
+            options.name, identity, key_file(options.state).parent, options.examples
+        )
+        self._disclosure = Disclosure(options, identity.public_key, say)
+        self._is_secure = False
+        self._job: Message = {}
+        # Content hashes of the transfers that the masks depend on.
+        self._hashes = {"preparation": "", "base": ""}
         self._layout: tuple[Fragment, ...] = ()
         self._model = GlobalModel(trainer.array, self._background, self._wake)
         self._offer = ModelOffer(options, link.invitation, connection, trainer, say)
@@ -129,7 +142,8 @@ class Session:
         """Final log lines: the work done and the location of its receipts."""
         count, file = self._receipts.count, self._receipts.file
         signed = f"the host signed {count:,} receipt{'' if count == 1 else 's'} for this work: {file}"
-        return [*([self._progress.summary] if self._progress.summary else []), *([signed] if file else [])]
+        trained = [self._progress.summary] if self._progress.summary else []
+        return [*trained, *self._disclosure.summary, *([signed] if file else [])]
 
     async def close(self) -> None:
         self._background.close()
@@ -152,7 +166,7 @@ class Session:
     async def _await_trainer(self, work: Awaitable[T]) -> T:
         """Await a trainer call that may take minutes.
 
-        A reconnect handshake is answered meanwhile. Any other message makes the trainer poll after its step.
+        Handshakes and unmasking are answered meanwhile. Other messages make the trainer poll after its step.
         """
         task = asyncio.ensure_future(work)
         task.add_done_callback(lambda _: self._connection.wake())
@@ -160,7 +174,7 @@ class Session:
             item = await self._connection.next(_IDLE_S)
             if item == "timeout":
                 self._report_if_due()
-            elif item is not None and _is_handshake(item):
+            elif item is not None and _is_urgent(item):
                 await self._handle(item)
             else:
                 self._deferred.append(item)
@@ -218,6 +232,12 @@ class Session:
             case Lost():
                 await self._dispatch(sm.Lost())
             case InboundMessage(message):
+                if message["kind"] == "challenge" and "run" in message:
+                    self._is_secure = message.get("secure", False)
+                    self._disclosure.challenged(message["run"], self._is_secure)
+                    self._offer.is_protected = (
+                        self._is_secure or self._options.adds_noise or self._disclosure.is_capped
+                    )
                 if message["kind"] == "refused" and message["code"] == MODEL_AWAITED:
                     if not await self._offer.offer_description():
                         await self._offer.upload()
@@ -233,6 +253,8 @@ class Session:
                     await self._welcomed(message)
                 await self._dispatch(sm.InboundMessage(message))
             case Received(content, payload):
+                if content["kind"] in self._hashes:
+                    self._hashes[content["kind"]] = item.hash
                 await self._received(content, payload)
 
     async def _received(self, content: Message, payload: bytes | memoryview | Path) -> None:
@@ -250,6 +272,8 @@ class Session:
             case "merged":
                 assert not isinstance(payload, Path)
                 self._model.payloads[content["fragment"], content["version"]] = payload
+                if self._is_secure and self._state.run is not None:
+                    self._send({"kind": "masking", **self._secure.renew_masking_key(self._state.run)})
         await self._dispatch(sm.Received(content))
 
     async def _welcomed(self, welcome: Message) -> None:
@@ -263,6 +287,9 @@ class Session:
             raise HelioError(
                 "HELIO-4006", "The run's tensors have changed since this island joined.", "Join again."
             )
+        self._secure.welcomed(welcome)
+        self._disclosure.welcomed(welcome)
+        self._job = welcome["job"]
         self._offer.may_describe = False
         self._has_reviewed = True
         self._layout = fragments_in(manifest)
@@ -295,7 +322,7 @@ class Session:
     async def _perform(self, effect: Effect) -> None:
         match effect:
             case sm.Hello(nonce, run):
-                self._send(hello_of(self._options, self._identity, self._link.invitation, nonce, run))
+                self._hello(nonce, run)
             case sm.Resume():
                 await self._resume(effect)
             case sm.KeepReceipt(message):
@@ -309,7 +336,7 @@ class Session:
                 if message["kind"] == "due":
                     self._report()
                     self._rules.news(self._send_if_joined)
-                self._send(message)
+                self._send({**message, **self._data_size()} if message["kind"] == "ready" else message)
                 if message["kind"] == "ready":
                     self._rules.connected(self._send_if_joined)
             case sm.Prepare(welcome):
@@ -328,6 +355,8 @@ class Session:
                 await self._read(fragment)
             case sm.Contribute():
                 await self._contribute(effect)
+            case sm.Unmask(message):
+                self._unmask(message)
             case sm.Evaluate(message):
                 await self._evaluate(message)
             case sm.Save(checkpoint, clocks):
@@ -336,6 +365,19 @@ class Session:
             case sm.End(reason):
                 await self._rules.settle(None, self._send_if_joined)
                 self._ending = reason
+
+    def _hello(self, nonce: str, run: str) -> None:
+        hello = dict(hello_of(self._options, self._identity, self._link.invitation, nonce, run))
+        if self._is_secure:
+            hello["masking"] = self._secure.masking_key(run)
+        if self._disclosure.is_capped:
+            hello["evaluates"] = False
+        self._send(hello)
+
+    def _data_size(self) -> Message:
+        """The number of examples for `ready`, if the run weights sites by it."""
+        is_wanted = self._job["outer"].get("weightByExamples") and not self._disclosure.is_noisy
+        return {"examples": self._options.examples} if is_wanted and self._options.examples else {}
 
     async def _resume(self, resume: sm.Resume) -> None:
         holds = []
@@ -433,14 +475,43 @@ class Session:
         self._progress.exchanged(time.monotonic() - started_s)
         self._report()
 
+    async def _release(self, asked: sm.Contribute) -> Hiding | None:
+        """Derive the update's masks, and record it in the privacy ledger before it is encoded."""
+        hiding, fragment = None, asked.fragment
+        if asked.pull is not None:
+            run_step, parameters = self._state.newest[fragment].run_step, await self._model.hash_of(fragment)
+            model = mask_context(
+                self._job, run_step, self._hashes["preparation"], self._hashes["base"], parameters
+            )
+            hiding = self._secure.hiding(asked, asked.pull, model, self._inner_steps(fragment))
+        history = None
+        if self._options.adds_noise:
+            history = await self._trainer.call("noisy_steps") if self._board.steps > 0 else []
+        await asyncio.to_thread(self._disclosure.release, asked.round, history)
+        return hiding
+
+    def _unmask(self, request: Message) -> None:
+        # An island that has just restarted holds no shares.
+        if request["fragment"] < len(self._state.newest):
+            for reply in self._secure.answer(request, self._inner_steps(request["fragment"])):
+                self._send(reply)
+
+    def _inner_steps(self, fragment: int) -> int:
+        assert self._state.outer is not None
+        return inner_steps_at(self._state.outer, self._state.newest[fragment].run_step)
+
     async def _upload(self, outgoing: Outgoing, from_bytes: int) -> None:
         # If the connection was lost, the coordinator requests the update again after the reconnect.
         if self._state.link == "joined":
+            if outgoing.shares is not None and from_bytes == 0:
+                self._send(outgoing.shares)
             await self._connection.transfer(
                 cast(Contribution, outgoing.content), outgoing.payload, outgoing.hash, from_bytes
             )
 
     async def _evaluate(self, message: Message) -> None:
+        if self._disclosure.is_capped:
+            return
         started_s = time.monotonic()
         for part in message["parts"]:
             newest = tuple(self._model.arrays.newest)
@@ -483,7 +554,8 @@ class Session:
             self._send(message)
 
     def _report(self) -> None:
-        self._send_if_joined({"kind": "progress", **self._progress.report(self._state.place)})
+        withheld = {"loss": 0, "gradNorm": 0, "skippedSteps": 0} if self._disclosure.is_noisy else {}
+        self._send_if_joined({"kind": "progress", **self._progress.report(self._state.place), **withheld})
         line = self._progress.news_for_owner(self._state.place) if self._state.training else None
         if line is not None:
             self._say(line)
@@ -493,7 +565,7 @@ class Session:
             self._report()
 
 
-def _is_handshake(item: Incoming) -> bool:
+def _is_urgent(item: Incoming) -> bool:
     return isinstance(item, Connected | Lost) or (
-        isinstance(item, InboundMessage) and item.message["kind"] in _HANDSHAKE
+        isinstance(item, InboundMessage) and item.message["kind"] in _URGENT
     )

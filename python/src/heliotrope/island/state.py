@@ -95,6 +95,8 @@ class IslandState:
     place: int = 0
     # Seconds per inner step (moving average).
     step_s: float = 0.0
+    # Whether the training loop uses DP-SGD, so that every step spends privacy budget.
+    adds_noise: bool = False
 
 
 # Events.
@@ -274,6 +276,20 @@ class Contribute:
     steps: int
     tokens: int
     was_read: bool
+    # With secure aggregation: the request, which describes the sum.
+    pull: Message | None = None
+
+    @property
+    def session(self) -> str | None:
+        """The secure sum for which the update's masks are valid."""
+        return None if self.pull is None else str(self.pull["sum"]["session"])
+
+
+@dataclass(frozen=True, slots=True)
+class Unmask:
+    """Answer a `witness` or `unmask` request."""
+
+    message: Message
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,6 +323,7 @@ Effect = (
     | Rebase
     | Snapshot
     | Contribute
+    | Unmask
     | Evaluate
     | Save
     | End

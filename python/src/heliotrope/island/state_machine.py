@@ -60,6 +60,7 @@ from heliotrope.island.state import (
     Send,
     Stepped,
     StoreGlobal,
+    Unmask,
 )
 from heliotrope.island.transition import Transition, malformed, no_such_fragment, with_item
 from heliotrope.protocol.versions import Versions, agreed_version
@@ -182,6 +183,8 @@ def _on_message(turn: Transition, message: Message) -> None:
                 message.get("overlapSteps", 0),
             )
             turn.update(places=_with_place(turn.state.places, place))
+        case "witness" | "unmask":
+            turn.effect(Unmask(message))
         case "receipt":
             turn.effect(KeepReceipt(message))
         case "plan":
@@ -223,7 +226,7 @@ def _handle_queued(turn: Transition) -> None:
         message = queued.message
         match message["kind"]:
             case "pull":
-                contribute(turn, message["fragment"])
+                _pulled(turn, message)
             case "evaluate":
                 turn.effect(Evaluate(message))
             case "checkpoint":
@@ -234,6 +237,14 @@ def _handle_queued(turn: Transition) -> None:
                 begin(turn)
             case "wait":
                 turn.update(training=False)
+
+
+def _pulled(turn: Transition, pull: Message) -> None:
+    is_masked = "sum" in pull
+    if is_masked != turn.outer.masked:
+        kind = "a masked" if is_masked else "an unmasked"
+        raise malformed(f"requested {kind} update, contrary to the run's settings")
+    contribute(turn, pull["fragment"], pull if is_masked else None)
 
 
 def outer_of(job: Message) -> Outer:
@@ -269,6 +280,7 @@ def _welcomed(turn: Transition, welcome: Message) -> None:
     if state.link != "joining" or state.awaited is not None:
         raise malformed("sent a second welcome message")
     outer = outer_of(welcome["job"])
+    outer = replace(outer, waits_for_merges=outer.masked or state.adds_noise)
     fragments = tuple(welcome["fragments"])
     if any(fragment >= outer.fragments for fragment in fragments):
         raise malformed(f"announced fragment {max(fragments)}, but the run has only {outer.fragments}")

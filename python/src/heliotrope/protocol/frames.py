@@ -54,7 +54,7 @@ class Contribution(TypedDict):
     round: Counter
     steps: Counter
     tokens: Counter
-    form: Form
+    form: Literal["parameters", "update", "masked"]
     codec: Codec
     signature: Signature
 

@@ -134,11 +134,20 @@ def update_text(run: str, contribution: Mapping[str, object], hash: str) -> str:
 
 def signed_list(fields: Iterable[object]) -> str:
     """Canonical form for signing: JSON without spaces, with numbers formatted as in ECMAScript."""
-    return "[" + ",".join(map(_signed, fields)) + "]"
+    return canonical_json(list(fields))
 
 
-def _signed(field: object) -> str:
-    return _number_text(field) if isinstance(field, int | float) else json.dumps(field, ensure_ascii=False)
+def canonical_json(value: object) -> str:
+    """The text that `JSON.stringify` writes for a parsed JSON value."""
+    if isinstance(value, list):
+        return f"[{','.join(map(canonical_json, value))}]"
+    if isinstance(value, dict):
+        members = (f"{canonical_json(key)}:{canonical_json(each)}" for key, each in value.items())
+        return f"{{{','.join(members)}}}"
+    if isinstance(value, int | float) and not isinstance(value, bool):
+        return _number_text(value)
+    # Lone surrogates are escaped.
+    return json.dumps(value, ensure_ascii=False).encode(errors="backslashreplace").decode()
 
 
 def _number_text(number: int | float) -> str:

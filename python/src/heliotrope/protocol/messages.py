@@ -15,6 +15,18 @@ from heliotrope.protocol.invitation import MAX_INVITATION_CHARACTERS
 from heliotrope.protocol.manifest import FragmentNumber, Manifest
 from heliotrope.protocol.receipts import IslandName, Key, Receipt, Run
 from heliotrope.protocol.schema import Limits, Malformed, UnknownKind, checker
+from heliotrope.protocol.secure_sum import (
+    MAX_COMPLETE_SITES,
+    MAX_SUM_SITES,
+    AnswerPart,
+    Contributor,
+    MaskingKey,
+    SealedContributor,
+    SeedBytes,
+    SessionId,
+    Sum,
+    WitnessSignature,
+)
 from heliotrope.protocol.status import Sentence, Status
 
 MAX_ISLAND_CHARACTERS: Final = 256 * 1024
@@ -55,6 +67,8 @@ class Challenge(TypedDict):
     nonce: Annotated[str, Limits(pattern="[A-Za-z0-9_-]{22,64}")]
     run: NotRequired[Run]
     model: NotRequired[Annotated[str, Limits(most=32)]]
+    # The run uses secure aggregation, so `hello` must include a masking key.
+    secure: NotRequired[bool]
 
 
 class CoordinatorStatus(Status):
@@ -165,6 +179,29 @@ class Pull(TypedDict):
     kind: Literal["pull"]
     fragment: FragmentNumber
     version: Counter
+    sum: NotRequired[Sum]
+
+
+class _OfSum(TypedDict):
+    fragment: FragmentNumber
+    session: SessionId
+
+
+class Witness(_OfSum):
+    """Asks a site to confirm a secure sum's contributor list, which the host has signed."""
+
+    kind: Literal["witness"]
+    contributors: Annotated[list[Contributor], Limits(most=MAX_SUM_SITES)]
+    signature: Signature
+
+
+class Unmask(_OfSum):
+    """Asks a committee member for the shares that remove a secure sum's remaining masks."""
+
+    kind: Literal["unmask"]
+    contributors: Annotated[list[SealedContributor], Limits(most=MAX_SUM_SITES)]
+    signature: Signature
+    witnesses: NotRequired[Annotated[list[WitnessSignature], Limits(most=MAX_SUM_SITES)]]
 
 
 class Evaluate(TypedDict):
@@ -218,6 +255,8 @@ CoordinatorMessage = (
     | Paused
     | Wait
     | Pull
+    | Witness
+    | Unmask
     | Evaluate
     | Checkpoint
     | Stop
@@ -260,6 +299,7 @@ class Hello(TypedDict):
     evaluates: bool
     place: NotRequired[GeoLocation]
     engine: Engine
+    masking: NotRequired[MaskingKey]
 
 
 class FragmentVersions(TypedDict):
@@ -283,6 +323,7 @@ class Resume(TypedDict):
 class Ready(TypedDict):
     kind: Literal["ready"]
     restored: CheckpointName | None
+    examples: NotRequired[_Positive]
 
 
 class Progress(TypedDict):
@@ -345,7 +386,49 @@ class Leaving(TypedDict):
     reason: Sentence
 
 
-IslandMessage = Hello | Resume | Ready | Progress | Due | Evaluated | Saved | IslandStatus | Alive | Leaving
+class Masking(MaskingKey):
+    """The island's masking key for the next secure sum."""
+
+    kind: Literal["masking"]
+
+
+class Shares(_OfSum):
+    """Precedes the masked update with this hash: the committee's encrypted shares of its mask seeds."""
+
+    kind: Literal["shares"]
+    hash: Hash
+    commitments: SeedBytes
+    sealed: Annotated[list[SeedBytes], Limits(most=MAX_COMPLETE_SITES)]
+
+
+class Witnessed(_OfSum):
+    kind: Literal["witnessed"]
+    signature: Signature
+
+
+class Unmasked(_OfSum):
+    """A committee member's shares, or the next part of them."""
+
+    kind: Literal["unmasked"]
+    shares: AnswerPart
+
+
+IslandMessage = (
+    Hello
+    | Resume
+    | Ready
+    | Progress
+    | Due
+    | Evaluated
+    | Saved
+    | IslandStatus
+    | Alive
+    | Leaving
+    | Masking
+    | Shares
+    | Witnessed
+    | Unmasked
+)
 
 
 def read_coordinator_message(text: str) -> CoordinatorMessage | None:

@@ -20,9 +20,10 @@ from heliotrope.island.naming import IslandName, state_folder
 from heliotrope.island.process import ExchangeProcess
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.model_state import ModelState
-from heliotrope.torch.parameters import trained_parameters
+from heliotrope.torch.opacus import PrivateLoop
+from heliotrope.torch.parameters import is_opacus, trained_parameters
 from heliotrope.torch.ranks import Ranks
-from heliotrope.torch.tokens import TokenCounter
+from heliotrope.torch.tokens import FixedCounter, TokenCounter
 from heliotrope.torch.user_loop import Measure, State, UserLoop
 
 # Target fraction of training time that ranks spend synchronizing on whether to poll.
@@ -46,6 +47,10 @@ def join(
     trainable_later: Sequence[str] = (),
     merged_buffers: Sequence[str] = (),
     local_buffers: Sequence[str] = (),
+    examples: int | None = None,
+    data: str | Path | None = None,
+    privacy_engine: Any = None,
+    require_secure_aggregation: bool = False,
     quiet: bool = False,
     patience_s: float | None = None,
 ) -> Island:
@@ -64,7 +69,7 @@ def join(
 
     :param link: invitation link; None reads HELIOTROPE_INVITATION. Without a link, the script trains alone.
     :param model: the model, with float32 parameters
-    :param optimizer: a `torch.optim.Optimizer`, an accelerate wrapper, or a list in stepping order
+    :param optimizer: a `torch.optim.Optimizer`, an accelerate or Opacus wrapper, or a list in stepping order
     :param name: the island's name in the run; defaults to a stable name derived from the hostname
     :param tokens: returns the tokens (or examples) in the last step; by default they are counted from the
         model's inputs
@@ -81,6 +86,10 @@ def join(
         entry is a parameter name, a module name, or a pattern with `*`.
     :param merged_buffers: other buffers that training changes, to average across islands
     :param local_buffers: buffers that may differ between islands; the saved model has their initial values
+    :param examples: the number of local training examples, by which FedAvg weights this site
+    :param data: the data's file or folder, which identifies it in the privacy ledger; defaults to the key
+    :param privacy_engine: the loop's Opacus `PrivacyEngine`, whose steps the ledger records
+    :param require_secure_aggregation: refuse a run that does not mask updates
     :param quiet: print only errors
     :param patience_s: deprecated name of `reconnect_timeout_s`
     :raises HelioError: if the model or optimizer is unsupported, or the run cannot be joined
@@ -99,6 +108,9 @@ def join(
         merged_buffers=merged_buffers,
         local_buffers=local_buffers,
     )
+    given = list(optimizer) if isinstance(optimizer, list | tuple) else [optimizer]
+    private = None if privacy_engine is None else PrivateLoop(privacy_engine, given, model_state)
+    _require_data(data, examples)
     ranks = Ranks(step_timeout_s)
     device = next(iter(named.values())).device.type
     folder = state_folder(state)
@@ -117,9 +129,24 @@ def join(
         site=None if site is None else Path(site),
         quiet=quiet,
         describes=True,
+        data=() if data is None else (Path(data).absolute(),),
+        examples=examples,
+        adds_noise=private is not None,
+        requires_masking=require_secure_aggregation,
     )
-    loop = UserLoop(model, named, optimizers, ranks, evaluate, model_state)
-    return Island(Parts(options, island, loop, ranks, TokenCounter(model, tokens), optimizers))
+    loop = UserLoop(model, named, optimizers, ranks, evaluate, model_state, private)
+    counter = TokenCounter(model, tokens) if private is None else FixedCounter(private.examples_per_step())
+    return Island(Parts(options, island, loop, ranks, counter, optimizers))
+
+
+def _require_data(data: str | Path | None, examples: int | None) -> None:
+    if examples is not None and not (isinstance(examples, int) and 1 <= examples < 2**53):
+        raise HelioError(
+            "HELIO-1006", f"examples is {examples!r}.", "Pass len(dataset), which is at least 1."
+        )
+    # A misspelled path would start a new privacy budget.
+    if data is not None and not Path(data).exists():
+        raise HelioError("HELIO-1006", f"data names {data}, which does not exist.", "Correct the path.")
 
 
 def _reconnect_timeout_s(standard: float | None, deprecated: float | None) -> float:
@@ -391,15 +418,21 @@ class Island:
 
 
 def _plain_optimizers(optimizer: Any) -> list[torch.optim.Optimizer]:
-    """Unwrap accelerate's and Lightning's optimizers, which lack PyTorch's step hooks."""
+    """The optimizers that change the parameters, and have PyTorch's step hooks."""
     given = list(optimizer) if isinstance(optimizer, list | tuple) else [optimizer]
-    plain = [
-        each if isinstance(each, torch.optim.Optimizer) and _has_hooks(each) else each.optimizer
-        for each in given
-    ]
+    plain = [_innermost(each) for each in given]
     if not plain:
         raise HelioError("HELIO-2003", "No optimizer was given.", "Pass the optimizers that train the model.")
     return plain
+
+
+def _innermost(optimizer: Any) -> torch.optim.Optimizer:
+    """Unwrap the optimizers of accelerate, Lightning and Opacus. Opacus calls its own once per noisy step."""
+    if is_opacus(optimizer, "DPOptimizer"):
+        return _innermost(optimizer.original_optimizer)
+    if isinstance(optimizer, torch.optim.Optimizer) and _has_hooks(optimizer):
+        return optimizer
+    return _innermost(optimizer.optimizer)
 
 
 def _has_hooks(optimizer: torch.optim.Optimizer) -> bool:

@@ -16,6 +16,7 @@ from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights
 from heliotrope.island.clocks import Clock
 from heliotrope.island.shared_memory import Floats
+from heliotrope.privacy.accountant import NoisySteps
 from heliotrope.torch.copies import BackgroundCopies
 from heliotrope.torch.fragments import ModelFragments
 from heliotrope.torch.model_file import write_model
@@ -90,6 +91,10 @@ class Loop(ABC):
     def go_to(self, place: int) -> int:
         self._tell("go_to", place)
         return self._go_to(place)
+
+    def noisy_steps(self) -> list[NoisySteps]:
+        """Called only for loops that use DP-SGD (`Options.adds_noise`)."""
+        raise NotImplementedError
 
     def review(self, job: Mapping[str, Any]) -> None:  # noqa: B027
         """A loop that brings its own model has nothing to check."""

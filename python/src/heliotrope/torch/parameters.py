@@ -36,8 +36,19 @@ def plain_name(name: str) -> str:
     return without_wrappers(name).removeprefix(PEFT_PREFIX).replace(_PEFT_ADAPTER, ".")
 
 
+def is_opacus(value: object, kind: str) -> bool:
+    """Whether a value is an instance of the Opacus class with this name."""
+    return any(
+        each.__name__ == kind and each.__module__.startswith("opacus.") for each in type(value).__mro__
+    )
+
+
 def unwrapped(model: nn.Module) -> nn.Module:
-    """The model inside DDP and torch.compile, in whichever order they wrap it."""
+    """The model inside DDP, Opacus and torch.compile, in whichever order they wrap it."""
+    if is_opacus(model, "AbstractGradSampleModule"):
+        return unwrapped(cast(nn.Module, model._module))
+    if is_opacus(model, "DifferentiallyPrivateDistributedDataParallel"):
+        return unwrapped(cast(nn.Module, model.module))
     if isinstance(model, nn.parallel.DistributedDataParallel | nn.DataParallel):
         return unwrapped(model.module)
     compiled = model._modules.get("_orig_mod")

@@ -57,6 +57,25 @@ class TokenCounter:
             self._seen.add_(tokens_in(args, kwargs))
 
 
+class FixedCounter:
+    """Counts the same number for every step, whatever the loop reports, so that it reveals no batch."""
+
+    def __init__(self, per_step: int) -> None:
+        self._per_step = per_step
+        self._steps = 0
+
+    def tell(self, tokens: int) -> None: ...
+
+    def stepped(self) -> None:
+        self._steps += 1
+
+    def take(self) -> int:
+        steps, self._steps = self._steps, 0
+        return steps * self._per_step
+
+    def close(self) -> None: ...
+
+
 def _checked(tokens: int) -> int:
     if not 0 <= tokens < 2**53 or tokens != int(tokens):
         raise HelioError(

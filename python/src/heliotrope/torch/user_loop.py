@@ -16,11 +16,13 @@ from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights
 from heliotrope.island.clocks import Clock
 from heliotrope.island.shared_memory import Floats
+from heliotrope.privacy.accountant import NoisySteps
 from heliotrope.torch.description import Saved, describe
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.model_checks import require_model_of_run
 from heliotrope.torch.model_file import write_described
 from heliotrope.torch.model_state import ModelState
+from heliotrope.torch.opacus import PrivateLoop
 from heliotrope.torch.parameters import local_tensor
 from heliotrope.torch.ranks import Ranks
 
@@ -39,8 +41,10 @@ class UserLoop(Loop):
         ranks: Ranks,
         measure: Measure | None,
         state: ModelState | None = None,
+        private: PrivateLoop | None = None,
     ) -> None:
         super().__init__(ranks)
+        self._private = private
         self._given = model, named
         self._state = state or ModelState(model, named)
         self._description: tuple[str, list[Saved]] | None = None
@@ -61,6 +65,10 @@ class UserLoop(Loop):
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
         """Nothing to do: the user's loop loads its own data."""
+
+    def noisy_steps(self) -> list[NoisySteps]:
+        assert self._private is not None
+        return self._private.history()
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
         """Collect state for the user's own checkpoint.
@@ -83,6 +91,13 @@ class UserLoop(Loop):
         return clocks if tuple(clock.version for clock in clocks) == versions else None
 
     def _write_description(self, file: Path | None, weights: HostWeights, names: tuple[str, ...]) -> None:
+        if names and weights.is_protected and any(map(_has_stepped, self._optimizers)):
+            raise HelioError(
+                "HELIO-4011",
+                "The run would start from this model's weights, which are sent without masks or noise, but "
+                "its optimizer has already trained them.",
+                "No weights were sent. Join with an untrained model, or let another site join first.",
+            )
         if self._description is None or not names:
             self._description = describe(self._state, weights.are_named, weights.config)
         text, tensors = self._description
@@ -157,6 +172,11 @@ class UserLoop(Loop):
 
     def _go_to(self, place: int) -> int:
         return place
+
+
+def _has_stepped(optimizer: torch.optim.Optimizer) -> bool:
+    """Adagrad has state before its first step. SGD without momentum never has any, so it is not detected."""
+    return any(state and state.get("step", 1) > 0 for state in optimizer.state.values())
 
 
 def _plain(clock: Clock) -> dict[str, int]:

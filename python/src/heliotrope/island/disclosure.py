@@ -1,0 +1,118 @@
+"""Decides what leaves a site besides its updates, tells the owner, and charges uploads to the ledger."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from heliotrope.errors import HelioError
+from heliotrope.island.calls import Options
+from heliotrope.island.naming import home_folder
+from heliotrope.island.secure_aggregation import site_noise_of
+from heliotrope.island.state import Message
+from heliotrope.privacy.accountant import NoisySteps, epsilon_of_rounds
+from heliotrope.privacy.fixed_point import SiteNoise
+from heliotrope.privacy.ledger import PrivacyLedger
+
+# The δ at which the total is shown if the run has none.
+_DELTA = 1e-5
+
+
+class Disclosure:
+    def __init__(self, options: Options, key: str, say: Callable[[str], None]) -> None:
+        self._options = options
+        self._key = key
+        self._say = say
+        self._ledger: PrivacyLedger | None = None
+        self._noise: SiteNoise | None = None
+        self._is_welcomed = False
+        # DP-SGD steps that the ledger has, by noise multiplier and sampling rate.
+        self._recorded: Counter[tuple[float, float]] = Counter()
+
+    @property
+    def is_noisy(self) -> bool:
+        """Whether updates are differentially private. Training losses and data sizes are then withheld."""
+        return self._noise is not None or self._options.adds_noise
+
+    @property
+    def is_capped(self) -> bool:
+        """Whether the owner caps ε. Validation scores, which have no noise, are then withheld too."""
+        return self._ledger is not None and bool(self._ledger.caps)
+
+    def challenged(self, run: str, is_secure: bool) -> None:
+        """Check the run before anything is sent to it. Raises HELIO-4011 if it must mask and does not."""
+        if self._options.requires_masking and not is_secure:
+            raise HelioError(
+                "HELIO-4011",
+                "This island requires secure aggregation, but the run does not use it.",
+                "Nothing was sent. Ask the host to set outer.secureAggregation.",
+            )
+        if self._ledger is None and (self._options.describes or self._options.data or is_secure):
+            folders = _ledger_folders(self._options.state)
+            self._ledger = PrivacyLedger(folders, run, self._key, self._options.data)
+            self._ledger.read()
+
+    def welcomed(self, welcome: Message) -> None:
+        """Refuse a run that this site's privacy rules out, and name what is not protected."""
+        outer = welcome["job"]["outer"]
+        is_masked = "secureAggregation" in outer
+        self.challenged(welcome["run"], is_masked)
+        self._noise = site_noise_of(outer)
+        if self._ledger is not None and not self.is_noisy:
+            self._ledger.require_no_cap()
+        tensors = welcome["manifest"]["tensors"]
+        variance = next((each["name"] for each in tensors if each.get("statistic") == "variance"), None)
+        if self._noise is not None and variance is not None:
+            raise HelioError(
+                "HELIO-4006",
+                f"outer.differentialPrivacy would add noise to {variance}, and could make it negative.",
+                "In a new run, use GroupNorm, or join with local_statistics=True.",
+            )
+        if (is_masked or self.is_noisy) and not self._is_welcomed:
+            self._say(self._notice(is_masked))
+        self._is_welcomed = True
+
+    def release(self, round: int, history: Sequence[NoisySteps] | None) -> None:
+        """Record an upload in the ledger. `history` is every DP-SGD step of this process, if it has any."""
+        if self._ledger is None:
+            return
+        total: Counter[tuple[float, float]] = Counter()
+        for each in history or ():
+            total[each.noise, each.rate] += each.steps
+        new = [NoisySteps(*kind, steps) for kind, steps in (total - self._recorded).items()]
+        self._ledger.release(round, self._noise, None if history is None else new)
+        self._recorded = total
+
+    @property
+    def summary(self) -> list[str]:
+        """Final log lines: the ε that the ledger holds."""
+        ledger, rule = self._ledger, self._noise
+        if ledger is None or not self.is_noisy:
+            return []
+        delta = _DELTA if rule is None else rule.delta
+        total = f"ε {ledger.epsilon_per_example(delta):.2f} per example at δ {delta:g}"
+        lines = [f"privacy ledger: {total}, over all runs with noise on this data"]
+        if rule is not None:
+            spent = epsilon_of_rounds(rule.noise, delta, ledger.rounds)
+            lines.insert(0, f"site-level ε {spent:.2f} of {rule.epsilon:g}, after {ledger.rounds} uploads")
+        return lines
+
+    def _notice(self, is_masked: bool) -> str:
+        seen = ["step and example counts", "timing"]
+        if not self.is_noisy:
+            seen.append("training losses")
+        if self._options.evaluates and not self.is_capped:
+            seen.append("validation losses")
+        how = " and ".join(["masked"] * is_masked + ["differentially private"] * self.is_noisy)
+        return f"updates are {how}; the host sees without that protection: {', '.join(seen)}"
+
+
+def _ledger_folders(state: Path) -> list[Path]:
+    """The user's ledger, and a copy in the state folder, which may be a container's only lasting volume."""
+    home = home_folder() / "privacy"
+    nearest = next(folder for folder in (home, *home.absolute().parents) if os.path.exists(folder))
+    # An existing ledger may hold a cap, so it is never skipped.
+    is_usable = nearest == home or os.access(nearest, os.W_OK)
+    return [home, state / "privacy"] if is_usable else [state / "privacy"]

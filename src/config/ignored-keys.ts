@@ -183,6 +183,11 @@ const byAveraging = ({ outer }: Run): string => `because outer.averaging is ${ou
 /** These rules name the built-in rules and optimizers that ignore a key, because a plug-in's may read any. */
 const OUTER: Rules = [
   {
+    names: ['outer.secureAggregation.maxWeightRatio'],
+    when: ({ outer }) => !outer.weightByExamples,
+    why: 'because sites are not weighted by their examples',
+  },
+  {
     names: ['outer.secondMomentum', 'outer.adaptivity'],
     when: ({ outer }) => ['nesterov', 'delayed-nesterov', 'momentum'].includes(outer.optimizer),
     why: ({ outer }) => `because outer.optimizer is ${outer.optimizer}`,

@@ -77,7 +77,7 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
     case 'joined':
       return admit(tx, event);
     case 'ready':
-      return islandReady(tx, event.island, event.restored);
+      return islandReady(tx, event.island, event.restored, event.examples);
     case 'progress':
       tx.island(event.island, { progress: event.progress });
       return tx.record({ kind: 'progress', island: event.island, progress: event.progress });

@@ -82,6 +82,7 @@ export type Weighing = Pick<OuterSettings, 'weighting' | 'siteWeights' | 'stalen
  * Final weight of an update: token weight × site weight × staleness discount.
  *
  * @param behind staleness: merges since the version that the island started from
+ * @param examples if given, examples × steps replaces the token weight: FedAvg's nₖ, scaled down for a partial round
  */
 export function weightInMerge(
   { weighting, siteWeights, stalenessDiscount = 0, sampling }: Weighing,
@@ -90,14 +91,16 @@ export function weightInMerge(
     tokens,
     steps,
     behind = 0,
+    examples,
   }: {
     readonly island: string;
     readonly tokens: number;
     readonly steps: number;
     readonly behind?: number | undefined;
+    readonly examples?: number | undefined;
   },
 ): number {
-  const byWork = weightOf(weighting, tokens, steps);
+  const byWork = examples === undefined ? weightOf(weighting, tokens, steps) : examples * steps;
   // Islands sampled in proportion to their weight are averaged uniformly (Li et al., arXiv 1907.02189, scheme I).
   if (sampling?.by === 'weight') return Math.min(1, byWork);
   const age = (1 + behind) ** -stalenessDiscount;

@@ -68,6 +68,8 @@ export interface OuterSettings {
   /** An island applies a merged fragment at its next upload, not on arrival. */
   readonly oneStepDelay: boolean;
   readonly weighting: Weighting;
+  /** Weight an update by its island's training examples times its steps, in place of `weighting`. */
+  readonly weightByExamples?: boolean | undefined;
   /** Weight multiplier by island name. Default 1. */
   readonly siteWeights?: Readonly<Record<string, number>> | undefined;
   /** a: an update that is s merges stale is weighted by (1 + s)⁻ᵃ (Xie et al., arXiv 1903.03934, section 5.2). */
@@ -108,13 +110,15 @@ export interface DifferentialPrivacy {
 export interface SecureAggregation {
   readonly minSites: number;
   readonly range: number;
+  /** Maximum ratio of two sites' weights by examples. Default 8. */
+  readonly maxWeightRatio?: number | undefined;
   /** For federated analytics: sum integers exactly instead of averaging. */
   readonly whole?: true | undefined;
   /** Give secret shares of the masks to every site. By default, a hash of the sum selects a committee. */
   readonly committee?: 'all' | undefined;
 }
 
-/** tokens: w = tokens (FedAvg) · tokens-times-rate: w = tokens · (tokens / steps) (Decoupled DiLoCo). */
+/** tokens: w = tokens · tokens-times-rate: w = tokens · (tokens / steps) (Decoupled DiLoCo). */
 export type Weighting = 'tokens' | 'tokens-times-rate';
 
 export type Topology = (typeof TOPOLOGIES)[number];

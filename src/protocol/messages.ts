@@ -160,6 +160,8 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('ready'),
     restored: checkpoint.nullable(),
+    /** The island's number of training examples, if the run has `outer.weightByExamples`. */
+    examples: counter.min(1).optional(),
     engine: engineReportSchema.optional().catch(undefined),
   }),
   /** `upBitsPerS`: the current upload cap, as in `hello`. */

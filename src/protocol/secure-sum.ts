@@ -48,6 +48,11 @@ export const sumSchema = z.object({
   sites: z.array(siteSchema).max(MAX_SUM_SITES),
   /** The tokens of a full round. A site's weight is its tokens divided by this, at most 1. */
   wholeWeight: z.number().positive(),
+  /**
+   * Set if all sites reported their examples. `wholeWeight` then counts steps instead of tokens, and each site
+   * multiplies its weight by `secureShare` (`outer/example-weights.ts`).
+   */
+  wholeExamples: z.number().positive().optional(),
   /** The current clipping norm relative to the initial one; default 1. */
   clipScale: z.number().min(1e-6).max(1e6).optional(),
 });

@@ -11,6 +11,7 @@ import { bytes, count, duration, integer, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { questionTerms } from './question-terms.ts';
 import { privacyWarnings } from './site-warnings.ts';
+import { weightingText } from './weighting-text.ts';
 
 /** Which sites hold the secret shares that can remove the masks. */
 const holders = (committee: ShareHolders | undefined, islands: number): string =>
@@ -76,6 +77,7 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
         : `the mean of at least ${minSites} sites, and no single update`,
     ],
     ...(secure === undefined ? [] : ([['masks', holders(secure.committee, islands)]] as const)),
+    ['weights', weightingText(job as Job)],
     ...(outer.siteWeights === undefined
       ? []
       : ([

@@ -26,6 +26,9 @@ function sentenceOf(record: LiveRecord): string | undefined {
         return `${record.island} ${record.reason.replace(' ', ' checkpoint ')}`;
       if (record.reason === LEFT_AFTER_REVIEW) return `${record.island} has reviewed the run, and has not joined yet`;
       return `${record.island} is ${record.status}${record.reason === 'new' ? '' : `: ${record.reason}`}`;
+    case 'examples':
+      if (record.examples !== null) return `${record.island} has ${count(record.examples, 'training example')}`;
+      return `${record.island} did not report its number of examples, so ${record.isMasked ? 'sites count equally in every merge that it is part of' : 'it counts as a site of median size'}`;
     case 'merge': {
       const spent = record.epsilon === undefined ? '' : `; ε is ${record.epsilon.toFixed(2)} now`;
       const subject = abbreviatedList(

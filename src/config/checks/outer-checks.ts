@@ -1,6 +1,8 @@
 import { dueStepOf } from '../../coordinator/core/schedule.ts';
+import { MAX_WEIGHT_RATIO } from '../../outer/example-weights.ts';
 import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
+import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -87,6 +89,7 @@ export function checkOuter(job: Job): void {
       remedy: 'Remove outer.errorFeedback, or choose a dense codec such as int2.',
     },
     ...samplingLimits(job),
+    ...exampleWeightRules(job),
     ...secureRules(job),
     ...privacyRules(job),
     ...scaffoldRequirements(job),
@@ -97,8 +100,28 @@ export function checkOuter(job: Job): void {
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
 }
 
-/** Maximum ratio of island weights under secure aggregation. A far heavier update would show through the sum. */
-const MAX_WEIGHT_RATIO = 8;
+/** The settings that rule out weights by examples. */
+function exampleWeightRules({ inner, outer }: Job): readonly Rule[] {
+  if (!outer.weightByExamples) return [];
+  const remedy = 'Remove outer.weightByExamples.';
+  return [
+    {
+      broken: (outer.differentialPrivacy ?? inner.differentialPrivacy) !== undefined,
+      what: "outer.weightByExamples sends the host each site's number of examples, which differential privacy does not cover.",
+      remedy,
+    },
+    {
+      broken: !NON_ROBUST_RULES.has(outer.averaging),
+      what: `outer.weightByExamples trusts the number of examples that a site reports, but outer.averaging ${outer.averaging} is meant for sites that may lie.`,
+      remedy,
+    },
+    {
+      broken: outer.siteWeights !== undefined || outer.weighting !== 'tokens',
+      what: `outer.weightByExamples and outer.${outer.siteWeights === undefined ? 'weighting' : 'siteWeights'} both set the weights of the sites.`,
+      remedy: 'Remove one of them.',
+    },
+  ];
+}
 
 const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => {
   const weights = [1, ...Object.values(siteWeights)];

@@ -1,6 +1,7 @@
 import { maxRoundsPerIsland } from '../../outer/sampling.ts';
 import { type DifferentialPrivacy, roundsIn } from '../../outer/settings.ts';
 import { chooseSettings, type RunShape, STRATEGIES } from '../../outer/strategies.ts';
+import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
@@ -26,6 +27,7 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
     ...singleIslandOuter(file),
     ...secureAggregationDefaults(file),
     ...adaptiveDefaults(file),
+    ...(weighsByExamples(file) && { weightByExamples: true }),
     ...given,
     innerSteps,
     differentialPrivacy: withNoise(given.differentialPrivacy, sumsPerIsland(file, rounds)),
@@ -39,6 +41,23 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
 function adaptiveDefaults(file: RunFile) {
   if (!followsDefaultRule(file)) return {};
   return { adaptiveRates: true, adaptiveOverlap: file.outer.overlapSteps === undefined };
+}
+
+const FEDAVG_FAMILY: readonly string[] = ['fedavg', 'fedavgm', 'fedadam', 'fedyogi', 'fedprox', 'scaffold'];
+
+/**
+ * Whether sites are weighted by their examples by default. Shards of the host's data are equally large, and their
+ * islands may be untrusted. A started run's file names `weighting`, so a run of an earlier version keeps its weights.
+ */
+function weighsByExamples({ data, model, inner, outer }: RunFile): boolean {
+  const isOwnLoop = model.architecture === 'external';
+  const isFederated = FEDAVG_FAMILY.includes(outer.strategy) || (outer.strategy === 'auto' && !isOwnLoop);
+  return (
+    isFederated &&
+    (isOwnLoop || (data?.private === true && model.architecture !== 'question')) &&
+    (outer.weighting ?? outer.siteWeights ?? outer.differentialPrivacy ?? inner.differentialPrivacy) === undefined &&
+    NON_ROBUST_RULES.has(outer.averaging ?? 'mean')
+  );
 }
 
 /** Parameter γ of the running weight average that becomes the final model; 0 disables it (docs/design/decisions.md). */
@@ -99,6 +118,7 @@ const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFile['oute
   'quorum',
   'graceS',
   'weighting',
+  'weightByExamples',
   'siteWeights',
   'normBound',
   'tailAverage',

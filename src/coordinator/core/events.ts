@@ -45,7 +45,12 @@ export type Event =
       /** Whether to ban the island at once, because recomputing its round gave a different update. */
       readonly bans?: boolean;
     }
-  | { readonly kind: 'ready'; readonly island: string; readonly restored: string | null }
+  | {
+      readonly kind: 'ready';
+      readonly island: string;
+      readonly restored: string | null;
+      readonly examples?: number | undefined;
+    }
   | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }
   /** The measured uplink bandwidth of an island that supports fallback codecs; null if the link is no longer slow. */
   | { readonly kind: 'link'; readonly island: string; readonly upBitsPerS: number | null; readonly isCap?: boolean }
@@ -292,6 +297,8 @@ export type RunRecord =
       readonly islands: number;
     }
   /** An island timed out on an evaluation, or reported a result that others contradict. */
+  /** The number of training examples that an island reported; null if it reported none. */
+  | { readonly kind: 'examples'; readonly island: string; readonly examples: number | null; readonly isMasked: boolean }
   | { readonly kind: 'doubted'; readonly island: string; readonly reason: string }
   | { readonly kind: 'left-out'; readonly island: string; readonly fragment: number; readonly reason: string }
   /** An island's upload plan changed because its link is slow; null: back to the default. */

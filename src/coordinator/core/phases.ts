@@ -24,6 +24,7 @@ import {
   whyComplete,
 } from './stop-rules.ts';
 import { NEVER_MS, type Transition } from './transition.ts';
+import { reportExamples } from './weights.ts';
 
 /**
  * The phases of a run: gathering → measuring (initial validation) → training ⇄ paused → concluding → finished.
@@ -78,10 +79,11 @@ export function initialState(settings: RunSettings): RunState {
   };
 }
 
-export function islandReady(tx: Transition, name: string, claimed: string | null): void {
+export function islandReady(tx: Transition, name: string, claimed: string | null, examples?: number): void {
   const { expected, paces, status, joins } = tx.islandOf(name);
   // Ignore a repeated `ready`: it would reset the timer that limits how many steps the island can claim.
   if (status !== 'joining') return;
+  reportExamples(tx, name, examples);
   const midway = tx.state.phase === 'training' || tx.state.phase === 'paused' || tx.state.phase === 'concluding';
   // An island's restored checkpoint counts only when the whole run resumes from that checkpoint.
   const restored = claimed === tx.state.restore && !midway ? claimed : null;

@@ -235,6 +235,8 @@ export interface Island {
   /** Progress counters summed over the island's earlier connections. */
   readonly past: Progress | null;
   readonly joins: number;
+  /** The number of training examples that the island claims, if the run weights islands by it. */
+  readonly examples?: number | undefined;
   /** Unix time of the island's first join; absent if it joined under an earlier software version. */
   readonly sinceS?: number;
   /** The island's reported energy use; absent without an energy log. */

@@ -1,18 +1,32 @@
+import { boundedExamples } from '../../outer/example-weights.ts';
 import { weightInMerge } from '../../outer/merge.ts';
 import { entriesOf, mapFrom, type PersistentMap } from './persistent-map.ts';
+import { islandOf } from './roster.ts';
 import type { ArrivedUpdate, MergedUpdate } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /** The arrived updates with their merge weights, sorted by island name. */
-export const withMergeWeights = (
-  { settings: { outer } }: Transition,
-  arrived: PersistentMap<ArrivedUpdate>,
-): readonly MergedUpdate[] =>
-  entriesOf(arrived).map(([island, { behind, isOffered: _, ...contribution }]) => ({
+export function withMergeWeights(tx: Transition, arrived: PersistentMap<ArrivedUpdate>): readonly MergedUpdate[] {
+  const { outer } = tx.settings;
+  const updates = entriesOf(arrived);
+  const counts = outer.weightByExamples
+    ? boundedExamples(updates.map(([island]) => islandOf(tx.state.islands, island)?.examples))
+    : undefined;
+  return updates.map(([island, { behind, isOffered: _, ...contribution }], i) => ({
     island,
     ...contribution,
-    weight: weightInMerge(outer, { island, behind, ...contribution }),
+    weight: weightInMerge(outer, { island, behind, ...contribution, examples: counts?.[i] }),
   }));
+}
+
+/** Stores the number of training examples that a ready island reports, and logs it when it is new. */
+export function reportExamples(tx: Transition, island: string, examples: number | undefined): void {
+  const { weightByExamples, secureAggregation } = tx.settings.outer;
+  const known = tx.islandOf(island);
+  if (!weightByExamples || (known.examples === examples && known.joins > 1)) return;
+  tx.island(island, { examples });
+  tx.record({ kind: 'examples', island, examples: examples ?? null, isMasked: secureAggregation !== undefined });
+}
 
 /** The name under which a relay's sum enters a merge. Island names cannot contain a colon. */
 export const relaySumName = (relay: string): string => `relay:${relay}`;

@@ -119,6 +119,7 @@ export function fold(before: View, record: LiveRecord): View {
     case 'agreement':
     case 'took-records':
     case 'plan':
+    case 'examples':
     case 'doubted':
     case 'left-out':
     case 'reach':

@@ -87,11 +87,12 @@ const isIncomplete = ({ preparation, base, fragments }: NonNullable<IslandState[
 
 export function prepared(
   turn: IslandTransition,
-  { restored, clocks, place }: IslandEvent & { readonly kind: 'prepared' },
+  { restored, clocks, place, examples }: IslandEvent & { readonly kind: 'prepared' },
 ): void {
   const before = turn.state.clocks;
   turn.update({
     prepared: true,
+    ...(examples === undefined ? {} : { examples }),
     place,
     // Restore step and token counts from the checkpoint, but keep the round length that the coordinator set.
     clocks: clocks === null ? before : clocks.map((c, i) => ({ ...before[i]!, steps: c.steps, tokens: c.tokens })),
@@ -103,6 +104,7 @@ export function prepared(
 
 function becomeReady(turn: IslandTransition, restored: string | null): void {
   turn.update({ link: 'joined', awaited: null });
-  turn.effect({ kind: 'send', message: { kind: 'ready', restored } });
+  const { examples } = turn.state;
+  turn.effect({ kind: 'send', message: { kind: 'ready', restored, ...(examples === undefined ? {} : { examples }) } });
   for (const feature of turn.features) feature.onReady?.(turn);
 }

@@ -38,6 +38,8 @@ export interface IslandState {
   } | null;
   /** Whether the data, compute graph and parameters are loaded. */
   readonly prepared: boolean;
+  /** The number of training examples. Set only if the run weights islands by it. */
+  readonly examples?: number;
   readonly training: boolean;
   /** Why the owner's rules have paused training; null if they have not. */
   readonly rest: ExplainedStatus | null;
@@ -83,6 +85,7 @@ export type IslandEvent =
   | { readonly kind: 'received'; readonly content: Content }
   | {
       readonly kind: 'prepared';
+      readonly examples?: number | undefined;
       /** The restored local checkpoint. `clocks` (step counters) is null if only optimizer state was restored. */
       readonly restored: string | null;
       readonly clocks: readonly FragmentClock[] | null;

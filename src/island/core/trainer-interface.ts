@@ -24,6 +24,8 @@ export interface IslandTrainer {
    * @throws HelioError HELIO-4006 if the local model does not match the assignment's fragments
    */
   prepare(assignment: Assignment, fragments: readonly Floats[]): Promise<void>;
+  /** The number of training rows, images, records or packed sequences; undefined for a stream. */
+  countExamples?(): Promise<number | undefined>;
   /** Runs one step. Returns null if its data takes over a second, so the caller can handle messages and retry. */
   step(): Promise<IslandStep | null>;
   /**

@@ -95,6 +95,8 @@ export interface LoadedData {
   readonly batches: (step: number) => Batch | Promise<Batch>;
   /** Random access to the same examples. Undefined for packed or streamed text. */
   readonly examples?: LoadedExamples | undefined;
+  /** For packed text: the number of sequences in one epoch. */
+  readonly sequences?: number | undefined;
   /** Validation batches; empty if the island does not validate. */
   readonly heldOut: {
     readonly length: number;
@@ -166,9 +168,10 @@ const invalidData = (what: string): HelioError =>
   );
 
 async function openTraining(index: ShardIndex, job: Job, seed: number, loader: PieceLoader) {
-  const { batches, examples } = await trainingBatches(index, job, seed, loader);
+  const { batches, examples, sequences } = await trainingBatches(index, job, seed, loader);
   return {
     batches: withPrefetch(loader, batches),
+    sequences,
     examples: examples && {
       count: examples.count,
       read: (numbers, rows) => loader.made(() => examples.read(numbers, rows)),
@@ -181,7 +184,7 @@ async function trainingBatches(
   job: Job,
   seed: number,
   loader: PieceLoader,
-): Promise<{ readonly batches: BatchSource; readonly examples?: ExampleReader }> {
+): Promise<{ readonly batches: BatchSource; readonly examples?: ExampleReader; readonly sequences?: number }> {
   const { length } = index.kind === 'examples' ? index.rows : (index.documents ?? index.tokens);
   if (length === 0) throw invalidData('there is nothing to train on');
   if (index.kind === 'examples') {
@@ -190,7 +193,8 @@ async function trainingBatches(
     return { batches: exampleBatchesOf(rows, all, rowsIn(job), seed), examples: rowsByNumber(rows, all) };
   }
   const tokens = streamOf(index.tokens, loader);
-  if (index.documents === null) return { batches: batchesOf(tokens, rowsIn(job), job.context, seed) };
+  if (index.documents === null)
+    return { batches: batchesOf(tokens, rowsIn(job), job.context, seed), sequences: Math.floor(length / job.context) };
   const documents = await wholeOf(index.documents, loader);
   return {
     batches: documentBatchesOf(tokens, documents, rowsIn(job), job.context, seed, job.dpo !== undefined),

@@ -24,6 +24,7 @@ const chosen: Required<IslandTrainer> = {
     if (assignment.role === 'learner') trainer = new LearnerTrainer(platform);
     return trainer.prepare(assignment, fragments);
   },
+  countExamples: async () => trainer.countExamples?.(),
   step: () => trainer.step(),
   generate: (request) => trainer.generate!(request),
   learn: (batch, version) => trainer.learn!(batch, version),

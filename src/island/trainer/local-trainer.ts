@@ -110,6 +110,11 @@ export class LocalTrainer implements IslandTrainer {
     this.#variates = this.#newVariates?.();
   }
 
+  async countExamples(): Promise<number | undefined> {
+    const { data } = this.#ready();
+    return data.examples?.count ?? data.sequences;
+  }
+
   async step(): ReturnType<IslandTrainer['step']> {
     const { trainer, data, assignment, examples } = this.#ready();
     const { microBatches } = assignment.job.inner;

@@ -29,6 +29,9 @@ export class RemoteTrainer implements IslandTrainer {
     await this.#thread.call('prepare', [assignment, fragments]);
     this.#isPrepared = true;
   }
+  countExamples(): Promise<number | undefined> {
+    return this.#thread.call('countExamples', []);
+  }
   step(): ReturnType<IslandTrainer['step']> {
     return this.#thread.call('step', []);
   }

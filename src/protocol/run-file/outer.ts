@@ -171,7 +171,13 @@ export const outerFields = {
   weighting: z
     .enum(['tokens', 'tokens-times-rate'])
     .describe(
-      'Weight of an update in a merge: tokens (FedAvg), or tokens-times-rate, which is tokens × tokens per step (Decoupled DiLoCo).',
+      'Weight of an update in a merge: the tokens that it trained on, or tokens-times-rate, which is tokens × tokens per step (Decoupled DiLoCo).',
+    ),
+  weightByExamples: z
+    .boolean()
+    .optional()
+    .describe(
+      'Weight each island by its number of training examples, as FedAvg does, in place of outer.weighting. Islands send that number to the host. Default: true for private data with the strategy auto or one of the FedAvg family, unless the run has differential privacy, a robust averaging rule, outer.weighting or outer.siteWeights.',
     ),
   siteWeights: z
     .record(z.string().regex(ISLAND_NAME, 'must be an island name, as in `heliotrope join --name`'), positive.max(1e6))
@@ -237,6 +243,14 @@ export const outerFields = {
         .default(8)
         .describe(
           'Maximum absolute change of a parameter per round. Larger changes are clipped, and the island reports it.',
+        ),
+      maxWeightRatio: z
+        .number()
+        .min(1)
+        .max(1_000)
+        .optional()
+        .describe(
+          "With outer.weightByExamples, the most that one site counts relative to another. A higher ratio follows the sites' sizes more closely, and the mean then hides a large site's update less. Default: 8.",
         ),
       whole: z
         .literal(true)

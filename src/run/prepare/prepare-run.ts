@@ -14,6 +14,7 @@ import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { ENDLESS_STEPS } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { weightingNotices } from '../../report/weighting-text.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { prepareData } from '../data/prepare-data.ts';
@@ -119,6 +120,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
       ...data.notices,
       ...taskNotices,
+      ...weightingNotices(job),
       ...combinationNotices(job),
     ],
   };

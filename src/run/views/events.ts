@@ -127,6 +127,8 @@ function severityOf(record: RunRecord, { run, state, fix }: CurrentRun): Pick<Ev
       return of('problem', record.banned ? null : `heliotrope status ${run}`);
     case 'energy-refused':
       return of('attention', 'heliotrope doctor');
+    case 'examples':
+      return of(record.examples === null ? 'attention' : 'info');
     case 'rl-rejected':
     case 'rl-warning':
     case 'doubted':

@@ -1,5 +1,6 @@
+import { boundedExamples, maxWeightRatioOf, wholeExamplesOf } from '../../../outer/example-weights.ts';
 import { weightInMerge } from '../../../outer/merge.ts';
-import { innerStepsAt } from '../../../outer/settings.ts';
+import { innerStepsAt, type OuterSettings } from '../../../outer/settings.ts';
 import { nextClip } from '../../../privacy/differential/adaptive-clip.ts';
 import {
   countHiding,
@@ -53,8 +54,21 @@ export function planSecureSum(tx: Transition, index: number, islands: readonly I
       (max, { name }) => Math.max(max, weightInMerge(outer, { island: name, tokens: tokensPerStep * steps, steps })),
       0,
     ),
+    ...exampleWeights(outer, islands, steps),
     ...(outer.differentialPrivacy?.adaptiveClip ? { clipScale: tx.state.clipScale ?? 1 } : {}),
   };
+}
+
+/** Weights by examples, if all sites reported theirs: one that did not is of a release that knows only token weights. */
+function exampleWeights(
+  outer: OuterSettings,
+  islands: readonly Island[],
+  steps: number,
+): Partial<Pick<Sum, 'wholeWeight' | 'wholeExamples'>> {
+  const claimed = islands.map(({ examples }) => examples);
+  const counts = outer.weightByExamples && !claimed.includes(undefined) ? boundedExamples(claimed) : undefined;
+  if (counts === undefined) return {};
+  return { wholeWeight: steps, wholeExamples: wholeExamplesOf(counts, maxWeightRatioOf(outer.secureAggregation!)) };
 }
 
 /** Adapts the clipping norm to the share of updates that were within it. */

@@ -23,6 +23,7 @@ export class SessionStartup {
   /** The review of the run, from its first preview on. */
   #review: Promise<void> | undefined;
   #connections = 0;
+  #examples: number | undefined;
 
   constructor(context: SessionContext, features: readonly SessionHooks[]) {
     this.#context = context;
@@ -129,6 +130,9 @@ export class SessionStartup {
     );
     await this.#context.longTask(preparing);
     this.#base = null;
+    // The number is outside a privacy budget, so it stays here whatever the coordinator asks for.
+    const hasBudget = (job.outer.differentialPrivacy ?? job.inner.differentialPrivacy) !== undefined;
+    if (job.outer.weightByExamples && !hasBudget) this.#examples = await trainer.countExamples?.();
     await exchange.prepare(fragments, job.outer, parameters);
     return parameters;
   }
@@ -141,6 +145,12 @@ export class SessionStartup {
     if (saved !== null) await exchange.load(saved.exchange).finally(() => saved.exchange.residuals.forEach(release));
     const place = await trainer.skipTo(this.#context.state.place);
     const clocks = saved?.clocks ?? null;
-    await dispatch({ kind: 'prepared', restored: clocks === null ? null : (checkpoint ?? 'latest'), clocks, place });
+    await dispatch({
+      kind: 'prepared',
+      restored: clocks === null ? null : (checkpoint ?? 'latest'),
+      clocks,
+      place,
+      examples: this.#examples,
+    });
   }
 }

@@ -1,3 +1,4 @@
+import { maxWeightRatioOf, secureShare } from '../../../outer/example-weights.ts';
 import { siteWeight, weightInMerge } from '../../../outer/merge.ts';
 import type { DifferentialPrivacy, OuterSettings } from '../../../outer/settings.ts';
 import { epsilonOf } from '../../../privacy/differential/accountant.ts';
@@ -116,7 +117,13 @@ export class SecAggClient {
   }
 
   /** @throws HelioError HELIO-4011 for too few sites, an unauthentic site, or a negligible weight of this island */
-  async mask(run: string, outer: OuterSettings, version: number, sum: Sum, work: UpdateInfo): Promise<Masked> {
+  async mask(
+    run: string,
+    outer: OuterSettings,
+    version: number,
+    sum: Sum,
+    work: UpdateInfo & { readonly examples?: number | undefined },
+  ): Promise<Masked> {
     this.#restore(run);
     const { secureAggregation, differentialPrivacy } = outer;
     const { committee, ...rule } = secureAggregation!;
@@ -128,7 +135,12 @@ export class SecAggClient {
     const { fragment, round, steps, tokens, model } = work;
     if (round <= this.#lastUnmasked(fragment, this.#identity.publicKey))
       throw untrusted('requested an update that it has already aggregated');
-    const weight = weightInMerge(outer, { island: this.#name, tokens, steps });
+    const { examples } = work;
+    const byExamples =
+      examples === undefined || sum.wholeExamples === undefined
+        ? undefined
+        : secureShare(examples, sum.wholeExamples, maxWeightRatioOf(secureAggregation!));
+    const weight = byExamples === undefined ? weightInMerge(outer, { island: this.#name, tokens, steps }) : steps;
     // Refuse a weight so small that this update would round to zero: the sum would then expose the other sites.
     if (tokens > 0 && weight > 0 && (weight / steps) * outer.innerSteps < MIN_WEIGHT * sum.wholeWeight)
       throw untrusted(
@@ -159,7 +171,7 @@ export class SecAggClient {
     return {
       hiding: {
         masks,
-        weight: Math.min(1, weight / sum.wholeWeight),
+        weight: Math.min(1, weight / sum.wholeWeight) * (byExamples ?? 1),
         rule: { secureAggregation: rule, differentialPrivacy },
         sites: sum.sites.length,
         seed: random(32),

@@ -1,3 +1,4 @@
+import { maxWeightRatioOf } from '../../../outer/example-weights.ts';
 import { innerStepsAt, type OuterSettings } from '../../../outer/settings.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { SessionContext } from '../../core/session/context.ts';
@@ -40,7 +41,11 @@ function secaggSession(context: SessionContext): SessionHooks {
       const { run, outer } = runAt(fragment);
       const { runStep } = context.state.newest[fragment]!;
       const model = await maskContext({ ...context.given, runStep, fragment: context.globalBytes(fragment) });
-      const { hiding, shares } = await client.mask(run, outer, masked.version, masked.sum, { ...content, model });
+      const { hiding, shares } = await client.mask(run, outer, masked.version, masked.sum, {
+        ...content,
+        model,
+        examples: context.state.examples,
+      });
       return {
         encoded: context.traced('exchange', 'mask', async () => {
           const { encoded, clipped } = await exchange.contributeMasked(fragment, own, hiding);
@@ -79,6 +84,12 @@ function requireAsSecure({ work }: IslandState, { secureAggregation, differentia
   const isShared = masked?.committee !== 'all' || secureAggregation?.committee === 'all';
   const isNoisy =
     JSON.stringify(before?.differentialPrivacy ?? differentialPrivacy) === JSON.stringify(differentialPrivacy);
+  if (masked && secureAggregation && maxWeightRatioOf(secureAggregation) > maxWeightRatioOf(masked))
+    throw new HelioError(
+      'HELIO-4011',
+      `The coordinator raised outer.secureAggregation.maxWeightRatio from ${maxWeightRatioOf(masked)} to ${maxWeightRatioOf(secureAggregation)} after this island joined.`,
+      'Ask the host why. Join again only if you agree.',
+    );
   if (isHidden && isShared && isNoisy) return;
   const now = !isHidden
     ? `aggregated over at least ${secureAggregation?.minSites ?? 1} islands, not ${masked.minSites} as`

@@ -39,6 +39,8 @@ interface TrainingData {
   readonly batches: BatchSource;
   /** Random access to the same examples. Undefined for packed text. */
   readonly examples?: ExampleReader;
+  /** For packed text: the number of sequences in one epoch. */
+  readonly sequences?: number;
 }
 
 /** Batches from local files, available synchronously. */
@@ -176,7 +178,7 @@ function reportTruncation(job: Job, { tokens, documents }: TokenizedText, say: D
 
 export const textBatches = (job: Job, { tokens, documents }: TokenizedText, seed: number): TrainingData =>
   isPacked(job)
-    ? { batches: batchesOf(tokens, rowsOf(job), job.context, seed) }
+    ? { batches: batchesOf(tokens, rowsOf(job), job.context, seed), sequences: Math.floor(tokens.length / job.context) }
     : {
         batches: documentBatchesOf(tokens, documents, rowsOf(job), job.context, seed, job.dpo !== undefined),
         examples: documentsByNumber(tokens, documents, job.context),

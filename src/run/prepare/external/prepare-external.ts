@@ -11,6 +11,7 @@ import { cutIntoFragments, manifestOf } from '../../../outer/fragments/fragments
 import { withStatistics } from '../../../outer/fragments/statistics.ts';
 import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { weightingNotices } from '../../../report/weighting-text.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { readJson } from '../../../util/files.ts';
 import type { PreparedRun } from '../prepare-run.ts';
@@ -124,6 +125,6 @@ function prepareOpened(
     trainedCount: elements,
     trainingTokens: 0,
     heldOutTokens: 0,
-    notices: [...notices, ...combinationNotices(job)],
+    notices: [...notices, ...weightingNotices(job), ...combinationNotices(job)],
   };
 }

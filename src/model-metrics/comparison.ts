@@ -75,6 +75,8 @@ function cellsOf({ metrics, squaredError }: ScoredModel): readonly (readonly [na
 
 function verdictOf({ better, shared: { metrics } }: Comparison): string {
   const measure = metrics.task === 'regression' ? 'squared error' : 'Brier score';
+  if (metrics.examples < MIN_JUDGED_EXAMPLES)
+    return `too few held-out examples to say which model is better: ${integer(metrics.examples)}, and ${MIN_JUDGED_EXAMPLES} are needed`;
   if (better === null)
     return `neither model is clearly better: on ${count(metrics.examples, 'example')}, the difference in ${measure} is within chance`;
   return `the ${better} model is better here: its ${measure} is lower by more than two standard errors`;

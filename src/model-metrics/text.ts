@@ -24,14 +24,20 @@ export function aligned(rows: readonly (readonly string[])[]): readonly string[]
 const labeled = (label: string, lines: readonly string[]): readonly Fact[] =>
   lines.map((line, i) => [i === 0 ? label : '', line]);
 
-export const metricFacts = (metrics: ModelMetrics): readonly Fact[] => [
+const figuresAndWarnings = (metrics: ModelMetrics): readonly Fact[] => [
   ...(metrics.task === 'regression' ? regressionFacts(metrics) : classificationFacts(metrics)),
-  ...(metrics.sites === undefined ? [] : [['measured on', scopeText(metrics)] as const]),
   ...metricWarnings(metrics).map((warning): Fact => ['warning', sanitized(warning, MAX_WARNING_CHARS)]),
 ];
 
+/** For a run's summary. */
+export const metricFacts = (metrics: ModelMetrics): readonly Fact[] => [
+  ['metrics on', scopeText(metrics)],
+  ...figuresAndWarnings(metrics),
+];
+
+/** For a caller that has already named the examples. */
 export const metricLines = (metrics: ModelMetrics): readonly string[] =>
-  metricFacts(metrics).map(([label, text]) => `  ${label.padEnd(18)}${text}`);
+  figuresAndWarnings(metrics).map(([label, text]) => `  ${label.padEnd(18)}${text}`);
 
 /** The held-out examples that a run's metrics describe. */
 export function scopeText({ task, examples, sites }: ModelMetrics): string {

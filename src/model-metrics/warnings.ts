@@ -7,7 +7,7 @@ import { sum } from './totals.ts';
 /** The one-sided 5 % point of the normal distribution. */
 const Z_95 = 1.645;
 const MIN_RECALL = 0.5;
-/** From this AUC on, a model that loses to the baseline still ranks the examples usefully. */
+/** From this AUC on, a model that misses a class still ranks the examples usefully. */
 const USEFUL_AUC = 0.7;
 const MIN_R2 = 0.02;
 
@@ -24,7 +24,8 @@ export const metricWarnings = (metrics: ModelMetrics): readonly string[] =>
 
 const quoted = (name: string): string => `“${name}”`;
 
-function baselineWarnings({ accuracy, auc, baseline, classes, confusion }: ClassificationMetrics): readonly string[] {
+function baselineWarnings(metrics: ClassificationMetrics): readonly string[] {
+  const { accuracy, auc, baseline, classes, confusion, examples } = metrics;
   if (baseline.accuracy === 1)
     return [
       `Every example is ${quoted(baseline.class)}, so these examples cannot show that the model separates classes.`,
@@ -35,12 +36,13 @@ function baselineWarnings({ accuracy, auc, baseline, classes, confusion }: Class
   const lost = sum(confusion.map(([actual, predicted, n]) => (actual === majority && predicted !== actual ? n : 0)));
   if (won - lost > Z_95 * Math.sqrt(won + lost)) return [];
   const verdict = won <= lost ? 'no better than' : 'within chance of';
+  const sample = won <= lost ? '' : ` on ${count(examples, 'example')}`;
   const ranks =
-    auc !== null && auc >= USEFUL_AUC
+    auc !== null && auc >= USEFUL_AUC && classes.some(({ recall }) => recall !== null && recall < MIN_RECALL)
       ? ` Its probabilities still rank the examples (AUC ${scoreText(auc)}): choose a threshold on them.`
       : '';
   return [
-    `The model's accuracy, ${shareText(accuracy)}, is ${verdict} the majority baseline: always predicting ${quoted(baseline.class)} gives ${shareText(baseline.accuracy)}.${ranks}`,
+    `The model's accuracy, ${shareText(accuracy)}, is ${verdict} the majority baseline${sample}: always predicting ${quoted(baseline.class)} gives ${shareText(baseline.accuracy)}.${ranks}`,
   ];
 }
 

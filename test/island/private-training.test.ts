@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { openJobCorpus } from '../../src/data-loading/job-data.ts';
 import { tokenizerOf } from '../../src/data-loading/preparation.ts';
 import { fragmentsOf, modelOf } from '../../src/island/core/layout.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
@@ -61,7 +62,7 @@ async function trainerOf(name: string, run: object, privacy: object) {
     },
     fragments.map((fragment) => pack(fragment, parameters)),
   );
-  return { trainer, said, stateFolder };
+  return { trainer, said, stateFolder, job };
 }
 
 describe('a trainer with DP-SGD', () => {
@@ -95,9 +96,13 @@ describe('a trainer with DP-SGD', () => {
       batch: 4,
       stop: { steps: 3 },
     };
-    const { trainer, said } = await trainerOf('text', run, { epsilon: 5 });
+    const { trainer, said, job } = await trainerOf('text', run, { epsilon: 5 });
     expect(await trainer.step()).toMatchObject({ loss: 0, tokens: 4 * 16, skipped: false });
-    expect(said[0]).toMatch(/of the 54 examples/);
+    // DP-SGD holds out each document by its own hash, so about a tenth of them, and not exactly six.
+    const { validation } = await openJobCorpus(job, [texts], { split: 'independent' });
+    const heldOutDocuments = [...validation.documents()].length;
+    expect(heldOutDocuments).toBeGreaterThan(0);
+    expect(said[0]).toContain(`of the ${60 - heldOutDocuments} examples`);
     await trainer.release();
   });
 });

@@ -28,6 +28,7 @@ class SlowFirst extends BaseSequencer {
 export default defineConfig({
   test: {
     pool: 'forks',
+    setupFiles: ['test/own-state.ts'],
     // For tests that measure what is held in memory: set later than the start, V8 now and then crashes.
     execArgv: ['--expose-gc', '--disable-warning=ExperimentalWarning'],
     // Node runs the TypeScript itself, as it does for users, and keeps the compiled code between workers.

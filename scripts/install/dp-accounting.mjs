@@ -1,4 +1,8 @@
-/** Installs Google's `dp-accounting` from PyPI into an environment of its own, because it pins old dependencies. */
+/**
+ * Installs Google's `dp-accounting` from PyPI into an environment of its own, because it pins old dependencies.
+ *
+ * Usage: node scripts/install/dp-accounting.mjs     installs it if it is missing; exit status 0 when it is available
+ */
 import { execFileSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -18,3 +22,5 @@ export function installDpAccounting() {
   writeFileSync(marker, '');
   return python;
 }
+
+if (import.meta.main) console.log(`dp-accounting: ${installDpAccounting()}`);

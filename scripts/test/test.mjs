@@ -33,6 +33,7 @@ const PROGRAMS = {
   'llama-cpp': 'llama.cpp for the export tests',
   kubernetes: 'kustomize and schemas for the manifest tests',
   actionlint: 'actionlint for the workflow test',
+  'dp-accounting': "Google's dp-accounting for the privacy test",
 };
 const REAL_PROGRAMS = {
   'lm-eval': 'lm-eval for the task tests',

@@ -1,4 +1,4 @@
-import { holdsOutOwn } from '../protocol/run-file/job.ts';
+import { holdsOutOwn, sendsMetrics } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 
@@ -11,21 +11,27 @@ export function privacyWarnings(job: Job, { evaluates = true, isCapped = false }
       : ['outside the privacy budget, and sent without noise: when this site takes part, and how long it computes'];
   const { inner, outer } = job;
   const isPerExample = inner.differentialPrivacy !== undefined;
-  if (!isPerExample && outer.differentialPrivacy === undefined)
-    return [
-      outer.secureAggregation === undefined
-        ? 'the host sees each update of this site, without noise: training data can be partly reconstructed from it'
-        : 'the run adds no noise: a mean over few sites can reveal information about their data',
-    ];
+  const scores = sendsMetrics(job)
+    ? 'the validation loss, accuracy and number of its held-out examples and, at the end, their confusion matrix and AUC, or the sums of their errors and the variance of their targets'
+    : 'the validation loss, accuracy and number of its held-out examples';
   const exact = [
     ...(holdsOutOwn(job) && evaluates && !isCapped
-      ? [
-          'the validation loss, accuracy and number of its held-out examples, which can reveal one of them (`join --no-evaluate` sends none)',
-        ]
+      ? [`${scores}, which can reveal one of them (\`join --no-evaluate\` sends none)`]
       : []),
     ...(isPerExample || isCapped ? [] : ['its training loss and gradient norm']),
-    'its step and example counts, which can reveal the size of its data',
+    ...(outer.weightByExamples && !hasBudget(job) ? ['its exact number of training examples'] : []),
+    `its step and example counts${isPerExample ? ' and the ε that it has spent' : ''}, which can reveal the size of its data`,
+    'how many steps it skipped because a gradient was not finite',
     'when it takes part, its speed and its hardware',
+  ].join('; ');
+  if (hasBudget(job)) return [`outside the privacy budget, and sent without noise: ${exact}`];
+  return [
+    outer.secureAggregation === undefined
+      ? 'the host sees each update of this site, without noise: training data can be partly reconstructed from it'
+      : 'the run adds no noise: a mean over few sites can reveal information about their data',
+    `also sent, without noise or masks: ${exact}`,
   ];
-  return [`outside the privacy budget, and sent without noise: ${exact.join('; ')}`];
 }
+
+const hasBudget = ({ inner, outer }: Job): boolean =>
+  (inner.differentialPrivacy ?? outer.differentialPrivacy) !== undefined;

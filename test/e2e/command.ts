@@ -84,7 +84,7 @@ export function start(args: readonly string[], cwd: string, env: NodeJS.ProcessE
 
 /** Commands that terminate on their own and do not rely on process exit to release a port, a lock or a child. */
 const SHORT_COMMAND =
-  /^(status|runs|run|sample|export|receipts|invite|admit|token|pause|resume|drain|plan|simulate|predict|ledger|deploy|meters|completion|site (audit|approve|revoke)|market (?!serve|order|provide))/;
+  /^(status|runs|run|sample|export|receipts|invite|admit|token|pause|resume|drain|plan|simulate|predict|ledger|deploy|meters|completion|site (audit|approve|revoke|budget)|market (?!serve|order|provide))/;
 
 /** Processes of command-server.ts that wait for a task. */
 const idleServers: ChildProcess[] = [];

@@ -1,3 +1,4 @@
+import { existsSync, globSync } from 'node:fs';
 import path from 'node:path';
 import { earlierEpsilonIn } from '../../island/node/federation/ledger-access.ts';
 import { identifyData } from '../../island/node/ledger/identify-data.ts';
@@ -21,6 +22,9 @@ export interface BudgetOptions {
 /** `site budget`: shows what each data set has spent, and sets or lifts a cap. */
 export async function budget(options: BudgetOptions, { environment, json }: CommandContext): Promise<number> {
   const { cap, state } = options;
+  // A mistyped folder would show an empty ledger. A cap may be set before the first `join` creates the folder.
+  if (state !== undefined && typeof cap !== 'number' && !existsSync(state))
+    throw new HelioError('HELIO-1006', `--state ${state} does not exist.`, 'Pass the folder that you join with.');
   const data = options.data === undefined ? undefined : await existingData(options.data);
   const store = new LedgerStore(ledgerFolders(environment, state));
   store.locked(() => {
@@ -60,14 +64,10 @@ export function spendingIn(store: LedgerStore, data: DataSet, earlierEpsilon: nu
   return spendingOf({ paths: data.paths, releases, caps, earlierEpsilon }, delta ?? caps[0]?.delta ?? DEFAULT_DELTA);
 }
 
-async function existingData(named: readonly string[]): Promise<DataSet> {
-  const data = await identifyData(named.map((each) => path.resolve(each)));
-  if (data.paths.length > 0) return data;
-  throw new HelioError(
-    'HELIO-1003',
-    `--data ${named.join(', ')} does not exist.`,
-    'Pass the files that you join with.',
-  );
+function existingData(named: readonly string[]): Promise<DataSet> {
+  const missing = named.find((each) => !existsSync(each) && globSync(each).length === 0);
+  if (missing === undefined) return identifyData(named.map((each) => path.resolve(each)));
+  throw new HelioError('HELIO-1003', `--data ${missing} does not exist.`, 'Pass the files that you join with.');
 }
 
 /** The latest version of each data set. One is left out if a later one's total already includes all that it counts. */

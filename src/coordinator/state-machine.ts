@@ -10,6 +10,7 @@ import { emptyMap } from './core/persistent-map.ts';
 import { advance, afterMerge, endRun, enterPhase, islandReady } from './core/phases.ts';
 import { extendPullTimeout } from './core/pull.ts';
 import { islandOf, mapIslands, trainingNames } from './core/roster.ts';
+import { reportOtherKeyRounds } from './core/sampling.ts';
 import { nextDue } from './core/schedule.ts';
 import { isOver, type RunSettings, type RunState } from './core/state.ts';
 import { validateBeforeStop, whyComplete } from './core/stop-rules.ts';
@@ -77,9 +78,12 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
     case 'joined':
       return admit(tx, event);
     case 'ready':
+      reportOtherKeyRounds(tx, event);
       return islandReady(tx, event.island, event.restored, event.examples);
     case 'progress':
       tx.island(event.island, { progress: event.progress });
+      if (event.progress.tokens > 0 && tx.islandOf(event.island).mayLackReports)
+        tx.island(event.island, { mayLackReports: undefined });
       return tx.record({ kind: 'progress', island: event.island, progress: event.progress });
     case 'standing':
       handleStatusReport(tx, event);
@@ -157,6 +161,7 @@ function restart(tx: Transition, trainedMs: number): void {
     islands: mapIslands(state.islands, (island) => ({
       ...island,
       merged: withInterruptedSums(state, island.name, island.merged),
+      ...(killed && island.status !== 'gone' ? { mayLackReports: true } : {}),
       // A paused island stays paused across the restart, and returns on its own schedule.
       status: island.status === 'away' ? 'away' : 'gone',
       ...(island.status === 'away' ? { rest: absenceAfterRestart(tx.nowMs), due: island.due.map(() => null) } : {}),

@@ -162,6 +162,8 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     restored: checkpoint.nullable(),
     /** The island's number of training examples, if the run has `outer.weightByExamples`. */
     examples: counter.min(1).optional(),
+    /** With site-level DP and sampling: the rounds of this run that the site's data were in under other keys. */
+    otherKeyRounds: counter.max(1e9).optional(),
     engine: engineReportSchema.optional().catch(undefined),
   }),
   /** `upBitsPerS`: the current upload cap, as in `hello`. */

@@ -107,7 +107,7 @@ export const sumText = (
   run: string,
   fragment: number,
   version: number,
-  { session, sites, wholeWeight, clipScale }: Sum,
+  { session, sites, wholeWeight, wholeExamples, clipScale }: Sum,
   holders?: ShareHolders | undefined,
 ): string =>
   `heliotrope sum\n${JSON.stringify([
@@ -119,6 +119,8 @@ export const sumText = (
     sites.map(({ island, key, masking }) => [island, key, masking]),
     ...(holders === undefined ? [] : [holders]),
     ...(clipScale === undefined ? [] : [clipScale]),
+    // A host that sent this to all sites but one would give that site's update almost all the weight.
+    ...(wholeExamples === undefined ? [] : ['wholeExamples', wholeExamples]),
   ])}`;
 
 const listText = (run: string, fragment: number, session: string, contributors: readonly Contributor[]): string =>

@@ -1,4 +1,5 @@
 import type { CodeTried } from '../net/lan/opaque-server.ts';
+import { epsilonText } from '../privacy/ledger/totals.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import { describeSlowLink } from '../protocol/slow-link.ts';
 import { LEFT_AFTER_REVIEW } from '../protocol/status.ts';
@@ -30,7 +31,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
       if (record.examples !== null) return `${record.island} has ${count(record.examples, 'training example')}`;
       return `${record.island} did not report its number of examples, so ${record.isMasked ? 'sites count equally in every merge that it is part of' : 'it counts as a site of median size'}`;
     case 'merge': {
-      const spent = record.epsilon === undefined ? '' : `; ε is ${record.epsilon.toFixed(2)} now`;
+      const spent = record.epsilon === undefined ? '' : `; ε is ${epsilonText(record.epsilon)} now`;
       const subject = abbreviatedList(
         record.contributions.map(({ island, steps }) => `${island} (${count(steps, 'step')})`),
       );

@@ -5,6 +5,7 @@ import { mergedCodec, roundsIn } from '../outer/settings.ts';
 import { bytesPerRound } from '../outer/shared-momentum.ts';
 import { epsilonOf } from '../privacy/differential/accountant.ts';
 import { withinError } from '../privacy/differential/adaptive-clip.ts';
+import { epsilonText } from '../privacy/ledger/totals.ts';
 import { bitRate } from '../protocol/link-quality.ts';
 import { ON_WIRE } from '../protocol/link-share.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -27,7 +28,7 @@ export function privacyNotices({ outer, islands, stop }: Job, trained: number): 
   const sites = sampling === undefined ? islands : targetUpdates(sampling, islands);
   const times = noise * Math.sqrt(trained / (sites * secureAggregation.minSites));
   return [
-    `differential privacy: after ${merges} merges${sums < merges ? `, at most ${sums} per island,` : ''} ε is ${spent.toFixed(2)} at δ ${delta}, for each island's whole data set; the run ends before ε ${epsilon}`,
+    `differential privacy: after ${merges} merges${sums < merges ? `, at most ${sums} per island,` : ''} ε is ${epsilonText(spent)} at δ ${delta}, for each island's whole data set; the run ends before ε ${epsilon}`,
     ...(differentialPrivacy.adaptiveClip && withinError(noise, sites, secureAggregation.minSites) > MAX_QUANTILE_ERROR
       ? [
           `outer.differentialPrivacy.adaptiveClip estimates how many updates are within the clipping norm, but with ${sites} sites the noise drowns that estimate. It needs about 30 sites per round.`,

@@ -99,6 +99,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
             `ε ${bold(epsilonText(s.privacy.epsilon))} at δ ${s.privacy.delta} for each island's whole data set, after ${count(s.privacy.sums, 'sum')}`,
           ),
         ]),
+    ...(s.privacyNotes ?? []).map((note) => fact('', note)),
     fact(
       'exchanged',
       `${bold(bytes(s.bytesPerIsland))} per island${ratio < 1 ? ', including the initial download' : ''}; per-step data-parallel in float32: ${bytes(s.bytesPerIslandDataParallel)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`,

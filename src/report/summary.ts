@@ -88,6 +88,8 @@ export interface Summary {
   readonly privacy?: { readonly epsilon: number; readonly delta: number; readonly sums: number };
   /** Example-level differential privacy spent, as the maximum over islands. */
   readonly examplePrivacy?: { readonly epsilon: number; readonly delta: number };
+  /** Why the host cannot know ε exactly. */
+  readonly privacyNotes?: readonly string[];
   readonly bytesPerIsland: number;
   readonly bytesPerIslandDataParallel: number;
   readonly bytesMethod: string;

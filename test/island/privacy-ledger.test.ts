@@ -35,6 +35,37 @@ describe('the privacy ledger', () => {
     expect(() => open(folder).spendRound('another', rule, 1)).not.toThrow();
   });
 
+  it('tells a site with a new key how many rounds its data were in', () => {
+    const folder = newFolder();
+    for (const round of [1, 2]) open(folder).spendRound('run', rule, round);
+    open(folder, { key: 'other' }).spendRound('run', rule, 1);
+    const rounds = ['north', 'other', 'third'].map((key) => open(folder, { key }).otherKeyRounds('run'));
+    expect(rounds).toEqual([1, 2, 3]);
+  });
+
+  const siteLevel = jobOf(`{ data: { table: t.csv, target: t, private: true }, islands: 3, stop: { steps: 40 },
+    outer: { innerSteps: 10, secureAggregation: {}, differentialPrivacy: { epsilon: 5, noiseMultiplier: 2 } } }`);
+
+  it('holds site-level DP to a cap, also if the host asks for more rounds than it announced', () => {
+    // One row counts at half the noise: four rounds cost ε 10.73, and five 12.30.
+    expect(() => open(newFolder(), { maxEpsilon: 10 }).admit('run', siteLevel)).toThrow(/above its cap of ε 10\./);
+    const ledger = open(newFolder(), { maxEpsilon: 11 });
+    ledger.admit('run', siteLevel);
+    const generous = { ...rule, epsilon: 1_000 };
+    for (const round of [1, 2, 3, 4]) ledger.spendRound('run', generous, round);
+    expect(() => ledger.spendRound('run', generous, 5)).toThrow(/above its cap of ε 11\./);
+    expect(() => ledger.spendRound('run', { ...generous, noise: 1 }, 4)).toThrow(/above its cap/);
+  });
+
+  it.each([
+    [{ secureAggregation: undefined }, /without outer.secureAggregation/],
+    [{ fragments: 3 }, /3 uploads per round/],
+    [{ shareMomentumEvery: 1 }, /2 uploads per round/],
+  ])('refuses site-level DP with %o, which it could not account for', (change, message) => {
+    const job = { ...siteLevel, outer: { ...siteLevel.outer, ...change } };
+    expect(() => open(newFolder()).admit('run', job)).toThrow(message);
+  });
+
   it('holds if only the state folder survives', () => {
     const state = newFolder();
     for (const round of [1, 2, 3, 4]) open('', { folders: [newFolder(), state] }).spendRound('run', rule, round);

@@ -85,6 +85,12 @@ describe('an island that is asked for a masked update', () => {
   it('leaves if its weight would be negligible', async () => {
     await expect(mask({ wholeWeight: 1e9 })).rejects.toThrow(/a full round to 1000000000, which makes .* negligible/);
   });
+  it('has masks that do not cancel if the sites were given different example weights', async () => {
+    const sums = [{}, { wholeExamples: 10 }, { wholeExamples: 80 }, { clipScale: 10 }];
+    const masks = await Promise.all(sums.map(async (each) => (await mask(each)).hiding.masks.at(-1)));
+    expect((await mask()).hiding.masks.at(-1)).toEqual(masks[0]);
+    expect(new Set(masks.map((each) => JSON.stringify(each))).size).toBe(sums.length);
+  });
   it('rotates its masking key after each sum, and discards the old one', async () => {
     await begin();
     const { site, identity } = wards[0]!;

@@ -50,6 +50,7 @@ export type Event =
       readonly island: string;
       readonly restored: string | null;
       readonly examples?: number | undefined;
+      readonly otherKeyRounds?: number | undefined;
     }
   | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }
   /** The measured uplink bandwidth of an island that supports fallback codecs; null if the link is no longer slow. */

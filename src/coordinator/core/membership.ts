@@ -135,6 +135,8 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     ...(known?.fellBehind === undefined ? {} : { fellBehind: known.fellBehind }),
     ...(known?.partMs === undefined ? {} : { partMs: known.partMs }),
     ...(sums === 0 ? {} : { sums }),
+    ...(known?.otherKeyRounds === undefined ? {} : { otherKeyRounds: known.otherKeyRounds }),
+    ...(known?.mayLackReports ? { mayLackReports: true } : {}),
     ...(known?.measured === undefined ? {} : { measured: known.measured }),
     ...(masking === undefined ? {} : { masking }),
     ...(role === undefined ? {} : { role }),

@@ -1,6 +1,7 @@
 import { siteWeight } from '../../outer/merge.ts';
 import { panelSize, type Sampling, selectedPerRound } from '../../outer/sampling.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
+import type { Event } from './events.ts';
 import { emptyMap, has, keysOf, mapFrom, withEntry } from './persistent-map.ts';
 import { allIslands } from './roster.ts';
 import { trainingIslands } from './schedule.ts';
@@ -135,9 +136,20 @@ function ranked(islands: readonly Island[], rank: (name: string) => number): rea
   return places.toSorted((a, b) => a.at - b.at || (a.island.name < b.island.name ? -1 : 1)).map(({ island }) => island);
 }
 
+/** The secure sums that a site's data were in, under any key. */
+export const sumsOf = ({ sums = 0, otherKeyRounds = 0 }: Island): number => sums + otherKeyRounds;
+
+/** Only a site's ledger knows that a new key brings data that have already spent some of the budget. */
+export function reportOtherKeyRounds(tx: Transition, event: Event & { readonly kind: 'ready' }): void {
+  const { island, otherKeyRounds = 0 } = event;
+  const known = tx.islandOf(island);
+  if (known.status === 'joining' && otherKeyRounds > (known.otherKeyRounds ?? 0)) tx.island(island, { otherKeyRounds });
+}
+
 /** Whether an island stays within the run's privacy budget ε after one more round of secure aggregation. */
-function hasBudget({ settings }: Transition, { sums = 0 }: Island): boolean {
+function hasBudget({ settings }: Transition, island: Island): boolean {
   const { differentialPrivacy } = settings.outer;
+  const sums = sumsOf(island);
   return differentialPrivacy === undefined || epsilonOf(differentialPrivacy, sums + 1) <= differentialPrivacy.epsilon;
 }
 

@@ -253,6 +253,10 @@ export interface Island {
   readonly left?: Reason;
   /** With client sampling: the number of secure aggregation rounds that the island took part in. */
   readonly sums?: number;
+  /** The rounds that the site's privacy ledger holds for this run under other keys. */
+  readonly otherKeyRounds?: number;
+  /** The coordinator restarted, which loses the latest progress reports, and the island has reported no work since. */
+  readonly mayLackReports?: true | undefined;
   /** The island's public key for agreeing on masks in secure aggregation. */
   readonly masking?: MaskingKey;
   /** The island's uplink bandwidth if it is slow, and any fallback codec or upload interval for it. */

@@ -87,12 +87,13 @@ const isIncomplete = ({ preparation, base, fragments }: NonNullable<IslandState[
 
 export function prepared(
   turn: IslandTransition,
-  { restored, clocks, place, examples }: IslandEvent & { readonly kind: 'prepared' },
+  { restored, clocks, place, examples, otherKeyRounds }: IslandEvent & { readonly kind: 'prepared' },
 ): void {
   const before = turn.state.clocks;
   turn.update({
     prepared: true,
     ...(examples === undefined ? {} : { examples }),
+    ...(otherKeyRounds ? { otherKeyRounds } : {}),
     place,
     // Restore step and token counts from the checkpoint, but keep the round length that the coordinator set.
     clocks: clocks === null ? before : clocks.map((c, i) => ({ ...before[i]!, steps: c.steps, tokens: c.tokens })),
@@ -104,7 +105,8 @@ export function prepared(
 
 function becomeReady(turn: IslandTransition, restored: string | null): void {
   turn.update({ link: 'joined', awaited: null });
-  const { examples } = turn.state;
-  turn.effect({ kind: 'send', message: { kind: 'ready', restored, ...(examples === undefined ? {} : { examples }) } });
+  const { examples, otherKeyRounds } = turn.state;
+  const counts = { ...(examples === undefined ? {} : { examples }), ...(otherKeyRounds ? { otherKeyRounds } : {}) };
+  turn.effect({ kind: 'send', message: { kind: 'ready', restored, ...counts } });
   for (const feature of turn.features) feature.onReady?.(turn);
 }

@@ -75,8 +75,12 @@ export interface IslandPlatform {
 export interface SitePrivacy {
   /** Whether the owner has capped ε. The site then sends no loss, because losses have no noise. */
   readonly isCapped: boolean;
+  /** Called on every connection, because the host may change the run's settings in between. */
+  requireAccountable(job: Job): void;
   /** Called once, before the data are loaded. */
   admit(run: string, job: Job): void;
+  /** The rounds of site-level differential privacy that the site's data were in under other keys. */
+  otherKeyRounds(run: string): number;
   /** Called before each upload, so that a run without noise is recorded too. */
   beforeUpload(run: string): void;
   /** Charges a round of site-level differential privacy before it is uploaded. */

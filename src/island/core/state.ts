@@ -40,6 +40,8 @@ export interface IslandState {
   readonly prepared: boolean;
   /** The number of training examples. Set only if the run weights islands by it. */
   readonly examples?: number;
+  /** The rounds of site-level DP that the site's data were in under other keys, if there are any. */
+  readonly otherKeyRounds?: number;
   readonly training: boolean;
   /** Why the owner's rules have paused training; null if they have not. */
   readonly rest: ExplainedStatus | null;
@@ -86,6 +88,7 @@ export type IslandEvent =
   | {
       readonly kind: 'prepared';
       readonly examples?: number | undefined;
+      readonly otherKeyRounds?: number | undefined;
       /** The restored local checkpoint. `clocks` (step counters) is null if only optimizer state was restored. */
       readonly restored: string | null;
       readonly clocks: readonly FragmentClock[] | null;

@@ -2,7 +2,6 @@ import { dataParallelBytes, meanLoss, workMergesOf } from '../../coordinator/api
 import { totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
 import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
-import { spentEpsilon } from '../../coordinator/core/stop-rules.ts';
 import { islandShare, type RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import type { Ending } from '../../coordinator/run-server.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
@@ -14,6 +13,7 @@ import type { ValidationCurve } from '../../run-folder/metrics-file.ts';
 import { byName, count } from '../../util/format.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import type { Costs } from './costs.ts';
+import { privacySummary } from './privacy-summary.ts';
 
 export { sampleBoth } from './sample-both.ts';
 
@@ -88,8 +88,7 @@ export function summarize(
         ? null
         : { before: state.firstAccuracy, after: state.lastLossMerges > 0 ? state.lastAccuracy : null },
     skippedSteps: sum((d) => d.skippedSteps),
-    ...privacyOf(job, state),
-    ...examplePrivacyOf(job, state),
+    ...privacySummary(job, state),
     bytesPerIsland: Math.round(
       trained.reduce((bytes, d) => bytes + d.sentBytes + d.receivedBytes, 0) / Math.max(1, trained.length),
     ),
@@ -109,22 +108,6 @@ export function summarize(
     samples,
     islandDetails: details,
   };
-}
-
-function privacyOf({ outer }: PreparedRun['job'], state: RunState): Pick<Summary, 'privacy'> {
-  const epsilon = spentEpsilon(outer, state);
-  if (epsilon === undefined) return {};
-  return { privacy: { epsilon, delta: outer.differentialPrivacy!.delta, sums: state.sums ?? 0 } };
-}
-
-/** A site reports the ε of its data over all its restarts. Islands that train on one shard of the host's data add up. */
-function examplePrivacyOf({ inner, data }: PreparedRun['job'], state: RunState): Pick<Summary, 'examplePrivacy'> {
-  if (inner.differentialPrivacy === undefined) return {};
-  const byData = Map.groupBy(allIslands(state.islands), ({ name, shard }) => (data.private ? name : shard));
-  const reported = [...byData.values()].map((islands) =>
-    islands.reduce((sum, island) => sum + (totalProgress(island)?.epsilon ?? 0), 0),
-  );
-  return { examplePrivacy: { epsilon: Math.max(0, ...reported), delta: inner.differentialPrivacy.delta } };
 }
 
 const HOSTS = { process: '', tab: ' in a browser tab', cluster: ' of a cluster' } as const;

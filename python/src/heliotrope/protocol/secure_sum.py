@@ -83,6 +83,8 @@ def sum_text(run: str, fragment: int, version: int, sum_: Sum, holders: str | No
     sites = [[site["island"], site["key"], site["masking"]] for site in sum_["sites"]]
     optional = [each for each in (holders, sum_.get("clipScale")) if each is not None]
     fields = [run, fragment, version, sum_["session"], sum_["wholeWeight"], sites, *optional]
+    if "wholeExamples" in sum_:
+        fields += ["wholeExamples", sum_["wholeExamples"]]
     return f"heliotrope sum\n{canonical_json(fields)}"
 
 

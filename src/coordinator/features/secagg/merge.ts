@@ -12,6 +12,7 @@ import {
 import type { Event } from '../../core/events.ts';
 import { merge } from '../../core/merging.ts';
 import { entriesOf, entryOf, keysOf, valuesOf } from '../../core/persistent-map.ts';
+import { sumsOf } from '../../core/sampling.ts';
 import type { FragmentState, Island, Pulling, RunState } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
 import { discardRound } from '../../core/updates.ts';
@@ -91,7 +92,7 @@ function countSum(tx: Transition, sites: readonly string[]): void {
   const { sums = 0 } = tx.state;
   if (tx.settings.outer.sampling === undefined) return tx.update({ sums: sums + 1 });
   for (const name of sites) tx.island(name, { sums: (tx.islandOf(name).sums ?? 0) + 1 });
-  tx.update({ sums: sites.reduce((max, name) => Math.max(max, tx.islandOf(name).sums!), sums) });
+  tx.update({ sums: sites.reduce((max, name) => Math.max(max, sumsOf(tx.islandOf(name))), sums) });
 }
 
 const contributorsOf = ({ sites }: Sum, arrived: Pulling['arrived']) =>

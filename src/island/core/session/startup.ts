@@ -24,6 +24,7 @@ export class SessionStartup {
   #review: Promise<void> | undefined;
   #connections = 0;
   #examples: number | undefined;
+  #otherKeyRounds: number | undefined;
 
   constructor(context: SessionContext, features: readonly SessionHooks[]) {
     this.#context = context;
@@ -79,6 +80,7 @@ export class SessionStartup {
     const { run, hostKey, job } = welcome;
     if (platform.contract !== undefined)
       requireSameTerms(platform.contract, { run, hostKey, job: job as unknown as Terms['job'] });
+    platform.privacy?.requireAccountable(job);
     if (welcome.data.kind === 'private' && platform.data.kind === 'delivered') throw dataArePrivate();
     const need = state.prepared
       ? undefined
@@ -106,6 +108,7 @@ export class SessionStartup {
     const { platform, trainer, exchange, counters, given, newest } = this.#context;
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { preparation: given.preparation });
     platform.privacy?.admit(run, job);
+    if (job.outer.sampling !== undefined) this.#otherKeyRounds = platform.privacy?.otherKeyRounds(run);
     platform.onJob?.(job);
     counters.unit = unitOf(job);
     for (const feature of this.#features) feature.onPrepare?.(welcome);
@@ -151,6 +154,7 @@ export class SessionStartup {
       clocks,
       place,
       examples: this.#examples,
+      otherKeyRounds: this.#otherKeyRounds,
     });
   }
 }

@@ -25,6 +25,7 @@ import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { SitePrivacy } from '../../core/platform.ts';
 import { LedgerStore, type NewEntry } from '../ledger/ledger-store.ts';
+import { requireAccountable } from './unaccounted.ts';
 
 /** Absorbs rounding differences between two computations of the same ε. */
 const ROUNDING = 1 + 1e-9;
@@ -53,8 +54,11 @@ export class PrivacyLedger implements SitePrivacy {
     return this.#caps().length > 0;
   }
 
+  readonly requireAccountable = requireAccountable;
+
   /** @throws HelioError HELIO-4012 if the run exceeds a cap. DP-SGD is checked later, when its noise is known. */
   check(run: string, job: Job): void {
+    requireAccountable(job);
     this.#locked(() => {
       const kind = runKindOf(job);
       if (kind.name === 'analytics') {
@@ -76,6 +80,10 @@ export class PrivacyLedger implements SitePrivacy {
     this.#hasStepNoise = job.inner.differentialPrivacy !== undefined;
     this.#isPlain =
       runKindOf(job).name !== 'analytics' && !this.#hasStepNoise && job.outer.differentialPrivacy === undefined;
+  }
+
+  otherKeyRounds(run: string): number {
+    return this.#locked(() => this.#rounds(run).filter(({ key }) => key !== this.#access.key).length);
   }
 
   beforeUpload(run: string): void {

@@ -1,4 +1,5 @@
 import { inviteTo, newInvitationId, readServed } from '../../listener/addresses.ts';
+import { isNamedAfter } from '../../market/agents/island-names.ts';
 import { chanceOfCheck } from '../../market/core/verification-rate.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
@@ -34,6 +35,6 @@ export function islandsOfLease<Island extends { readonly island: string; readonl
 ): readonly Island[] {
   const id = invitationIdOf(lease.invitation);
   return islands.filter(({ island, invitation }) =>
-    invitation === undefined || id === undefined ? island.includes(`-${lease.id.slice(0, 6)}-`) : invitation === id,
+    invitation === undefined || id === undefined ? isNamedAfter(lease.id, island) : invitation === id,
   );
 }

@@ -21,8 +21,11 @@ import { OFFER, receiptOf, WANTS } from '../world.ts';
 
 const OPERATOR = { kind: 'token', name: 'a test', role: 'operator', run: null, island: null } as const;
 
-/** A market on a local port, and a fake run whose islands get a receipt for 20 tokens every 50 ms. */
-async function opened() {
+/**
+ * A market on a local port, and a fake run whose islands get a receipt for 20 tokens every 50 ms.
+ * @param trains resolves when the provider learns that an island trains
+ */
+async function opened(trains: Promise<void> = Promise.resolve()) {
   const runs = newRuns();
   const market = await RunHost.open(hostOptions(runs, { isLasting: false, hasMarket: true }));
   onTestFinished(() => market.close());
@@ -62,7 +65,7 @@ async function opened() {
     };
     over.signal.addEventListener('abort', stop);
     onTestFinished(stop);
-    return { trains: Promise.resolve(), ended: ended.promise, stop };
+    return { trains, ended: ended.promise, stop };
   };
 
   const provide = async (name: string, offer: Partial<OfferTerms> = {}, identity: Identity | undefined = undefined) => {
@@ -99,7 +102,7 @@ async function opened() {
       say: (sentence) => said.push(`tenant: ${sentence}`),
       signal: over.signal,
     }).run();
-  return { client, provide, rent, over, banned, said };
+  return { client, provide, rent, over, banned, said, receipts };
 }
 
 async function merged(host: Identity, island: Identity, name: string, number: number): Promise<SignedReceipt> {
@@ -129,6 +132,20 @@ it('a provider that leaves gives notice, is paid, and is replaced during the run
   expect(paid.every((micro) => micro > 0)).toBe(true);
   expect(paid[0]! + paid[1]!).toBe(billedMicro);
   expect((await client.mine()).funds.availableMicro).toBe(5e6 - billedMicro);
+});
+
+it('pays for a run that ends before the provider has registered its island', async () => {
+  const noticed = Promise.withResolvers<void>();
+  const { provide, rent, over, receipts } = await opened(noticed.promise);
+  const home = await provide('home');
+  const rented = rent(1);
+  await expect.poll(() => receipts.length).toBeGreaterThan(2);
+  over.abort();
+  noticed.resolve();
+  const { tokens, billedMicro } = await rented;
+  expect(tokens).toBe(20 * receipts.length);
+  expect(billedMicro).toBeGreaterThan(0);
+  expect((await home.mine()).funds.availableMicro).toBe(billedMicro);
 });
 
 it("a banned island's pending work is not paid, and its order reopens", async () => {

@@ -9,6 +9,7 @@ import { type BiddingRules, bidsOn, HEADROOMS, perHourMicroOf, priceOfWork } fro
 import type { BidTerms, OfferTerms } from '../../core/model/terms.ts';
 import type { LeaseView, OrderView, ParticipantView } from '../../server/schema.ts';
 import { describeBidRate } from '../bid-text.ts';
+import { leasedIslandName } from '../island-names.ts';
 import type { MarketClient } from '../market-client.ts';
 import { LeasedIsland, type StartIsland } from './leased-island.ts';
 
@@ -204,7 +205,7 @@ export class Provider {
   #newIslands(lease: LeaseView): readonly LeasedIsland[] {
     const { client, startIsland, name: home } = this.#options;
     return Array.from({ length: lease.islands }, (_, i) => {
-      const name = `${home}-${lease.id.slice(0, 6)}-${i + 1}`;
+      const name = leasedIslandName(home, lease.id, i + 1);
       const spec = { name, folder: path.join(this.#folderOf(lease.id), String(i + 1)), invitation: lease.invitation };
       return new LeasedIsland(lease, spec, client, startIsland);
     });

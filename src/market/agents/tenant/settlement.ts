@@ -4,6 +4,7 @@ import { HelioError } from '../../../util/errors.ts';
 import type { CommandOf } from '../../core/model/commands.ts';
 import { PAYMENT_HOLD } from '../../core/verification-rate.ts';
 import type { LeaseView } from '../../server/schema.ts';
+import { isNamedAfter } from '../island-names.ts';
 import { sumOfEnergy } from '../lease-energy.ts';
 import { MAX_RECEIPTS_PER_MESSAGE } from '../market-client.ts';
 import type { TenantOptions } from './options.ts';
@@ -85,6 +86,16 @@ export class Settlement {
   /** Whether the market has counted all merged work of a lease, or the work was rejected. */
   isSettled({ id, keys, tokens }: LeaseView): boolean {
     return this.#rejected.has(id) || this.#merged.of(keys) <= tokens;
+  }
+
+  /**
+   * Whether an island of an open lease has merged work, but its provider has not registered its key yet. A closed lease
+   * accepts no keys, so closing it now would leave that work unpaid.
+   */
+  awaitsKey({ id, keys, standing }: LeaseView): boolean {
+    if (standing.state === 'closed' || this.#rejected.has(id)) return false;
+    const registered = new Set(keys.map((key) => this.#names.get(key)));
+    return [...this.#names.values()].some((name) => isNamedAfter(id, name) && !registered.has(name));
   }
 
   /** Rejects all unpaid and future work of leases whose islands were banned or failed verification. */

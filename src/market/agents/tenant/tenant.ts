@@ -196,7 +196,7 @@ export class Tenant {
     this.#options.say(`${what}: ${standing.reason.replaceAll('-', ' ')}. ${next}${fix}`);
   }
 
-  /** Waits until providers have submitted receipts for all merged work, or until a timeout. */
+  /** Waits until providers have registered their islands and submitted receipts for all merged work, or times out. */
   async #settle(deployment: string): Promise<void> {
     let isSettled = false;
     let known = 0;
@@ -209,9 +209,10 @@ export class Tenant {
         const isCounted = await this.#settlement.countReceipts();
         await this.#settlement.reject(own);
         await this.#settlement.confirm(own, true);
-        isSettled = isCounted && own.every((lease) => this.#settlement.isSettled(lease));
+        const awaitsKey = own.some((lease) => this.#settlement.awaitsKey(lease));
+        isSettled = isCounted && !awaitsKey && own.every((lease) => this.#settlement.isSettled(lease));
         const tokens = own.reduce((sum, lease) => sum + lease.tokens, 0);
-        if (tokens > known) newsMs = performance.now();
+        if (tokens > known || awaitsKey) newsMs = performance.now();
         known = tokens;
       });
       if (!isSettled) await wait(RETRY_DELAY_MS / 10);

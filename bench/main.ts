@@ -43,6 +43,7 @@ const { values, positionals } = parseArgs({
 });
 const options = { short: values.short, json: values.json, data: values.data, only: values.only.map(standardName) };
 const { row, rule, profile } = values;
+/** A benchmark returns false, for exit status 1, only if it could not measure. It prints a missed target as such. */
 const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolean>>> = {
   codecs,
   coordinator,

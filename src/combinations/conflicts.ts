@@ -59,6 +59,7 @@ const NONE = '';
 const IN_SCHEMA = { reportedIn: 'src/protocol/run-file/run-file.ts' };
 const IN_MODEL_SCHEMA = { reportedIn: 'src/protocol/run-file/model.ts' };
 const IN_IGNORED_KEYS = { reportedIn: 'src/config/ignored-keys.ts' };
+const IN_SIMULATION = { reportedIn: 'src/launch/simulated/open-learning.ts' };
 const IN_EMBEDDED_ENGINE = { reportedIn: 'src/island/trainer/embedded-engine.ts' };
 const IN_PYTORCH_ENGINE = { reportedIn: 'src/island/node/trainer/pytorch-engine.ts' };
 
@@ -389,6 +390,11 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   ],
   'robust-averaging': [refuses('directional-averaging', 'a run has one averaging rule', CHOOSE_ONE, IN_SCHEMA)],
 
+  'private-data': [
+    fallsBackWith('simulation', "simulated sites train on shares of the host's file", NONE, IN_SIMULATION),
+  ],
+  'keep-best': [offWith('simulation', 'a simulation saves its last model', 'Use `heliotrope train`.', IN_SIMULATION)],
+
   'adaptive-overlap': [
     NOT_IN_PLAIN_ROUNDS,
     offWith('rl', 'in reinforcement learning, all islands must hold the same whole policy version', NONE),
@@ -559,9 +565,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       'rl',
       'the simulator has no rollout islands',
       'For simulated homes, use `heliotrope train RUN.yaml --homes FILE`.',
-      {
-        reportedIn: 'src/launch/simulated/open-learning.ts',
-      },
+      IN_SIMULATION,
     ),
     refuses('external', 'it trains an external PyTorch model', 'Simulate a built-in architecture.'),
     refuses('analytics', 'it is a federated query and trains no model', 'Host it: heliotrope serve FILE.'),

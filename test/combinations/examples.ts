@@ -66,6 +66,7 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
 };
 
 export const EXAMPLE_IDS = Object.keys(EXAMPLES) as ExampleId[];
+export const isExample = (id: FeatureId): id is ExampleId => Object.hasOwn(EXAMPLES, id);
 
 /** Local mixing is valid only with an overlap of either kind. */
 const COMPANIONS: typeof IMPLIED = { ...IMPLIED, mixing: ['overlap'], 'energy-plan': [] };
@@ -77,7 +78,7 @@ export function withNeeds<Id extends FeatureId>(ids: readonly Id[]): readonly Id
   return [...new Set(all.includes('energy-plan') ? [...all, 'island-limit'] : all)] as Id[];
 }
 
-const merged = (base: Mapping, more: Mapping): Mapping => ({
+export const merged = (base: Mapping, more: Mapping): Mapping => ({
   ...base,
   ...Object.fromEntries(
     Object.entries(more).map(([key, value]) => {
@@ -87,7 +88,7 @@ const merged = (base: Mapping, more: Mapping): Mapping => ({
   ),
 });
 
-/** A tiny run with these features and no others. It reads `a.jsonl`, `b.jsonl`, `table.csv` or `runs/base`. */
+/** A tiny run with these features and no others. A fine-tune starts from `runs/base`. */
 export function runFileWith(features: readonly ExampleId[]): Mapping {
   const ids = withNeeds(features);
   const has = (...some: readonly ExampleId[]): boolean => some.some((id) => ids.includes(id));

@@ -1,93 +1,105 @@
 /**
- * Trains every accepted pair of run-file features. Each run has as many features as fit together, so a few dozen runs
- * cover all pairs (a covering array). Runs are simulated in virtual time, over slow links, if the simulator has all
- * their features. The others have a real host and real islands in one process, and are part of the soak.
+ * Trains every accepted pair of features and island types, in the runs of `covering.ts`. Simulated runs take virtual time,
+ * over slow links. Runs that need PyTorch or real processes are part of the soak.
  */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { afterAll, beforeAll, expect, it } from 'vitest';
-import { RUN_FEATURES } from '../../src/combinations/features.ts';
+import { getCACertificates, setDefaultCACertificates } from 'node:tls';
+import { afterAll, beforeAll, expect, it, vi } from 'vitest';
+import { FEATURES, type FeatureId, RUN_FEATURES } from '../../src/combinations/features.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
+import { fetchHubDatasets } from '../../src/hub/dataset.ts';
 import { trainInWorld } from '../../src/launch/simulated/train-in-world.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { saveTrained } from '../../src/run/checkpoints/save-model.ts';
 import { initialParameters } from '../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { type LearningWorld, parseWorld } from '../../src/simulate/world-file.ts';
-import { scratch, trainInOneProcess } from '../e2e/command.ts';
+import { scratch } from '../e2e/command.ts';
+import { type DatasetHub, startDatasetHub } from '../hub/dataset-hub.ts';
+import { PYTHON } from '../pytorch/python.ts';
 import { IS_SOAK } from '../soak.ts';
-import { EXAMPLE_IDS, type ExampleId, isAccepted, pairsOf, rowsAmong, runFileWith, withNeeds } from './examples.ts';
+import { completed, isOn, LEFT_OUT, needsPyTorch, ONLY_HOSTED, plannedRuns, trains } from './covering.ts';
+import { isAccepted, isExample, pairsOf } from './examples.ts';
+import { hosted, islandsOf } from './hosted.ts';
+import { trainableRunFile, writeData, writeTransformersBase } from './material.ts';
 
-/** The pairs with these features are validated, but not trained here, because they need PyTorch. */
-const NEED_PYTORCH: readonly ExampleId[] = ['external', 'transformers', 'nf4', 'dpo'];
-const TRAINABLE = EXAMPLE_IDS.filter((id) => !NEED_PYTORCH.includes(id));
+type Features = readonly FeatureId[];
 
-/** A simulation accepts these, but shares out private data and saves its last model. */
-const ALTERED_IN_SIMULATION: readonly ExampleId[] = ['private-data', 'keep-best'];
-const SIMULATED = TRAINABLE.filter(
-  (id) =>
-    !ALTERED_IN_SIMULATION.includes(id) &&
-    rowsAmong([id, 'simulation']).every(({ feature, others }) => ![feature, ...others].includes('simulation')),
-);
-
-const keysOf = (ids: readonly ExampleId[]): readonly string[] => pairsOf(withNeeds(ids).toSorted()).map(String);
-
-/** Greedily adds runs of `candidates` until each of their accepted pairs is in `covered`. */
-function coveringRuns(candidates: readonly ExampleId[], covered: Set<string>): readonly (readonly ExampleId[])[] {
-  const runs: (readonly ExampleId[])[] = [];
-  const gainOf = (ids: readonly ExampleId[]): number => keysOf(ids).filter((key) => !covered.has(key)).length;
-  for (const pair of pairsOf(candidates)) {
-    if (gainOf(pair) === 0 || !isAccepted(pair)) continue;
-    let run = withNeeds(pair);
-    for (;;) {
-      const larger = candidates.map((id) => withNeeds([...run, id])).filter(isAccepted);
-      const gains = larger.map(gainOf);
-      const best = Math.max(...gains);
-      if (best === gainOf(run)) break;
-      run = larger[gains.indexOf(best)]!;
-    }
-    for (const key of keysOf(run)) covered.add(key);
-    runs.push(run);
-  }
-  return runs;
-}
-
-const covered = new Set<string>();
-const RUNS = [
-  ...coveringRuns(SIMULATED, covered).map((ids) => ({ place: 'simulated' as const, ids })),
-  ...coveringRuns(TRAINABLE, covered).map((ids) => ({ place: 'hosted' as const, ids })),
-].map((run, index) => ({ ...run, name: `run-${index}` }));
-
+const RUNS = plannedRuns().map((ids, index) => ({ name: `run-${index}`, ids }));
 const folder = scratch();
-afterAll(() => rmSync(folder, { recursive: true, force: true }));
+const authorities = getCACertificates();
+let hub: DatasetHub;
 
-function write(name: string, content: string): string {
-  writeFileSync(path.join(folder, name), content);
-  return path.join(folder, name);
-}
-const lines = (count: number, line: (index: number) => string): string =>
-  Array.from({ length: count }, (_, index) => `${line(index)}\n`).join('');
-
-interface Trained {
-  readonly status: string;
-  readonly merges: number;
-  readonly loss: number | null | undefined;
+function write(name: string, content: object): string {
+  writeFileSync(path.join(folder, `${name}.yaml`), JSON.stringify(content));
+  return path.join(folder, `${name}.yaml`);
 }
 
-async function simulated(name: string, file: string, islands: number): Promise<Trained> {
-  const group = { name: 'home', count: islands, tokensPerS: 200, uplinkMbitPerS: 0.5, reachable: true };
+beforeAll(async () => {
+  hub = await startDatasetHub();
+  setDefaultCACertificates([hub.ca]);
+  writeFileSync(path.join(folder, 'ca.pem'), hub.ca);
+  const environment = {
+    ...{ HF_ENDPOINT: hub.endpoint, HF_HOME: folder, HF_TOKEN: '', HF_HUB_OFFLINE: '' },
+    NODE_EXTRA_CA_CERTS: path.join(folder, 'ca.pem'),
+    HELIOTROPE_HOME: path.join(folder, 'home'),
+    HELIOTROPE_PYTHON: PYTHON,
+  };
+  for (const [name, value] of Object.entries(environment)) vi.stubEnv(name, value);
+  writeData(folder, hub);
+  await simulate('base', []);
+});
+afterAll(() => {
+  hub.close();
+  setDefaultCACertificates(authorities);
+  vi.unstubAllEnvs();
+  rmSync(folder, { recursive: true, force: true });
+});
+
+async function simulate(name: string, ids: Features): Promise<void> {
+  const run = trainableRunFile(ids);
+  const group = {
+    ...{ name: 'home', count: run.islands, tokensPerS: 200, uplinkMbitPerS: 0.5 },
+    ...(ids.includes('relay') ? { relay: { uplinkMbitPerS: 0.5 } } : { reachable: !ids.includes('no-peer-port') }),
+  };
+  const file = write(name, run);
   const world = parseWorld(JSON.stringify({ train: file, islands: [group] }), 'world.yaml') as LearningWorld;
   const hooks = { notify: () => {}, onEvaluation: undefined };
   const { status, merges, curve } = await trainInWorld(world, file, path.join(folder, 'runs', name), hooks);
-  return { status, merges, loss: curve?.at(-1)?.loss };
+  expect(status).toBe('finished');
+  expect(merges).toBeGreaterThan(1);
+  expect(curve!.at(-1)!.loss).toSatisfy(Number.isFinite);
 }
 
-async function hosted(file: string): Promise<Trained> {
-  const { status, stdout, stderr } = await trainInOneProcess(file, folder);
-  expect(status, stderr).toBe(0);
-  const summary = JSON.parse(stdout) as Summary;
-  return { ...summary, loss: summary.validationLoss.after };
+/** With these, the run may end without the update of a slow or unlucky island. */
+const MAY_SKIP_AN_ISLAND: Features = ['quorum', 'sampling', 'asynchronous', 'rl'];
+
+async function host(name: string, ids: Features): Promise<void> {
+  const run = trainableRunFile(ids);
+  const islands = islandsOf(ids, run.islands as number);
+  write(name, { ...run, islands: islands.length });
+  const { summary, merges, rented } = await hosted(name, ids, islands, folder);
+  const { before, after } = summary.validationLoss;
+  expect(summary.status, summary.reason).toBe('finished');
+  expect(summary.merges).toBeGreaterThan(1);
+  // Reinforcement learning validates by reward.
+  if (!ids.includes('rl')) {
+    expect(after).toSatisfy(Number.isFinite);
+    expect(summary.best?.lastLoss ?? after).not.toBe(before);
+  }
+
+  const runFolder = path.join(folder, 'runs', name);
+  const updates = merges.flatMap(({ contributions }) => contributions);
+  const findings = findingsIn(runFolder);
+  expect(existsSync(path.join(runFolder, 'stream-cursors.json'))).toBe(isOn('streaming', ids));
+  expect(Object.values(findings.islands).flatMap(({ refuted }) => refuted ?? [])).toEqual([]);
+  if (MAY_SKIP_AN_ISLAND.some((id) => ids.includes(id))) return;
+  expect(new Set(updates.map(({ island }) => island)).size).toBe(islands.length);
+  expect(updates.some(({ relay }) => relay !== undefined)).toBe(ids.includes('relay'));
+  expect(findings.handedInTokens > 0).toBe(isOn('verification', ids));
+  if (ids.includes('market')) expect(rented!.tokens).toBeGreaterThan(0);
 }
 
 /** All values of the saved model, or of its adapter. */
@@ -99,47 +111,39 @@ function weightsIn(model: string): readonly number[] {
   return [...saved.tensors.keys()].sort().flatMap((name) => [...saved.read(name)]);
 }
 
-beforeAll(async () => {
-  for (const name of ['a', 'b'])
-    write(
-      `${name}.jsonl`,
-      lines(400, (i) => JSON.stringify({ prompt: `${name} ${i}`, completion: ' is it', answer: 'it' })),
-    );
-  write(
-    'table.csv',
-    `x,y,label\n${lines(400, (i) => `${(i % 20) / 10},${(i % 7) / 3},${i % 20 < 10 ? 'low' : 'high'}`)}`,
+/** Checks that the run file has the features, and that training changed the weights. */
+async function expectTrained(name: string, ids: Features): Promise<void> {
+  const { job } = await fetchHubDatasets(readRunFile(path.join(folder, `${name}.yaml`)).job, { say: () => {} });
+  const prepared = ids.includes('external') ? undefined : await prepareRun(job, folder);
+  expect(ids.filter((id) => isExample(id) && RUN_FEATURES[id].valueIn(prepared?.job ?? job) === false)).toEqual([]);
+  // The loops define an external model, and the best model may be the first. Their validation loss has changed.
+  if (prepared === undefined || isOn('keep-best', ids)) return;
+  const untrained = path.join(folder, `${name}-untrained`);
+  mkdirSync(untrained);
+  saveTrained(untrained, prepared, initialParameters(prepared));
+  const [before, after] = [weightsIn(untrained), weightsIn(path.join(folder, 'runs', name))];
+  expect(after).toHaveLength(before.length);
+  expect(after.every(Number.isFinite)).toBe(true);
+  expect(after.some((value, index) => value !== before[index])).toBe(true);
+}
+
+it('the runs cover every accepted pair of the table', () => {
+  const pairs = pairsOf((Object.keys(FEATURES) as FeatureId[]).filter((id) => LEFT_OUT[id] === undefined));
+  const cannotOccur = (pair: Features): boolean =>
+    pair.includes('simulation') && ONLY_HOSTED.some((id) => pair.includes(id));
+  const untrained = pairs.filter(
+    (pair) => isAccepted(completed(pair)) && !cannotOccur(pair) && !RUNS.some(({ ids }) => trains(ids, pair)),
   );
-  await simulated('base', write('base.yaml', JSON.stringify(runFileWith([]))), 3);
+  expect(untrained).toEqual([]);
 });
 
-it('the runs cover every accepted pair', () => {
-  const isTrained = (pair: readonly ExampleId[]): boolean =>
-    RUNS.some(({ ids }) => pair.every((id) => ids.includes(id)));
-  expect(pairsOf(TRAINABLE).filter((pair) => isAccepted(pair) && !isTrained(pair))).toEqual([]);
-});
-
-const SELECTED = RUNS.filter(({ place }) => IS_SOAK || place === 'simulated');
-
-it.each(SELECTED.map((run) => [run.place, run.ids.join(', '), run] as const))(
-  'a %s run trains with %s',
-  async (_place, _features, { place, ids, name }) => {
-    const file = write(`${name}.yaml`, JSON.stringify(runFileWith(ids)));
-    const prepared = await prepareRun(readRunFile(file).job, folder);
-    expect(ids.filter((id) => RUN_FEATURES[id].valueIn(prepared.job) === false)).toEqual([]);
-    const untrained = path.join(folder, `${name}-untrained`);
-    mkdirSync(untrained);
-    saveTrained(untrained, prepared, initialParameters(prepared));
-
-    const { status, merges, loss } = await (place === 'hosted'
-      ? hosted(file)
-      : simulated(name, file, prepared.job.islands));
-    expect(status).toBe('finished');
-    expect(merges).toBeGreaterThan(1);
-    // Reinforcement learning validates by reward.
-    if (!ids.includes('rl')) expect(loss).toSatisfy(Number.isFinite);
-    const [before, after] = [weightsIn(untrained), weightsIn(path.join(folder, 'runs', name))];
-    expect(after).toHaveLength(before.length);
-    expect(after.every(Number.isFinite)).toBe(true);
-    expect(after.some((value, index) => value !== before[index])).toBe(true);
-  },
-);
+for (const { name, ids } of RUNS) {
+  const isSimulated = ids.includes('simulation');
+  const isSlow = !isSimulated || needsPyTorch(ids);
+  const canRun = (IS_SOAK || !isSlow) && (PYTHON !== undefined || !needsPyTorch(ids));
+  it.runIf(canRun)(`${isSlow ? '[soak] ' : ''}${name} trains with ${ids.join(', ')}`, async () => {
+    if (ids.includes('transformers')) await writeTransformersBase(folder);
+    await (isSimulated ? simulate : host)(name, ids);
+    await expectTrained(name, ids);
+  });
+}

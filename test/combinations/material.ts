@@ -1,0 +1,71 @@
+/** The data, bases and run files of the pairwise runs. */
+import { execFile } from 'node:child_process';
+import { existsSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { promisify } from 'node:util';
+import { pythonEnvironment } from '../../src/accelerator/install/environment.ts';
+import type { FeatureId } from '../../src/combinations/features.ts';
+import { trainBpe } from '../../src/data/bpe-training.ts';
+import { type DatasetHub, parquetOf } from '../hub/dataset-hub.ts';
+import { PYTHON } from '../pytorch/python.ts';
+import { isOn } from './covering.ts';
+import { type ExampleId, isExample, merged, runFileWith } from './examples.ts';
+
+/** The host's two sources, and one for each site. */
+const SOURCES = ['a', 'b', 'site-1', 'site-2', 'site-3', 'site-4', 'site-5'];
+const ROWS = [...Array(400).keys()];
+
+const RECORDS = {
+  answers: { completion: ' is it', answer: 'it' },
+  pairs: { chosen: ' is it', rejected: ' is not' },
+} as const;
+const recordsFor = (ids: readonly FeatureId[]): keyof typeof RECORDS => (ids.includes('dpo') ? 'pairs' : 'answers');
+
+export const dataFile = (ids: readonly FeatureId[], source: string): string =>
+  ids.includes('classifier') ? `${source}.csv` : `${source}-${recordsFor(ids)}.jsonl`;
+
+export function writeData(folder: string, hub: DatasetHub): void {
+  const write = (name: string, lines: readonly string[]): void =>
+    writeFileSync(path.join(folder, name), `${lines.join('\n')}\n`);
+  for (const [n, source] of SOURCES.entries()) {
+    const row = (i: number): string => `${(i % 20) / 10},${(i + n / 10) / 200},${i % 20 < 10 ? 'low' : 'high'}`;
+    write(`${source}.csv`, ['x,y,label', ...ROWS.map(row)]);
+    for (const [kind, fields] of Object.entries(RECORDS)) {
+      const prompts = ROWS.map((i) => `${source.replace('site-', '')} ${i}`);
+      write(
+        `${source}-${kind}.jsonl`,
+        prompts.map((prompt) => JSON.stringify({ prompt, ...fields })),
+      );
+      const columns = Object.entries(fields).map(([name, text]) => [name, ROWS.map(() => text)]);
+      const parquet = parquetOf({ prompt: prompts, ...Object.fromEntries(columns) }, 50);
+      hub.push(`${kind}/${source}`, { files: { 'train.parquet': parquet } });
+    }
+  }
+}
+
+/** Writes `gemma`, a tiny base that only transformers can build, unless it exists. */
+export async function writeTransformersBase(folder: string): Promise<void> {
+  const tokenizer = path.join(folder, 'gemma/tokenizer.json');
+  if (existsSync(tokenizer)) return;
+  const script = path.join(import.meta.dirname, '../real/transformers_islands.py');
+  await promisify(execFile)(PYTHON!, [script, 'bases', folder], { env: pythonEnvironment(process.env) });
+  writeFileSync(tokenizer, JSON.stringify(trainBpe(['to be'], 257)));
+}
+
+/** The run file of `examples.ts`, with the data and base of this file. */
+export function trainableRunFile(ids: readonly FeatureId[]): Readonly<Record<string, unknown>> {
+  const has = (id: FeatureId): boolean => ids.includes(id);
+  // The example of a transformers architecture is one that cannot be built.
+  const examples = ids.filter((id): id is ExampleId => isExample(id) && id !== 'transformers');
+  // A data set this small is streamed only on request, and the request is an error where streaming cannot work.
+  const onHub = (source: string): string =>
+    `hf://datasets/${recordsFor(ids)}/${source}${isOn('streaming', ids) ? '?shuffleTokens=1000' : ''}`;
+  const paths = ['a', 'b']
+    .slice(0, has('several-sources') ? 2 : 1)
+    .map((source) => (has('hub-data') ? onHub(source) : dataFile(ids, source)));
+  return [
+    has('external') ? {} : { data: has('classifier') ? { table: paths[0] } : { paths } },
+    has('transformers') ? { model: { base: './gemma' } } : {},
+    has('market') ? { market: {} } : {},
+  ].reduce(merged, runFileWith(examples));
+}

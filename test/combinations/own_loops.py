@@ -1,0 +1,49 @@
+"""Runs one training loop of an external model for each invitation link in the arguments."""
+
+import multiprocessing
+import sys
+
+import torch
+from torch import nn
+
+import heliotrope
+
+ROWS = 64
+
+
+def train(number: int, link: str) -> None:
+    torch.manual_seed(0)
+    model = nn.Sequential(nn.Linear(8, 16), nn.Tanh(), nn.Linear(16, 16), nn.Tanh(), nn.Linear(16, 1))
+    optimizer = torch.optim.AdamW(model.parameters(), 0.01)
+    held_out = torch.randn(ROWS, 8)
+    torch.manual_seed(number)
+
+    def loss_of(rows: torch.Tensor) -> torch.Tensor:
+        return nn.functional.mse_loss(model(rows), rows[:, :1] - rows[:, 1:2])
+
+    @torch.no_grad()
+    def evaluate(part: int, of: int) -> tuple[float, int]:
+        rows = held_out[part::of]
+        return float(loss_of(rows)) * len(rows), len(rows)
+
+    name = f"loop-{number}"
+    with heliotrope.join(link, model, optimizer, name=name, tokens=lambda: ROWS, evaluate=evaluate) as island:
+        while not island.should_stop:
+            loss = loss_of(torch.randn(ROWS, 8))
+            loss.backward()
+            optimizer.step()
+            optimizer.zero_grad()
+            island.loss(loss)
+
+
+if __name__ == "__main__":
+    torch.set_num_threads(1)
+    # The first optimizer imports much of PyTorch. The forked loops share these imports.
+    torch.optim.AdamW([torch.zeros(1, requires_grad=True)])
+    context = multiprocessing.get_context("fork")
+    loops = [context.Process(target=train, args=each) for each in enumerate(sys.argv[1:], 1)]
+    for loop in loops:
+        loop.start()
+    for loop in loops:
+        loop.join()
+    sys.exit(any(loop.exitcode for loop in loops))

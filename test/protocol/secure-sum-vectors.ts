@@ -22,7 +22,7 @@ const NUMBERS = [
 ];
 
 /** Returns consecutive byte values, starting at `first`. */
-function counting(first: number): (bytes: number) => Uint8Array {
+export function counting(first: number): (bytes: number) => Uint8Array {
   let next = first;
   return (bytes) => Uint8Array.from({ length: bytes }, () => next++ % 256);
 }

@@ -33,6 +33,7 @@ describe('the vectors', async () => {
     'data',
     'batches',
     'secure-sum',
+    'privacy',
     'butterfly',
   ])('%s match this implementation (npm run vectors)', (name) => {
     expect(JSON.parse(readFileSync(path.join(folder, `${name}.json`), 'utf8'))).toEqual(made[name]);

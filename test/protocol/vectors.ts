@@ -21,6 +21,7 @@ import { batchVectors } from './batch-vectors.ts';
 import { butterfly } from './butterfly-vectors.ts';
 import { decisions } from './decision-vectors.ts';
 import { exchange, factored } from './exchange-vectors.ts';
+import { privacy } from './privacy-vectors.ts';
 import { secureSum } from './secure-sum-vectors.ts';
 
 /** Generates the test vectors for islands in other languages. Bytes are in hexadecimal. */
@@ -46,6 +47,7 @@ export async function vectors(): Promise<Readonly<Record<string, unknown>>> {
     data: data(),
     batches: await batchVectors(),
     'secure-sum': secureSum(),
+    privacy: await privacy(),
     butterfly: await butterfly(TEST_KEY),
     decisions: decisions(),
   };

@@ -26,6 +26,7 @@ _EXIT_STATUS: Final = {
     "HELIO-4008": 4,
     "HELIO-4009": 4,
     "HELIO-4011": 4,
+    "HELIO-4012": 4,
     "HELIO-5001": 5,
     "HELIO-5002": 1,
 }

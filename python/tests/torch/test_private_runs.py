@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import math
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +20,10 @@ pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportE
 import torch
 from safetensors.torch import load_file
 
-from tests.hosts import HELIOTROPE, ROOT, TEXT_RUN, Host, hosting, needs_host
-from tests.soak import IS_SOAK
+import heliotrope
+from heliotrope.errors import HelioError
+from tests.hosts import HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
+from tests.soak import IS_SOAK, in_soak
 
 pytestmark = needs_host
 
@@ -81,26 +86,85 @@ def ledger(folder: Path, kind: str) -> list[dict[str, Any]]:
     return [entry for entry in entries if entry["kind"] == kind]
 
 
-def test_masked_parameters_and_statistics_merge_to_the_weighted_mean(tmp_path: Path, start: Start) -> None:
-    with hosting(tmp_path, masked_run()) as host:
-        work = zip(NAMES, ("0.01", "0.02", "0.07"), ("8", "4", "4"), strict=True)
-        said = finish(host, *(start(host, name, *SITE, value, rows) for name, value, rows in work))
-    saved, per_step = load_file(host.model), (8 * 0.01 + 4 * 0.02 + 4 * 0.07) / 16
+# Each site's change per step and its batch size.
+VALUES, BATCHES = (0.01, 0.02, 0.07), (8, 4, 4)
+
+
+def train_site(host: Host, name: str, value: float, batch: int, **options: Any) -> None:
+    """Each step adds `value` to every weight, and ten times as much to the batch norm means."""
+    model = torch.nn.Sequential(torch.nn.Linear(4, 4, bias=False), torch.nn.BatchNorm1d(4))
+    torch.nn.init.zeros_(model[0].weight)
+    optimizer = torch.optim.SGD(model.parameters(), 1.0)
+    about = {"name": name, "state": host.folder / name, "tokens": lambda: batch}
+    with heliotrope.join(host.link, model, optimizer, **about, **options) as island:
+        while not island.should_stop:
+            model[0].weight.grad = torch.full((4, 4), -value)
+            model[1].running_mean += 10 * value
+            optimizer.step()
+
+
+@pytest.mark.parametrize(
+    ("is_masked", "examples", "weights", "notice"),
+    [
+        (True, (100, 200, 700), (1, 2, 7), "updates are masked; the host sees"),
+        (False, (100, None, 7_000), (1, 1, 70), "counts as the median site"),
+        *in_soak(
+            [
+                (True, (100, None, 700), BATCHES, "by the batches that they train on: pass examples="),
+                (True, (10, 10, 7_000), (1, 1, 8), "updates are masked"),
+                (False, (None, None, None), BATCHES, "by its batches if no site reports a size"),
+            ]
+        ),
+    ],
+)
+def test_parameters_and_statistics_merge_to_the_mean_weighted_by_examples(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+    is_masked: bool,
+    examples: tuple[int | None, ...],
+    weights: tuple[int, ...],
+    notice: str,
+) -> None:
+    monkeypatch.setenv("HELIOTROPE_HOME", str(tmp_path / "sites"))
+    run = masked_run()
+    if not is_masked:
+        del run["outer"]["secureAggregation"]
+    with ThreadPoolExecutor(3) as pool, hosting(tmp_path, run) as host:
+        sites = zip(NAMES, VALUES, BATCHES, examples, strict=True)
+        for site in [pool.submit(train_site, host, *each, examples=count) for *each, count in sites]:
+            site.result(240)
+        assert host.process.wait(120) == 0
+    saved = load_file(host.model)
+    per_step = sum(weight * value for weight, value in zip(weights, VALUES, strict=True)) / sum(weights)
     assert torch.allclose(saved["0.weight"], torch.tensor(8 * per_step), atol=1e-5)
     assert torch.allclose(saved["1.running_mean"], torch.tensor(80 * per_step), atol=1e-5)
-    assert all("updates are masked; the host sees" in each for each in said)
+    assert notice in capfd.readouterr().err
     assert len(ledger(tmp_path / "north", "plain")) == 1
+
+
+def test_a_site_that_requires_masks_or_has_a_cap_sends_nothing_to_a_plain_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HELIOTROPE_HOME", str(tmp_path / "home"))
+    with hosting(tmp_path, {**MODEL_RUN, "outer": {"innerSteps": 2}}) as host:
+        with pytest.raises(HelioError, match="requires secure aggregation, but the run does not use it"):
+            train_site(host, "north", 1, 8, require_secure_aggregation=True)
+        assert host.count("model received") == 0
+        host.command("site", "budget", "--cap", "4")
+        with pytest.raises(HelioError, match="The run adds no noise, but this site has a privacy cap"):
+            train_site(host, "north", 1, 8)
+    assert ledger(tmp_path / "home", "plain") == []
 
 
 def test_site_level_noise_and_its_ledger_hold_through_a_crash(tmp_path: Path, start: Start) -> None:
     privacy = {"epsilon": 100, "clip": 0.5, "noiseMultiplier": 0.5}
     with hosting(tmp_path, masked_run(differentialPrivacy=privacy)) as host:
         # Each update has the norm 200, and is clipped to 0.005 per weight.
-        site = (*SITE, "1", "8", "--noisy")
-        healthy = [start(host, name, *site) for name in NAMES[1:]]
-        assert start(host, "north", *site, "--crash").wait(240) == -9
+        healthy = [start(host, name, *SITE) for name in NAMES[1:]]
+        assert start(host, "north", *SITE, "--crash").wait(240) == -9
         before = len(ledger(tmp_path / "north", "round"))
-        said = finish(host, start(host, "north", *site), *healthy)
+        said = finish(host, start(host, "north", *SITE), *healthy)
     rounds = len(ledger(tmp_path / "north", "round"))
     assert before == 2
     assert rounds >= 4
@@ -113,10 +177,16 @@ def test_site_level_noise_and_its_ledger_hold_through_a_crash(tmp_path: Path, st
 
 def test_python_and_full_islands_share_a_masked_run(tmp_path: Path, start: Start) -> None:
     outer = {"strategy": "fedavg", "innerSteps": 10, "secureAggregation": {}}
+    outer["weightByExamples"] = True
     with hosting(tmp_path, {**TEXT_RUN, "islands": 3, "outer": outer, "stop": {"steps": 30}}) as host:
         full = ("join", host.link, "--engine", "embedded", "--threads", "1", "--no-listen", "--name")
         sites = [start(host, name, *HELIOTROPE, *full, name) for name in NAMES[1:]]
         finish(host, start(host, "north", sys.executable, "-m", "heliotrope", "join"), *sites)
+    # The shards are equally large, so both kinds of island must count alike.
+    counts = [
+        int(n.replace(",", "")) for n in re.findall(r"has ([\d,]+) training examples", "".join(host.said))
+    ]
+    assert counts == pytest.approx([counts[0]] * 3, abs=1)
     # Masks that do not cancel leave the model unchanged.
     losses = json.loads((host.model.parent / "summary.json").read_text())["validationLoss"]
     assert losses["after"] < losses["before"] - 0.05
@@ -134,11 +204,20 @@ def test_the_ledger_records_the_steps_of_the_opacus_example(tmp_path: Path, star
     accountant = accountants.RDPAccountant()
     accountant.history = [(1.5, 0.025, 8)]
     epsilon = accountant.get_epsilon(1e-5, alphas=list(range(2, 64)))
-    assert f"privacy ledger: ε {epsilon:.2f} per example" in said
+    assert f"privacy ledger: at most ε {math.ceil(100 * epsilon) / 100:.2f} per example" in said
     assert "8 steps on 800 " in said
+    assert "the size is outside the privacy budget" in said
+    assert host.count("north did not report its number of examples") == 1
 
 
 if IS_SOAK:
+
+    def test_a_federated_query_is_refused(tmp_path: Path, start: Start) -> None:
+        run = {"name": "tested", "analytics": {"columns": {"age": {"range": [0, 120]}}}, "islands": 3}
+        with hosting(tmp_path, run) as host:
+            site = start(host, "north", sys.executable, "-m", "heliotrope", "join")
+            assert "federated quer" in site.communicate(timeout=240)[0]
+            assert site.returncode == 4
 
     def test_three_sites_fine_tune_resnet18_under_secure_aggregation(tmp_path: Path, start: Start) -> None:
         import timm

@@ -11,7 +11,7 @@ const PYTHON_DEVICES: readonly string[] = ['xpu', 'mps'];
 
 /** What a run cannot use on the Python island, in short. The manual has the complete list. */
 export const PYTHON_ISLAND_LACKS =
-  'reinforcement learning, secure aggregation, verification, butterfly exchange and energy plans';
+  'reinforcement learning, federated analytics, verification, butterfly exchange and energy plans';
 
 /** Why only the Python island can run this deployment, as a clause; undefined if the full island can. */
 export function pythonIslandReason({ script, nodes, arguments: words }: DeployedIsland): string | undefined {

@@ -61,6 +61,9 @@ class BuiltinLoop(Loop):
         assert self._trainer is not None
         return self._trainer
 
+    def count_examples(self) -> int | None:
+        return self.trainer.count_examples()
+
     def review(self, job: Mapping[str, Any]) -> None:
         check_job(job, self._machine.device)
 

@@ -12,6 +12,7 @@ from heliotrope.builtin.devices import RANK_TIMEOUT_S, join_ranks, select_device
 from heliotrope.builtin.loop import BuiltinLoop, Machine, ReportedTokens
 from heliotrope.island.calls import Options
 from heliotrope.island.naming import IslandName, state_folder
+from heliotrope.privacy.data_sets import identify_data
 from heliotrope.torch.island import Island, Parts
 from heliotrope.torch.ranks import Ranks
 
@@ -64,7 +65,7 @@ def run_island(request: Request) -> str:
         step_timeout_s=RANK_TIMEOUT_S,
         site=request.site,
         quiet=request.quiet,
-        data=() if request.data is None else (request.data.absolute(),),
+        data=identify_data(request.data) if request.data is not None and ranks.is_first else None,
     )
     counter = ReportedTokens()
     with Island(Parts(options, name, loop, ranks, counter, ())) as island:

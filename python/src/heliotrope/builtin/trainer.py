@@ -89,6 +89,10 @@ class BuiltinTrainer:
     def steps(self, steps: int) -> None:
         self.learner.steps = steps
 
+    def count_examples(self) -> int | None:
+        """The number of training examples. None for a stream, and on ranks other than the first."""
+        return None if self._data is None else self._data.examples
+
     def go_to(self, place: int) -> None:
         """Move to step `place` in the learning rate schedule and the data."""
         self.steps = place

@@ -16,6 +16,7 @@ from heliotrope.errors import HelioError
 from heliotrope.island.clocks import Clock
 from heliotrope.island.shared_memory import Floats
 from heliotrope.privacy.accountant import NoisySteps
+from heliotrope.privacy.data_sets import DataSet
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,9 +40,8 @@ class Options:
     quiet: bool = False
     # Whether the training loop has its own model, which it can describe to the host.
     describes: bool = False
-    # The site's own data, which identifies it in the privacy ledger, and its number of training examples.
-    data: tuple[Path, ...] = ()
-    examples: int | None = None
+    # The site's own data, as the privacy ledger knows it. None if the island trains on the host's.
+    data: DataSet | None = None
     # Whether the loop trains with DP-SGD, so that `Trainer.noisy_steps` accounts for its updates.
     adds_noise: bool = False
     requires_masking: bool = False
@@ -106,6 +106,9 @@ class Trainer(Protocol):
 
     def evaluate(self, parameters: tuple[Floats, ...], part: int, of: int) -> Evaluation:
         """Evaluate global parameters on one part of the held-out data, then restore the local parameters."""
+
+    def count_examples(self) -> int | None:
+        """The number of training rows, images, records or packed sequences; None if it is unknown."""
 
     def noisy_steps(self) -> list[NoisySteps]:
         """Every DP-SGD step so far. Called only with `Options.adds_noise`."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -12,9 +13,11 @@ from heliotrope.island.calls import Options
 from heliotrope.island.naming import home_folder
 from heliotrope.island.secure_aggregation import site_noise_of
 from heliotrope.island.state import Message
-from heliotrope.privacy.accountant import NoisySteps, epsilon_of_rounds
+from heliotrope.privacy.accountant import NoisySteps, epsilon_text
+from heliotrope.privacy.data_sets import UNNAMED
 from heliotrope.privacy.fixed_point import SiteNoise
 from heliotrope.privacy.ledger import PrivacyLedger
+from heliotrope.privacy.ledger_file import earlier_epsilon_in
 
 # The δ at which the total is shown if the run has none.
 _DELTA = 1e-5
@@ -28,6 +31,7 @@ class Disclosure:
         self._ledger: PrivacyLedger | None = None
         self._noise: SiteNoise | None = None
         self._is_welcomed = False
+        self._has_named_weights = False
         # DP-SGD steps that the ledger has, by noise multiplier and sampling rate.
         self._recorded: Counter[tuple[float, float]] = Counter()
 
@@ -49,10 +53,16 @@ class Disclosure:
                 "This island requires secure aggregation, but the run does not use it.",
                 "Nothing was sent. Ask the host to set outer.secureAggregation.",
             )
-        if self._ledger is None and (self._options.describes or self._options.data or is_secure):
-            folders = _ledger_folders(self._options.state)
-            self._ledger = PrivacyLedger(folders, run, self._key, self._options.data)
-            self._ledger.read()
+        if self._ledger is not None:
+            return
+        data, state = self._options.data, self._options.state
+        if data is not None:
+            self._ledger = PrivacyLedger(
+                _ledger_folders(state), run, self._key, data, earlier_epsilon_in(state)
+            )
+        elif is_secure:
+            # The data are the host's. Only this run's budget applies.
+            self._ledger = PrivacyLedger((), run, self._key, UNNAMED)
 
     def welcomed(self, welcome: Message) -> None:
         """Refuse a run that this site's privacy rules out, and name what is not protected."""
@@ -60,8 +70,9 @@ class Disclosure:
         is_masked = "secureAggregation" in outer
         self.challenged(welcome["run"], is_masked)
         self._noise = site_noise_of(outer)
-        if self._ledger is not None and not self.is_noisy:
-            self._ledger.require_no_cap()
+        if self._ledger is not None and not self._is_welcomed:
+            merges = math.ceil(welcome["job"]["stop"]["steps"] / outer["innerSteps"])
+            self._ledger.admit(self._noise, merges, self._options.adds_noise)
         tensors = welcome["manifest"]["tensors"]
         variance = next((each["name"] for each in tensors if each.get("statistic") == "variance"), None)
         if self._noise is not None and variance is not None:
@@ -73,6 +84,25 @@ class Disclosure:
         if (is_masked or self.is_noisy) and not self._is_welcomed:
             self._say(self._notice(is_masked))
         self._is_welcomed = True
+
+    def reported_examples(self, outer: Message, examples: int | None) -> int | None:
+        """The number of training examples for the host, if the run weights sites by it."""
+        if not outer.get("weightByExamples"):
+            return None
+        # The number is outside a privacy budget, so it stays here whatever the coordinator asks for.
+        reported = None if self.is_noisy else examples
+        if reported is None and not self._has_named_weights:
+            used = (
+                "all sites count by the batches that they train on"
+                if "secureAggregation" in outer
+                else "it counts as the median site, or by its batches if no site reports a size"
+            )
+            why = "the size is outside the privacy budget" if self.is_noisy else "the size is unknown"
+            can_name = self._options.describes and not self.is_noisy
+            fix = ": pass examples=len(dataset) to join()" if can_name else ""
+            self._say(f"the run weights sites by their examples; here {why}, so {used}{fix}")
+        self._has_named_weights = True
+        return reported
 
     def release(self, round: int, history: Sequence[NoisySteps] | None) -> None:
         """Record an upload in the ledger. `history` is every DP-SGD step of this process, if it has any."""
@@ -92,11 +122,14 @@ class Disclosure:
         if ledger is None or not self.is_noisy:
             return []
         delta = _DELTA if rule is None else rule.delta
-        total = f"ε {ledger.epsilon_per_example(delta):.2f} per example at δ {delta:g}"
-        lines = [f"privacy ledger: {total}, over all runs with noise on this data"]
+        lines = []
         if rule is not None:
-            spent = epsilon_of_rounds(rule.noise, delta, ledger.rounds)
-            lines.insert(0, f"site-level ε {spent:.2f} of {rule.epsilon:g}, after {ledger.rounds} uploads")
+            spent = epsilon_text(ledger.site_epsilon(delta))
+            lines.append(f"site-level ε {spent} of {rule.epsilon:g}, after {len(ledger.rounds)} uploads")
+        if self._options.data is not None:
+            total = f"at most ε {epsilon_text(ledger.epsilon_per_example(delta))} per example at δ {delta:g}"
+            data = "unnamed data" if self._options.data == UNNAMED else "this data"
+            lines.append(f"privacy ledger: {total}, over all runs with noise on {data}")
         return lines
 
     def _notice(self, is_masked: bool) -> str:

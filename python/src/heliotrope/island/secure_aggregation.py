@@ -83,11 +83,10 @@ class _KnownSum:
 class SecureAggregation:
     """Methods raise HELIO-4011, which ends the island's part, for a request that could reveal an update."""
 
-    def __init__(self, name: str, identity: Identity, key_folder: Path, examples: int | None) -> None:
+    def __init__(self, name: str, identity: Identity, key_folder: Path) -> None:
         self._name = name
         self._identity = identity
         self._key_folder = key_folder
-        self._examples = examples
         self._keys = MaskingKeys(os.urandom(32))
         # Retained until the coordinator uses the new keys.
         self._previous_keys: MaskingKeys | None = None
@@ -117,10 +116,13 @@ class SecureAggregation:
         self._sums.clear()
         return self.masking_key(run)
 
-    def hiding(self, asked: Contribute, pull: Message, model: str, inner_steps: int) -> Hiding:
+    def hiding(
+        self, asked: Contribute, pull: Message, model: str, inner_steps: int, examples: int | None
+    ) -> Hiding:
         """Check the sum that `pull` announces, and derive this island's masks.
 
         :param model: the result of :func:`mask_context`
+        :param examples: the number that this island reported to the host
         """
         assert self._welcome is not None
         assert self._opened is not None
@@ -133,7 +135,7 @@ class SecureAggregation:
             raise _untrusted("requested a masked update for a sum that does not include this island")
         if asked.round <= self._opened.last_round(asked.fragment, key):
             raise _untrusted("requested an update that it has already aggregated")
-        weight = self._weight(outer, sum_, asked, inner_steps)
+        weight = self._weight(outer, sum_, asked, inner_steps, examples)
         context = context_of(run, asked.fragment, pull["version"], sum_, rule.get("committee"))
         try:
             masking = masking_of(own, me, context, asked.round, model, os.urandom)
@@ -171,7 +173,7 @@ class SecureAggregation:
             return [{"kind": "witnessed", **about, "signature": self._identity.sign(text)}]
         _require_signatures(run, known.context, request, text)
         # If only one site trained, the sum would be its update.
-        steps = [each["work"]["steps"] for each in contributors]
+        steps = [each["work"]["steps"] if each["work"]["tokens"] > 0 else 0 for each in contributors]
         if (
             sum(own > 0 and _MAX_RATIO * own >= min(inner_steps, max(steps)) for own in steps)
             < rule["minSites"]
@@ -220,7 +222,9 @@ class SecureAggregation:
         known.contributors = text
         return known
 
-    def _weight(self, outer: Message, sum_: Sum, asked: Contribute, inner_steps: int) -> float:
+    def _weight(
+        self, outer: Message, sum_: Sum, asked: Contribute, inner_steps: int, examples: int | None
+    ) -> float:
         """This island's weight in the mean, from 0 to 1 (`weightInMerge` in `src/outer/merge.ts`)."""
         rule, site_weights = outer["secureAggregation"], outer.get("siteWeights", {})
         own = site_weights.get(self._name, 1)
@@ -232,10 +236,10 @@ class SecureAggregation:
         if asked.steps == 0:
             return 0.0
         tokens, share = max(1, asked.tokens), 1.0
-        if "wholeExamples" in sum_ and self._examples is not None:
+        if "wholeExamples" in sum_ and examples is not None:
             weight: float = asked.steps
             ratio = rule.get("maxWeightRatio", _MAX_RATIO)
-            share = min(1.0, max(1 / ratio, self._examples / sum_["wholeExamples"]))
+            share = min(1.0, max(1 / ratio, examples / sum_["wholeExamples"]))
         elif is_sampled_by_weight:
             weight = 1.0
         else:
@@ -308,6 +312,8 @@ def _require_as_secure(before: Message, now: Message) -> None:
         change = f"aggregated over at least {rule['minSites']} islands, not {was['minSites']} as"
     elif was is not None and was.get("committee") == "all" and rule.get("committee") != "all":
         change = "that a subset of the islands can unmask, instead of only all islands together as"
+    elif was is not None and rule.get("maxWeightRatio", _MAX_RATIO) > was.get("maxWeightRatio", _MAX_RATIO):
+        change = "with a higher outer.secureAggregation.maxWeightRatio than"
     elif "differentialPrivacy" in before and before["differentialPrivacy"] != now.get("differentialPrivacy"):
         change = "with different privacy noise than"
     else:

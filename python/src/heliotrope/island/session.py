@@ -86,12 +86,12 @@ class Session:
         self._receipts = ReceiptFile()
         self._background = Background(self._wake)
         self._uploader = Uploader(trainer, identity, self._background, self._upload, self._release, say)
-        self._secure = SecureAggregation(
-            options.name, identity, key_file(options.state).parent, options.examples
-        )
+        self._secure = SecureAggregation(options.name, identity, key_file(options.state).parent)
         self._disclosure = Disclosure(options, identity.public_key, say)
         self._is_secure = False
         self._job: Message = {}
+        # The number of training examples that the host was told.
+        self._examples: int | None = None
         # Content hashes of the transfers that the masks depend on.
         self._hashes = {"preparation": "", "base": ""}
         self._layout: tuple[Fragment, ...] = ()
@@ -157,7 +157,8 @@ class Session:
         work = self._progress.trained()
         if work is not None:
             self._rules.trained(work.tokens, work.compute_s)
-            tokens = self._progress.counted(work, self._say)
+            # In a secure sum, steps without tokens count as empty, and the sum would never be opened.
+            tokens = max(self._progress.counted(work, self._say), work.steps if self._is_secure else 0)
             await self._dispatch(sm.Stepped(work.steps, tokens, work.compute_s / work.steps))
         self._report_if_due()
         if asks.saves:
@@ -336,7 +337,8 @@ class Session:
                 if message["kind"] == "due":
                     self._report()
                     self._rules.news(self._send_if_joined)
-                self._send({**message, **self._data_size()} if message["kind"] == "ready" else message)
+                is_sized = message["kind"] == "ready" and self._examples is not None
+                self._send({**message, "examples": self._examples} if is_sized else message)
                 if message["kind"] == "ready":
                     self._rules.connected(self._send_if_joined)
             case sm.Prepare(welcome):
@@ -373,11 +375,6 @@ class Session:
         if self._disclosure.is_capped:
             hello["evaluates"] = False
         self._send(hello)
-
-    def _data_size(self) -> Message:
-        """The number of examples for `ready`, if the run weights sites by it."""
-        is_wanted = self._job["outer"].get("weightByExamples") and not self._disclosure.is_noisy
-        return {"examples": self._options.examples} if is_wanted and self._options.examples else {}
 
     async def _resume(self, resume: sm.Resume) -> None:
         holds = []
@@ -417,6 +414,8 @@ class Session:
             state=self._folder_of(welcome["run"]),
         )
         await self._await_trainer(self._trainer.call("prepare", assignment))
+        examples = await self._trainer.call("count_examples")
+        self._examples = self._disclosure.reported_examples(welcome["job"]["outer"], examples)
         self._uploader.own = [self._trainer.array(fragment.elements) for fragment in self._layout]
         outer = self._state.outer
         assert outer is not None
@@ -483,7 +482,9 @@ class Session:
             model = mask_context(
                 self._job, run_step, self._hashes["preparation"], self._hashes["base"], parameters
             )
-            hiding = self._secure.hiding(asked, asked.pull, model, self._inner_steps(fragment))
+            hiding = self._secure.hiding(
+                asked, asked.pull, model, self._inner_steps(fragment), self._examples
+            )
         history = None
         if self._options.adds_noise:
             history = await self._trainer.call("noisy_steps") if self._board.steps > 0 else []

@@ -250,6 +250,12 @@ def _pulled(turn: Transition, pull: Message) -> None:
 def outer_of(job: Message) -> Outer:
     """Read the job's outer settings. Raises HELIO-4006 if one is unsupported."""
     outer = job["outer"]
+    if outer.get("secureAggregation", {}).get("whole"):
+        raise HelioError(
+            "HELIO-4006",
+            "The run is a federated query, which Python islands do not answer.",
+            "Join with a full island instead: heliotrope join LINK --data FILE.",
+        )
     if outer.get("shareMomentumEvery") is not None:
         raise HelioError(
             "HELIO-4006",

@@ -34,14 +34,17 @@ def epsilon_of(done: Iterable[NoisySteps], delta: float) -> float:
     for each in done:
         if each.steps > 0 and each.rate > 0:
             steps[each.noise, each.rate] += each.steps
-    if any(noise <= 0 for noise, _ in steps):
-        return math.inf
     unsampled = _epsilon_of_zcdp(sum(count / (2 * noise**2) for (noise, _), count in steps.items()), delta)
     sampled = (
         _converted(sum(count * _rdp(*kind, order) for kind, count in steps.items()), order, delta)
         for order in _ORDERS
     )
     return max(0.0, min(unsampled, *sampled))
+
+
+def epsilon_text(epsilon: float) -> str:
+    """ε with two decimals, rounded up so that it is never understated."""
+    return f"{math.ceil(100 * epsilon - 1e-9) / 100:.2f}"
 
 
 def _converted(rdp: float, order: float, delta: float) -> float:

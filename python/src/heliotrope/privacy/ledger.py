@@ -1,140 +1,187 @@
-"""A site's privacy ledger: records each release before it happens, and refuses those beyond a budget."""
+"""A site's privacy ledger: records each release before it happens, and refuses those beyond a budget.
+
+Mirrors `src/island/node/ledger/privacy-ledger.ts`. The format is in docs/reference/privacy-ledger.md.
+"""
 
 from __future__ import annotations
 
-import os
 import time
 import uuid
-from collections.abc import Sequence
-from contextlib import ExitStack
-from hashlib import sha256
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import cast
 
 from heliotrope.errors import HelioError
-from heliotrope.privacy.accountant import NoisySteps, epsilon_of, epsilon_of_rounds
+from heliotrope.privacy.accountant import NoisySteps, epsilon_of, epsilon_of_rounds, epsilon_text
+from heliotrope.privacy.data_sets import UNNAMED, DataSet, is_same_data
 from heliotrope.privacy.fixed_point import SiteNoise
-from heliotrope.privacy.ledger_file import Entry, locked_ledger
+from heliotrope.privacy.ledger_file import Entry, LedgerFile
+
+# Absorbs rounding differences between two computations of the same ε.
+_ROUNDING = 1 + 1e-9
+_SEE_CAP = "The site sees its total and changes its cap with: heliotrope site budget"
 
 
 class PrivacyLedger:
-    """The ledger of one data set in one run.
+    """The ledger of one data set in one run. Methods raise HELIO-4012 for what a budget forbids.
 
-    :param folders: each gets every new entry, and their union is read
-    :param paths: the data's files or folders; without any, the island's key identifies the data
+    The host receives those errors, so they omit the site's total, which would reveal its other runs.
+
+    :param folders: each gets every new entry, and their union is read; with none, entries stay in memory
+    :param earlier_epsilon: spent on queries before version 0.4.0
+    :raises HelioError: HELIO-3001 if the ledger is damaged, HELIO-3002 to 3004 on a file system error
     """
 
-    def __init__(self, folders: Sequence[Path], run: str, key: str, paths: Sequence[Path]) -> None:
-        self._folders = list(dict.fromkeys(folder.resolve() for folder in folders))
-        self._paths = sorted(os.path.realpath(path) for path in paths)
-        digest = sha256(os.fsencode("\n".join(self._paths))).hexdigest()
-        self._own = {"run": run, "key": key, "data": f"paths:{digest}" if paths else f"key:{key}"}
-        self._entries: list[Entry] = []
-
-    def read(self) -> None:
-        self._commit([], None)
+    def __init__(
+        self, folders: Sequence[Path], run: str, key: str, data: DataSet, earlier_epsilon: float = 0.0
+    ) -> None:
+        # All processes lock in the same order, and each folder once.
+        self._files = [LedgerFile(Path(each)) for each in sorted({str(each.resolve()) for each in folders})]
+        self._data = data
+        self._own = {"run": run, "key": key, "data": data["id"]}
+        self._earlier_epsilon = earlier_epsilon
+        self._entries: dict[str, Entry] = {}
+        # The ids of the data sets that count as this one.
+        self._same = {data["id"]}
+        with self._locked():
+            if data == UNNAMED and any(cap["data"] is not None for cap in self._all_caps()):
+                raise HelioError(
+                    "HELIO-1006",
+                    "This site has a privacy cap on a data set, but the loop does not name its data.",
+                    "Pass data= to join(), with the file or folder that the loop trains on.",
+                )
 
     @property
     def caps(self) -> list[Entry]:
         """The owner's caps on this data, as of the last read or release."""
-        same = self._same_data()
-        last = {entry["data"]: entry for entry in self._entries if entry["kind"] == "cap"}
-        return [cap for data, cap in last.items() if cap["epsilon"] is not None and data in {None, *same}]
+        return [cap for cap in self._all_caps() if cap["data"] is None or cap["data"] in self._same]
 
     @property
-    def rounds(self) -> int:
+    def rounds(self) -> list[Entry]:
         """The uploads with site-level noise in this run, under this key or from this data."""
-        same, own = self._same_data(), self._own
-        return sum(
-            entry["kind"] == "round"
+        own = self._own
+        return [
+            entry
+            for entry in self._entries.values()
+            if entry["kind"] == "round"
             and entry["run"] == own["run"]
-            and (entry["key"] == own["key"] or entry["data"] in same)
-            for entry in self._entries
-        )
+            and (entry["key"] == own["key"] or entry["data"] in self._same)
+        ]
 
-    def epsilon_per_example(self, delta: float) -> float:
-        """ε of one example over all runs on this data, not counting releases without noise."""
-        same, done = self._same_data(), []
-        for entry in self._entries:
-            if entry["kind"] in ("steps", "answer") and entry["data"] in same:
-                done.append(NoisySteps(entry["noise"], entry.get("rate", 1.0), entry["steps"]))
-            elif entry["kind"] == "round" and entry["data"] in same and not entry.get("hasStepNoise"):
-                # One example can move a clipped update by twice the clipping norm.
-                done.append(NoisySteps(entry["noise"] / 2, 1.0, 1))
-        return epsilon_of(done, delta)
+    def site_epsilon(self, delta: float, further: Sequence[Entry] = ()) -> float:
+        """ε of the whole data set in this run."""
+        precision = sum(entry["noise"] ** -2 for entry in (*self.rounds, *further))
+        return epsilon_of_rounds(precision**-0.5, delta, 1) if precision else 0.0
+
+    def epsilon_per_example(self, delta: float, further: Sequence[Entry] = ()) -> float:
+        """An upper bound on ε of one example over all runs with noise on this data."""
+        own = (entry for entry in self._entries.values() if entry.get("data") in self._same)
+        return epsilon_of(_mechanisms([*own, *further]), delta) + self._earlier_epsilon
+
+    def admit(self, site_noise: SiteNoise | None, rounds: int, has_step_noise: bool) -> None:
+        """Refuse a run of `rounds` merges that a cap rules out. DP-SGD is checked at each release instead."""
+        with self._locked():
+            if has_step_noise:
+                return
+            if site_noise is None:
+                return self._require_caps([{"kind": "plain"}])
+            if self.caps:
+                remaining = max(0, _fitting_rounds(site_noise, rounds) - len(self.rounds))
+                self._require_caps([{"kind": "round", "noise": site_noise.noise}] * remaining)
 
     def release(self, round: int, site_noise: SiteNoise | None, steps: Sequence[NoisySteps] | None) -> None:
-        """Record an upload. Nothing is recorded, and nothing may be sent, if this raises.
+        """Record an upload. If this raises, nothing may be sent.
 
         :param steps: the DP-SGD steps since the last release; None if the loop adds no noise
-        :raises HelioError: HELIO-4011 if the upload would exceed the run's budget or the owner's cap
         """
-        new: list[Entry] = [{"kind": "steps", **each._asdict()} for each in steps or ()]
-        if site_noise is not None:
-            with_steps = {} if steps is None else {"hasStepNoise": True}
-            new.append({"kind": "round", "round": round, "noise": site_noise.noise, **with_steps})
-        elif steps is None:
-            new.append({"kind": "plain"})
-        self._commit([{**entry, **self._own} for entry in new], site_noise)
+        new: list[Entry] = [{"kind": "steps", **each._asdict(), **self._own} for each in steps or ()]
+        with self._locked():
+            if site_noise is not None:
+                entry = {"kind": "round", "round": round, "noise": site_noise.noise, **self._own}
+                # The committee opens each round of a key at most once, so uploading it again costs nothing.
+                if not self._has(entry):
+                    self._require_run_budget(site_noise, entry)
+                    new.append({**entry, "hasStepNoise": steps is not None})
+            elif steps is None:
+                self._require_caps([plain := {"kind": "plain", **self._own}])
+                new += [] if self._has(plain) else [plain]
+            if new:
+                self._require_caps(new)
+                self._append(new)
 
-    def require_no_cap(self) -> None:
-        """Raise HELIO-4011 if a cap forbids releases without noise."""
-        if caps := self.caps:
-            raise HelioError(
-                "HELIO-4011",
-                f"This site caps ε at {caps[0]['epsilon']:g}, but the run has no differential privacy.",
-                "Ask the host for outer.differentialPrivacy, or train with Opacus and pass privacy_engine=.",
-            )
-
-    def _commit(self, wanted: Sequence[Entry], site_noise: SiteNoise | None) -> None:
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        """Read the latest entries, and exclude other processes until the block ends."""
         with ExitStack() as locks:
-            files = [locks.enter_context(locked_ledger(folder)) for folder in self._folders]
-            known = list({entry["id"]: entry for file in files for entry in file.entries}.values())
-            at_s = int(time.time())
-            new = [{"id": uuid.uuid4().hex, "atS": at_s, **e} for e in wanted if not _is_in(known, e)]
-            self._entries = [*known, *new]
-            try:
-                if wanted:
-                    self._require_budget(any(entry["kind"] == "plain" for entry in wanted), site_noise)
-            except HelioError:
-                self._entries = known
-                raise
-            data = {"id": self._own["data"], "atS": at_s, "kind": "data", "paths": self._paths}
-            for file in files if new else ():
-                is_declared = any(entry["id"] == data["id"] for entry in file.entries)
-                file.append(new if is_declared else [{**data, "rows": "", "columns": ""}, *new])
+            for file in self._files:
+                for entry in locks.enter_context(file.locked()):
+                    self._entries.setdefault(entry["id"], entry)
+                    if entry["kind"] == "data" and is_same_data(self._data, cast(DataSet, entry)):
+                        self._same.add(entry["id"])
+            yield
 
-    def _require_budget(self, is_plain: bool, rule: SiteNoise | None) -> None:
-        if is_plain:
-            self.require_no_cap()
-        if rule is not None and epsilon_of_rounds(rule.noise, rule.delta, self.rounds) > rule.epsilon:
-            raise HelioError(
-                "HELIO-4011",
-                f"The coordinator requested update {self.rounds}, which would exceed the privacy budget of "
-                f"ε {rule.epsilon:g}.",
-                "This island left the run without revealing anything. Ask the host for an explanation.",
+    def _append(self, entries: Sequence[Entry]) -> None:
+        at_s = time.time()
+        stamped = [{**entry, "id": str(uuid.uuid4()), "atS": at_s} for entry in entries]
+        for file in self._files:
+            declared = (
+                [] if self._data["id"] in file.data_ids else [{"kind": "data", **self._data, "atS": at_s}]
             )
+            file.append([*declared, *stamped])
+        self._entries |= {entry["id"]: entry for entry in stamped}
+
+    def _has(self, fields: Entry) -> bool:
+        return any(fields.items() <= entry.items() for entry in self._entries.values())
+
+    def _all_caps(self) -> list[Entry]:
+        caps = sorted((e for e in self._entries.values() if e["kind"] == "cap"), key=lambda cap: cap["atS"])
+        return [cap for cap in {cap["data"]: cap for cap in caps}.values() if cap["epsilon"] is not None]
+
+    def _require_run_budget(self, rule: SiteNoise, entry: Entry) -> None:
+        if self.site_epsilon(rule.delta, [entry]) > rule.epsilon * _ROUNDING:
+            raise HelioError(
+                "HELIO-4012",
+                f"Update {len(self.rounds) + 1} would exceed the run's privacy budget of ε {rule.epsilon:g}, "
+                "which counts every process that joined it with this site's data.",
+                "Join a run once with each data set, and name it with data=. To see what was spent: "
+                "heliotrope site budget",
+            )
+
+    def _require_caps(self, further: Sequence[Entry]) -> None:
         for cap in self.caps:
-            if (epsilon := self.epsilon_per_example(cap["delta"])) > cap["epsilon"]:
+            if any(entry["kind"] == "plain" for entry in further):
                 raise HelioError(
-                    "HELIO-4011",
-                    f"The next update would take this data to ε {epsilon:.2f}, above the site's cap of "
-                    f"{cap['epsilon']:g}.",
-                    "The update was not sent. See or change the cap with `heliotrope site budget`.",
+                    "HELIO-4012",
+                    "The run adds no noise, but this site has a privacy cap and trains only with "
+                    "differential privacy.",
+                    "Train with Opacus and pass privacy_engine=, or ask the host for "
+                    f"outer.differentialPrivacy. {_SEE_CAP}",
+                )
+            if self.epsilon_per_example(cap["delta"], further) > cap["epsilon"] * _ROUNDING:
+                cost = epsilon_text(epsilon_of(_mechanisms(further), cap["delta"]))
+                raise HelioError(
+                    "HELIO-4012",
+                    f"Further updates cost ε {cost} per row at δ {cap['delta']:g}, which would take "
+                    f"this site's total above its cap of ε {cap['epsilon']:g}.",
+                    f"They were not sent. Use more noise, or fewer steps. {_SEE_CAP}",
                 )
 
-    def _same_data(self) -> set[str]:
-        """The ids of the data sets that share a path with this one, or contain or lie inside one."""
-        own = [Path(path) for path in self._paths]
-        return {self._own["data"]} | {
-            entry["id"]
-            for entry in self._entries
-            if entry["kind"] == "data"
-            and any(
-                a.is_relative_to(b) or b.is_relative_to(a) for a in map(Path, entry["paths"]) for b in own
-            )
-        }
+
+def _mechanisms(entries: Sequence[Entry]) -> Iterator[NoisySteps]:
+    for entry in entries:
+        if entry["kind"] in ("steps", "answer"):
+            yield NoisySteps(entry["noise"], entry.get("rate", 1.0), entry["steps"])
+        elif entry["kind"] == "round" and not entry.get("hasStepNoise"):
+            # One example can move a clipped update by twice the clipping norm.
+            yield NoisySteps(entry["noise"] / 2, 1.0, 1)
 
 
-def _is_in(known: Sequence[Entry], entry: Entry) -> bool:
-    """A round counts once however often it is masked, because at most one of its sums is opened."""
-    return entry["kind"] != "steps" and any(entry.items() <= each.items() for each in known)
+def _fitting_rounds(rule: SiteNoise, rounds: int) -> int:
+    """The most of a run's rounds that its budget allows one site."""
+
+    def spent(count: int) -> float:
+        return epsilon_of_rounds(rule.noise, rule.delta, count)
+
+    return bisect_right(range(1, rounds + 1), rule.epsilon, key=spent)

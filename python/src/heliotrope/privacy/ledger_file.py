@@ -23,17 +23,22 @@ Entry = Mapping[str, Any]
 
 _LOCK_TIMEOUT_S = 30
 _Amount = Annotated[float, Limits(0)]
+_Hashes = Annotated[str, Limits(pattern="[0-9a-f]*")]
+_Noise = Annotated[float, Limits(5e-324)]
 
 
 class _Data(TypedDict):
     kind: Literal["data"]
     id: str
     paths: list[str]
+    rows: _Hashes
+    columns: _Hashes
 
 
 class _Cap(TypedDict):
     kind: Literal["cap"]
     id: str
+    atS: _Amount
     data: str | None
     epsilon: _Amount | None
     delta: Annotated[float, Limits(5e-324, 1)]
@@ -49,20 +54,20 @@ class _Release(TypedDict):
 class _Round(_Release):
     kind: Literal["round"]
     round: Counter
-    noise: _Amount
+    noise: _Noise
     hasStepNoise: NotRequired[bool]
 
 
 class _Steps(_Release):
     kind: Literal["steps"]
-    noise: _Amount
-    rate: _Amount
+    noise: _Noise
+    rate: Annotated[float, Limits(0, 1)]
     steps: Counter
 
 
 class _Answer(_Release):
     kind: Literal["answer"]
-    noise: _Amount
+    noise: _Noise
     steps: Counter
 
 
@@ -71,57 +76,89 @@ class _Plain(_Release):
 
 
 class LedgerFile:
-    """One folder's ledger, valid while :func:`locked_ledger` holds its lock."""
+    """One folder's ledger."""
 
     def __init__(self, folder: Path) -> None:
+        self._folder = folder
         self._file, self._head = folder / "ledger.jsonl", folder / "ledger.head"
+        # The complete lines read or written so far.
+        self._content = b""
+        self.data_ids: set[str] = set()
+
+    @contextmanager
+    def locked(self) -> Iterator[Sequence[Entry]]:
+        """Exclude other processes until the block ends, and yield the entries that they have added.
+
+        :raises HelioError: HELIO-3001 if the ledger is damaged, HELIO-3002 to 3004 on a file system error
+        """
+        try:
+            self._folder.mkdir(parents=True, exist_ok=True)
+            # Node.js has no other file lock that is released when a process is killed.
+            lock = sqlite3.connect(self._folder / "ledger.lock", _LOCK_TIMEOUT_S, isolation_level=None)
+            with closing(lock):
+                lock.execute("BEGIN EXCLUSIVE")
+                yield self._read_new()
+        except OSError as error:
+            raise explain_os_error(error, f"write the privacy ledger in {self._folder}") from None
+        except sqlite3.Error as error:
+            raise HelioError(
+                "HELIO-3004",
+                f"Could not lock the privacy ledger in {self._folder}: {error}.",
+                "Make the folder writable, or set HELIOTROPE_HOME, and run the same command again.",
+            ) from None
+
+    def append(self, entries: Sequence[Entry]) -> None:
+        """Returns once the entries are on the disk. Call it within :meth:`locked`."""
+        if not self._content:
+            self._write_head()
+        lines = "".join(f"{json.dumps(entry, separators=(',', ':'))}\n" for entry in entries).encode()
+        write_from(self._file, len(self._content), lines)
+        self._advance(self._content + lines, entries)
+        self._write_head()
+
+    def _read_new(self) -> Sequence[Entry]:
         content = self._file.read_bytes() if self._file.exists() else b""
         # A last line without its end is a torn write, after which nothing was released.
-        self._content = content[: content.rfind(b"\n") + 1]
+        content = content[: content.rfind(b"\n") + 1]
         try:
-            if self._file.exists() or self._head.exists():
+            if self._content or self._file.exists() or self._head.exists():
                 head = json.loads(self._head.read_bytes())
-                if sha256(self._content[: head["bytes"]]).hexdigest() != head["sha256"]:
-                    raise ValueError("the hash differs")
+                is_confirmed = sha256(content[: head["bytes"]]).hexdigest() == head["sha256"]
+                if not is_confirmed or not content.startswith(self._content):
+                    raise ValueError("the content was changed")
             check = checker(_Data | _Cap | _Round | _Steps | _Answer | _Plain)
-            self.entries = [cast(Entry, check(json.loads(line))) for line in self._content.splitlines()]
+            lines = content[len(self._content) :].splitlines()
+            entries = [cast(Entry, check(json.loads(line))) for line in lines]
         except (FileNotFoundError, ValueError, TypeError, KeyError, Malformed):
             raise HelioError(
                 "HELIO-3001",
                 f"The privacy ledger {self._file} is damaged, or was written by a later version.",
-                f"Upgrade Heliotrope, or restore {folder} from a backup. It is never reset.",
+                f"Upgrade Heliotrope, or restore {self._folder} from a backup. It is never reset.",
             ) from None
+        self._advance(content, entries)
+        return entries
 
-    def append(self, entries: Sequence[Entry]) -> None:
-        if not self._head.exists():
-            self._write_head()
-        lines = "".join(f"{json.dumps(entry, separators=(',', ':'))}\n" for entry in entries).encode()
-        write_from(self._file, len(self._content), lines)
-        self._content += lines
-        self._write_head()
+    def _advance(self, content: bytes, entries: Sequence[Entry]) -> None:
+        self._content = content
+        self.data_ids |= {entry["id"] for entry in entries if entry["kind"] == "data"}
 
     def _write_head(self) -> None:
         head = {"bytes": len(self._content), "sha256": sha256(self._content).hexdigest()}
         replace_durably(self._head, json.dumps(head).encode())
 
 
-@contextmanager
-def locked_ledger(folder: Path) -> Iterator[LedgerFile]:
-    """Read a ledger, and exclude other processes until the block ends.
+def earlier_epsilon_in(state: Path) -> float:
+    """ε of the queries that versions before 0.4.0 logged. They did not record the data, so it counts for all.
 
-    :raises HelioError: HELIO-3001 if it is damaged, HELIO-3002 to 3004 on a file system error
+    :raises HelioError: HELIO-3001 if the log is damaged
     """
+    file = state / "answered.jsonl"
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        # Node.js has no other file lock that is released when a process is killed.
-        with closing(sqlite3.connect(folder / "ledger.lock", _LOCK_TIMEOUT_S, isolation_level=None)) as lock:
-            lock.execute("BEGIN EXCLUSIVE")
-            yield LedgerFile(folder)
-    except OSError as error:
-        raise explain_os_error(error, f"write the privacy ledger in {folder}") from None
-    except sqlite3.Error as error:
+        lines = file.read_bytes().splitlines() if file.exists() else []
+        return float(sum(json.loads(line)["epsilon"] or 0 for line in lines if line))
+    except (OSError, ValueError, TypeError, KeyError):
         raise HelioError(
-            "HELIO-3004",
-            f"Could not lock the privacy ledger in {folder}: {error}.",
-            "Make the folder writable, or set HELIOTROPE_HOME, and run the same command again.",
+            "HELIO-3001",
+            f"{file}, the log of questions that this site has answered, cannot be read.",
+            "Restore it from a backup, or repair its last line.",
         ) from None

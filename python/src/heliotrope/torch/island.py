@@ -18,6 +18,7 @@ from heliotrope.errors import HelioError
 from heliotrope.island.calls import Options, Work
 from heliotrope.island.naming import IslandName, state_folder
 from heliotrope.island.process import ExchangeProcess
+from heliotrope.privacy.data_sets import UNNAMED, identify_data
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.opacus import PrivateLoop
@@ -86,8 +87,9 @@ def join(
         entry is a parameter name, a module name, or a pattern with `*`.
     :param merged_buffers: other buffers that training changes, to average across islands
     :param local_buffers: buffers that may differ between islands; the saved model has their initial values
-    :param examples: the number of local training examples, by which FedAvg weights this site
-    :param data: the data's file or folder, which identifies it in the privacy ledger; defaults to the key
+    :param examples: the number of local training examples, for `outer.weightByExamples`
+    :param data: the training data's file or folder, which identifies it in the privacy ledger. All loops
+        without it share one total.
     :param privacy_engine: the loop's Opacus `PrivacyEngine`, whose steps the ledger records
     :param require_secure_aggregation: refuse a run that does not mask updates
     :param quiet: print only errors
@@ -129,12 +131,11 @@ def join(
         site=None if site is None else Path(site),
         quiet=quiet,
         describes=True,
-        data=() if data is None else (Path(data).absolute(),),
-        examples=examples,
+        data=identify_data(Path(data)) if data is not None and ranks.is_first else UNNAMED,
         adds_noise=private is not None,
         requires_masking=require_secure_aggregation,
     )
-    loop = UserLoop(model, named, optimizers, ranks, evaluate, model_state, private)
+    loop = UserLoop(model, named, optimizers, ranks, evaluate, model_state, private, examples)
     counter = TokenCounter(model, tokens) if private is None else FixedCounter(private.examples_per_step())
     return Island(Parts(options, island, loop, ranks, counter, optimizers))
 

@@ -92,6 +92,9 @@ class Loop(ABC):
         self._tell("go_to", place)
         return self._go_to(place)
 
+    def count_examples(self) -> int | None:
+        return None
+
     def noisy_steps(self) -> list[NoisySteps]:
         """Called only for loops that use DP-SGD (`Options.adds_noise`)."""
         raise NotImplementedError

@@ -42,9 +42,11 @@ class UserLoop(Loop):
         measure: Measure | None,
         state: ModelState | None = None,
         private: PrivateLoop | None = None,
+        examples: int | None = None,
     ) -> None:
         super().__init__(ranks)
         self._private = private
+        self._examples = examples
         self._given = model, named
         self._state = state or ModelState(model, named)
         self._description: tuple[str, list[Saved]] | None = None
@@ -65,6 +67,9 @@ class UserLoop(Loop):
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
         """Nothing to do: the user's loop loads its own data."""
+
+    def count_examples(self) -> int | None:
+        return self._examples
 
     def noisy_steps(self) -> list[NoisySteps]:
         assert self._private is not None

@@ -63,14 +63,22 @@ class InMemory:
 
 
 class Batches:
-    """Random access to batches by index."""
+    """Random access to batches by index.
+
+    :param examples: the rows, records or packed sequences in one epoch; None for a stream
+    """
 
     # Number of batches to prefetch.
     _AHEAD = 32
 
     def __init__(
-        self, store: Store, spans: Callable[[int], Sequence[Span]], pack: Callable[[Sequence[Numbers]], Batch]
+        self,
+        store: Store,
+        spans: Callable[[int], Sequence[Span]],
+        pack: Callable[[Sequence[Numbers]], Batch],
+        examples: int | None = None,
     ) -> None:
+        self.examples = examples
         self._store = store
         self._spans = spans
         self._pack = pack

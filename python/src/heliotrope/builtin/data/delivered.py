@@ -61,12 +61,16 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
     spans: Callable[[int], list[Span]]
     if index["kind"] == "examples":
         size = _example_size(index)
-        spans = example_spans(numbers.length // size, size, rows, seed)
+        examples = numbers.length // size
+        spans = example_spans(examples, size, rows, seed)
     elif index["documents"] is None:
+        examples = numbers.length // context
         spans = window_spans(numbers.length, context, rows, seed)
     else:
-        spans = document_spans(_starts(index, pieces), numbers.length, context, job["batch"], seed, pairs)
-    return Batches(numbers, spans, _packer(index, rows, context, pairs))
+        starts = _starts(index, pieces)
+        examples = len(starts) // (2 if pairs else 1)
+        spans = document_spans(starts, numbers.length, context, job["batch"], seed, pairs)
+    return Batches(numbers, spans, _packer(index, rows, context, pairs), examples)
 
 
 def held_out_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any]) -> tuple[Batches, int]:

@@ -72,6 +72,10 @@ class IslandData:
         self._worker = Workers(1, "heliotrope-batches")
         self._next: tuple[int, Future[Batch]] | None = None
 
+    @property
+    def examples(self) -> int | None:
+        return self._training.examples
+
     def training(self, step: int) -> Batch:
         """The batch of a step. The next step's batch is prepared in the background."""
         number, made = self._next or (None, None)
@@ -137,4 +141,5 @@ def _own_batches(data: Path, job: Mapping[str, Any], preparation: Mapping[str, A
         if packed
         else document_spans(text.starts, length, context, rows, seed)
     )
-    return Batches(InMemory(text.tokens), spans, partial(pack_text, count=rows, context=context))
+    examples = length // context if packed else len(text.starts)
+    return Batches(InMemory(text.tokens), spans, partial(pack_text, count=rows, context=context), examples)

@@ -119,6 +119,12 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     ),
   ],
 
+  analytics: [
+    refuses('python-island', 'Python islands do not answer federated queries', USE_FULL_ISLAND, {
+      reportedIn: 'python/src/heliotrope/island/state_machine.py',
+    }),
+  ],
+
   external: [
     refuses(
       'butterfly',

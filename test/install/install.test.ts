@@ -74,9 +74,12 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
     const notOffered = /^(node_modules|\.runtime)\/|^(src|dist)\/package\.json$/;
     const files = filesIn(installed).filter((file) => !notOffered.test(file));
     const isFile = (file: string): boolean => statSync(path.join(installed, file)).isFile();
+    // `require.resolve` reads the same exports as `import.meta.resolve`, but parses them only once.
     const script = `
       import { readFileSync } from 'node:fs';
-      const resolves = (file) => { try { return import.meta.resolve('heliotrope/' + file).endsWith(file); } catch {} };
+      import { createRequire } from 'node:module';
+      const { resolve } = createRequire(import.meta.url);
+      const resolves = (file) => { try { return resolve('heliotrope/' + file).endsWith(file); } catch {} };
       console.log(JSON.stringify(JSON.parse(readFileSync('files.json', 'utf8')).filter(resolves)));`;
     writeFileSync(path.join(project, 'files.json'), JSON.stringify(files.filter(isFile)));
     const node = [process.execPath, '--input-type=module', '--eval', script];
@@ -98,7 +101,10 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
     // Importing an entry point would run it.
     const importable = compiled.filter((file) => !/-(thread|process)\.js$|cli\/main\.js$/.test(file));
     const script = `
-      for (const name of ${JSON.stringify(['sun', ...importable])}) await import('heliotrope/' + name);
+      import { createRequire } from 'node:module';
+      const { resolve } = createRequire(import.meta.url);
+      for (const name of ${JSON.stringify(importable)}) await import(resolve('heliotrope/' + name));
+      await import('heliotrope/sun');
       const { react } = await import('heliotrope/dist/coordinator/run.js');
       const { nodeRuntime } = await import('heliotrope/dist/ml/engine/node-runtime.js');
       console.log(react.name, nodeRuntime().provider);`;

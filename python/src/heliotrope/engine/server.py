@@ -5,6 +5,8 @@ from __future__ import annotations
 import gc
 import sys
 import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import NoReturn, Protocol
 
 from heliotrope.engine.channel import Channel, Header
@@ -40,6 +42,18 @@ def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
         channel.send({**reply, "isReply": True}, data)
 
 
+@contextmanager
+def _importing() -> Iterator[None]:
+    """Collect garbage less often. Importing PyTorch and transformers creates 500,000 lasting objects."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(200_000, *thresholds[1:])
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
+
+
+@_importing()
 def _check(request: Header) -> None:
     from heliotrope.builtin.devices import select_device
     from heliotrope.builtin.preflight import check_job
@@ -47,6 +61,7 @@ def _check(request: Header) -> None:
     check_job(request["job"], select_device(request["device"]))
 
 
+@_importing()
 def _create(request: Header, channel: Channel, *, is_distributed: bool) -> _Engine:
     # Imported here, so that a missing or broken PyTorch is reported like any other error.
     from heliotrope.engine.generation import GenerationEngine

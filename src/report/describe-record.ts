@@ -29,7 +29,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
       return `${record.island} is ${record.status}${record.reason === 'new' ? '' : `: ${record.reason}`}`;
     case 'examples':
       if (record.examples !== null) return `${record.island} has ${count(record.examples, 'training example')}`;
-      return `${record.island} did not report its number of examples, so ${record.isMasked ? 'sites count equally in every merge that it is part of' : 'it counts as a site of median size'}`;
+      return `${record.island} did not report its number of examples, so ${record.isMasked ? 'every merge that it is part of weights sites by the batches that they train on' : 'it counts as a site of median size, or by its batches if no site reports one'}`;
     case 'merge': {
       const spent = record.epsilon === undefined ? '' : `; ε is ${epsilonText(record.epsilon)} now`;
       const subject = abbreviatedList(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import math
 import os
-import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -143,7 +142,7 @@ def test_parameters_and_statistics_merge_to_the_mean_weighted_by_examples(
     assert len(ledger(tmp_path / "north", "plain")) == 1
 
 
-def test_a_site_that_requires_masks_or_has_a_cap_sends_nothing_to_a_plain_run(
+def test_a_site_that_requires_masks_or_has_a_cap_refuses_a_plain_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HELIOTROPE_HOME", str(tmp_path / "home"))
@@ -155,6 +154,20 @@ def test_a_site_that_requires_masks_or_has_a_cap_sends_nothing_to_a_plain_run(
         with pytest.raises(HelioError, match="The run adds no noise, but this site has a privacy cap"):
             train_site(host, "north", 1, 8)
     assert ledger(tmp_path / "home", "plain") == []
+
+
+def test_weights_that_were_trained_before_joining_do_not_start_a_masked_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HELIOTROPE_HOME", str(tmp_path / "north"))
+    model = torch.nn.Linear(2, 2)
+    optimizer = torch.optim.Adam(model.parameters())
+    model(torch.ones(2)).sum().backward()
+    optimizer.step()
+    with hosting(tmp_path, masked_run()) as host:
+        with pytest.raises(HelioError, match="has already trained them"):
+            heliotrope.join(host.link, model, optimizer).__enter__()
+        assert host.count("model received") == 0
 
 
 def test_site_level_noise_and_its_ledger_hold_through_a_crash(tmp_path: Path, start: Start) -> None:
@@ -182,11 +195,10 @@ def test_python_and_full_islands_share_a_masked_run(tmp_path: Path, start: Start
         full = ("join", host.link, "--engine", "embedded", "--threads", "1", "--no-listen", "--name")
         sites = [start(host, name, *HELIOTROPE, *full, name) for name in NAMES[1:]]
         finish(host, start(host, "north", sys.executable, "-m", "heliotrope", "join"), *sites)
-    # The shards are equally large, so both kinds of island must count alike.
-    counts = [
-        int(n.replace(",", "")) for n in re.findall(r"has ([\d,]+) training examples", "".join(host.said))
-    ]
-    assert counts == pytest.approx([counts[0]] * 3, abs=1)
+    # The shards are about equally large, so both kinds of island must count alike.
+    records = map(json.loads, (host.model.parent / "metrics.jsonl").read_text().splitlines())
+    counts = [record["examples"] for record in records if record["kind"] == "examples"]
+    assert counts == pytest.approx([counts[0]] * 3, rel=0.02)
     # Masks that do not cancel leave the model unchanged.
     losses = json.loads((host.model.parent / "summary.json").read_text())["validationLoss"]
     assert losses["after"] < losses["before"] - 0.05

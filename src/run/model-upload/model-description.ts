@@ -19,8 +19,11 @@ import { declaredUploadOf, receiveModel } from './receive-model.ts';
 /** `POST /v1/runs/RUN/model`: the first island describes its model, and uploads the tensors that the host lacks (docs/reference/protocol-extensions.md). */
 
 export type DescriptionAnswer =
-  /** The run accepts a description. `weights`: whether model.weights is set. `config`: their config.json. */
-  | { readonly state: 'open'; readonly weights: boolean; readonly config: string | undefined }
+  /**
+   * The run accepts a description. `weights`: whether model.weights is set. `config`: their config.json. `secure`:
+   * whether the run masks updates, which a site must know before it uploads weights without masks.
+   */
+  | { readonly state: 'open'; readonly weights: boolean; readonly config: string | undefined; readonly secure: boolean }
   /** The island must send its model description again, together with these missing tensors. */
   | { readonly state: 'incomplete'; readonly missing: readonly string[] }
   | { readonly state: 'taken' }
@@ -57,6 +60,7 @@ export async function takeDescription(request: IncomingMessage, run: Describable
       state: 'open',
       weights: job.model.weights !== undefined,
       config: run.config && Buffer.from(run.config).toString(),
+      secure: job.outer.secureAggregation !== undefined,
     };
   const part = partIn(folder);
   const opened: { close(): void }[] = [];

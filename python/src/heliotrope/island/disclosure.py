@@ -45,24 +45,41 @@ class Disclosure:
         """Whether the owner caps ε. Validation scores, which have no noise, are then withheld too."""
         return self._ledger is not None and bool(self._ledger.caps)
 
+    @property
+    def other_key_rounds(self) -> int:
+        """The rounds of site-level DP in this run that the site's data were in under other keys."""
+        return 0 if self._ledger is None else sum(each["key"] != self._key for each in self._ledger.rounds)
+
+    def is_protected(self, is_secure: bool) -> bool:
+        """Whether the run or the site protects updates. Call it before initial weights, which have no
+        protection, are uploaded. Raises HELIO-4011 if the run must mask and does not.
+        """
+        self._require_masks(is_secure)
+        # A run that waits for its model has not sent a challenge, so its ledger is not open yet.
+        ledger = self._ledger or self._own_ledger("")
+        return is_secure or self._options.adds_noise or (ledger is not None and bool(ledger.caps))
+
     def challenged(self, run: str, is_secure: bool) -> None:
         """Check the run before anything is sent to it. Raises HELIO-4011 if it must mask and does not."""
+        self._require_masks(is_secure)
+        self._ledger = self._ledger or self._own_ledger(run)
+        if self._ledger is None and is_secure:
+            # The data are the host's. Only this run's budget applies.
+            self._ledger = PrivacyLedger((), run, self._key, UNNAMED)
+
+    def _require_masks(self, is_secure: bool) -> None:
         if self._options.requires_masking and not is_secure:
             raise HelioError(
                 "HELIO-4011",
                 "This island requires secure aggregation, but the run does not use it.",
                 "Nothing was sent. Ask the host to set outer.secureAggregation.",
             )
-        if self._ledger is not None:
-            return
+
+    def _own_ledger(self, run: str) -> PrivacyLedger | None:
         data, state = self._options.data, self._options.state
-        if data is not None:
-            self._ledger = PrivacyLedger(
-                _ledger_folders(state), run, self._key, data, earlier_epsilon_in(state)
-            )
-        elif is_secure:
-            # The data are the host's. Only this run's budget applies.
-            self._ledger = PrivacyLedger((), run, self._key, UNNAMED)
+        if data is None:
+            return None
+        return PrivacyLedger(_ledger_folders(state), run, self._key, data, earlier_epsilon_in(state))
 
     def welcomed(self, welcome: Message) -> None:
         """Refuse a run that this site's privacy rules out, and name what is not protected."""

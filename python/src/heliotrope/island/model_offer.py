@@ -28,7 +28,10 @@ class ModelOffer:
         connection: CoordinatorConnection,
         trainer: TrainerPort,
         say: Callable[[str], None],
+        is_protected: Callable[[bool], bool] = lambda _: False,
     ) -> None:
+        """:param is_protected: see `Disclosure.is_protected`"""
+        self._is_protected = is_protected
         self._options = options
         self._invitation = invitation
         self._connection = connection
@@ -37,8 +40,6 @@ class ModelOffer:
         # Whether the run may still accept a model description.
         self.may_describe = options.describes and invitation is not None
         self._failed_offers = 0
-        # Whether this island's updates are masked or noisy, which the weights that it uploads here are not.
-        self.is_protected = False
 
     async def offer_description(self) -> bool:
         """Send the model description if this is the run's first island.
@@ -56,7 +57,8 @@ class ModelOffer:
         route = self._connection.route
         self._connection.sleep()
         if answer.state == "open":
-            answer = await self._describe(route, replace(answer.weights, is_protected=self.is_protected))
+            weights = replace(answer.weights, is_protected=self._is_protected(answer.is_secure))
+            answer = await self._describe(route, weights)
         if answer.state == "taken":
             self._say(MODEL_ACCEPTED)
         elif answer.state != "settled":
@@ -75,7 +77,7 @@ class ModelOffer:
                 return answer
             self._say(f"uploading {len(answer.missing):,} tensors of this model that the run does not have")
             await self._trainer.call("write_description", file, weights, answer.missing)
-            if self.is_protected:
+            if weights.is_protected:
                 self._say(
                     "initial weights are sent without masks or noise, so they must not depend on your data"
                 )
@@ -90,6 +92,8 @@ class ModelOffer:
 
     async def upload(self) -> None:
         """Upload this island's parameters as the initial model of a run that has none."""
+        # Raises if this site requires masks: a host without model descriptions does not announce any.
+        self._is_protected(False)
         route = self._connection.route
         self._connection.sleep()
         file = self._options.state / "islands" / f"{self._options.name}.safetensors"

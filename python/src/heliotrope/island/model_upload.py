@@ -52,6 +52,8 @@ class Answer:
     state: Literal["open", "incomplete", "taken", "settled", "busy", "unreachable", "unsupported"]
     weights: HostWeights = field(default_factory=HostWeights)
     missing: tuple[str, ...] = ()
+    # Whether an open run uses secure aggregation.
+    is_secure: bool = False
 
 
 def send_description(route: Route, invitation: str | None, file: Path | None) -> Answer:
@@ -72,7 +74,8 @@ def send_description(route: Route, invitation: str | None, file: Path | None) ->
         if status == 200 and body["state"] in ("open", "incomplete", "taken", "settled"):
             config = body.get("config")
             weights = HostWeights(body.get("weights") is True, config if isinstance(config, str) else None)
-            return Answer(body["state"], weights, tuple(map(str, body.get("missing", ()))))
+            missing = tuple(map(str, body.get("missing", ())))
+            return Answer(body["state"], weights, missing, body.get("secure") is True)
     except (ValueError, TypeError, KeyError):
         pass
     if file is None:

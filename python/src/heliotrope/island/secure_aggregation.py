@@ -262,6 +262,8 @@ def site_noise_of(outer: Message) -> SiteNoise | None:
     is_valid = all(isinstance(each, int | float) and 0 < each < math.inf for each in numbers)
     if not is_valid or rule["delta"] >= 1 or "secureAggregation" not in outer:
         raise _untrusted("sent outer.differentialPrivacy with invalid values, or without secure aggregation")
+    if outer["fragments"] > 1:
+        raise _untrusted(f"requested {outer['fragments']} uploads per round, but the run's ε counts one")
     return SiteNoise(rule["epsilon"], rule["delta"], rule["clip"], rule["noise"], "adaptiveClip" in rule)
 
 

@@ -96,7 +96,9 @@ class Session:
         self._hashes = {"preparation": "", "base": ""}
         self._layout: tuple[Fragment, ...] = ()
         self._model = GlobalModel(trainer.array, self._background, self._wake)
-        self._offer = ModelOffer(options, link.invitation, connection, trainer, say)
+        self._offer = ModelOffer(
+            options, link.invitation, connection, trainer, say, self._disclosure.is_protected
+        )
         self._preparation = ""
         self._base: Path | None = None
         self._host_key = ""
@@ -236,9 +238,6 @@ class Session:
                 if message["kind"] == "challenge" and "run" in message:
                     self._is_secure = message.get("secure", False)
                     self._disclosure.challenged(message["run"], self._is_secure)
-                    self._offer.is_protected = (
-                        self._is_secure or self._options.adds_noise or self._disclosure.is_capped
-                    )
                 if message["kind"] == "refused" and message["code"] == MODEL_AWAITED:
                     if not await self._offer.offer_description():
                         await self._offer.upload()
@@ -337,8 +336,7 @@ class Session:
                 if message["kind"] == "due":
                     self._report()
                     self._rules.news(self._send_if_joined)
-                is_sized = message["kind"] == "ready" and self._examples is not None
-                self._send({**message, "examples": self._examples} if is_sized else message)
+                self._send({**message, **self._counts()} if message["kind"] == "ready" else message)
                 if message["kind"] == "ready":
                     self._rules.connected(self._send_if_joined)
             case sm.Prepare(welcome):
@@ -375,6 +373,13 @@ class Session:
         if self._disclosure.is_capped:
             hello["evaluates"] = False
         self._send(hello)
+
+    def _counts(self) -> Message:
+        """The optional fields of `ready`."""
+        is_sampled = "sampling" in self._job["outer"]
+        other_rounds = self._disclosure.other_key_rounds if is_sampled else 0
+        counts = {"examples": self._examples, "otherKeyRounds": other_rounds}
+        return {name: count for name, count in counts.items() if count}
 
     async def _resume(self, resume: sm.Resume) -> None:
         holds = []

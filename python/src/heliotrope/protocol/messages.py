@@ -324,6 +324,7 @@ class Ready(TypedDict):
     kind: Literal["ready"]
     restored: CheckpointName | None
     examples: NotRequired[_Positive]
+    otherKeyRounds: NotRequired[Counter]
 
 
 class Progress(TypedDict):

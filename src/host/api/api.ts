@@ -7,7 +7,7 @@ import { isProxied } from '../../net/request-address.ts';
 import { HelioError } from '../../util/errors.ts';
 import { ModelRunner } from '../inference/model-runner.ts';
 import { type Api, type ApiEnvironment, type ApiOptions, explainRemoval } from './context.ts';
-import { Guard, incomingOf, socketOf } from './guard.ts';
+import { Guard, incomingOf, isTableUpload, socketOf } from './guard.ts';
 import { addInferenceRoutes } from './inference-routes.ts';
 import { addMarketRoutes, PUBLIC_MARKET_ROUTES } from './market-handlers.ts';
 import { addNewRunRoutes } from './new-run-routes.ts';
@@ -126,6 +126,8 @@ export function addProxyRoutes(app: Api, options: ApiOptions, guard: Guard): voi
     if (forward === undefined) return next();
     const visitor = visitorOf(c, options, guard);
     if (visitor instanceof Response) return visitor;
+    // The run's host limits the time of this upload.
+    if (visitor !== undefined && isTableUpload(c)) options.expectBody?.(incoming.socket);
     await forward(incoming, (c.env as { readonly outgoing: ServerResponse }).outgoing, visitor ?? null);
     return RESPONSE_ALREADY_SENT;
   };

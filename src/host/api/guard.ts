@@ -47,6 +47,9 @@ export function addressOf(c: Context): string {
   return rateLimitKey((incoming && addressOfRequest(incoming)) || '127.0.0.1');
 }
 
+export const isTableUpload = (c: Context): boolean =>
+  c.req.method === 'POST' && /^\/v1\/runs\/[^/]+\/predict-table$/.test(c.req.path);
+
 export class Guard {
   readonly #known: KnownNames;
   readonly #nowMs: () => number;
@@ -96,7 +99,7 @@ function checkMutation(c: Context): Response | undefined {
       : problem(c, 400, 'An upload needs a content-length.');
   }
   // A form cannot send this type.
-  if (c.req.method === 'POST' && /^\/v1\/runs\/[^/]+\/predict-table$/.test(c.req.path)) {
+  if (isTableUpload(c)) {
     if (type !== 'application/octet-stream')
       return problem(c, 415, 'A table must be sent as application/octet-stream.');
     return Number(c.req.header('content-length')) <= MAX_TABLE_BYTES

@@ -1,5 +1,6 @@
 import { availableParallelism } from 'node:os';
 import { createRoute, z } from '@hono/zod-openapi';
+import type { Context } from 'hono';
 import {
   exampleSchema,
   type Generation,
@@ -18,6 +19,7 @@ import { HelioError } from '../../util/errors.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { baseWeights, inferenceOf, inputOf, requireTrained, trainedWeights } from '../inference/run-model.ts';
 import { type Api, type ApiOptions, explainRemoval, requestedRun } from './context.ts';
+import { incomingOf } from './guard.ts';
 import { body, ERROR_RESPONSES, get, runName } from './routes.ts';
 
 /** Routes that run a model. Everyone who may download a run's model may use them. */
@@ -64,10 +66,12 @@ export const INFERENCE_ROUTES = {
 const MAX_THREADS = 4;
 /** Each uploaded table is held in memory until it has been predicted. */
 const MAX_UPLOADS = 4;
+/** Enough for the largest table at 0.25 Mbit/s. */
+const UPLOAD_TIMEOUT_MS = 600_000;
 /** An empty line is sent this often, so that proxies keep a waiting response open. */
 const HEARTBEAT_MS = 10_000;
 
-export function addInferenceRoutes(app: Api, { runs, onFault }: ApiOptions, runner: ModelRunner): void {
+export function addInferenceRoutes(app: Api, { runs, onFault, expectBody }: ApiOptions, runner: ModelRunner): void {
   app.openapi(INFERENCE_ROUTES.inference, async (c) => c.json(await inferenceOf(await requestedRun(c, runs)), 200));
   app.openapi(INFERENCE_ROUTES.generate, async (c) => {
     const source = await requestedRun(c, runs);
@@ -101,7 +105,7 @@ export function addInferenceRoutes(app: Api, { runs, onFault }: ApiOptions, runn
       throw new HelioError('HELIO-3006', `The model is busy with ${uploads} tables.`, 'Try again in a minute.');
     uploads++;
     try {
-      const upload = { name: c.req.valid('query').name, bytes: await readUpload(c.req.raw) };
+      const upload = { name: c.req.valid('query').name, bytes: await readUpload(c, expectBody) };
       let runStep = 0;
       const prediction = await runner.run<Omit<TablePrediction, 'runStep'>>({
         signal: c.req.raw.signal,
@@ -118,11 +122,17 @@ export function addInferenceRoutes(app: Api, { runs, onFault }: ApiOptions, runn
   });
 }
 
-async function readUpload(request: Request): Promise<Uint8Array> {
+/** Replaces the listener's request timeout, which is too short for a large table on a slow link. */
+async function readUpload(c: Context, expectBody: ApiOptions['expectBody']): Promise<Uint8Array> {
+  const incoming = incomingOf(c);
+  if (incoming !== undefined) expectBody?.(incoming.socket);
+  const timeout = setTimeout(() => incoming?.destroy(), UPLOAD_TIMEOUT_MS).unref();
   try {
-    return new Uint8Array(await request.arrayBuffer());
+    return new Uint8Array(await c.req.raw.arrayBuffer());
   } catch (cause) {
     throw new HelioError('HELIO-1003', 'The upload of the table was interrupted.', 'Send it again.', { cause });
+  } finally {
+    clearTimeout(timeout);
   }
 }
 

@@ -1,15 +1,24 @@
+import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { serve } from '@hono/node-server';
 import { extract } from 'tar';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { inferenceSchema, type Prediction, predictionSchema } from '../../../src/api-schemas/inference.ts';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import {
+  inferenceSchema,
+  type Prediction,
+  predictionSchema,
+  tablePredictionSchema,
+} from '../../../src/api-schemas/inference.ts';
 import { writeModel } from '../../../src/artifacts/model/export-model.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { generate } from '../../../src/ml/inference/generate.ts';
 import { predictFiles } from '../../../src/predict/predict-files.ts';
-import { jsonRows } from '../../../src/predict/predictions.ts';
+import { csvLines, jsonRows } from '../../../src/predict/predictions.ts';
 import { loadLanguageModel } from '../../../src/run/checkpoints/trained-model.ts';
+import { rowOf, workbookOf } from '../../formats/workbook-writer.ts';
 import { apiOver, writeRun } from '../api/fixtures.ts';
 import { eventsIn, imageFile, textOf, writeImageRun, writeLanguageRuns, writeTableRun } from './models.ts';
 
@@ -141,6 +150,85 @@ it('predicts a row or an image like `predict`, and explains unusable input', asy
   ] as const)
     expect(await (await ask(run, body)).json()).toMatchObject({ status: 400, detail: expect.stringMatching(detail) });
   expect(faults).toEqual([]);
+});
+
+describe('spreadsheet prediction', () => {
+  const AT = '/v1/runs/table/predict-table';
+  const TYPE = { 'content-type': 'application/octet-stream' };
+  const PLAIN = 'age,city\n41.5,Oslo\n23,Lima\n';
+  const upload = (content: string | Uint8Array, headers = {}) => {
+    const body = Buffer.from(content);
+    return { method: 'POST', body, headers: { ...TYPE, 'content-length': String(body.length), ...headers } };
+  };
+
+  it('gives the file that `predict` writes, for any format, and explains unusable files', async () => {
+    const { as, faults } = apiOver(runs);
+    const ask = async (name: string, content: string | Uint8Array) =>
+      (await as('viewer')(`${AT}?${new URLSearchParams({ name })}`, upload(content))).json();
+    const predicted = async (name: string, content: string | Uint8Array) =>
+      tablePredictionSchema.parse(await ask(name, content));
+    writeFileSync(path.join(runs, 'plain.csv'), PLAIN);
+    const expected = await predictFiles(path.join(runs, 'table'), [path.join(runs, 'plain.csv')]);
+    const plain = await predicted('plain.csv', PLAIN);
+    expect(plain).toMatchObject({ rows: 2, predicted: 2, warned: 0, csv: [...csvLines(expected)].join('') });
+
+    const outputs = ({ preview }: typeof plain) => preview.rows.map((row) => row.slice(0, 3));
+    const sheet = rowOf(1, ['age', 'city']) + rowOf(2, [41.5, 'Oslo']) + rowOf(3, [23, 'Lima']);
+    for (const [name, content] of [
+      ['excel.csv', '\ufeffCity;id;Age\r\nOslo;a;41,5\r\nLima;b;23\r\n'],
+      ['book.xlsx', workbookOf({ Patients: sheet })],
+      ['../no extension', PLAIN],
+    ] as const)
+      expect(outputs(await predicted(name, content)), name).toEqual(outputs(plain));
+
+    const notes = ['=1+1', '+cmd', '-2+3', '@SUM(A1)', '-5'];
+    const { csv } = await predicted(
+      'notes.csv',
+      `=note,age,city\n${notes.map((note) => `${note},30,Oslo\n`).join('')}`,
+    );
+    expect(csv.match(/^[^,\n]+/gm)).toEqual(["'=note", "'=1+1", "'+cmd", "'-2+3", "'@SUM(A1)", '-5']);
+
+    const many = await predicted('many.csv', `age,city\n${'30,Oslo\n'.repeat(999)}30,Rome\n`);
+    expect([many.predicted, many.warned, many.preview.rows.length]).toEqual([1_000, 1, 10]);
+    expect(many.csv.trimEnd().split('\n')[1_000]).toMatch(/^30,Rome,.*is unknown/);
+
+    for (const [content, detail] of [
+      ['', /^The table \$&\.csv cannot be read: it is empty/],
+      ['age,city\n', /^The table \$&\.csv cannot be used: it has no rows/],
+      ['age,town\n41,Oslo\n', /^The table \$&\.csv has no column city/],
+      [`${PLAIN}old,Oslo\n`, /^\$&\.csv, line 4: age is "old"/],
+    ] as const)
+      expect(await ask('$&.csv', content)).toMatchObject({ status: 400, detail: expect.stringMatching(detail) });
+    expect(faults).toEqual([]);
+  });
+
+  it('rejects unauthenticated, cross-origin, oversized and unsuitable requests', async () => {
+    const { ask, as } = apiOver(runs);
+    expect((await ask(AT, upload(PLAIN))).status).toBe(401);
+    expect((await as('viewer', { run: 'chat' })(AT, upload(PLAIN))).status).toBe(404);
+    expect((await as('viewer')('/v1/runs/images/predict-table', upload(PLAIN))).status).toBe(409);
+    for (const [headers, status] of [
+      [{ origin: 'http://other.example' }, 403],
+      [{ 'sec-fetch-site': 'cross-site' }, 403],
+      [{ 'content-type': 'text/plain' }, 415],
+      [{ 'content-length': String(16 * 2 ** 20 + 1) }, 413],
+    ] as const)
+      expect((await as('viewer')(AT, upload(PLAIN, headers))).status).toBe(status);
+    expect((await as('viewer')(AT, { method: 'POST', body: PLAIN, headers: TYPE })).status).toBe(413);
+    expect(await (await ask('/v1/openapi.json')).text()).toContain('/v1/runs/{run}/predict-table');
+  });
+
+  it("lifts the listener's request timeout, but only for a client that has signed in", async () => {
+    const expectBody = vi.fn();
+    const { app, tokenOf } = apiOver(runs, { expectBody });
+    const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: 0, overrideGlobalObjects: false });
+    onTestFinished(() => void server.close());
+    await once(server, 'listening');
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}${AT}`;
+    expect([(await fetch(url, upload(PLAIN))).status, expectBody.mock.calls.length]).toEqual([401, 0]);
+    const signedIn = await fetch(url, upload(PLAIN, { authorization: `Bearer ${tokenOf({})}` }));
+    expect([signedIn.status, expectBody.mock.calls.length]).toEqual([200, 1]);
+  });
 });
 
 it('downloads the final model in each format, as `export` writes it', async () => {

@@ -47,6 +47,8 @@ describe('federated learning with heterogeneous sites', () => {
     expect([parameters, trainedParameters]).toEqual([3 * 16 + 2 * 17, 3 * 16]);
 
     const said = await Promise.all(sites.map(({ done }) => done));
+    // Each site compares its personalized model. The host's last layer would fail at one of them at least.
+    for (const site of said) expect(site.stderr).toMatch(/shared +local\n.* AUC +(?:0\.9|1\.0)/);
     const [east, west] = said.map((site) => /personalized model.*?: (\S+)/.exec(site.stderr)![1]!);
     const [measured, exported, hosts] = await Promise.all([
       run(['eval', west!, '--json'], folder),

@@ -1,10 +1,11 @@
-import { readFileSync } from 'node:fs';
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { pathToFileURL } from 'node:url';
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { type OpenDashboard, openDashboard } from '../../scripts/test/open-dashboard.mjs';
-import { scratch, start, tinyRun } from '../e2e/command.ts';
+import { scratch, start, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 import { imageFile, writeImageRun, writeLanguageRuns, writeTableRun } from '../host/inference/models.ts';
 import { expectAccessible } from './page-checks.ts';
 
@@ -16,9 +17,9 @@ describe.skipIf(findChromium() === undefined)("a run's page", () => {
   let dashboard: OpenDashboard;
   let page: Page;
   const errors: string[] = [];
+  const runs = scratch();
 
   beforeAll(async () => {
-    const runs = scratch();
     await writeLanguageRuns(runs);
     await writeTableRun(runs);
     await writeImageRun(runs);
@@ -79,6 +80,53 @@ describe.skipIf(findChromium() === undefined)("a run's page", () => {
     await page.getByRole('button', { name: 'Predict' }).click();
     await result.getByRole('listitem').getByText('<b>ill</b>').waitFor();
     await expectAccessible(page);
+    expect(errors).toEqual([]);
+  });
+
+  it('predicts a spreadsheet after an unusable one, shows its cells as text, and downloads the result', async () => {
+    await page.goto(`${dashboard.origin}/runs/table`);
+    const result = page.getByRole('status', { name: 'Spreadsheet result' });
+    const choose = (name: string, text: string) =>
+      page.getByLabel('Drop a spreadsheet').setInputFiles({ name, mimeType: 'text/csv', buffer: Buffer.from(text) });
+    await choose('towns.csv', 'age,town\n41,Oslo\n');
+    await result.getByText('towns.csv has no column city').waitFor();
+    await choose('Ärzte & #1.csv', 'note;city;age\n<img src=x>;Oslo;41\n=1+1;Rome;23\n');
+    await result.getByText('2 of 2 rows predicted in Ärzte & #1.csv. 1 row has a warning.').waitFor();
+    await page.getByRole('cell', { name: '<img src=x>' }).waitFor();
+    await expectAccessible(page);
+    const downloading = page.waitForEvent('download');
+    await result.getByRole('button', { name: 'Download CSV' }).click();
+    const download = await downloading;
+    expect(download.suggestedFilename()).toMatch(/rzte & #1-predictions\.csv$/);
+    expect(readFileSync(await download.path(), 'utf8')).toMatch(
+      /^\ufeffnote,city,age,predicted_outcome,.*\n<img src=x>,Oslo,41,.*\n'=1\+1,Rome,23,.*is unknown.*\n$/,
+    );
+    expect(errors).toEqual([]);
+  });
+
+  it("shows a trained model's metrics and warnings, in the app and in the report", async () => {
+    const folder = scratch();
+    // The input says nothing about the outcome, and a tenth of the rows are ill.
+    const rows = Array.from({ length: 200 }, (_, i) => `${i % 2},${i < 20 ? '<b>ill</b>' : 'well'}\n`);
+    writeFileSync(path.join(folder, 'rare.csv'), `ward,outcome\n${rows.join('')}`);
+    const job = { data: { table: './rare.csv', target: 'outcome' }, islands: 1, stop: { steps: 40 } };
+    writeFileSync(path.join(folder, 'rare.yaml'), JSON.stringify(job));
+    const { status, stderr } = await trainInOneProcess('rare.yaml', folder);
+    expect(status, stderr).toBe(0);
+    cpSync(path.join(folder, 'runs/rare'), path.join(runs, 'rare'), { recursive: true });
+    const panel = page.getByRole('region', { name: 'Model quality' });
+    for (const url of [`${dashboard.origin}/runs/rare`, pathToFileURL(path.join(runs, 'rare/report.html')).href]) {
+      await page.goto(url);
+      await panel.waitFor();
+      expect(await panel.textContent()).toMatch(
+        /no better than the majority baseline.*misses the class “<b>ill<\/b>”/s,
+      );
+      const cells = await panel.getByRole('table', { name: 'Confusion matrix' }).getByRole('cell').allTextContents();
+      const [found, missed, alarms, well] = cells.map(Number);
+      expect([found, alarms, missed! > 0, well! > 5 * missed!]).toEqual([0, 0, true, true]);
+      await panel.getByText(`Measured on ${missed! + well!} held-out examples.`).waitFor();
+      await expectAccessible(page);
+    }
     expect(errors).toEqual([]);
   });
 

@@ -93,9 +93,9 @@ export class PrivacyLedger implements SitePrivacy {
   spendRound(run: string, rule: RoundBudget, round: number): void {
     this.#locked(() => {
       const rounds = this.#rounds(run);
-      // The committee opens each round of a key at most once, so uploading it again costs nothing.
-      if (rounds.some((each) => each.key === this.#access.key && each.round === round && each.noise === rule.noise))
-        return;
+      // The committee opens each round of a key at most once, so uploading it again from the same data is free.
+      const own = rounds.filter(({ key, data }) => key === this.#access.key && this.#ids.has(data));
+      if (own.some((each) => each.round === round && each.noise === rule.noise)) return;
       const entry = { kind: 'round', run, round, noise: rule.noise, hasStepNoise: this.#hasStepNoise } as const;
       if (
         siteEpsilon([...rounds, { ...entry, id: '', atS: 0, key: '', data: '' }], rule.delta) >

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import type { Preparation } from '../../src/data-loading/preparation.ts';
 import { received } from '../../src/island/core/fragment-clock.ts';
 import { fragmentsOf, modelOf, momentumFragmentsOf, personalOf } from '../../src/island/core/layout.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
@@ -22,8 +23,12 @@ function table(name: string, lines: readonly string[]): string {
 }
 const ROWS = table('rows.csv', ['x,y', ...Array.from({ length: 40 }, (_, i) => `${i * i},${i % 3}`)]);
 
-/** Starts successive trainers for one site from given global parameters. */
-async function site(name: string, more: object, rows = ROWS) {
+/**
+ * Starts successive trainers for one site from given global parameters.
+ *
+ * @param given the run's preparation; by default, that of the site's own rows
+ */
+async function site(name: string, more: object, rows = ROWS, given?: Preparation) {
   const run = {
     data: { table: rows, target: 'y', private: true },
     batch: 32,
@@ -32,7 +37,7 @@ async function site(name: string, more: object, rows = ROWS) {
     ...more,
   };
   const job = resolveJob(parseRunFile(JSON.stringify(run), 'rows.yaml'), 'rows');
-  const { preparation } = await prepareData(job, home);
+  const { preparation } = await prepareData(job, home, given);
   if (preparation.kind === 'text') throw new TypeError('a table');
   const model = modelOf(job, { kind: 'examples', shape: preparation.shape, outputs: preparation.outputs });
   const fragments = [
@@ -49,7 +54,7 @@ async function site(name: string, more: object, rows = ROWS) {
     await trainer.prepare({ ...place, ...machine, job, fragments, data }, global);
     return trainer;
   };
-  return { start, fragments, initial: pack(fragments[0]!, initializeParameters(parametersOf(model), 1)) };
+  return { start, fragments, preparation, initial: pack(fragments[0]!, initializeParameters(parametersOf(model), 1)) };
 }
 
 const NOTHING = { kind: 'share', share: 0 } as const;
@@ -150,7 +155,9 @@ it('two sites with opposite labels both learn when each has a personalized head'
       stop: { steps: 300 },
     });
     const files = [opposite(false), opposite(true)];
-    const sites = await Promise.all(files.map((rows, i) => site(`site-${i}`, run(rows), rows)));
+    // A row's hash includes its label, so only the split by position makes both sites validate on the same points.
+    const { split: _, ...shared } = (await site('host', run(files[0]!), files[0])).preparation;
+    const sites = await Promise.all(files.map((rows, i) => site(`site-${i}`, run(rows), rows, shared)));
     let global = sites[0]!.initial;
     const trainers = await Promise.all(sites.map(({ start }) => start(global)));
     for (let step = 20; step <= 300; step += 20) {
@@ -166,7 +173,7 @@ it('two sites with opposite labels both learn when each has a personalized head'
     return sum(({ correct = 0 }) => correct) / sum(({ tokens }) => tokens);
   };
   // A shared head is right for one site exactly when it is wrong for the other.
-  expect(await accuracy({})).toBeCloseTo(0.5, 1);
+  expect(await accuracy({})).toBe(0.5);
   expect(await accuracy({ personal: 'head' })).toBeGreaterThan(0.9);
 });
 

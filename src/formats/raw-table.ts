@@ -382,11 +382,12 @@ export const tableBytesOf = (rows: number, cells: number): number => rows * BYTE
 
 /**
  * @param copies how many times the parser holds the table at once
+ * @param textBytes text that the parser holds as well, if it is larger than that of a CSV file
  * @throws HelioError if the table would exhaust the heap, which would end the process without a message
  */
-export function checkTableMemory(rows: number, cells: number, options: TableOptions, copies = 1): void {
+export function checkTableMemory(rows: number, cells: number, options: TableOptions, copies = 1, textBytes = 0): void {
   const { source, memoryBytes = Infinity, heldBytes = 0 } = options;
-  const bytes = heldBytes + copies * tableBytesOf(rows, cells);
+  const bytes = heldBytes + textBytes + copies * tableBytesOf(rows, cells);
   if (bytes <= memoryBytes) return;
   const megabytes = (some: number): number => Math.ceil(some / 2 ** 20);
   throw unreadable(

@@ -36,7 +36,7 @@ export async function readTableFile(path: string, options: TableFileOptions): Pr
   const bytes = readBytes(path, options);
   if (binaryFormatOf(bytes) !== 'ZIP') return parseTableBytes(bytes, options);
   const { parseWorkbook } = await import('./workbook.ts');
-  return parseWorkbook(bytes, options, options.maxBytes ?? TABLE_LIMITS.bytes);
+  return parseWorkbook(bytes, { memoryBytes: tableMemoryBytes(), ...options }, options.maxBytes ?? TABLE_LIMITS.bytes);
 }
 
 /** {@link readTableFileSync} for bytes in memory. */

@@ -4,6 +4,7 @@ import { HelioError } from '../util/errors.ts';
 import type { Cell } from './cells.ts';
 import { quoted, type Source, unreadable } from './problems.ts';
 import {
+  checkTableMemory,
   checkTableSize,
   hasNames,
   isBlankRecord,
@@ -15,6 +16,11 @@ import {
 
 /** Excel workbooks (.xlsx). A formula gives its stored result. A percentage gives text such as 12%, as in a CSV export. */
 
+type Memory = Pick<TableOptions, 'memoryBytes' | 'heldBytes'>;
+
+/** The library's rows and ours are in memory at once, beside the XML. */
+const WORKBOOK_COPIES = 2;
+
 /**
  * Reads the first sheet that has the expected columns, or else the first that is not empty.
  *
@@ -22,7 +28,7 @@ import {
  */
 export async function parseWorkbook(bytes: Uint8Array, options: TableOptions, maxBytes: number): Promise<RawTable> {
   const { source, expected = [] } = options;
-  const filled = await readSheets(bytes, source, maxBytes);
+  const filled = await readSheets(bytes, source, maxBytes, true, options);
   const chosen =
     filled.find(({ records }) => records.slice(0, SAMPLE_RECORDS).some((record) => hasNames(record, expected))) ??
     filled[0];
@@ -40,10 +46,16 @@ export async function parseWorkbook(bytes: Uint8Array, options: TableOptions, ma
  * @param trim whether to remove the spaces around each cell's text
  * @throws HelioError as {@link parseWorkbook}
  */
-export async function readSheets(bytes: Uint8Array, source: Source, maxBytes: number, trim = true) {
+export async function readSheets(
+  bytes: Uint8Array,
+  source: Source,
+  maxBytes: number,
+  trim = true,
+  memory: Memory = {},
+) {
   let sheets: readonly { readonly sheet: string; readonly data: readonly (readonly unknown[])[] }[];
   try {
-    checkArchive(bytes, source, maxBytes);
+    checkArchive(bytes, { ...memory, source }, maxBytes);
     sheets = await readWorkbook(new Uint8Array(withPercentSigns(bytes)).buffer, { parseNumber, trim });
   } catch (error) {
     if (error instanceof HelioError) throw error;
@@ -98,7 +110,8 @@ function cellOf(value: unknown): Cell {
 }
 
 /** The library decompresses every sheet and pads it to a rectangle, so both sizes are checked first. */
-function checkArchive(bytes: Uint8Array, source: Source, maxBytes: number): void {
+function checkArchive(bytes: Uint8Array, options: TableOptions, maxBytes: number): void {
+  const { source } = options;
   let [size, isWorkbook] = [0, false];
   unzipSync(bytes, {
     filter: ({ name, originalSize }) => {
@@ -115,7 +128,7 @@ function checkArchive(bytes: Uint8Array, source: Source, maxBytes: number): void
     );
   if (size > maxBytes)
     throw unreadable(source, `it holds more than ${Math.round(maxBytes / 2 ** 20)} MiB`, 'Save the sheet as CSV.');
-  let cells = 0;
+  let [allRows, cells] = [0, 0];
   for (const xml of Object.values(unzipSync(bytes, { filter: ({ name }) => name.endsWith('.xml') }))) {
     let [rows, columns] = [0, 0];
     const addresses = /<(?:\w+:)?(?:c|row)\s(?:[^<>]*?\s)?r=["']([A-Z]*)(\d+)["'][^<>]*>/g;
@@ -129,6 +142,8 @@ function checkArchive(bytes: Uint8Array, source: Source, maxBytes: number): void
         );
     }
     cells += rows * Math.max(1, columns);
+    allRows += rows;
     checkTableSize(columns, cells, source);
   }
+  checkTableMemory(allRows, cells, options, WORKBOOK_COPIES, size);
 }

@@ -261,12 +261,14 @@ it('refuses tables that the old generation of a small heap cannot hold', () => {
   const files = [
     file('heap.csv', `${numbers.join()}\n`.repeat(300_000)),
     file('heap.json', JSON.stringify(Array(70_000).fill({ ...numbers }))),
+    // The reader pads a sheet to a rectangle.
+    file('heap.xlsx', workbookOf({ Data: rowOf(1, numbers) + rowOf(1_000_000, numbers) })),
   ];
   const script = `import { readTableFile } from '${new URL('../../src/formats/table-file.ts', import.meta.url)}';
     for (const file of process.argv.slice(1))
       await readTableFile(file, { source: { name: 't', code: 'HELIO-1003' } }).catch((error) => console.log(error.what));`;
   const flags = ['--max-old-space-size=256', '--input-type=module', '-e'];
   expect(execFileSync(process.execPath, [...flags, script, ...files]).toString()).toMatch(
-    /its 300,000 lines need about 229 MiB of memory\.\n.*its 70,000 lines need about \d+ MiB of memory/,
+    /its 300,000 lines need about 229 MiB of memory\.\n.*its 70,000 lines need about \d+ MiB of memory\.\n.*its 1,000,000 lines need/,
   );
 });

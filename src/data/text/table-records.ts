@@ -1,5 +1,6 @@
 import { parse } from 'csv-parse/sync';
 import type { Source } from '../../formats/problems.ts';
+import { tableMemoryBytes } from '../../formats/table-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import type { JsonObject } from '../record-fields.ts';
@@ -115,7 +116,8 @@ export async function workbookRecords(
     typeof cell === 'number'
       ? String(Number.isInteger(cell) ? cell : Number(cell.toPrecision(15)))
       : cell.replace(/(?:\r|_x000D_)\n?/g, '\n');
-  const sheets = (await readSheets(bytes, source, maxBytes, false)).map(({ sheet, records }) => ({
+  const read = await readSheets(bytes, source, maxBytes, false, { memoryBytes: tableMemoryBytes() });
+  const sheets = read.map(({ sheet, records }) => ({
     sheet,
     rows: records.map(({ line, cells }) => ({ line, cells: cells.map(textOf) })),
   }));

@@ -1,12 +1,13 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import type { Summary } from '../../src/report/summary.ts';
 import type { Figure } from '../common/figures.ts';
 import { heliotrope } from './processes.ts';
-import { wholeMnist } from './whole-mnist.ts';
+import { mnistFiles } from './whole-mnist.ts';
 
 const [BATCH, STEPS] = [500, 1_200];
+/** A run must validate on some of its own images. The figure is measured on the test set instead. */
+const HELD_OUT = 0.001;
 
 /**
  * DP-SGD accuracy by ε: the 2NN on MNIST with a fixed number of steps (Abadi et al., arXiv 1607.00133, section 5.2).
@@ -23,11 +24,11 @@ export async function epsilons(): Promise<readonly Figure[]> {
 }
 
 async function accuracyFor(epsilon: number | undefined, folder: string): Promise<Figure> {
-  const { images, labels, heldOut } = wholeMnist();
+  const { training, test } = mnistFiles();
   const name = epsilon === undefined ? 'plain' : `epsilon-${epsilon}`;
   const job = {
     model: { architecture: 'mlp', hidden: [200, 200] },
-    data: { images, labels, heldOut },
+    data: { images: training[0], labels: training[1], heldOut: HELD_OUT },
     islands: 1,
     batch: BATCH,
     inner: {
@@ -43,13 +44,15 @@ async function accuracyFor(epsilon: number | undefined, folder: string): Promise
   };
   console.error(name);
   writeFileSync(path.join(folder, `${name}.yaml`), JSON.stringify(job));
-  const { accuracy } = await heliotrope<Summary>(['train', `${name}.yaml`], folder);
+  await heliotrope(['train', `${name}.yaml`], folder);
+  const files = test.flatMap((file) => ['--data', file]);
+  const { accuracy } = await heliotrope<{ readonly accuracy: number }>(['eval', name, ...files], folder);
   return {
     id: `federated.${name}`,
-    value: 100 * accuracy!.after!,
+    value: 100 * accuracy,
     unit: '%',
     target: null,
     met: null,
-    note: `${epsilon === undefined ? 'without noise' : `ε ${epsilon} for each of 60,000 images`}: 2NN on MNIST, ${STEPS} steps of ${BATCH}`,
+    note: `${epsilon === undefined ? 'without noise' : `ε ${epsilon} for each training image`}: 2NN on MNIST, ${STEPS} steps of ${BATCH}`,
   };
 }

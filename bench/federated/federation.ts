@@ -3,7 +3,7 @@ import { openLearning } from '../../src/launch/simulated/open-learning.ts';
 import type { Partitioning } from '../../src/simulate/learning/partition.ts';
 import { trainWorld } from '../../src/simulate/simulation.ts';
 import type { CurvePoint } from '../../src/simulate/world/description.ts';
-import { wholeMnist } from './whole-mnist.ts';
+import { officialSplit, wholeMnist } from './whole-mnist.ts';
 
 /**
  * A federated MNIST experiment. Defaults follow McMahan et al. (arXiv 1602.05629): 100 clients, 10 per round, E = 1, B
@@ -66,7 +66,7 @@ export async function learn(federation: Federation): Promise<Learned> {
   };
   const job = resolveJob(parseRunFile(JSON.stringify(file), 'federation'), 'federation');
   const names = Array.from({ length: clients }, (_, i) => `client-${i + 1}`);
-  const { learning, run, close } = await openLearning(job, '/', names, dealing, 600_000);
+  const { learning, run, close } = await openLearning(job, '/', names, dealing, 600_000, await officialSplit(job));
   const islands = names.map((name, i) => ({
     name,
     stepMs: 1_000 / speedOf(i),

@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { isHeldOut } from '../../src/data/examples.ts';
+import { validationLines } from '../common/record-split.ts';
 
 const SCRIPT = path.join(import.meta.dirname, 'baseline.py');
 export const FIRST_RATE = 0.002;
@@ -62,15 +62,16 @@ export async function trainBaseline(
   cache: string,
 ): Promise<Trial> {
   const text = readFileSync(data, 'utf8');
-  const key = JSON.stringify([readFileSync(SCRIPT, 'utf8'), text, heldOut, rate, Object.entries(rest).toSorted()]);
+  const held = await validationLines(rest.base, data, heldOut);
+  const key = JSON.stringify([readFileSync(SCRIPT, 'utf8'), text, held, rate, Object.entries(rest).toSorted()]);
   const folder = path.join(cache, `baseline-${createHash('sha256').update(key).digest('hex').slice(0, 12)}`);
   const result = path.join(folder, 'result.json');
   if (!existsSync(result)) {
     mkdirSync(folder, { recursive: true });
     const files = { train: path.join(folder, 'train.jsonl'), validation: path.join(folder, 'validation.jsonl') };
     const lines = text.trimEnd().split('\n');
-    writeFileSync(files.train, lines.filter((_, i) => !isHeldOut(i, heldOut)).join('\n'));
-    writeFileSync(files.validation, lines.filter((_, i) => isHeldOut(i, heldOut)).join('\n'));
+    writeFileSync(files.train, lines.filter((_, i) => !held.includes(i)).join('\n'));
+    writeFileSync(files.validation, lines.filter((_, i) => held.includes(i)).join('\n'));
     await run(python, 'train', JSON.stringify({ ...rest, ...files, rate }), folder);
   }
   const trial = { rate, folder, ...JSON.parse(readFileSync(result, 'utf8')) } as Trial;

@@ -11,11 +11,11 @@
 
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
-import { splitExamples } from '../../src/data/examples.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { fastestCpuPrecision } from '../common/cpu-precision.ts';
 import { median, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
+import { validationLines } from '../common/record-split.ts';
 import type { BenchOptions } from '../common/sections.ts';
 import { FIRST_RATE, searchRate } from '../flagship/baseline.ts';
 import { pythonWithTrl } from '../rl/programs.ts';
@@ -40,7 +40,7 @@ export async function sft({ short, json }: BenchOptions) {
   const size = short ? SHORT : FULL;
   const lengths = await script<{ readonly train: readonly number[] }>(python, 'conversations', { base: BASE, ...size });
   const data = path.join(lengths.folder, 'train.jsonl');
-  const heldOut = [...splitExamples(size.train, HELD_OUT).validation];
+  const heldOut = await validationLines(BASE, data, HELD_OUT);
   const { precision, note } = await stored('precision', BASE, () => fastestCpuPrecision(python, BASE));
 
   const trial = async (rate: number) => {

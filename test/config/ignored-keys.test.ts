@@ -22,7 +22,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   model: `layers width heads keyValueHeads hiddenWidth tied ropeTheta normEpsilon hidden task stages personal base
     weights unit tokensPerStep`,
   'model.lora': 'rank alpha targets modulesToSave',
-  data: 'paths field private table target columns decimal dateOrder images labels size.height size.width',
+  data: 'paths field private table target columns decimal dateOrder numericEncoding images labels size.height size.width',
   rl: `promptField answerField chat heldOut groupSize maxTokens temperature learners maxStaleness clip klWeight
     heldOutPrompts`,
   'rl.reward': 'kind extract ignoreCase tolerance pattern schema file timeoutS command folder',

@@ -89,6 +89,63 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit', { tim
   });
 });
 
+describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with tables,', ({ commit }) => {
+  const options = { timeout: 600_000 };
+  function tableRun(islands: number, data: object, outer: object = {}) {
+    const space = workspace(islands);
+    for (const [name, rows] of Object.entries({ host: 600, large: 400, small: 60 })) {
+      const row = (i: number): string => {
+        const [a, b] = [Math.sin(i * rows), Math.cos(3 * i)];
+        return `${a.toFixed(3)},${b.toFixed(3)},${a + b > 0 ? 'ill' : 'well'}\n`;
+      };
+      const lines = Array.from({ length: rows }, (_, i) => row(i));
+      writeFileSync(path.join(space.folder, `${name}.csv`), `a,b,outcome\n${lines.join('')}`);
+    }
+    const job = {
+      data: { table: 'host.csv', target: 'outcome', ...data },
+      islands,
+      outer: { strategy: 'fedavg', innerSteps: 20, ...outer },
+      stop: { steps: 100 },
+    };
+    writeFileSync(path.join(space.folder, 'mixed.yaml'), JSON.stringify(job));
+    return space;
+  }
+
+  it("trains on the host's binned rows, and refuses to read its own without the bins", options, async () => {
+    const { serve, join, summary } = tableRun(1, {});
+    const host = serve(ROOT);
+    const link = await host.link();
+    await expect(join(checkOut(commit), link, 'own', '--data', 'large.csv').succeeds()).rejects.toThrow(
+      /HELIO-1003.*needs\s+Heliotrope\s+0\.4\.0/s,
+    );
+    await Promise.all([host.succeeds(), join(checkOut(commit), link, 'old').succeeds()]);
+    expect(summary().accuracy!.after).toBeGreaterThan(0.9);
+  });
+
+  it('is refused by a federation with bins', options, async () => {
+    const { serve, join } = tableRun(1, { private: true, numericEncoding: 'fixed-bins' });
+    const old = join(checkOut(commit), await serve(ROOT).link(), 'old', '--data', 'large.csv');
+    await expect(old.succeeds()).rejects.toThrow(/HELIO-4006 .*The run encodes numeric columns in bins/);
+  });
+
+  it.each([
+    ['a run without bins', { numericEncoding: 'standard' }, {}],
+    ['a federation', { private: true }, {}],
+    ['a masked federation', { private: true }, { secureAggregation: {} }],
+  ])('trains on its own table in %s', options, async (_, data, outer) => {
+    const { serve, join, summary } = tableRun(3, data, outer);
+    const host = serve(ROOT);
+    const link = await host.link();
+    const islands = [
+      join(checkOut(commit), link, 'old', '--data', 'host.csv'),
+      ...['large', 'small'].map((name) => join(ROOT, link, name, '--data', `${name}.csv`)),
+    ];
+    await Promise.all([host, ...islands].map((each) => each.succeeds()));
+    expect(summary().accuracy!.after).toBeGreaterThan(0.9);
+    expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
+  });
+});
+
 describe.each(RELEASES.filter(({ protocol }) => protocol < OLDEST_PROTOCOL))('$commit', ({ commit }) => {
   it('is refused with a message about the version', { timeout: 600_000 }, async () => {
     const { serve, join } = workspace(1);

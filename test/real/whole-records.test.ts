@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { isHeldOut } from '../../src/data/examples.ts';
+import { validationLines } from '../../bench/common/record-split.ts';
 import { saveWeights } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
@@ -67,7 +67,11 @@ describe.runIf(PYTHON !== undefined)('the validation of a fine-tune', () => {
         expect(status, stderr).toBe(0);
       }
     }
-    const heldOut = Object.entries(RECORDS).map(([name, all]) => [name, all.filter((_, i) => isHeldOut(i, 0.1))]);
+    const heldOut: [string, readonly object[]][] = [];
+    for (const [name, all] of Object.entries(RECORDS)) {
+      const lines = await validationLines(path.join(folder, 'base'), path.join(folder, `${name}.jsonl`), 0.1);
+      heldOut.push([name, lines.map((line) => all[line]!)]);
+    }
     const printed = execFileSync(PYTHON!, [path.join(import.meta.dirname, 'whole_records_reference.py')], {
       input: JSON.stringify(Object.fromEntries(heldOut)),
       cwd: folder,

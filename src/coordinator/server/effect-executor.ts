@@ -14,6 +14,7 @@ import { islandOf } from '../core/roster.ts';
 import { fragmentCursorOf } from '../core/schedule.ts';
 import type { RunState } from '../core/state.ts';
 import { recordOf } from '../store/run-store.ts';
+import { preparationWithoutReader } from './encoding-readers.ts';
 import { firstFeatureResult, type ServerFeature } from './feature.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
@@ -96,7 +97,7 @@ export class EffectExecutor {
   /** The send queue limit per connection, in bytes. */
   readonly mostBehind: number;
   /** Payloads for joining islands, built and hashed once. */
-  #preparation: Promise<readonly Packed[]> | undefined;
+  #preparation: Promise<Readonly<Record<'current' | 'older', readonly Packed[]>>> | undefined;
   readonly #wholes: WholeFragments;
   #busy = false;
   #sends = 0;
@@ -275,7 +276,10 @@ export class EffectExecutor {
     };
     for (const feature of this.#context.features()) welcome = feature.welcome?.(welcome, peer, known) ?? welcome;
     peer.channel.send(welcome);
-    if (fresh) for (const packed of await this.#prepared()) this.#transfer(peer, packed);
+    if (fresh) {
+      const { current, older } = await this.#prepared();
+      for (const packed of peer.capabilities.includes('piecewise') ? current : older) this.#transfer(peer, packed);
+    }
     await this.#sendWhole(peer, island, fragments, state);
   }
 
@@ -308,18 +312,22 @@ export class EffectExecutor {
     peer.channel.send({ kind: 'place', ...fragmentCursorOf(settings, state, fragment, island), ...overlap });
   }
 
-  /** The preprocessing settings and frozen base weights that a new island needs. */
-  #prepared(): Promise<readonly Packed[]> {
+  /** The preprocessing settings and frozen base weights that a new island needs, with and without `piecewise`. */
+  #prepared() {
     const { preparation, base } = this.#options;
     const pack = async (content: Content, payload: Payload) => ({
       content,
       payload,
       hash: await contentHash(payload),
     });
+    const packText = (text: string) => pack({ kind: 'preparation' }, new TextEncoder().encode(text));
     this.#preparation ??= Promise.all([
-      pack({ kind: 'preparation' }, new TextEncoder().encode(preparation)),
+      packText(preparation),
       ...(base === null ? [] : [pack({ kind: 'base' }, base).then(withCacheTag)]),
-    ]);
+    ]).then(async (current) => {
+      const other = preparationWithoutReader(this.#options);
+      return { current, older: other === undefined ? current : [await packText(other), ...current.slice(1)] };
+    });
     return this.#preparation;
   }
 
@@ -329,7 +337,9 @@ export class EffectExecutor {
     peer.isFetching = true;
     try {
       const packed =
-        (await this.#prepared()).find((each) => each.hash === hash) ??
+        Object.values(await this.#prepared())
+          .flat()
+          .find((each) => each.hash === hash) ??
         this.#wholes.find(hash) ??
         firstFeatureResult(this.#context.features(), (feature) => feature.payloadOf?.(hash));
       if (packed === undefined) peer.channel.send({ kind: 'missing', hash });

@@ -11,6 +11,7 @@ import { leaseOf } from '../core/leases.ts';
 import { countOf, islandOf } from '../core/roster.ts';
 import type { LocalFragmentState, RunState } from '../core/state.ts';
 import { requireCapabilities } from './capabilities.ts';
+import { requireEncoding } from './encoding-readers.ts';
 import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
@@ -217,6 +218,7 @@ export class Handshake {
     this.#context.inspect(peer, hello, isVerified);
     requireCapabilities(this.#options, hello);
     requireTableReader(this.#options, hello);
+    requireEncoding(this.#options, hello);
     requireSplitRule(this.#options, hello.capabilities);
     requireTextReader(this.#options, hello.capabilities);
     const leaseMs = leaseOf(hello.host, settings.leaseMs);

@@ -1,5 +1,6 @@
 import type { ExampleSet } from '../examples.ts';
-import { MAX_INPUT_VALUES } from './encode-rows.ts';
+import { inputCount, MAX_INPUT_VALUES } from './encode-rows.ts';
+import type { TableLayout } from './layout.ts';
 
 /**
  * Piecewise-linear encoding of standardized inputs (Gorishniy et al., arXiv 2203.05556). A ramp per quantile bin lets
@@ -57,6 +58,37 @@ export function fitPiecewise(set: ExampleSet, training: Uint32Array): PiecewiseE
       return { input, from, to, center, height: SPAN / Math.sqrt(bins) };
     });
   });
+  return { clip: CLIP, ramps };
+}
+
+const FIXED_BINS = 16;
+/** Φ(z) ≈ 1 / (1 + exp(−1.702 z)), within 0.01. */
+const LOGISTIC_SCALE = 1.702;
+
+/**
+ * Places bins near the quantiles of a standard normal distribution, for each numeric column. They depend on no row, so
+ * they release nothing beyond the means and standard deviations.
+ */
+export function fixedPiecewise({ features }: TableLayout): PiecewiseEncoding {
+  let width = 0;
+  const numeric = features.flatMap((column) => {
+    width += inputCount(column);
+    return column.kind === 'number' && column.indicates === undefined && column.boolean !== true ? [width - 1] : [];
+  });
+  const bins = Math.floor(Math.min(FIXED_BINS, MAX_RAMPS / numeric.length));
+  if (bins < 2) return { clip: CLIP, ramps: [] };
+  const below = (edge: number): number => (edge + 0.5) / (bins + 1);
+  const quantile = (edge: number): number => Math.log(below(edge) / (1 - below(edge))) / LOGISTIC_SCALE;
+  const height = SPAN / Math.sqrt(bins);
+  const ramps = numeric.flatMap((input) =>
+    Array.from({ length: bins }, (_, i) => ({
+      input,
+      from: quantile(i),
+      to: quantile(i + 1),
+      center: 1 - below(i + 0.5),
+      height,
+    })),
+  );
   return { clip: CLIP, ramps };
 }
 

@@ -15,6 +15,8 @@ import { HelioError } from '../../util/errors.ts';
 
 export interface SimulatedData {
   readonly dataOf: LearningContext['dataOf'];
+  /** The number of training examples in a shard, as a real island counts them. */
+  readonly examplesOf: (shard: number) => number;
   /** Held-out data in batches of a given size. Undefined for text, whose batches are already large. */
   readonly heldOut?: (batch: number) => BatchList;
 }
@@ -41,12 +43,16 @@ export async function clientData(
     const text = await openRunText(job, preparation, files, { cache, onProgress: () => {} });
     const heldOut = heldOutBatches(job, text.heldOut(), job.evaluation.tokens);
     const shards = new Map<number, TokenizedText>();
-    const dataOf: LearningContext['dataOf'] = (index, seed) => {
+    const dataOf = (index: number, seed: number) => {
       const shard = shards.get(index) ?? text.training({ index, count });
       shards.set(index, shard);
       return { ...textBatches(job, shard, seed), heldOut };
     };
-    return { dataOf };
+    const examplesOf = (index: number): number => {
+      const { examples, sequences } = dataOf(index, 0);
+      return examples?.count ?? sequences!;
+    };
+    return { dataOf, examplesOf };
   }
   const examples = await openRunExamples(job, preparation, files);
   const { set, rows: held } = examples.heldOut();
@@ -57,11 +63,13 @@ export async function clientData(
     dealing === undefined
       ? undefined
       : await partitionRows(dealing, { job, preparation }, files, examples.training({ index: 0, count: 1 }));
-  const dataOf: LearningContext['dataOf'] = (index, seed) => {
-    const some = partitions === undefined ? examples.training({ index, count }) : { set, rows: partitions[index]! };
-    return { ...exampleBatches(job, some, seed), heldOut: own };
-  };
-  return { dataOf, heldOut };
+  const shardOf = (index: number): ExampleSubset =>
+    partitions === undefined ? examples.training({ index, count }) : { set, rows: partitions[index]! };
+  const dataOf: LearningContext['dataOf'] = (index, seed) => ({
+    ...exampleBatches(job, shardOf(index), seed),
+    heldOut: own,
+  });
+  return { dataOf, examplesOf: (index) => shardOf(index).rows.length, heldOut };
 }
 
 async function partitionRows(

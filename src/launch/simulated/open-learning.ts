@@ -7,6 +7,7 @@ import { refuseRl } from '../../config/checks/rl-checks.ts';
 import { SpillBuffer } from '../../coordinator/aggregation/spill-buffer.ts';
 import type { BatchList } from '../../data/batches.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
+import type { Preparation } from '../../data-loading/preparation.ts';
 import { requirePyTorch } from '../../engine-choice/local-devices.ts';
 import { fetchHubDatasets } from '../../hub/dataset.ts';
 import type { DataSizes } from '../../island/core/layout.ts';
@@ -15,9 +16,11 @@ import { LocalTrainer, seedOf } from '../../island/trainer/local-trainer.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { readSafetensors } from '../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
+import { boundedExamples, maxWeightRatioOf, secureShare, wholeExamplesOf } from '../../outer/example-weights.ts';
 import { pack } from '../../outer/fragments/fragments.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { withPrivateEncoding } from '../../run/data/table-encoding.ts';
 import { settingsOf } from '../../run/prepare/coordinator-settings.ts';
 import { frozenFile, initialParameters } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
@@ -51,6 +54,7 @@ export interface OpenedLearning {
  * @param names the islands' names
  * @param dealing the partitioning scheme; undefined shards the data as a real run does
  * @param leaseMs how long a merge waits for an update
+ * @param given a preparation to use instead of a new one
  * @throws HelioError as {@link prepareRun}; HELIO-1011 if the scheme does not fit the data
  */
 export async function openLearning(
@@ -59,6 +63,7 @@ export async function openLearning(
   names: readonly string[],
   dealing: Partitioning | undefined,
   leaseMs: number,
+  given?: Preparation,
 ): Promise<OpenedLearning> {
   refuseRl(read, 'A simulation', 'For simulated homes, use `heliotrope train RUN.yaml --homes FILE`.');
   const asked = simulated(read, names.length);
@@ -67,20 +72,35 @@ export async function openLearning(
   const hub = await fetchHubDatasets(asked, {
     cannotStream: whyOff('streaming', asked, ['streaming', 'simulation'])!.reason,
   });
-  const run = await prepareRun(hub.job, folder);
+  const run = await prepareRun(hub.job, folder, given);
   const last = run.job.checkpoints.keepBest
     ? ['A simulation saves its last model: checkpoints.keepBest does not apply.']
     : [];
   const prepared = { ...run, notices: [...hub.notices, ...run.notices, ...last] };
   const { job, fragments } = prepared;
-  const { dataOf, heldOut } = await clientData(prepared, trustedFiles(job, folder), dealing);
+  const { dataOf, examplesOf, heldOut } = await clientData(prepared, trustedFiles(job, folder), dealing);
   const seeds = new Map(await Promise.all(names.map(async (name) => [name, await seedOf(job, name)] as const)));
   const initial = initialParameters(prepared);
   const trainer = new SharedTrainer(await trainerOf(prepared, dataOf));
   const examiner = heldOut === undefined ? trainer : await evaluatorOf(prepared, dataOf(0, 0), heldOut);
   const begun = await trainer.inTurn((own) => own.leave());
   const fresh = { trainer: { ...begun.trainer, parameters: new Map() } };
-  const lessons: LearningContext = { job, fragments, trainer, examiner, fresh, seeds, dataOf };
+  const counts = job.outer.weightByExamples
+    ? weightedExamples(
+        read,
+        names.map((_, i) => examplesOf(i)),
+      )
+    : undefined;
+  const lessons: LearningContext = {
+    job,
+    fragments,
+    trainer,
+    examiner,
+    fresh,
+    seeds,
+    dataOf,
+    examplesOf: (shard) => counts?.[shard],
+  };
   const { stop, evaluation, seed, tokensPerStep } = settingsOf(prepared, { gatherS: 0, leaseS: leaseMs / 1_000 });
   return {
     learning: new Learning(lessons, initial, () => new SpillBuffer(WAITING_BYTES)),
@@ -101,6 +121,14 @@ export async function openLearning(
   };
 }
 
+/** The sites' counts, limited as in a secure sum of all sites if the run has one: the simulation itself masks nothing. */
+function weightedExamples({ outer: { secureAggregation } }: Job, counts: readonly number[]): readonly number[] {
+  if (secureAggregation === undefined) return counts;
+  const ratio = maxWeightRatioOf(secureAggregation);
+  const whole = wholeExamplesOf(boundedExamples(counts)!, ratio);
+  return counts.map((count) => whole * secureShare(count, whole, ratio));
+}
+
 /** A trainer with large batches for validation, which in the clients' small batches would outlast a training round. */
 async function evaluatorOf(
   { job, ...prepared }: BuiltinRun,
@@ -115,14 +143,14 @@ const VALIDATION_BATCH = 250;
 
 /**
  * Adapts a job for simulation. Secure aggregation is dropped because it does not change the sum. Private data is
- * partitioned like other data, with one common held-out set.
+ * partitioned like other data, with one common held-out set and the encoding of the real run.
  */
 function simulated(job: Job, islands: number): Job {
   const refusal = refusalIn('simulation', job);
   if (refusal !== undefined)
     throw new HelioError('HELIO-1011', `The run cannot be simulated: ${refusal.reason}.`, refusal.remedy);
   const { secureAggregation: _, ...outer } = job.outer;
-  return { ...job, islands, data: { ...job.data, private: false } as Job['data'], outer };
+  return { ...job, islands, data: { ...withPrivateEncoding(job).data, private: false } as Job['data'], outer };
 }
 
 /** A real island's trainer with the thread count that `heliotrope train` uses, so that both give identical results. */

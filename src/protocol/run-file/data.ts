@@ -75,6 +75,12 @@ const tableSchema = z.strictObject({
     .describe(
       'Order of day and month in ambiguous dates such as 03/04/2026, if the other values of the column do not settle it.',
     ),
+  numericEncoding: z
+    .enum(['standard', 'quantile-bins', 'fixed-bins'])
+    .optional()
+    .describe(
+      "How numeric columns enter the model: only standardized, or also as a piecewise-linear encoding, with bins at the table's quantiles or at fixed multiples of the standard deviation. Default: quantile-bins from 200 training rows; standard with fewer, or with private data, secure aggregation or differential privacy.",
+    ),
   heldOut,
   private: isPrivate,
 });

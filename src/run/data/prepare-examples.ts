@@ -1,20 +1,12 @@
-import { MIN_TUNED_ROWS } from '../../config/defaults/table-size-defaults.ts';
-import {
-  applyScaling,
-  checkExamples,
-  type ExampleSet,
-  measureScaling,
-  measureTargets,
-  type Scaling,
-} from '../../data/examples.ts';
+import { checkExamples, type ExampleSet, measureScaling, measureTargets, type Scaling } from '../../data/examples.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
-import { fitPiecewise, type PiecewiseEncoding } from '../../data/tables/piecewise.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { readExamples } from '../../data-loading/job-data.ts';
 import { type Preparation, splitRuleFor } from '../../data-loading/preparation.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { DataSummary } from './data-summary.ts';
+import { encodingNotices, piecewiseFor } from './table-encoding.ts';
 
 export async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
   const {
@@ -37,8 +29,9 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const scaling = known?.scaling ?? measureScaling(set, training, groups);
   const outputs = known?.outputs ?? set.outputs;
   const split = given === undefined ? splitRuleFor(job) : given.split;
+  const isNewTable = known === undefined && layout !== undefined;
   const stored = known?.kind === 'table' ? known.piecewise : undefined;
-  const piecewise = known === undefined ? piecewiseFor(job, set, training, scaling) : stored;
+  const piecewise = isNewTable ? piecewiseFor(job, layout, set, training, scaling) : stored;
   const shape = piecewise === undefined ? set.shape : [set.shape[0]! + piecewise.ramps.length];
   const common = { scaling, shape, outputs, ...(split && { split }) };
   const preparation: Preparation =
@@ -56,25 +49,9 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
       ...notices,
       ...(job.model.task === undefined ? numbersAsClasses(layout) : []),
       ...(job.data.private ? disclosureNotices(layout, set.count) : []),
+      ...(isNewTable ? encodingNotices(job, layout) : []),
     ],
   };
-}
-
-/**
- * The encoding of a new run's table. Standardizes `set` in place. Bin edges are values of single rows, and every island
- * receives them, so a run with private data, secure aggregation or differential privacy has none.
- */
-function piecewiseFor(
-  job: Job,
-  set: ExampleSet,
-  training: Uint32Array,
-  scaling: Scaling,
-): PiecewiseEncoding | undefined {
-  const { data, inner, outer } = job;
-  const privacy = inner.differentialPrivacy ?? outer.differentialPrivacy ?? outer.secureAggregation;
-  if (!('table' in data) || data.private || privacy !== undefined || training.length < MIN_TUNED_ROWS) return undefined;
-  applyScaling(set, scaling);
-  return fitPiecewise(set, training);
 }
 
 /** Warns that a private table's category names, means and standard deviations are sent to every site. */

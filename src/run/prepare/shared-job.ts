@@ -43,6 +43,6 @@ function withoutReaderSettings(data: Job['data']): Job['data'] {
     return rest;
   }
   if (!('table' in data)) return data;
-  const { columns: _, decimal: __, dateOrder: ___, ...rest } = data;
+  const { columns: _, decimal: __, dateOrder: ___, numericEncoding: ____, ...rest } = data;
   return rest;
 }

@@ -29,6 +29,8 @@ export interface LearningContext {
   readonly seeds: ReadonlyMap<string, number>;
   /** @param shard assigned by the coordinator @param seed of the data order */
   dataOf(shard: number, seed: number): ClientData;
+  /** The number of examples by which a shard is weighted, if the run has `outer.weightByExamples`. */
+  readonly examplesOf?: ((shard: number) => number | undefined) | undefined;
 }
 
 /** An operation that is recorded but not yet computed. */
@@ -61,6 +63,8 @@ export class Learner {
   readonly #context: LearningContext;
   readonly #seed: number;
   #data: ClientData | undefined;
+  /** The number of training examples that the island reports, if the run asks for it. */
+  examples: number | undefined;
   /** Latest global parameters by fragment, as in the state machine. Islands share one array per version. */
   readonly newest: Float32Array[] = [];
   readonly #taken: Float32Array[] = [];
@@ -80,6 +84,7 @@ export class Learner {
   /** Assigns the island's data shard. */
   assign(shard: number): void {
     this.#data = this.#context.dataOf(shard, this.#seed);
+    this.examples = this.#context.examplesOf?.(shard);
   }
 
   /** Records one inner step. @returns the number of scored tokens or examples */

@@ -42,7 +42,8 @@ const NO_COSTS: ExchangeCosts = { packMs: 0, openMs: 0, takeMs: 0 };
 type Evaluate = CoordinatorMessage & { readonly kind: 'evaluate' };
 
 /** An island's tensors. Benchmarks supply their own implementation. */
-export type LocalModel = Pick<Learner, 'newest' | 'assign' | 'step' | 'perform' | 'open' | 'handIn'>;
+export type LocalModel = Pick<Learner, 'newest' | 'assign' | 'step' | 'perform' | 'open' | 'handIn'> &
+  Partial<Pick<Learner, 'examples'>>;
 
 export interface IslandParts {
   readonly described: SimulatedIsland;
@@ -323,7 +324,13 @@ export class IslandDriver implements Member {
         );
       }
       case 'prepare':
-        return this.dispatch({ kind: 'prepared', restored: null, clocks: null, place: this.#state.place });
+        return this.dispatch({
+          kind: 'prepared',
+          restored: null,
+          clocks: null,
+          place: this.#state.place,
+          examples: this.#learner?.examples,
+        });
       case 'send': {
         const { message } = effect;
         if (message.kind === 'standing') {

@@ -3,9 +3,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import { resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
+import { preparationWithoutReader, requireEncoding } from '../../../src/coordinator/server/encoding-readers.ts';
 import { encodePiecewise, fitPiecewise } from '../../../src/data/tables/piecewise.ts';
 import { openOwnExamples } from '../../../src/data-loading/run-data.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
+import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-table-defaults-'));
 const table = path.join(folder, 't.csv');
@@ -36,7 +38,48 @@ it.each([
   `${DATA}\ninner: { differentialPrivacy: { epsilon: 4 } }`,
   `${DATA}\nislands: 3\nouter: { strategy: fedavg, secureAggregation: {} }`,
 ])('shares no bin edges in a private run: %s', async (source) => {
-  expect((await prepare(source)).preparation).not.toHaveProperty('piecewise');
+  const { preparation, notices } = await prepare(source);
+  expect(preparation).not.toHaveProperty('piecewise');
+  expect(notices.join()).toContain('numeric columns are only standardized');
+  const asked = source.replace('target:', 'numericEncoding: quantile-bins, target:');
+  await expect(prepare(asked)).rejects.toThrow('sends values of single rows to every island');
+});
+
+it('has fixed bins that depend on no row, and only for numeric columns', async () => {
+  const binsOf = async (cells: (i: number) => string) => {
+    const lines = Array.from({ length: 30 }, (_, i) => `${'ABC'[i % 3]},${cells(i)},${i % 2 ? 'ill' : 'well'}\n`);
+    writeFileSync(path.join(folder, 'few.csv'), `ward,dose,outcome\n${lines.join('')}`);
+    const { preparation } = await prepare(PRIVATE.replace('t.csv', 'few.csv, numericEncoding: fixed-bins'));
+    return preparation.kind === 'table' ? preparation.piecewise!.ramps : [];
+  };
+  const ramps = await binsOf((i) => String(i ** 3 / 7));
+  // A gap adds a missing-value indicator.
+  expect(await binsOf((i) => (i === 4 ? '' : String((i % 7) / 3)))).toEqual(ramps);
+  expect(ramps.map(({ input }) => input)).toEqual(Array(16).fill(3));
+  // The standard normal distribution has 12.5 / 17 of its mass below 0.629 (Python's statistics.NormalDist).
+  expect(ramps[12]!.from).toBeCloseTo(0.629, 1);
+});
+
+it('keeps older islands from reading a table without its bins', async () => {
+  const runOf = async (source: string) => {
+    const { job, preparation } = await prepare(source);
+    return { job, preparation: JSON.stringify(preparation) };
+  };
+  const older = { capabilities: ['tables'], host: 'process', software: 'heliotrope 0.1.0' } as const;
+  const hello = (more: object = {}) => ({ ...older, capabilities: [...older.capabilities], ...more });
+  const shared = await runOf(DATA);
+  expect(() => requireEncoding(shared, hello())).not.toThrow();
+  const sent = JSON.parse(preparationWithoutReader(shared)!);
+  expect(sent.shape).toEqual(JSON.parse(shared.preparation).shape);
+  await expect(openOwnExamples(shared.job, sent, [table])).rejects.toThrow('needs Heliotrope 0.4.0');
+  expect(preparationWithoutReader(await runOf(DATA.replace('target:', 'numericEncoding: standard, target:')))).toBe(
+    undefined,
+  );
+  const federation = await runOf(PRIVATE.replace('target:', 'numericEncoding: fixed-bins, target:'));
+  expect(() => requireEncoding(federation, hello())).toThrow('encodes numeric columns in bins');
+  expect(() => requireEncoding(federation, hello({ capabilities: ['piecewise'] }))).not.toThrow();
+  // Released islands reject a key that they do not know in `data`.
+  expect(sharedJob(federation.job).data).not.toHaveProperty('numericEncoding');
 });
 
 it('resumes with the stored settings and encoding, or without one', async () => {

@@ -382,6 +382,15 @@ describe('the rule with the highest priority is reported', () => {
     expect(home.decide(signal(149)(200))).toMatchObject({ powerW: 0, standing: { reason: 'grid-signal' } });
   });
 
+  it.each<readonly [string, Partial<SiteNow>]>([
+    ["the owner's pause", { override: { kind: 'pause', untilMs: NOON + HOUR } }],
+    ['an external limit', { signals: [{ from: 'The grid', limitW: 0, untilMs: null }] }],
+  ])('mode always restarts without a delay when %s is lifted', (_, obstacle) => {
+    const home = new Controller({ mode: 'always' });
+    const powers = [{}, obstacle, {}].map((change) => home.decide(surplus(0, change)(0)).powerW);
+    expect(powers).toEqual([250, 0, 250]);
+  });
+
   it('resume trains without a surplus, and still obeys grid signals', () => {
     const resumed = { override: { kind: 'resume', untilMs: NOON + HOUR } } as const;
     const home = new Controller({ idleOnly: true, quietHours: [{ from: '00:00', to: '24:00' }] });

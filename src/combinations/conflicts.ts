@@ -564,6 +564,9 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     refuses(['scaffold', 'personal', 'dp-sgd'], 'only full islands implement {setting}', USE_FULL_ISLAND, {
       reportedIn: 'python/src/heliotrope/builtin/trainer.py',
     }),
+    refuses('private-examples', 'Python islands read only text with --data', 'Join with `heliotrope join --data`.', {
+      reportedIn: 'python/src/heliotrope/builtin/data/island_data.py',
+    }),
   ],
 
   simulation: [

@@ -206,6 +206,10 @@ export const CIRCUMSTANCES = {
   'automatic-precision': { name: 'automatic bf16 and TF32', when: 'Automatic in the PyTorch engine' },
   'batch-splitting': { name: 'batch splitting', when: 'Automatic if a batch does not fit in memory' },
   'result-download': { name: 'download of the result', when: 'Automatic for the sites of a run with private data' },
+  'private-examples': {
+    name: 'private tables, images or preference pairs',
+    when: '`data.private` with a table or image model, or with DPO',
+  },
   'site-validation': { name: 'validation on sites', when: 'Automatic for private tables and images' },
   'regional-averaging': { name: 'regional averaging', when: '`heliotrope relay --merges` above 1' },
   'no-peer-port': { name: 'island without a peer port', when: '`join --no-listen` or `join --data`' },
@@ -239,6 +243,7 @@ export const IMPLIED: Readonly<Partial<Record<FeatureId, readonly FeatureId[]>>>
   'sparse-upload': ['upload-compression'],
   'sparse-download': ['download-compression'],
   'island-limit': ['energy-plan'],
+  'private-examples': ['private-data'],
   streaming: ['hub-data'],
   'regional-averaging': ['relay'],
 };

@@ -22,6 +22,7 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
   'result-download': 'starts by itself, and no run asserts that it did',
   'site-validation': 'starts by itself, and no run asserts that it did',
   'browser-island': 'needs a browser for each run',
+  'private-examples': 'stands for two other features, which the runs have',
   failover: 'needs several hosts and PostgreSQL',
   uploads: 'only puts files into a data folder',
 };
@@ -40,12 +41,14 @@ export const needsPyTorch = (ids: Features): boolean => ids.some((id) => WITH_PY
 export function completed(ids: Features): Features {
   const all = withNeeds(ids);
   const has = (...some: Features): boolean => some.some((id) => all.includes(id));
+  const hasSites = has('private-data') && !has('simulation');
   const more: Features = [
     ...(has('market', 'verification') ? (['market', 'verification'] as const) : []),
     ...(has('external') ? (['python-island'] as const) : []),
     ...(has(...NEEDS_PYTORCH) ? (['pytorch-engine'] as const) : []),
     // Sites that train on their own files open no port.
-    ...(has('private-data') && !has('simulation') ? (['no-peer-port'] as const) : []),
+    ...(hasSites ? (['no-peer-port'] as const) : []),
+    ...(hasSites && has('classifier', 'dpo') ? (['private-examples'] as const) : []),
   ];
   return [...new Set([...all, ...more])];
 }

@@ -29,7 +29,7 @@ export function islandsOf(ids: readonly FeatureId[], count: number): readonly Is
 
 const needsEngine = (ids: readonly FeatureId[]): boolean => NEEDS_PYTORCH.some((id) => ids.includes(id));
 
-/** A process of `command-process.ts`, which ends with the test. */
+/** A process of `command-process.ts`. */
 class Commands {
   readonly #child: ChildProcess;
   #stdout = '';
@@ -51,7 +51,14 @@ class Commands {
     this.#child.stderr!.on('data', (data) => {
       this.stderr += data;
     });
-    onTestFinished(() => void this.#child.kill('SIGKILL'));
+  }
+
+  clearOutput(): void {
+    this.#stdout = this.stderr = '';
+  }
+
+  kill(): void {
+    this.#child.kill('SIGKILL');
   }
 
   /** @throws Error with the output of all commands, if this one fails */
@@ -85,19 +92,18 @@ class Commands {
   }
 }
 
-/** Opens a market with one provider. @returns a function that rents its island for a hosted run */
-async function offeredIsland(
-  ids: readonly FeatureId[],
-  folder: string,
-): Promise<(run: string) => Promise<RentalSummary>> {
+/** The process of the last run, if all its commands ended. Loading the program costs more than a run. */
+let idle: Commands | undefined;
+
+/** Opens a market with one provider, and rents its island until the run ends. */
+async function rentIsland(run: string, ids: readonly FeatureId[], folder: string): Promise<RentalSummary> {
   const { provide, fund, ask, homeOf } = await openedMarket();
   // One self-test of PyTorch serves all runs.
   mkdirSync(homeOf('attic'));
   symlinkSync(path.join(folder, 'home/self-tests'), path.join(homeOf('attic'), 'self-tests'));
   const engine = ['--engine', needsEngine(ids) ? 'pytorch' : 'embedded', '--device', 'cpu'];
   await Promise.all([provide('attic', '--price', '1', '--name', 'attic', ...engine, ...ALWAYS), fund('tenant', '5')]);
-  return (run) =>
-    ask('tenant', 'market', 'order', run, '--islands', '1', '--budget', '2', '--runs', path.join(folder, 'runs'));
+  return ask('tenant', 'market', 'order', run, '--islands', '1', '--budget', '2', '--runs', path.join(folder, 'runs'));
 }
 
 export interface Hosted {
@@ -115,10 +121,14 @@ export async function hosted(
 ): Promise<Hosted> {
   const has = (id: FeatureId): boolean => ids.includes(id);
   mkdirSync(path.join(folder, 'home/self-tests'), { recursive: true });
-  const rent = has('market') ? await offeredIsland(ids, folder) : undefined;
-  const commands = new Commands(folder, process.env);
+  const commands = idle ?? new Commands(folder, process.env);
+  idle = undefined;
+  commands.clearOutput();
   const ended = new AbortController();
-  onTestFinished(() => ended.abort());
+  onTestFinished(() => {
+    ended.abort();
+    if (idle !== commands) commands.kill();
+  });
   const python = (...args: readonly string[]): Promise<unknown> =>
     promisify(execFile)(PYTHON!, args, { cwd: folder, env: pythonEnvironment(process.env), signal: ended.signal });
   const stateOf = (who: string): readonly string[] => ['--name', who, '--state', path.join(folder, `${name}-${who}`)];
@@ -145,7 +155,8 @@ export async function hosted(
   };
   if (has('external')) running.push(python(path.join(import.meta.dirname, 'own_loops.py'), ...islands.map(() => link)));
   else running.push(...islands.filter((type) => type !== 'market').map(join));
-  const [rented] = await Promise.all([rent?.(name), ...running]);
+  const [rented] = await Promise.all([has('market') ? rentIsland(name, ids, folder) : undefined, ...running]);
+  idle = commands;
 
   const read = (file: string): string => readFileSync(path.join(folder, 'runs', name, file), 'utf8').trim();
   const summary = JSON.parse(read('summary.json')) as Summary;

@@ -21,7 +21,7 @@ import { type DatasetHub, startDatasetHub } from '../hub/dataset-hub.ts';
 import { PYTHON } from '../pytorch/python.ts';
 import { IS_SOAK } from '../soak.ts';
 import { completed, isOn, LEFT_OUT, needsPyTorch, ONLY_HOSTED, plannedRuns, trains } from './covering.ts';
-import { isAccepted, isExample, pairsOf } from './examples.ts';
+import { isAccepted, isExample, merged, pairsOf } from './examples.ts';
 import { hosted, islandsOf } from './hosted.ts';
 import { trainableRunFile, writeData, writeTransformersBase } from './material.ts';
 
@@ -73,13 +73,15 @@ async function simulate(name: string, ids: Features): Promise<void> {
   expect(curve!.at(-1)!.loss).toSatisfy(Number.isFinite);
 }
 
-/** With these, the run may end without the update of a slow or unlucky island. */
+/** With these, the run may end without an update from each island. */
 const MAY_SKIP_AN_ISLAND: Features = ['quorum', 'sampling', 'asynchronous', 'rl'];
 
 async function host(name: string, ids: Features): Promise<void> {
   const run = trainableRunFile(ids);
   const islands = islandsOf(ids, run.islands as number);
-  write(name, { ...run, islands: islands.length });
+  // Reinforcement learning waits only for its learners, and then needs a rollout island.
+  const learners = ids.includes('rl') ? { rl: { learners: islands.length - 1 } } : {};
+  write(name, merged(run, { islands: islands.length, ...learners }));
   const { summary, merges, rented } = await hosted(name, ids, islands, folder);
   const { before, after } = summary.validationLoss;
   expect(summary.status, summary.reason).toBe('finished');

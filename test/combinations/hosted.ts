@@ -76,14 +76,12 @@ class Commands {
     });
   }
 
-  /** The first JSON line that has this key. */
-  printed<T>(key: string): Promise<T> {
+  /** Waits for the link that a command prints under this JSON key. */
+  link(key: string): Promise<string> {
+    const pattern = RegExp(`"${key}": ?"(http[^"]+)"`);
     return new Promise((resolve) => {
       const look = (): void => {
-        const lines = this.#stdout.split('\n').slice(0, -1);
-        const found = lines
-          .map((line) => (line.startsWith('{') ? JSON.parse(line) : {}))
-          .find((line) => Object.hasOwn(line, key));
+        const found = pattern.exec(this.#stdout)?.[1];
         if (found === undefined) this.#child.stdout!.once('data', look);
         else resolve(found);
       };
@@ -134,10 +132,8 @@ export async function hosted(
   const stateOf = (who: string): readonly string[] => ['--name', who, '--state', path.join(folder, `${name}-${who}`)];
 
   const running: Promise<unknown>[] = [commands.run('serve', `${name}.yaml`, '--port', '0', '--no-lan', '--jsonl')];
-  const printed = async (key: string): Promise<string> => {
-    const line = await Promise.race([commands.printed<Record<string, string>>(key), Promise.all(running)]);
-    return (line as Record<string, string>)[key]!;
-  };
+  const printed = (key: string): Promise<string> =>
+    Promise.race([commands.link(key), Promise.all(running).then(() => Promise.reject(new Error(`no ${key}`)))]);
   let link = await printed('invitation');
   if (has('relay')) {
     const merges = has('regional-averaging') ? '2' : '1';

@@ -1,7 +1,7 @@
 """Trains with DP-SGD from Opacus as one site of a run. Needs `pip install opacus`.
 
 Host:           heliotrope serve examples/pytorch/dp_sgd.yaml
-Each site:      HELIOTROPE_INVITATION='https://…' HELIOTROPE_STATE=north python examples/pytorch/dp_sgd.py
+Each site:      HELIOTROPE_INVITATION='https://…' HELIOTROPE_HOME=north python examples/pytorch/dp_sgd.py
 """
 
 import torch

@@ -1,7 +1,7 @@
 """Fine-tunes a pretrained ResNet-18 as one site of a run with secure aggregation. Needs `pip install timm`.
 
 Host:           heliotrope serve examples/pytorch/resnet.yaml
-Each site:      HELIOTROPE_INVITATION='https://…' HELIOTROPE_STATE=north python examples/pytorch/resnet.py
+Each site:      HELIOTROPE_INVITATION='https://…' HELIOTROPE_HOME=north python examples/pytorch/resnet.py
 """
 
 import timm

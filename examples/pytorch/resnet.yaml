@@ -4,6 +4,6 @@ islands: 3
 outer:
   strategy: fedavg
   innerSteps: 10
-  # Batch norm variances change by far more than the default range of 8.
-  secureAggregation: { range: 1024 }
+  # Batch norm variances change by thousands in a round. The default range is 8.
+  secureAggregation: { range: 8192 }
 stop: { steps: 30 }

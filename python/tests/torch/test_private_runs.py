@@ -23,6 +23,7 @@ import heliotrope
 from heliotrope.errors import HelioError
 from tests.hosts import HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
 from tests.soak import IS_SOAK, in_soak
+from tests.torch.private_site import train_ones
 
 pytestmark = needs_host
 
@@ -94,7 +95,8 @@ def train_site(host: Host, name: str, value: float, batch: int, **options: Any) 
     model = torch.nn.Sequential(torch.nn.Linear(4, 4, bias=False), torch.nn.BatchNorm1d(4))
     torch.nn.init.zeros_(model[0].weight)
     optimizer = torch.optim.SGD(model.parameters(), 1.0)
-    about = {"name": name, "state": host.folder / name, "tokens": lambda: batch}
+    # A failed test stops the host, and then waits for its sites.
+    about = {"name": name, "state": host.folder / name, "tokens": lambda: batch, "reconnect_timeout_s": 60}
     with heliotrope.join(host.link, model, optimizer, **about, **options) as island:
         while not island.should_stop:
             model[0].weight.grad = torch.full((4, 4), -value)
@@ -106,9 +108,9 @@ def train_site(host: Host, name: str, value: float, batch: int, **options: Any) 
     ("is_masked", "examples", "weights", "notice"),
     [
         (True, (100, 200, 700), (1, 2, 7), "updates are masked; the host sees"),
-        (False, (100, None, 7_000), (1, 1, 70), "counts as the median site"),
         *in_soak(
             [
+                (False, (100, None, 7_000), (1, 1, 70), "counts as the median site"),
                 (True, (100, None, 700), BATCHES, "by the batches that they train on: pass examples="),
                 (True, (10, 10, 7_000), (1, 1, 8), "updates are masked"),
                 (False, (None, None, None), BATCHES, "by its batches if no site reports a size"),
@@ -170,14 +172,26 @@ def test_weights_that_were_trained_before_joining_do_not_start_a_masked_run(
         assert host.count("model received") == 0
 
 
-def test_site_level_noise_and_its_ledger_hold_through_a_crash(tmp_path: Path, start: Start) -> None:
+def test_site_level_noise_and_its_ledger_hold_through_a_crash(
+    tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HELIOTROPE_HOME", str(tmp_path / "healthy"))
+    for name in NAMES[1:]:
+        (tmp_path / f"{name}.txt").write_text(name)
     privacy = {"epsilon": 100, "clip": 0.5, "noiseMultiplier": 0.5}
-    with hosting(tmp_path, masked_run(differentialPrivacy=privacy)) as host:
+    with ThreadPoolExecutor(2) as pool, hosting(tmp_path, masked_run(differentialPrivacy=privacy)) as host:
         # Each update has the norm 200, and is clipped to 0.005 per weight.
-        healthy = [start(host, name, *SITE) for name in NAMES[1:]]
+        healthy = [
+            pool.submit(
+                train_ones, host.link, name=name, state=tmp_path / name, data=tmp_path / f"{name}.txt"
+            )
+            for name in NAMES[1:]
+        ]
         assert start(host, "north", *SITE, "--crash").wait(240) == -9
         before = len(ledger(tmp_path / "north", "round"))
-        said = finish(host, start(host, "north", *SITE), *healthy)
+        said = finish(host, start(host, "north", *SITE))
+        for site in healthy:
+            site.result(240)
     rounds = len(ledger(tmp_path / "north", "round"))
     assert before == 2
     assert rounds >= 4

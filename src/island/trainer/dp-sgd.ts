@@ -172,7 +172,7 @@ export class PrivateExamples {
     this.#plans = plan !== undefined && plan.steps < steps ? MAX_PLANS : this.#plans + 1;
     this.#plan = plan && { ...plan, deviation: deviationFor(plan.noise, clip, trained) };
     if (plan === undefined) return;
-    const share = `each step samples ${(100 * rate).toPrecision(2)} % of the ${examples.count} examples`;
+    const share = `each step samples ${Number((100 * rate).toPrecision(2))} % of the ${examples.count} examples`;
     const deltaWarning =
       delta * examples.count >= 1
         ? `. δ ${delta} is too large for this many examples: set it well below ${(1 / examples.count).toPrecision(1)}`

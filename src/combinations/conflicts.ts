@@ -75,6 +75,15 @@ const NOT_IN_PLAIN_ROUNDS = offWith(
   NONE,
 );
 
+const NOT_VALIDATED = offWith(
+  'private-text',
+  'sites hold out none of their text, so there is no validation loss',
+  NONE,
+  {
+    reportedIn: 'src/coordinator/core/evaluation.ts',
+  },
+);
+
 /** The first matching row is reported, so a row precedes those of the features that it implies. */
 const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   rl: [
@@ -399,7 +408,12 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   'private-data': [
     fallsBackWith('simulation', "simulated sites train on shares of the host's file", NONE, IN_SIMULATION),
   ],
-  'keep-best': [offWith('simulation', 'a simulation saves its last model', 'Use `heliotrope train`.', IN_SIMULATION)],
+  'keep-best': [
+    offWith('simulation', 'a simulation saves its last model', 'Use `heliotrope train`.', IN_SIMULATION),
+    NOT_VALIDATED,
+  ],
+  'target-loss': [NOT_VALIDATED],
+  'early-stopping': [NOT_VALIDATED],
 
   'adaptive-overlap': [
     NOT_IN_PLAIN_ROUNDS,

@@ -206,6 +206,7 @@ export const CIRCUMSTANCES = {
   'automatic-precision': { name: 'automatic bf16 and TF32', when: 'Automatic in the PyTorch engine' },
   'batch-splitting': { name: 'batch splitting', when: 'Automatic if a batch does not fit in memory' },
   'result-download': { name: 'download of the result', when: 'Automatic for the sites of a run with private data' },
+  'private-text': { name: 'private text', when: '`data.private` with text that each site gives to `join --data`' },
   'private-examples': {
     name: 'private tables, images or preference pairs',
     when: '`data.private` with a table or image model, or with DPO',
@@ -243,6 +244,7 @@ export const IMPLIED: Readonly<Partial<Record<FeatureId, readonly FeatureId[]>>>
   'sparse-upload': ['upload-compression'],
   'sparse-download': ['download-compression'],
   'island-limit': ['energy-plan'],
+  'private-text': ['private-data'],
   'private-examples': ['private-data'],
   streaming: ['hub-data'],
   'regional-averaging': ['relay'],

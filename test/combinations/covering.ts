@@ -23,6 +23,7 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
   'site-validation': 'starts by itself, and no run asserts that it did',
   'browser-island': 'needs a browser for each run',
   'private-examples': 'stands for two other features, which the runs have',
+  'private-text': 'stands for two other features, which the runs have',
   failover: 'needs several hosts and PostgreSQL',
   uploads: 'only puts files into a data folder',
 };
@@ -39,7 +40,7 @@ export const needsPyTorch = (ids: Features): boolean => ids.some((id) => WITH_PY
 
 /** The features, their needs, and what comes with them when they train. */
 export function completed(ids: Features): Features {
-  const all = withNeeds(ids);
+  const all = withNeeds(ids).filter((id) => id !== 'private-text');
   const has = (...some: Features): boolean => some.some((id) => all.includes(id));
   const hasSites = has('private-data') && !has('simulation');
   const more: Features = [
@@ -49,6 +50,7 @@ export function completed(ids: Features): Features {
     // Sites that train on their own files open no port.
     ...(hasSites ? (['no-peer-port'] as const) : []),
     ...(hasSites && has('classifier', 'dpo') ? (['private-examples'] as const) : []),
+    ...(hasSites && !has('classifier', 'external') ? (['private-text'] as const) : []),
   ];
   return [...new Set([...all, ...more])];
 }

@@ -86,8 +86,8 @@ async function host(name: string, ids: Features): Promise<void> {
   const { before, after } = summary.validationLoss;
   expect(summary.status, summary.reason).toBe('finished');
   expect(summary.merges).toBeGreaterThan(1);
-  // Reinforcement learning validates by reward.
-  if (!ids.includes('rl')) {
+  // Reinforcement learning validates by reward, and sites hold out no text.
+  if (!ids.includes('rl') && !ids.includes('private-text')) {
     expect(after).toSatisfy(Number.isFinite);
     expect(summary.best?.lastLoss ?? after).not.toBe(before);
   }

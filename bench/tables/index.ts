@@ -10,6 +10,7 @@ import { installScikitLearn } from '../../scripts/install/scikit-learn.mjs';
 import { FigureCache } from '../common/figure-cache.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { type BenchOptions, chosen } from '../common/sections.ts';
+import { fixedBinsLossRatio } from './federation.ts';
 
 interface Table {
   readonly id: string;
@@ -34,6 +35,7 @@ const SEEDS = [1, 2, 3];
 const MAX_RMSE_GAP_PERCENT = 10;
 const COMMAND_TIMEOUT_MS = 1_800_000;
 const ROOT = path.resolve(import.meta.dirname, '../..');
+const REFERENCE = path.join(import.meta.dirname, 'reference.py');
 
 const mean = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0) / values.length;
 const figure = (id: string, value: number, unit: string, note: string): Figure => ({
@@ -51,22 +53,43 @@ function measure(python: string, { id, source, target }: Table, seed: number): r
   const env = { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home') };
   const run = (program: string, ...args: readonly string[]): string =>
     execFileSync(program, args, { cwd: folder, env, encoding: 'utf8', stdio: 'pipe', timeout: COMMAND_TIMEOUT_MS });
-  const [reference, cli] = [path.join(import.meta.dirname, 'reference.py'), path.join(ROOT, 'src/cli/main.ts')];
+  const cli = path.join(ROOT, 'src/cli/main.ts');
   try {
-    run(python, reference, folder, source, target, String(seed));
+    run(python, REFERENCE, folder, source, target, String(seed));
     writeFileSync(path.join(folder, 'run.yaml'), `data: { table: ./train.csv, target: ${target} }\n`);
     run(process.execPath, cli, 'train', 'run.yaml');
     run(process.execPath, cli, 'predict', 'run', '--data', 'test.csv', '--out', 'predictions.csv');
-    const scores = JSON.parse(run(python, reference, folder, target)) as Record<'ours' | 'baseline', number>;
+    const scores = JSON.parse(run(python, REFERENCE, folder, target)) as Record<'ours' | 'baseline', number>;
     return (['ours', 'baseline'] as const).map((side) => figure(`${id}.${seed}.${side}`, scores[side], '', source));
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
 }
 
-/** `--short` measures one split of two tables. */
+/** One split of each table, with and without fixed bins. */
+async function federationFigures(python: string, selected: readonly Table[]): Promise<readonly Figure[]> {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-tables-'));
+  try {
+    const figures: Figure[] = [];
+    for (const { id, source, target } of selected) {
+      execFileSync(python, [REFERENCE, folder, source, target, String(SEEDS[0])], { timeout: COMMAND_TIMEOUT_MS });
+      const ratio = await fixedBinsLossRatio(folder, target);
+      figures.push(figure(`${id}.fixed-bins`, 100 * (ratio - 1), '%', 'change of the validation loss; simulated'));
+    }
+    return figures;
+  } finally {
+    rmSync(folder, { recursive: true, force: true });
+  }
+}
+
+/** `--short` measures one split of two tables. `--only federation` measures fixed bins instead. */
 export async function tables({ short, only, json }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
+  if (only.join() === 'federation') {
+    const figures = await federationFigures(installScikitLearn(), short ? TABLES.slice(0, 2) : TABLES);
+    publish('tables', startedAt, figures, json);
+    return true;
+  }
   const named = chosen(TABLES, only);
   if (named === undefined) return false;
   const selected = short && only.length === 0 ? named.slice(0, 2) : named;

@@ -43,6 +43,15 @@ describe('the privacy ledger', () => {
     expect(rounds).toEqual([1, 2, 3]);
   });
 
+  it('tells a review whether DP-SGD fits a cap', () => {
+    const job = jobOf(
+      '{ data: { table: t.csv, target: t }, stop: { steps: 10 }, inner: { differentialPrivacy: { epsilon: 2 } } }',
+    );
+    const review = (maxEpsilon: number) => () => open(newFolder(), { maxEpsilon }).check('run', job, 300);
+    expect(review(1.9)).toThrow(/costs ε (1\.9\d|2\.00) per row .* above its cap of ε 1\.9\./);
+    expect(review(2)).not.toThrow();
+  });
+
   const siteLevel = jobOf(`{ data: { table: t.csv, target: t, private: true }, islands: 3, stop: { steps: 40 },
     outer: { innerSteps: 10, secureAggregation: {}, differentialPrivacy: { epsilon: 5, noiseMultiplier: 2 } } }`);
 

@@ -277,9 +277,11 @@ export async function review(options: ReviewOptions, context: CommandContext): P
   const contract: Contract = { terms: offer.terms, approval: null };
   writeFileAtomic(options.out, `${JSON.stringify(contract, null, 2)}\n`);
   if (!context.json) for (const line of contractLines(offer.terms)) print(line);
-  const more = options.data === undefined ? {} : await checkOwnData(offer, options, context);
+  const more: OwnData = options.data === undefined ? {} : await checkOwnData(offer, options, context);
   const spent =
-    options.data === undefined ? {} : await checkBudget(offer, identity.identity.publicKey, options, context);
+    options.data === undefined
+      ? {}
+      : await checkBudget(offer, identity.identity.publicKey, more.examples, options, context);
   if (context.json) printJson({ ...contract, ...more, ...spent });
   else print(`\nThe full terms are in ${options.out}. If this site agrees: heliotrope site approve ${options.out}`);
   return 0;
@@ -289,6 +291,7 @@ export async function review(options: ReviewOptions, context: CommandContext): P
 async function checkBudget(
   { terms, job }: RunOffer,
   key: string,
+  examples: number | undefined,
   { data, state }: ReviewOptions,
   { environment, json: asJson }: CommandContext,
 ): Promise<object> {
@@ -299,7 +302,7 @@ async function checkBudget(
   const spent = spendingIn(store, access.data, access.earlierEpsilon ?? 0);
   let refusal: string | null = null;
   try {
-    new PrivacyLedger(access).check(terms.run, job);
+    new PrivacyLedger(access).check(terms.run, job, examples);
   } catch (error) {
     if (!(error instanceof HelioError) || error.code !== 'HELIO-4012') throw error;
     refusal = error.what;
@@ -308,11 +311,21 @@ async function checkBudget(
   print(`${'spent so far'.padEnd(14)} ${totalText(spent)}`);
   for (const cap of spent.caps) print(`${'your cap'.padEnd(14)} ${capText(cap)}; no loss or validation score is sent`);
   if (refusal !== null) print(`${'WILL REFUSE'.padEnd(14)} ${refusal}`);
+  else if (spent.caps.length > 0 && job.inner.differentialPrivacy !== undefined && examples === undefined)
+    print(`${''.padEnd(14)} \`join\` checks the cap before training, when it has counted the documents`);
   return {};
 }
 
+/** The findings for `--json`. Only tables and images have a count of `examples`. */
+interface OwnData {
+  readonly examples?: number;
+  readonly columns?: readonly ColumnReport[];
+  readonly notices?: readonly string[];
+  readonly numbers?: readonly number[];
+}
+
 /** Checks the site's data against the run, and prints the findings. */
-async function checkOwnData(offer: RunOffer, { data }: ReviewOptions, context: CommandContext): Promise<object> {
+async function checkOwnData(offer: RunOffer, { data }: ReviewOptions, context: CommandContext): Promise<OwnData> {
   const files = data!.map((file) => path.resolve(file));
   const { job } = offer;
   const kind = runKindOf(job);
@@ -337,7 +350,7 @@ async function previewAnswer(
   { question }: AnalyticsJob,
   files: readonly string[],
   { json: asJson }: CommandContext,
-): Promise<object> {
+): Promise<OwnData> {
   const own = await ownNumbers(question, files, () => {});
   if (asJson) return { numbers: [...own.numbers] };
   print(`\nSums over ${count(own.rows, 'row')} of your data, before noise and masking. Only these would be uploaded:`);

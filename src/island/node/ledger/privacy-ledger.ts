@@ -5,6 +5,8 @@ import { maxRoundsPerIsland } from '../../../outer/sampling.ts';
 import { roundsIn } from '../../../outer/settings.ts';
 import { epsilonOf } from '../../../privacy/differential/accountant.ts';
 import { nearlyExactEpsilon } from '../../../privacy/differential/loss-distribution.ts';
+import { planNoise } from '../../../privacy/differential/noise-plan.ts';
+import { chanceOf } from '../../../privacy/differential/poisson-sample.ts';
 import type { NoisySteps } from '../../../privacy/differential/sampled-gaussian.ts';
 import { measuresOf, noiseOf } from '../../../privacy/federated-analytics/measures.ts';
 import { type Cap, DEFAULT_DELTA, type Release } from '../../../privacy/ledger/entries.ts';
@@ -56,8 +58,11 @@ export class PrivacyLedger implements SitePrivacy {
 
   readonly requireAccountable = requireAccountable;
 
-  /** @throws HelioError HELIO-4012 if the run exceeds a cap. DP-SGD is checked later, when its noise is known. */
-  check(run: string, job: Job): void {
+  /**
+   * @param examples the number of training examples. Without it, DP-SGD is checked later, when its noise is known.
+   * @throws HelioError HELIO-4012 if the run exceeds a cap
+   */
+  check(run: string, job: Job, examples?: number): void {
     requireAccountable(job);
     this.#locked(() => {
       const kind = runKindOf(job);
@@ -71,6 +76,10 @@ export class PrivacyLedger implements SitePrivacy {
         if (rule === undefined) return this.#requireUncapped('trains');
         const remaining = Math.max(0, plannedRounds(job, rule) - this.#rounds(run).length);
         this.#requireCaps({ steps: [], rho: remaining * rhoOfRound(rule.noise) });
+      } else if (examples !== undefined && this.isCapped) {
+        const rate = chanceOf(job.batch, examples) / 2 ** 32;
+        const plan = planNoise(job.inner.differentialPrivacy, { rate, steps: job.stop.steps }, this.#steps(run));
+        if (plan !== undefined) this.#requireCaps({ steps: [{ noise: plan.noise, rate, steps: plan.steps }], rho: 0 });
       }
     });
   }
@@ -135,7 +144,6 @@ export class PrivacyLedger implements SitePrivacy {
 
   /** @param imported steps that an earlier version recorded for this run in the island's state folder */
   stepsOf(run: string, budget: Cap, imported: readonly NoisySteps[] = []): StepLedger {
-    const spent = (): readonly NoisySteps[] => groupSteps(this.#inRun(run).filter((each) => each.kind === 'steps'));
     this.#locked(() => {
       for (const [i, { noise, rate, steps }] of imported.entries()) {
         const id = `imported ${run} ${this.#access.key} ${i} ${noise} ${steps}`;
@@ -146,7 +154,7 @@ export class PrivacyLedger implements SitePrivacy {
     // The accountant takes about a second, so the plan is checked again only after another process changed the ledger.
     let checked = this.#situation();
     const require = (steps: NoisySteps): void => {
-      if (nearlyExactEpsilon(groupSteps([...spent(), steps]), budget.delta) > budget.epsilon * (1 + 1e-4))
+      if (nearlyExactEpsilon(groupSteps([...this.#steps(run), steps]), budget.delta) > budget.epsilon * (1 + 1e-4))
         throw overRunBudget('Further training', budget.epsilon);
       this.#requireCaps({ steps: [steps], rho: 0 });
     };
@@ -155,7 +163,7 @@ export class PrivacyLedger implements SitePrivacy {
       spent: async () =>
         this.#locked(() => {
           checked = this.#situation();
-          return spent();
+          return this.#steps(run);
         }),
       plan: (steps) => {
         remaining = steps;
@@ -200,6 +208,10 @@ export class PrivacyLedger implements SitePrivacy {
       (each, i) =>
         each.run === run && (this.#ids.has(each.data) || (i < this.#earlier && each.key === this.#access.key)),
     );
+  }
+
+  #steps(run: string): readonly NoisySteps[] {
+    return groupSteps(this.#inRun(run).filter((release) => release.kind === 'steps'));
   }
 
   #rounds(run: string) {

@@ -30,7 +30,11 @@ export async function privacy() {
     return {
       about:
         "A site's privacy (docs/reference/protocol-secure-sum.md and privacy-ledger.md). What would be random counts up from 0. In a large sum, site i is named s{i}, its secret counts up from i, and all sites but the first drop out; seeds, sealed shares and answers are the SHA-256 of their concatenation.",
-      shamir: { secret: 'ff0080ab', threshold: 3, shares: split(Uint8Array.of(255, 0, 128, 171), 3, 5, counting(0)).map(hex) },
+      shamir: {
+        secret: 'ff0080ab',
+        threshold: 3,
+        shares: split(Uint8Array.of(255, 0, 128, 171), 3, 5, counting(0)).map(hex),
+      },
       largeSums: [largeSum(12), largeSum(12, 'all'), largeSum(130)],
       noise: [noise(3, false), noise(7, true)],
       accountant: accountant(),
@@ -73,12 +77,27 @@ function noise(sites: number, isAdaptive: boolean) {
   const mean = values.reduce((sum, each) => sum + each, 0) / length;
   const deviation = Math.sqrt(values.reduce((sum, each) => sum + (each - mean) ** 2, 0) / length);
   const steps = stepsOf(fixedPointOf(rule, sites));
-  return { ...given, sites, minSites, isAdaptive, clipScale, length, value, steps, mean, deviation: rounded(deviation) };
+  return {
+    ...given,
+    sites,
+    minSites,
+    isAdaptive,
+    clipScale,
+    length,
+    value,
+    steps,
+    mean,
+    deviation: rounded(deviation),
+  };
 }
 
 const accountant = () => ({
   delta: DELTA,
-  rounds: [0.5, 3, 40].map((noise) => ({ noise, rounds: 20, epsilon: rounded(epsilonOf({ noise, delta: DELTA }, 20)) })),
+  rounds: [0.5, 3, 40].map((noise) => ({
+    noise,
+    rounds: 20,
+    epsilon: rounded(epsilonOf({ noise, delta: DELTA }, 20)),
+  })),
   steps: [
     { noise: 1.5, rate: 0.025, steps: 200 },
     { noise: 4, rate: 0.3, steps: 50 },

@@ -180,7 +180,7 @@ def _mix(hashes: Hashes) -> Hashes:
     """MurmurHash3's finalizer. CRC-32 is linear, so its values can be neither summed nor ranked."""
     hashes = (hashes ^ (hashes >> 16)) * np.uint32(0x85EBCA6B)
     hashes = (hashes ^ (hashes >> 13)) * np.uint32(0xC2B2AE35)
-    return hashes ^ (hashes >> 16)
+    return (hashes ^ (hashes >> 16)).astype(np.uint32, copy=False)
 
 
 def _encoded(hashes: Iterable[int]) -> str:

@@ -52,7 +52,7 @@ class DiscreteGaussian:
 
     def _exp_half(self, count: int) -> Flags:
         """True with probability exp(−½): the parity of a run of ever rarer events (von Neumann's method)."""
-        result = self._below(2, count) != 0
+        result: Flags = self._below(2, count) != 0
         running, step = np.flatnonzero(~result), 2
         while (running := running[self._below(2 * step, running.size) == 0]).size > 0:
             step += 1

@@ -3,11 +3,12 @@
 import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
-import { checkLocalRunMemory, countsOf } from '../config/checks/memory-checks.ts';
+import { countsOf } from '../config/checks/memory-checks.ts';
 import { usesIslandPerDevice } from '../config/defaults/fine-tune-defaults.ts';
 import { readFolderConfig } from '../config/model-chain.ts';
 import { readRunFile, storedJobOf } from '../config/run-file.ts';
 import { countLocalDevices } from '../engine-choice/local-devices.ts';
+import { requireLocalMemory } from '../engine-choice/local-islands.ts';
 import type { EngineOptions } from '../engine-choice/options.ts';
 import { selectEngine, withoutRepeats } from '../engine-choice/select-engine.ts';
 import { EMBEDDED_CPU, selectionArguments } from '../engine-choice/selection.ts';
@@ -72,7 +73,7 @@ function requireBuiltInModel(file: string): void {
   );
 }
 
-/** @throws HelioError HELIO-1006 for conflicting options, HELIO-2003 if the run cannot fit in this machine's memory */
+/** @throws HelioError HELIO-1006 for conflicting options, HELIO-1001 if the run file does not suit them */
 export function checkLocalTraining(file: string, options: LocalTraining): void {
   if (options.speed !== undefined && options.homes === undefined)
     throw new HelioError('HELIO-1006', '--speed is given without --homes.', 'Add --homes FILE, or remove --speed.');
@@ -82,12 +83,7 @@ export function checkLocalTraining(file: string, options: LocalTraining): void {
       '--torch is given with --homes.',
       'Remove one of them: simulated homes cannot run Python islands.',
     );
-  if (!existsSync(file)) return;
-  const { islands, dryRun, homes, torch = 0 } = options;
-  const { job, folder } = readRunFile(file, islands);
-  // Count one island for a dry run or simulated homes, and skip Python islands, which may use GPU memory.
-  const local = islands === undefined && usesIslandPerDevice(job) ? 1 : job.islands;
-  checkLocalRunMemory(job, folder, dryRun === true || homes !== undefined ? 1 : local - torch);
+  if (existsSync(file)) readRunFile(file, options.islands);
 }
 
 interface TrainContext extends Pick<OperationContext, 'runs' | 'environment' | 'confirm'> {
@@ -114,13 +110,19 @@ type EngineContext = Omit<OperationContext, 'runs'> & { readonly signal: AbortSi
 /**
  * Chooses the engine once for all islands of a local run, and deals the GPUs to them.
  * @returns lists of `join` arguments, which the islands take in turn
+ * @throws HelioError HELIO-2003 if the run cannot fit in this machine's memory
  */
 export async function engineArgumentsFor(
   runFile: string,
   options: LocalTraining,
   context: EngineContext,
 ): Promise<readonly (readonly string[])[]> {
-  return selectFor(readRunFile(runFile, options.islands), options, context);
+  const { dryRun, homes, torch = 0 } = options;
+  const run = readRunFile(runFile, options.islands);
+  // Count one island for a dry run or simulated homes, and skip Python islands, which check their own memory.
+  const islands = dryRun === true || homes !== undefined ? 1 : run.job.islands - torch;
+  await requireLocalMemory(run, islands, options, context.environment);
+  return selectFor(run, options, context);
 }
 
 /** The data, or a base that was not downloaded yet, may need PyTorch. @returns undefined if the first choice stands */

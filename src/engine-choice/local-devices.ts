@@ -4,16 +4,24 @@ import type { PyTorchChoice } from '../ml/pytorch/engine-choice.ts';
 import type { EngineOptions } from './options.ts';
 import { MACHINE, namedGpus, type SelectionContext, selectEngine } from './select-engine.ts';
 
-/** The number of GPUs that local islands can train on, or 1 for the CPU. Starts no engine and downloads nothing. */
-export async function countLocalDevices(
+export type GpuFinder = Pick<typeof MACHINE, 'gpus' | 'builds'>;
+
+/** The number of GPUs that PyTorch may train on. Starts no engine and downloads nothing. */
+export async function countPyTorchGpus(
   { device = 'auto', engine }: EngineOptions,
   environment: NodeJS.ProcessEnv,
-  machine: Pick<typeof MACHINE, 'gpus' | 'builds'> = MACHINE,
+  machine: GpuFinder = MACHINE,
 ): Promise<number> {
-  // WebGPU cannot choose its adapter, so the embedded engine uses at most one GPU.
-  if (device === 'cpu' || device === 'webgpu' || engine === 'embedded') return 1;
-  return Math.max(1, machine.builds(namedGpus(device, await machine.gpus(environment))).gpus.length);
+  if (device === 'cpu' || device === 'webgpu' || engine === 'embedded') return 0;
+  return machine.builds(namedGpus(device, await machine.gpus(environment))).gpus.length;
 }
+
+/** The number of GPUs that local islands can train on. The CPU is one device, and so is WebGPU's adapter. */
+export const countLocalDevices = async (
+  options: EngineOptions,
+  environment: NodeJS.ProcessEnv,
+  machine: GpuFinder = MACHINE,
+): Promise<number> => Math.max(1, await countPyTorchGpus(options, environment, machine));
 
 /**
  * Finds PyTorch and one device: a GPU that passes its self-test, else the CPU. With `confirm`, offers the install.

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { placeOfModel } from '../../hub/model.ts';
 import {
   coordinatorBytes,
+  gpuIslandBytes,
   islandBytes,
   minParameterCounts,
   type ParameterCounts,
@@ -43,21 +44,28 @@ export function checkCoordinatorMemory(job: Job, folder: string, trained = count
 
 /**
  * Checks the memory for a coordinator and its local islands, each in its own process.
- * @param islands how many are certain to train in this machine's RAM
+ * @param islands how many are certain to train on this machine
  * @param isSimulated a simulation keeps at least the merged weights of a large model in memory too, not on disk
+ * @param onGpu the islands hold the model in a GPU's memory, which PyTorch checks itself
  * @throws HelioError HELIO-2003
  */
-export function checkLocalRunMemory(job: Job, folder: string, islands: number, isSimulated = false): void {
+export function checkLocalRunMemory(
+  job: Job,
+  folder: string,
+  islands: number,
+  isSimulated = false,
+  onGpu = false,
+): void {
   const counts = countsOf(job, folder);
   if (counts === undefined || islands < 1) return;
   // With client sampling, idle islands never touch their gradient and optimizer buffers, so those use no RAM.
   const active = job.outer.sampling === undefined ? islands : 1;
+  const eachBytes = onGpu ? gpuIslandBytes(counts) : islandBytes(job, counts);
   requireMemory({
     task: active === 1 ? 'Training' : `Training on ${active} islands`,
     parameters: counts.trained + counts.frozen,
-    residentBytes:
-      coordinatorBytes(counts) + active * islandBytes(job, counts) + (isSimulated ? 4 * counts.trained : 0),
-    allocatedBytes: islandBytes(job, counts),
+    residentBytes: coordinatorBytes(counts) + active * eachBytes + (isSimulated ? 4 * counts.trained : 0),
+    allocatedBytes: eachBytes,
     remedy: active === 1 ? SMALLER : 'Use fewer islands (--islands), a smaller model, or a machine with more memory.',
   });
 }

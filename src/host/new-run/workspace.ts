@@ -1,12 +1,11 @@
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import type { Placement } from '../../api-schemas/commands.ts';
-import { checkLocalRunMemory } from '../../config/checks/memory-checks.ts';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { movePaths } from '../../config/job-paths.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { Submission } from '../../config/submitted-run.ts';
-import { withLocalIslands } from '../../engine-choice/local-islands.ts';
+import { requireLocalMemory, withLocalIslands } from '../../engine-choice/local-islands.ts';
 import { forRentedIslands } from '../../hub/dataset.ts';
 import { MarketClient } from '../../market/agents/market-client.ts';
 import { requireRentable } from '../../market/agents/tenant/requirements.ts';
@@ -129,7 +128,7 @@ export class Workspace {
     requireBuiltin(job);
     if (placement.kind === 'local') {
       const local = await withLocalIslands(job);
-      checkLocalRunMemory(local, '/', local.islands);
+      await requireLocalMemory({ job: local, folder: '/' }, local.islands, {}, process.env);
       return local;
     }
     requireRentable(job);

@@ -45,16 +45,22 @@ export function minParameterCounts(job: Job): ParameterCounts | undefined {
   }
 }
 
-/** Weights, gradients and optimizer state, and for a small model the merged weights that updates are relative to. */
+/** The merged weights that updates are relative to. Those of a larger model can be on disk. */
+const mergedBytes = (trained: number): number =>
+  FLOAT_BYTES * trained < DEFAULT_SPILL_MB * 2 ** 20 ? FLOAT_BYTES * trained : 0;
+
+/** Weights, gradients and optimizer state, and for a small model the merged weights. */
 export const islandBytes = (
   job: Job,
   { trained, frozen }: ParameterCounts,
   quantization = quantizationOf(job, frozen),
 ): number =>
   (pyTorchReason(job) !== undefined ? NF4_BYTES : quantization === 'int8' ? 1 : FLOAT_BYTES) * frozen +
-  FLOAT_BYTES *
-    trained *
-    ((job.inner.optimizer === 'adamw' ? 4 : 3) + (FLOAT_BYTES * trained < DEFAULT_SPILL_MB * 2 ** 20 ? 1 : 0));
+  FLOAT_BYTES * trained * (job.inner.optimizer === 'adamw' ? 4 : 3) +
+  mergedBytes(trained);
+
+/** The RAM of an island whose weights, gradients and optimizer state are in a GPU's memory. */
+export const gpuIslandBytes = ({ trained }: ParameterCounts): number => mergedBytes(trained);
 
 /** Merged weights and the average of a merge. A frozen base model is streamed from its files. */
 export const coordinatorBytes = ({ trained }: ParameterCounts): number => FLOAT_BYTES * 2 * trained;
@@ -80,7 +86,8 @@ export function islandMemoryNeed(
   // A rollout island has no optimizer state, and can hold every weight in int8.
   // A learner's base is never quantized, because rollouts are checked against it.
   const quantization = role === 'learner' ? 'none' : undefined;
-  const bytes = role === 'rollout' ? trained + frozen : islandBytes(job, { trained, frozen }, quantization);
+  const onCpu = role === 'rollout' ? trained + frozen : islandBytes(job, { trained, frozen }, quantization);
+  const bytes = (pyTorchDevice ?? 'cpu') === 'cpu' ? onCpu : gpuIslandBytes({ trained, frozen });
   return {
     task: role === 'rollout' ? 'Generating in this run' : 'Training in this run',
     parameters: trained + counts.frozen,

@@ -7,7 +7,12 @@ import { checkLocalRunMemory } from '../../src/config/checks/memory-checks.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import { islandMemoryNeed, minParameterCounts } from '../../src/island/core/memory-need.ts';
 import { openLearning } from '../../src/launch/simulated/open-learning.ts';
-import { explainAllocationFailure, memoryLimitsOf, requireMemory } from '../../src/ml/engine/machine-memory.ts';
+import {
+  explainAllocationFailure,
+  memoryLimitsOf,
+  requireMemory,
+  spareBytesOf,
+} from '../../src/ml/engine/machine-memory.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'memory-checks-'));
@@ -29,6 +34,28 @@ const V1 = {
   '/proc/self/cgroup': '5:cpu:/\n4:memory:/docker/a\n0::/\n',
   '/sys/fs/cgroup/memory/memory.limit_in_bytes': 2 * GB,
 };
+
+describe('the spare memory of a machine with 10 GB available', () => {
+  const used = {
+    '/sys/fs/cgroup/pods/a/memory.high': 'max\n',
+    '/sys/fs/cgroup/pods/memory.current': 1.5 * GB,
+    '/sys/fs/cgroup/pods/memory.stat': `anon ${GB / 2}\nfile ${GB}\ninactive_file ${GB / 4}\nactive_file ${0.75 * GB}\n`,
+  };
+  const usedInV1 = {
+    '/sys/fs/cgroup/memory/memory.usage_in_bytes': 1.5 * GB,
+    '/sys/fs/cgroup/memory/memory.stat': `inactive_file 7\ntotal_inactive_file ${GB}\ntotal_active_file 0\n`,
+  };
+  it.each([
+    ['all of that, without swap', SWAP, 10],
+    ["what an ancestor's limit leaves, including the page cache", { ...V2, ...used }, 1.5],
+    ['limited by memory.high', V2, 1],
+    ['what cgroup v1 leaves', { ...V1, ...usedInV1 }, 1.5],
+    ['limited by ulimit -v', { '/proc/self/limits': `Max address space  ${3 * GB}  unlimited  bytes\n` }, 3],
+  ])('is %s', (_, files: Readonly<Record<string, string | number>>, gigabytes) => {
+    const read = (file: string): string => String(files[file] ?? '');
+    expect(spareBytesOf({ platform: 'linux', totalBytes: 16 * GB, read }, 10 * GB)).toBe(gigabytes * GB);
+  });
+});
 
 describe('the memory limit', () => {
   it.each([

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { totalmem } from 'node:os';
+import { freemem, totalmem } from 'node:os';
 import path from 'node:path';
 import { HelioError } from '../../util/errors.ts';
 import type { MemoryNeed } from './session.ts';
@@ -76,20 +76,26 @@ export function memoryLimitsOf({ platform, totalBytes, read }: SystemFacts): Mem
   return { resident, allocated: smallest(ulimits) };
 }
 
-/** The tightest hard limits of this process's cgroup and its ancestors. process.constrainedMemory also counts soft ones. */
-function cgroupLimits(read: SystemFacts['read']): { readonly bytes: number; readonly swapBytes: number } {
+/** The folders of this process's memory cgroup and its ancestors. */
+function cgroupsOf(read: SystemFacts['read']): { readonly isV1: boolean; readonly folders: readonly string[] } {
   const groups = read('/proc/self/cgroup');
   const v1 = /^\d+:(?:[^:]*,)?memory(?:,[^:]*)?:(\/.*)$/m.exec(groups)?.[1];
   const root = v1 === undefined ? '/sys/fs/cgroup' : '/sys/fs/cgroup/memory';
   const parts = (v1 ?? /^0::(\/.*)$/m.exec(groups)?.[1] ?? '/').split('/');
-  const limit = (name: string): number =>
-    Math.min(
-      ...parts.map((_, i) => {
-        const bytes = Number.parseInt(read(path.posix.join(root, ...parts.slice(0, i + 1), name)), 10);
-        return Number.isNaN(bytes) ? Infinity : bytes;
-      }),
-    );
-  if (v1 === undefined) return { bytes: limit('memory.max'), swapBytes: limit('memory.swap.max') };
+  return { isV1: v1 !== undefined, folders: parts.map((_, i) => path.posix.join(root, ...parts.slice(0, i + 1))) };
+}
+
+/** A missing file, or "max", is no limit. */
+function limitIn(text: string): number {
+  const bytes = Number.parseInt(text, 10);
+  return Number.isNaN(bytes) ? Infinity : bytes;
+}
+
+/** The tightest hard limits of this process's cgroup and its ancestors. process.constrainedMemory also counts soft ones. */
+function cgroupLimits(read: SystemFacts['read']): { readonly bytes: number; readonly swapBytes: number } {
+  const { isV1, folders } = cgroupsOf(read);
+  const limit = (name: string): number => Math.min(...folders.map((folder) => limitIn(read(`${folder}/${name}`))));
+  if (!isV1) return { bytes: limit('memory.max'), swapBytes: limit('memory.swap.max') };
   const bytes = limit('memory.limit_in_bytes');
   return { bytes, swapBytes: bytes === Infinity ? 0 : limit('memory.memsw.limit_in_bytes') - bytes };
 }
@@ -104,6 +110,33 @@ function readIfThere(file: string): string {
 
 /** The physical memory of this machine or container, without swap. */
 export const physicalMemoryBytes = (): number => Math.min(totalmem(), cgroupLimits(readIfThere).bytes);
+
+/**
+ * The memory that this process can still take without swapping, being throttled or being killed. Unlike the limits, it
+ * counts other programs.
+ * @param freeBytes what the system reports as available, regardless of cgroups
+ */
+export function spareBytesOf(facts: SystemFacts, freeBytes: number): number {
+  if (facts.platform !== 'linux') return freeBytes;
+  const { isV1, folders } = cgroupsOf(facts.read);
+  const [limits, usage, cache] = isV1
+    ? [['memory.limit_in_bytes'], 'memory.usage_in_bytes', /(?<=^total_(?:in)?active_file )\d+/gm]
+    : [['memory.max', 'memory.high'], 'memory.current', /(?<=^(?:in)?active_file )\d+/gm];
+  const inGroups = folders.map((folder) => {
+    const read = (name: string): string => facts.read(`${folder}/${name}`);
+    // The usage includes the page cache, which is reclaimed on demand.
+    const cachedBytes = [...(read('memory.stat').match(cache) ?? [])].reduce((sum, each) => sum + Number(each), 0);
+    return Math.min(...limits.map((name) => limitIn(read(name)))) - (Number(read(usage)) - cachedBytes);
+  });
+  return Math.max(0, Math.min(freeBytes, ...inGroups, memoryLimitsOf(facts).allocated?.bytes ?? Infinity));
+}
+
+export function spareMemoryBytes(): number {
+  const { platform } = process;
+  // macOS fills free pages with its file cache, so their number says little. Half of the RAM is assumed to be in use.
+  const freeBytes = platform === 'darwin' ? Math.max(freemem(), totalmem() / 2 - process.memoryUsage.rss()) : freemem();
+  return spareBytesOf({ platform, totalBytes: totalmem(), read: readIfThere }, freeBytes);
+}
 
 let firstLimits: MemoryLimits | undefined;
 

@@ -5,10 +5,11 @@ import { hubNameOf, placeOfModel } from '../../hub/model.ts';
 import { mergeAdapters, saveAdapter } from '../../ml/models/adapter.ts';
 import { saveWeights, withoutLora } from '../../ml/models/hugging-face.ts';
 import { inOriginalUnits } from '../../ml/models/mlp.ts';
-import { isLanguage } from '../../ml/models/model.ts';
+import { isLanguage, needsPyTorch } from '../../ml/models/model.ts';
 import { originOf } from '../../ml/models/origin.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { requireDiskSpace } from '../../util/disk-space.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { saveExternal } from '../prepare/external/save-external.ts';
 import { withTrained } from '../prepare/parameters.ts';
@@ -27,6 +28,20 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
       writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader, split })}\n`);
     saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
   }
+}
+
+/**
+ * Refuses a run whose result could not be saved in `folder`. Checkpoints are not counted: they may be stored elsewhere.
+ * @throws HelioError HELIO-3002
+ */
+export function requireSpaceForModel(
+  folder: string,
+  { model, parameterCount, trainedCount }: Pick<PreparedRun, 'model' | 'parameterCount' | 'trainedCount'>,
+): void {
+  // These models keep the type in which their frozen tensors were stored. All others are saved in float32.
+  const frozenBytes = model === null || needsPyTorch(model) ? 2 : 4;
+  const bytes = 4 * trainedCount + frozenBytes * (parameterCount - trainedCount);
+  requireDiskSpace('the trained model', bytes, folder, 'Free some space, or name a folder on another disk in --runs.');
 }
 
 /**

@@ -17,7 +17,7 @@ import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { portablePath } from '../../util/platform/files.ts';
-import { savePreparation } from '../checkpoints/save-model.ts';
+import { requireSpaceForModel, savePreparation } from '../checkpoints/save-model.ts';
 import {
   checkExternal,
   initialModelOf,
@@ -80,6 +80,7 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
   checkCoordinatorMemory(chosen, dataFolder);
   const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');
   checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
+  if (prepared !== undefined) requireSpaceForModel(origin.runs, prepared);
   const made = createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
   const { folder, keptAs } = made;
   // An earlier run of this name has just been renamed, and the base model may be that run or its adapter.

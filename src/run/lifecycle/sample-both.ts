@@ -1,19 +1,25 @@
 import { availableParallelism } from 'node:os';
 import { pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
 import { quantizationOf } from '../../island/core/layout.ts';
+import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { generateEach, promptAndText } from '../../ml/inference/generate.ts';
+import { generateEach, promptAndText, weightBytes } from '../../ml/inference/generate.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import { PyTorchInference } from '../../ml/pytorch/pytorch-inference.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Summary } from '../../report/summary.ts';
+import { HelioError } from '../../util/errors.ts';
+import { bytes } from '../../util/format.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
+/** Share of the spare memory that the weights may take. The rest is for loading them, and for activations. */
+const WEIGHTS_SHARE = 2 / 3;
+
 /**
  * Continuations of the same prompt by the untrained and the trained model. Null if the model generates no text.
- * @throws HelioError HELIO-2003 if the model needs PyTorch, and the host has none
+ * @throws HelioError HELIO-2003 if the model needs PyTorch and the host has none, or the host lacks the memory
  */
 export async function sampleBoth(prepared: PreparedRun, after: ParameterArrays): Promise<Summary['samples']> {
   const { tokenizer, job } = prepared;
@@ -28,6 +34,14 @@ export async function sampleBoth(prepared: PreparedRun, after: ParameterArrays):
   if (choice === undefined) {
     // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
     const quantization = quantizationOf(job, prepared.parameterCount);
+    // Linux kills a process that takes too much memory, and the run would end without its summary.
+    const [neededBytes, spareBytes] = [weightBytes(model, quantization) / WEIGHTS_SHARE, spareMemoryBytes()];
+    if (neededBytes > spareBytes)
+      throw new HelioError(
+        'HELIO-2003',
+        `Sampling needs about ${bytes(neededBytes)} of memory, and this host has ${bytes(spareBytes)} to spare.`,
+        `Run \`heliotrope sample ${job.name}\` on a machine with more memory.`,
+      );
     const texts = await generateEach(nodeRuntime(), model, [before, after], tokenizer, options, quantization);
     return { before: texts[0]!, after: texts[1]! };
   }

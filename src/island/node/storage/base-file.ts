@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { cacheTagText, type HeldBytes } from '../../../protocol/cached-base.ts';
 import type { Content, Sink } from '../../../protocol/frame.ts';
+import { requireDiskSpace } from '../../../util/disk-space.ts';
 import { explainSystemError } from '../../../util/errors.ts';
 import { bytes as bytesText } from '../../../util/format.ts';
 import type { BaseCache } from './base-cache.ts';
@@ -130,8 +131,13 @@ export class BaseFiles {
   readonly sink = ({ kind }: Content, bytes: number): Sink =>
     kind === 'base' ? this.make(bytes) : new Uint8Array(bytes);
 
-  /** Creates a file for a new download. */
+  /** Creates a file for a new download. @throws HelioError HELIO-3002 if the disk cannot hold it */
   make(bytes: number): BaseFile {
+    const remedy =
+      this.#cache === undefined
+        ? 'Free some space there.'
+        : 'Free some space, for example with `heliotrope cache clear`, or set HELIOTROPE_HOME to another disk.';
+    requireDiskSpace('the base model', bytes, this.#cache?.folder ?? tmpdir(), remedy);
     return this.#retain(this.#makeInCache(bytes) ?? this.#makeTemporary(bytes));
   }
 

@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { DEFAULT_SPILL_MB } from '../../src/util/floats.ts';
 import { FigureCache } from '../common/figure-cache.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
@@ -47,6 +48,8 @@ export async function memory({ short, json, only }: BenchOptions): Promise<boole
     short && only.length === 0 ? SHORT : only,
   );
   if (cases === undefined) return false;
+  // The targets are for a machine without memory to spare, where exchange state is on disk.
+  process.env.HELIOTROPE_SPILL_MB ??= String(DEFAULT_SPILL_MB);
   const names = cases.map(({ id }) => id);
   const python = names.some((name) => CASES[name]!.engine === 'pytorch') ? findPyTorch() : undefined;
   if (python !== undefined) process.env.HELIOTROPE_PYTHON = python;

@@ -10,17 +10,21 @@ import { DEFAULT_SPILL_MB, type StoredFloats } from './floats.ts';
  * Threads share the descriptors, and count holders in shared memory.
  */
 
+/** Node's file and hash functions take less than 2 GiB at once. Arrays on disk are handled in pieces. */
+const MAX_IN_MEMORY_MB = 2_048;
+
 /**
  * The size from which an array of exchange state is kept on disk: $HELIOTROPE_SPILL_MB, in MiB.
+ * @param fitsInMemory without the variable, only the largest arrays are then kept on disk
  * @throws HelioError HELIO-1001 if the variable is not a number
  */
-export function spillBytes({ HELIOTROPE_SPILL_MB: given = '' }: NodeJS.ProcessEnv): number {
-  const megabytes = given.trim() === '' ? DEFAULT_SPILL_MB : Number(given);
+export function spillBytes({ HELIOTROPE_SPILL_MB: given = '' }: NodeJS.ProcessEnv, fitsInMemory = false): number {
+  const megabytes = given.trim() !== '' ? Number(given) : fitsInMemory ? MAX_IN_MEMORY_MB : DEFAULT_SPILL_MB;
   if (megabytes >= 0) return Math.max(1, megabytes * 2 ** 20);
   throw new HelioError(
     'HELIO-1001',
     `HELIOTROPE_SPILL_MB is "${given}", but must be a number of megabytes.`,
-    `Unset it for the default of ${DEFAULT_SPILL_MB}, or set it above the model's size to keep everything in memory.`,
+    "Unset it to use the disk only when memory is short, or set it above the model's size to keep everything in memory.",
   );
 }
 

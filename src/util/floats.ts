@@ -26,7 +26,7 @@ export interface Bytes {
   subarray(begin: number, end: number): Uint8Array;
 }
 
-/** The default size from which a fragment's exchange state is kept on disk. */
+/** The size from which a fragment's exchange state is kept on disk when memory is short. */
 export const DEFAULT_SPILL_MB = 16;
 
 /** Elements per piece: 1 MiB. */

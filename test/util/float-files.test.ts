@@ -51,5 +51,7 @@ it('names the folder that it cannot use', () => {
 it('reads the size threshold from the environment', () => {
   expect(spillBytes({})).toBe(16 * 2 ** 20);
   expect(spillBytes({ HELIOTROPE_SPILL_MB: '0.5' })).toBe(2 ** 19);
+  expect(spillBytes({}, true)).toBe(2 ** 31);
+  expect(spillBytes({ HELIOTROPE_SPILL_MB: '0.5' }, true)).toBe(2 ** 19);
   for (const bad of ['never', '-1']) expect(() => spillBytes({ HELIOTROPE_SPILL_MB: bad })).toThrow(`is "${bad}"`);
 });

@@ -96,3 +96,32 @@ export function islandMemoryNeed(
     remedy: 'Join from a machine with more memory, or raise the limit.',
   };
 }
+
+/** The processes of a run that may share one machine's memory. */
+export interface LocalProcesses {
+  readonly islands: number;
+  readonly hasCoordinator: boolean;
+  readonly onGpu?: boolean;
+  /** Whether the islands' work is verified, for which they keep earlier weights and optimizer state. */
+  readonly isVerified?: boolean;
+}
+
+/** Float32 copies of the trained weights in one process's exchange state: five held, and two in transit. */
+const EXCHANGE_COPIES = 7;
+const VERIFICATION_COPIES = 4;
+/** The rest of the spare memory is left for activations and the owner's programs. */
+const SPARE_SHARE = 2 / 3;
+
+/**
+ * Whether all of `local` can keep their exchange state in memory. On disk, each merge rewrites three copies of the
+ * trained weights, which wears an SSD. Processes start together, so each one counts the others.
+ */
+export function exchangeFitsInMemory(job: Job, trained: number, local: LocalProcesses, spareBytes: number): boolean {
+  const counts = { trained, frozen: minParameterCounts(job)?.frozen ?? 0 };
+  const copyBytes = FLOAT_BYTES * trained;
+  const island =
+    (local.onGpu === true ? gpuIslandBytes(counts) : islandBytes(job, counts)) +
+    copyBytes * (EXCHANGE_COPIES + (local.isVerified === true ? VERIFICATION_COPIES : 0));
+  const coordinator = local.hasCoordinator ? coordinatorBytes(counts) + copyBytes * EXCHANGE_COPIES : 0;
+  return local.islands * island + coordinator <= SPARE_SHARE * spareBytes;
+}

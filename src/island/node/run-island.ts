@@ -10,11 +10,13 @@ import type { Identity } from '../../protocol/identity.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
 import type { IslandLocation } from '../../protocol/location.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { FloatFiles, spillBytes } from '../../util/float-files.ts';
 import { keepAwakeWhile } from '../../util/platform/sleep-inhibitor.ts';
 import { totalCpuS, totalPeakMemoryBytes } from '../../util/process-usage.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Terms } from '../core/contract.ts';
+import { readWelcome } from '../core/handshake.ts';
 import { leaveReason } from '../core/leave-reason.ts';
 import type {
   CoordinatorConnection,
@@ -38,6 +40,7 @@ import type { BaseCache } from './storage/base-cache.ts';
 import { BaseFiles } from './storage/base-file.ts';
 import { modelSink } from './storage/model-sink.ts';
 import { ReceiptFile } from './storage/receipt-file.ts';
+import { spillThreshold } from './storage/spill-threshold.ts';
 import { TraceFile } from './storage/trace-file.ts';
 import type { Delivery } from './trainer/platform.ts';
 import { openWebSocket } from './transport/web-socket-wire.ts';
@@ -116,7 +119,9 @@ const THREAD_OPTIONS = { sharesFiles: true, maxYoungGenerationSizeMb: 12 } as co
  * @throws HelioError HELIO-4002 if the coordinator stays unreachable, or any other fatal error
  */
 export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
-  const minStoredBytes = spillBytes(process.env);
+  const defaultStoredBytes = spillBytes(process.env);
+  /** Chosen once, while the model is not yet in memory. */
+  let minStoredBytes: number | undefined;
   const ledger = options.data.kind === 'own' ? options.data.ledger : undefined;
   const privacy = ledger && new PrivacyLedger(ledger);
   const isCapped = privacy?.isCapped === true;
@@ -204,7 +209,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   const sink = ({ kind }: Content, bytes: number): Sink => {
     if (kind === 'base') return bases.make(bytes);
     const { runId } = session;
-    if (kind !== 'global' || bytes < minStoredBytes || bytes % 4 !== 0 || runId === undefined)
+    if (kind !== 'global' || bytes < (minStoredBytes ?? defaultStoredBytes) || bytes % 4 !== 0 || runId === undefined)
       return new Uint8Array(bytes);
     return modelSink({ folder: options.stateFolder(runId), table: files.table }, bytes);
   };
@@ -226,6 +231,12 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     openWire,
     up: link?.up,
     sink,
+    onWelcome(message) {
+      // The session reports an invalid message.
+      minStoredBytes ??= orUndefined(() =>
+        spillThreshold(readWelcome(message).welcome, options.routes, host.pyTorchDevice),
+      );
+    },
     bases,
     extend: butterflyExtension(direct),
   });

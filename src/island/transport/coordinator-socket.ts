@@ -64,6 +64,8 @@ export interface ConnectionOptions {
   readonly before: readonly PartialTransfer[];
   /** Where downloads are assembled. Defaults to memory. */
   readonly sink?: Reception['sink'];
+  /** Called before `sink` is asked for the downloads that follow the welcome message. */
+  readonly onWelcome?: ((message: CoordinatorMessage & { readonly kind: 'welcome' }) => void) | undefined;
   readonly cachedBase?: Reception['cachedBase'] | undefined;
   readonly extend?: ExtendSocket | undefined;
   /** Upload bandwidth limiter, if there is a cap. */
@@ -268,7 +270,10 @@ export class CoordinatorSocket {
     const message = this.#channel.message(text, MAX_WELCOME_BYTES);
     if (message === undefined) return undefined;
     this.#track(message);
-    if (message.kind === 'welcome') this.#manifest = message.manifest;
+    if (message.kind === 'welcome') {
+      this.#manifest = message.manifest;
+      this.#options.onWelcome?.(message);
+    }
     const sinceMs = performance.now();
     const instead = this.#extension?.told(message);
     if (instead === null) return undefined;

@@ -32,6 +32,7 @@ export interface ReconnectingConnectionOptions {
   readonly log: (sentence: string) => void;
   /** Where downloads are assembled. Defaults to memory. */
   readonly sink?: Reception['sink'];
+  readonly onWelcome?: ConnectionOptions['onWelcome'];
   /** Base models from earlier runs, which the coordinator need not send again. */
   readonly bases?: { tags(): readonly HeldBytes[]; cached(hash: string): Sink | undefined };
   readonly extend?: ConnectionOptions['extend'];
@@ -165,6 +166,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
           route,
           before: this.#partialDownloads,
           ...(this.#options.sink === undefined ? {} : { sink: this.#options.sink }),
+          onWelcome: this.#options.onWelcome,
           cachedBase: (hash) => this.#options.bases?.cached(hash),
           extend: this.#options.extend,
           up: this.#options.up,

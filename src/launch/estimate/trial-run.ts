@@ -13,6 +13,7 @@ import type { LiveRecord } from '../../report/records.ts';
 import type { BuiltinRun } from '../../run/prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
+import { DEFAULT_SPILL_MB } from '../../util/floats.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { type LocalRunOptions, runLocally } from '../local/local-run.ts';
@@ -75,6 +76,8 @@ async function measure(file: string, job: Job, options: TrialOptions): Promise<T
     serveArguments: [file, '--runs', path.join(path.dirname(file), 'runs')],
     engineArguments: options.engineArguments ?? [['--device', options.device ?? 'cpu']],
     threads: options.threads,
+    // Measures the memory that the run needs, not what it takes when there is some to spare.
+    variables: { HELIOTROPE_SPILL_MB: options.environment.HELIOTROPE_SPILL_MB || String(DEFAULT_SPILL_MB) },
     onServing: () => onStage('starting one island and sending it the model'),
     onRecord: (record) => {
       if (record.kind === 'progress' && record.progress.tokensPerS > 0) rates.push(record.progress.tokensPerS);

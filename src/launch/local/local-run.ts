@@ -35,6 +35,8 @@ export interface LocalRunOptions {
   readonly torch?: { readonly islands: number; readonly python: string };
   /** Threads per island. Default: an equal share of the CPU cores. */
   readonly threads?: number;
+  /** Further environment variables of the coordinator and the full islands. */
+  readonly variables?: NodeJS.ProcessEnv;
   readonly onServing: (line: Serving) => void;
   readonly onRecord: (record: LiveRecord) => void;
   readonly onNotice: (sentence: string) => void;
@@ -143,7 +145,11 @@ class CoordinatorSupervisor {
 
   /** Runs one coordinator process until it exits. */
   async #once() {
-    const serve = spawnSelf(['serve', ...this.#arguments(), '--jsonl', '--exit-on-stdin-close'], 'inherit');
+    const serve = spawnSelf(
+      ['serve', ...this.#arguments(), '--jsonl', '--exit-on-stdin-close'],
+      'inherit',
+      this.#options.variables,
+    );
     this.#serve = serve;
     if (this.#stopping) serve.stdin?.end();
     let summary: Summary | undefined;
@@ -213,6 +219,7 @@ export class IslandSupervisor {
   readonly #homes: LocalRunOptions['homes'];
   readonly #torch: LocalRunOptions['torch'];
   readonly #notice: (sentence: string) => void;
+  readonly #variables: LocalRunOptions['variables'];
   readonly #running = new Map<string, ChildProcess>();
   readonly #fatalError = Promise.withResolvers<HelioError>();
   #restarts = 0;
@@ -225,12 +232,14 @@ export class IslandSupervisor {
     threads,
     homes,
     torch,
+    variables,
     onNotice,
-  }: Pick<LocalRunOptions, 'device' | 'engineArguments' | 'threads' | 'homes' | 'torch' | 'onNotice'>) {
+  }: Pick<LocalRunOptions, 'device' | 'engineArguments' | 'threads' | 'homes' | 'torch' | 'variables' | 'onNotice'>) {
     this.#engineArguments = engineArguments;
     this.#threads = threads;
     this.#homes = homes;
     this.#torch = torch;
+    this.#variables = variables;
     this.#notice = onNotice;
   }
 
@@ -308,7 +317,7 @@ export class IslandSupervisor {
               ...extraArguments,
             ],
             'pipe',
-            secret,
+            { ...this.#variables, ...secret },
           );
     this.#running.set(name, child);
     const log = new LogFile(state, 'island.log', ISLAND_LOG_BYTES, (sentence) => this.#notice(sentence));

@@ -10,6 +10,8 @@ import { type Recovery, recover } from '../../coordinator/recovery.ts';
 import { transition } from '../../coordinator/state-machine.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
+import { exchangeFitsInMemory } from '../../island/core/memory-need.ts';
+import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { isEndless, stepText } from '../../protocol/run-file/endless.ts';
 import type { Summary } from '../../report/summary.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -28,6 +30,8 @@ export interface LoadRunStateOptions {
   readonly settings: RunSettings;
   /** Whether the store must already contain the run. */
   readonly resume: boolean;
+  /** Islands that may share this machine's memory. Default: all. */
+  readonly localIslands?: number;
   readonly say: (sentence: string) => void;
 }
 
@@ -55,6 +59,7 @@ export async function loadRunState({
   blobs,
   settings,
   resume,
+  localIslands = prepared.job.islands,
   say,
 }: LoadRunStateOptions): Promise<LoadedRunState> {
   const history = await store.history();
@@ -97,7 +102,9 @@ export async function loadRunState({
       : history.checkpoint === undefined || isInitial
         ? { parameters: initialParameters(prepared) }
         : await openCheckpoint(blobs, history.checkpoint.blobs, prepared.fragments);
-  const disk = { folder, minBytes: spillBytes(process.env) };
+  const local = { islands: localIslands, hasCoordinator: true };
+  const fits = exchangeFitsInMemory(prepared.job, prepared.trainedCount, local, spareMemoryBytes());
+  const disk = { folder, minBytes: spillBytes(process.env, fits) };
   const aggregation = await WorkerAggregation.begin(prepared.fragments, prepared.job.outer, from, undefined, disk);
   try {
     if (recovery === undefined) {

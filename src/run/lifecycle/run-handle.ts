@@ -171,12 +171,21 @@ async function openParts(
   const patience = { forMs: options.storePatienceS * 1000, say, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());
   const settings = { ...settingsOf(prepared, options), awaitedIslands: rl ? undefined : opened.awaitedIslands };
-  const loaded = await loadRunState({ prepared, folder, store, blobs, settings, resume: isResumed, say }).catch(
-    async (error: unknown) => {
-      await store.close().catch(() => {});
-      throw error;
-    },
-  );
+  // A host on a network may also run one island, as a home does.
+  const localIslands = port.isOnNetwork ? 1 : prepared.job.islands;
+  const loaded = await loadRunState({
+    prepared,
+    folder,
+    store,
+    blobs,
+    settings,
+    resume: isResumed,
+    localIslands,
+    say,
+  }).catch(async (error: unknown) => {
+    await store.close().catch(() => {});
+    throw error;
+  });
   const { state, recoveredMs, records, aggregation } = loaded;
   const nowS = (): number => Date.now() / 1000;
   const emit = (record: LiveRecord): void => options.emit({ kind: 'record', record });

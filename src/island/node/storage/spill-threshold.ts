@@ -1,0 +1,31 @@
+import { spareMemoryBytes } from '../../../ml/engine/machine-memory.ts';
+import { isLoopback } from '../../../net/address.ts';
+import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
+import { spillBytes } from '../../../util/float-files.ts';
+import { exchangeFitsInMemory } from '../../core/memory-need.ts';
+import type { Welcome } from '../../core/state.ts';
+import type { Route } from '../../transport/route-search.ts';
+
+/**
+ * The size from which an island keeps a fragment's exchange state on disk.
+ * @param pyTorchDevice undefined for the embedded engine
+ */
+export function spillThreshold(
+  { job, manifest, checked }: Pick<Welcome, 'job' | 'manifest' | 'checked'>,
+  routes: readonly Pick<Route, 'url'>[],
+  pyTorchDevice: string | undefined,
+  environment: NodeJS.ProcessEnv = process.env,
+  spareBytes = spareMemoryBytes(),
+): number {
+  // If the host is on this machine, all of its islands may be too.
+  const hasCoordinator = routes.some(({ url }) => isLoopback(new URL(url).hostname.replace(/^\[|\]$/g, '')));
+  const local = {
+    islands: hasCoordinator ? job.islands : 1,
+    hasCoordinator,
+    // Apple's GPU uses the machine's RAM.
+    onGpu: !['cpu', 'mps'].includes(pyTorchDevice ?? 'cpu'),
+    isVerified: checked === true,
+  };
+  const elements = fragmentsIn(manifest).reduce((sum, fragment) => sum + fragment.elements, 0);
+  return spillBytes(environment, exchangeFitsInMemory(job, elements, local, spareBytes));
+}

@@ -24,9 +24,11 @@ values:
   - { quantity: battery-charge, unit: "%", from: { get: /api/system_status/soe, path: percentage } }
   - quantity: mains
     unit: on/off
-    # States as in the library tesla-powerwall. During SystemTransitionToGrid the last known state holds.
+    # States as in the libraries tesla-powerwall and pypowerwall.
+    # During SystemTransitionToGrid the last known state holds.
     from:
       get: /api/system_status/grid_status
       path: grid_status
       is: SystemGridConnected
-      isNot: [SystemIslandedActive, SystemIslandedReady, SystemTransitionToIsland, SystemWaitForUser]
+      isNot:
+        [SystemIslandedActive, SystemIslandedReady, SystemTransitionToIsland, SystemMicroGridFaulted, SystemWaitForUser]

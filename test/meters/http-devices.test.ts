@@ -255,5 +255,7 @@ it('a Powerwall may lack solar, and an unknown grid state is named (tesla-powerw
       { password: 'ABCDE' },
     );
   expect(await powerwall('SystemWaitForUser')).toMatchObject({ 'pv-power': 'absent', mains: 0 });
+  // pypowerwall maps this state to DOWN.
+  expect((await powerwall('SystemMicroGridFaulted')).mains).toBe(0);
   expect((await powerwall('SystemOnVacation')).mains).toMatch(/"SystemOnVacation", which is not one of/);
 });

@@ -51,4 +51,9 @@ values:
       first:
         - { register: 37760, type: uint16, noneBits: true, when: *anyUnit }
         - { register: 37004, type: uint16, noneBits: true, when: *firstUnit }
-  - { quantity: pv-energy, unit: kWh, scale: 0.01, from: { register: 32106, type: uint32, noneBits: true } }
+  # DC input energy. The yield (32106) is AC, and includes the battery's discharge.
+  - quantity: pv-energy
+    unit: kWh
+    scale: 0.01
+    optional: true
+    from: { register: 32108, type: uint32, noneBits: true, optional: true }

@@ -156,7 +156,12 @@ describe('SMA hybrid (evcc template sma-hybrid)', () => {
 });
 
 describe('Huawei SUN2000 (huawei-solar registers.py)', () => {
-  const inverter = { 32064: wordsOf(5_200, 2), 32080: wordsOf(3_100, 2), 32106: wordsOf(123_456, 2) };
+  const inverter = {
+    32064: wordsOf(5_200, 2),
+    32080: wordsOf(3_100, 2),
+    32106: wordsOf(119_000, 2),
+    32108: wordsOf(123_456, 2),
+  };
   const meter = { 37100: [1], 37113: wordsOf(2_400, 2) };
   const battery = { 37760: [635], 37762: [2], 37765: wordsOf(2_000, 2) };
   const huawei = (more: Record<number, readonly number[]>) =>
@@ -179,6 +184,11 @@ describe('Huawei SUN2000 (huawei-solar registers.py)', () => {
     ['refused', {}],
   ])('has no meter and no battery when their registers are %s', async (_, more) => {
     expect(await huawei(more)).toEqual({ ...pv, 'grid-power': 'absent', ...NO_BATTERY });
+  });
+
+  it('still reads the power of an inverter that does not count DC energy', async () => {
+    const values = await read('huawei-sun2000', registers({ 32064: inverter[32064], 32106: inverter[32106] }));
+    expect(values).toMatchObject({ 'pv-power': 5_200, 'pv-energy': 'absent' });
   });
 
   it('does not take the invalid marker for a power, and names an unknown state', async () => {

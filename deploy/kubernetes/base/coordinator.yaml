@@ -59,7 +59,8 @@ spec:
             - { name: tmp, mountPath: /tmp }
       volumes:
         - { name: state, emptyDir: {} }
-        - { name: tmp, emptyDir: { sizeLimit: 2Gi } }
+        # No sizeLimit: updates that wait for a merge spill here, and exceeding a limit would evict the pod.
+        - { name: tmp, emptyDir: {} }
         # Training data. To use files, replace this with a claim that all pods can mount. Data given by URL needs no
         # volume.
         - { name: texts, emptyDir: {} }

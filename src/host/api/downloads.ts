@@ -1,4 +1,4 @@
-import { createReadStream, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { createReadStream, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { Readable } from 'node:stream';
@@ -8,7 +8,9 @@ import { encodeGguf } from '../../ml/gguf/gguf.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
+import { scratchFolder } from '../../util/scratch-folder.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { adapterFolder, formatsOf } from '../inference/run-model.ts';
 
@@ -77,7 +79,7 @@ export async function download(
         yielding(encodeGguf(trained.model, trained.parameters, trained, name, 'f16')),
       );
     }
-    const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-export-'));
+    const scratch = mkdtempSync(path.join(scratchBeside(source.folder), 'export-'));
     cleanups.push(() => rmSync(scratch, { recursive: true, force: true }));
     const file = format === 'onnx' ? `${name}.onnx` : `${name}-q8_0.gguf`;
     const out = path.join(scratch, file);
@@ -100,6 +102,20 @@ export async function download(
     done();
     throw error;
   }
+}
+
+const scratchFolders = new Map<string, string>();
+
+/**
+ * A conversion is as large as the model, so it is built on the disk that holds the runs, unless that is read-only. The
+ * system's temporary folder may be in memory, or limited by a quota.
+ */
+function scratchBeside(runFolder: string): string {
+  const parent = path.join(path.dirname(runFolder), '.scratch');
+  let folder = scratchFolders.get(parent);
+  if (folder === undefined || !existsSync(folder)) folder = orUndefined(() => scratchFolder(parent, 'downloads'));
+  if (folder !== undefined) scratchFolders.set(parent, folder);
+  return folder ?? tmpdir();
 }
 
 const isAdapterFile = (file: string): boolean => file.startsWith('adapter_');

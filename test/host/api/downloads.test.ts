@@ -1,0 +1,28 @@
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { readRunFile } from '../../../src/config/run-file.ts';
+import { download } from '../../../src/host/api/downloads.ts';
+import type { ModelRunner } from '../../../src/host/inference/model-runner.ts';
+import type { RunSource } from '../../../src/run/views/run-source.ts';
+import { writeTableRun } from '../inference/models.ts';
+
+it('a conversion is built on the disk of the runs, and deleted after its download', async () => {
+  const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-downloads-'));
+  onTestFinished(() => rmSync(runs, { recursive: true }));
+  await writeTableRun(runs);
+  const folder = path.join(runs, 'table');
+  const { job } = readRunFile(path.join(folder, 'run.yaml'));
+  const source = { run: 'table', folder, job, model: async () => ({ folder, release() {} }) } as unknown as RunSource;
+  let out = '';
+  const run = async ({ prepare }: { prepare(): Promise<{ options: { out: string } }> }): Promise<void> => {
+    out = (await prepare()).options.out;
+    writeFileSync(out, 'converted');
+  };
+  const converter = { runner: { run } as unknown as ModelRunner, signal: new AbortController().signal };
+  const { stream } = await download(source, 'final', 'onnx', converter);
+  expect(await new Response(stream).text()).toBe('converted');
+  expect(path.relative(runs, out).split(path.sep)[0]).toBe('.scratch');
+  expect(readdirSync(path.join(out, '../..'))).toEqual([]);
+});

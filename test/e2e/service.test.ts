@@ -68,6 +68,25 @@ describe.skipIf(!has('systemd-analyze', '--version'))('the systemd units', () =>
     });
     expect([status, stdout.split('\n').at(-2)]).toEqual([0, expect.stringMatching(/exposure level/)]);
   });
+
+  it('the GPU drop-in leaves the island without a device filter, and unable to set the clock', () => {
+    const file = path.join(temporary(), UNITS[1]!);
+    writeFileSync(file, installedAt(unitText(UNITS[1]!)).replace(/^Documentation=.*\n/m, ''));
+    mkdirSync(`${file}.d`);
+    writeFileSync(`${file}.d/gpu.conf`, unitText('heliotrope-island-gpu.conf'));
+    const analyze = (...args: string[]) => spawnSync('systemd-analyze', [...args, file], { encoding: 'utf8' });
+    expect(analyze('verify')).toMatchObject({ status: 0, stderr: '' });
+    const checks: { name: string; set: boolean }[] = JSON.parse(
+      analyze('security', '--offline=true', '--json=short').stdout,
+    );
+    expect(Object.fromEntries(checks.map(({ name, set }) => [name, set]))).toMatchObject({
+      'PrivateDevices=': false,
+      'DeviceAllow=': false,
+      'ProtectClock=': false,
+      'SupplementaryGroups=': false,
+      'SystemCallFilter=~@clock': true,
+    });
+  });
 });
 
 describe('a service', () => {

@@ -4,6 +4,7 @@ import { request as httpsRequest } from 'node:https';
 import { connect } from 'node:tls';
 import { tryParseJson } from '../util/attempt.ts';
 import { ERROR_CODES, type ErrorCode, HelioError } from '../util/errors.ts';
+import { localNetworkRemedy } from '../util/platform/local-network.ts';
 
 /** A JSON client for a Heliotrope host's API. The host's errors are rethrown with their codes. */
 
@@ -73,9 +74,14 @@ async function certificateOf(host: string, port: number, fingerprint: string): P
 }
 
 const unreachable = (host: string, port: number, error: Error, remedy: string): HelioError =>
-  new HelioError('HELIO-4002', `No coordinator answers at ${host}:${port} (${error.message}).`, remedy, {
-    cause: error,
-  });
+  new HelioError(
+    'HELIO-4002',
+    `No coordinator answers at ${host}:${port} (${error.message}).`,
+    localNetworkRemedy(error) ?? remedy,
+    {
+      cause: error,
+    },
+  );
 
 /** @throws HelioError HELIO-4002 if the host does not answer, or the error that the host returns */
 export async function requestJson<T>(

@@ -1,4 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
+import { localNetworkRemedy } from '../../util/platform/local-network.ts';
 
 /** Error constructors and a timeout helper shared by all meter transports. */
 
@@ -24,7 +25,8 @@ export function unreachable(device: string, address: string, error: unknown): He
   return new HelioError(
     'HELIO-6101',
     `${device} at ${address} cannot be reached: ${detail(error)}.`,
-    'Check that the device is on, that the address is correct, and that its local interface is enabled.',
+    localNetworkRemedy(error) ??
+      'Check that the device is on, that the address is correct, and that its local interface is enabled.',
     { cause: error },
   );
 }

@@ -1,6 +1,7 @@
 /**
  * macOS: a launch agent, which runs while the user is logged in, and a launch daemon, which runs as that user from
  * boot. Only root can install the daemon. Both start the supervisor, so neither file holds the link.
+ * macOS may deny the agent access to the local network (`util/platform/local-network.ts`).
  */
 import path from 'node:path';
 import { shellCommand } from '../../util/platform/shell.ts';

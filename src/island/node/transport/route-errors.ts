@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
+import { localNetworkRemedy } from '../../../util/platform/local-network.ts';
 import type { Route, RouteError } from '../../transport/route-search.ts';
 
 export const OTHER_CERTIFICATE: RouteError = {
@@ -36,7 +37,7 @@ export function routeErrorOf(error: Error & { readonly code?: string }, { url }:
       why: 'the connection was closed without a response',
       remedy: 'Copy the invitation link as the host printed it: it may begin with https:// instead of http://.',
     };
-  return { why: message === '' ? code : message, remedy: undefined };
+  return { why: message === '' ? code : message, remedy: localNetworkRemedy(error) };
 }
 
 /** SHA-256 fingerprint of the peer's certificate; undefined before the TLS handshake. */

@@ -6,6 +6,7 @@
 
 import { detectGpus } from '../accelerator/gpus/detect.ts';
 import { type Gpu, marketModel, visibleDevices } from '../accelerator/gpus/gpu.ts';
+import { hipTargets, inHipOrder } from '../accelerator/gpus/hip-order.ts';
 import { systemProbe } from '../accelerator/gpus/probe.ts';
 import { type Build, chooseBuilds } from '../accelerator/install/builds.ts';
 import { findPytorch, serves } from '../accelerator/install/environment.ts';
@@ -50,6 +51,7 @@ export const MACHINE = {
   gpus: (environment: NodeJS.ProcessEnv): Promise<readonly Gpu[]> => detectGpus(systemProbe(environment)),
   builds: (gpus: readonly Gpu[]) => chooseBuilds(gpus),
   hasWebGpu: (): boolean => nodeProviders().includes('webgpu'),
+  hipTargets,
   findPytorch,
   obtainPytorch,
   selfTest: (request: ProbeRequest, gpus: readonly Gpu[], context: SelfTestContext) => selfTest(request, gpus, context),
@@ -203,13 +205,14 @@ class Selector {
 
   async #pytorchOn(found: readonly Gpu[]): Promise<readonly Selection[] | undefined> {
     if (found.length === 0 || this.#engine === 'embedded') return undefined;
-    const { gpus, builds, device, reasons } = this.#machine.builds(found);
+    const { gpus: supported, builds, device, reasons } = this.#machine.builds(found);
     // A display adapter that PyTorch does not support is no obstacle beside a GPU that it does.
-    if (gpus.length > 0 || found.every(({ integrated }) => integrated))
+    if (supported.length > 0 || found.every(({ integrated }) => integrated))
       for (const reason of reasons) this.#context.explain?.(reason);
     else for (const reason of reasons) this.#blocked(reason);
-    const python = gpus.length === 0 ? undefined : await this.#python(builds);
+    const python = supported.length === 0 ? undefined : await this.#python(builds);
     if (python === undefined) return undefined;
+    const gpus = await this.#withSelectors(supported, found, python);
     const on = (group: readonly Gpu[]): Selection => {
       const env = visibleDevices(group);
       // Without a variable that hides the other GPUs, a single one is named by its index.
@@ -237,6 +240,15 @@ class Selector {
       }
     }
     return passed.length === 0 ? undefined : passed;
+  }
+
+  /** Asks PyTorch for the order of AMD GPUs, if there are several and the system has not told it. */
+  async #withSelectors(gpus: readonly Gpu[], found: readonly Gpu[], python: string): Promise<readonly Gpu[]> {
+    const { vendor, selector } = gpus[0]!;
+    if (vendor !== 'amd' || selector !== undefined || found.filter((gpu) => gpu.vendor === 'amd').length === 1)
+      return gpus;
+    const { environment, signal } = this.#context;
+    return inHipOrder(gpus, await this.#machine.hipTargets(python, environment, signal), environment);
   }
 
   async #webGpuOn(found: readonly Gpu[]): Promise<readonly Selection[] | undefined> {

@@ -41,13 +41,15 @@ const QUICKSTART = knownRun(readRunFile('examples/quickstart.yaml'));
 interface Setup extends Partial<SelectionContext> {
   readonly gpus?: readonly Gpu[];
   readonly isInstalled?: boolean;
+  /** The AMD GPUs that PyTorch lists. */
+  readonly hipTargets?: readonly string[];
   /** Self-test results by engine; others pass. */
   readonly results?: Readonly<Record<string, ProbeResult>>;
 }
 
 async function select(
   options: EngineOptions,
-  { gpus = [], isInstalled = false, results = {}, ...context }: Setup = {},
+  { gpus = [], isInstalled = false, results = {}, hipTargets, ...context }: Setup = {},
 ) {
   const [said, tested]: [string[], string[]] = [[], []];
   const own = { source: 'own', python: '/python' } as const;
@@ -59,6 +61,7 @@ async function select(
       gpus: async () => gpus,
       builds: (found) => chooseBuilds(found, { ...thisMachine(), platform: 'linux', arch: 'x64', glibc: '2.36' }),
       hasWebGpu: () => true,
+      hipTargets: async () => hipTargets ?? expect.unreachable('PyTorch is started needlessly'),
       findPytorch: () => (isInstalled ? own : undefined),
       async obtainPytorch(_, { confirm }) {
         if (!isInstalled && !(await confirm?.('Download?'))) return { kind: 'unavailable', reason: 'Not installed.' };
@@ -76,6 +79,33 @@ async function select(
 }
 const confirm = async (): Promise<boolean> => true;
 const gpus = [rtx('a')];
+
+/** As Windows reports them: without selectors. */
+const RADEON: Gpu = { vendor: 'amd', name: 'AMD Radeon RX 9070 XT', integrated: false, gfxTarget: 'gfx1201' };
+const RYZEN: Gpu = { vendor: 'amd', name: 'AMD Radeon(TM) Graphics', integrated: true };
+
+describe('a Radeon card beside Ryzen graphics', () => {
+  it.each([
+    [['gfx1036', 'gfx1201'], {}, '1'],
+    [['gfx1201', 'gfx1036'], {}, '0'],
+    [['gfx1201'], { HIP_VISIBLE_DEVICES: '1' }, '1'],
+    [[], {}, undefined],
+  ])('that HIP lists as %j with %j is made the only visible GPU by %j', async (hipTargets, environment, selector) => {
+    const { selections } = await select({}, { gpus: [RYZEN, RADEON], isInstalled: true, hipTargets, environment });
+    const { device, env } = selections[0]!.pytorch!;
+    expect([device, env.HIP_VISIBLE_DEVICES, env.CUDA_VISIBLE_DEVICES]).toEqual(['cuda', selector, selector]);
+  });
+
+  it('gives each of two cards its own island', async () => {
+    const setup = { gpus: [RADEON, RYZEN, RADEON], hipTargets: ['gfx1201', 'gfx1036', 'gfx1201'], islands: 2 };
+    const { selections } = await select({}, { ...setup, isInstalled: true });
+    expect(selections.map(({ pytorch }) => pytorch!.env.HIP_VISIBLE_DEVICES)).toEqual(['0', '2']);
+  });
+
+  it('needs no list if the card is alone', async () => {
+    expect((await select({}, { gpus: [RADEON], isInstalled: true })).chosen).toEqual([`PyTorch on ${RADEON.name}`]);
+  });
+});
 
 describe('--device auto', () => {
   it('without a GPU or PyTorch, downloads, tests and says nothing', async () => {

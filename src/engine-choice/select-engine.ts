@@ -213,7 +213,7 @@ class Selector {
     const python = supported.length === 0 ? undefined : await this.#python(builds);
     if (python === undefined) return undefined;
     const gpus = await this.#withSelectors(supported, found, python);
-    const on = (group: readonly Gpu[]): Selection => {
+    const on = (group: readonly Gpu[], variables: Readonly<Record<string, string>>): Selection => {
       const env = visibleDevices(group);
       // Without a variable that hides the other GPUs, a single one is named by its index.
       const isIndexed = Object.keys(env).length === 0 && group.length < gpus.length;
@@ -223,7 +223,7 @@ class Selector {
           python,
           device: isIndexed ? `${device}:${gpus.indexOf(group[0]!)}` : device,
           gpus: group.length,
-          env,
+          env: { ...env, ...variables },
         },
         gpus: summaryOf(group),
         mayFallBack: this.#isAutomatic,
@@ -233,9 +233,13 @@ class Selector {
     const { islands = 1, inferenceReason } = this.#context;
     for (const group of groupsOf(gpus, inferenceReason === undefined ? islands : gpus.length)) {
       // GPUs that cannot work together may still work alone.
-      for (const tried of group.length === 1 ? [group] : [group, ...group.map((gpu) => [gpu])]) {
-        if (!(await this.#passes('check', on(tried), tried))) continue;
-        passed.push(on(tried));
+      const subsets = group.length === 1 ? [group] : [group, ...group.map((gpu) => [gpu])];
+      const variants = kernelVariantsOf(group[0]!, this.#context.environment);
+      for (const [tried, selection] of subsets.flatMap((each) =>
+        variants.map((env) => [each, on(each, env)] as const),
+      )) {
+        if (!(await this.#passes('check', selection, tried))) continue;
+        passed.push(selection);
         break;
       }
     }
@@ -332,6 +336,18 @@ class Selector {
     else this.#blocked(`${subject} is not faster than the CPU.`);
     return isFaster;
   }
+}
+
+/**
+ * Variables to try in turn. On many RDNA 3 and 4 cards, PyTorch's fused attention is experimental and off by default.
+ * Which cards depends on the version. Without it, attention is slower, and its memory is quadratic in the sequence length.
+ */
+function kernelVariantsOf(
+  { gfxTarget = '' }: Gpu,
+  environment: NodeJS.ProcessEnv,
+): readonly Readonly<Record<string, string>>[] {
+  const isOpen = /^gfx1[12]/.test(gfxTarget) && environment.TORCH_ROCM_AOTRITON_ENABLE_EXPERIMENTAL === undefined;
+  return isOpen ? [{ TORCH_ROCM_AOTRITON_ENABLE_EXPERIMENTAL: '1' }, {}] : [{}];
 }
 
 /** Deals the GPUs to at most `islands` groups of equal size. */

@@ -71,7 +71,8 @@ async function select(
       },
       async selfTest({ task, selection }) {
         tested.push(describeSelection(selection));
-        return results[tested.at(-1)!] ?? (task === 'compare' ? { speedup: 3 } : {});
+        const isExperimental = selection.pytorch?.env.TORCH_ROCM_AOTRITON_ENABLE_EXPERIMENTAL === '1';
+        return results[isExperimental ? 'experimental' : tested.at(-1)!] ?? (task === 'compare' ? { speedup: 3 } : {});
       },
     },
   );
@@ -105,6 +106,19 @@ describe('a Radeon card beside Ryzen graphics', () => {
   it('needs no list if the card is alone', async () => {
     expect((await select({}, { gpus: [RADEON], isInstalled: true })).chosen).toEqual([`PyTorch on ${RADEON.name}`]);
   });
+});
+
+it.each([
+  ['gfx1102', {}, {}, '1'],
+  ['gfx1200', {}, { experimental: WRONG }, undefined],
+  ['gfx1200', { TORCH_ROCM_AOTRITON_ENABLE_EXPERIMENTAL: '0' }, {}, undefined],
+  ['gfx1030', {}, {}, undefined],
+])('on %s with %j and the results %j, experimental attention is %j', async (gfxTarget, environment, results, value) => {
+  const { selections } = await select(
+    {},
+    { gpus: [{ ...RADEON, gfxTarget }], isInstalled: true, environment, results },
+  );
+  expect(selections[0]!.pytorch!.env.TORCH_ROCM_AOTRITON_ENABLE_EXPERIMENTAL).toBe(value);
 });
 
 describe('--device auto', () => {

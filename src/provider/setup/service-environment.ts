@@ -8,7 +8,7 @@ const SETTINGS = [
   /^(https?|all|no)_proxy$/i,
   /^(HF|UV|PIP)_|^(NODE_EXTRA_CA_CERTS|SSL_CERT_FILE|SSL_CERT_DIR|REQUESTS_CA_BUNDLE|XDG_CACHE_HOME)$/,
   // GPUs
-  /^(CUDA|HIP|ROCR)_VISIBLE_DEVICES$|^(PYTORCH|NCCL)_/,
+  /^(CUDA|HIP|ROCR)_VISIBLE_DEVICES$|^(PYTORCH|TORCH_ROCM|NCCL)_/,
   /^(HSA_OVERRIDE_GFX_VERSION|ZE_AFFINITY_MASK|VK_ICD_FILENAMES|VK_DRIVER_FILES|LD_LIBRARY_PATH)$/,
 ];
 /** The service has its own link and stops in its own way. An island needs no API token. */

@@ -21,6 +21,8 @@ NODE = ROOT / "node_modules/.bin/node"
 # `npm test` names a bundle of the CLI, which starts faster than the source.
 MAIN = os.environ.get("TEST_CLI", str(ROOT / "src/cli/main.ts"))
 HELIOTROPE = (str(NODE), "--disable-warning=ExperimentalWarning", MAIN)
+# Only ends a test that hangs, so it leaves room for a slow, busy machine.
+HANG_TIMEOUT_S = 400
 
 needs_host = pytest.mark.skipif(
     not NODE.exists(), reason="this package stands alone: there is no host beside it"
@@ -57,7 +59,7 @@ class Host:
     process: subprocess.Popen[str]
     said: list[str] = field(default_factory=list)
 
-    def until(self, words: str, within_s: float = 60, *, before: int = 0) -> str:
+    def until(self, words: str, within_s: float = HANG_TIMEOUT_S, *, before: int = 0) -> str:
         """Wait until more than `before` log lines contain `words`, and return the next such line."""
         end_s = time.monotonic() + within_s
         while time.monotonic() < end_s:

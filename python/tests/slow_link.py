@@ -8,6 +8,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from tests.hosts import HANG_TIMEOUT_S
+
 _PIECE_S = 0.05
 
 
@@ -25,7 +27,7 @@ class SlowLink:
         threading.Thread(target=self._serve, daemon=True).start()
         self._ready.wait(10)
 
-    def until_transfer(self, within_s: float = 30) -> None:
+    def until_transfer(self, within_s: float = HANG_TIMEOUT_S) -> None:
         """Waits until the middle of a transfer."""
         begun_s = time.monotonic()
         while self._full_s < begun_s:

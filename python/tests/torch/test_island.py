@@ -19,7 +19,7 @@ pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportE
 import torch
 from safetensors.torch import load_file
 
-from tests.hosts import HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
+from tests.hosts import HANG_TIMEOUT_S, HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
 from tests.slow_link import slow_link
 
 LOOP = Path(__file__).with_name("loop.py")
@@ -64,9 +64,9 @@ def start(host: Host, *command: str | Path, name: str = "studio") -> subprocess.
     return process
 
 
-def ended(process: subprocess.Popen[str], within_s: float = 100) -> str:
+def ended(process: subprocess.Popen[str]) -> str:
     try:
-        said, _ = process.communicate(timeout=within_s)
+        said, _ = process.communicate(timeout=HANG_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         process.terminate()
         said, _ = process.communicate(timeout=40)
@@ -114,7 +114,7 @@ def test_a_sharded_island_survives_the_kill_of_each_process(tmp_path: Path) -> N
             proxy.until_transfer()
             os.kill(killed(), signal.SIGKILL)
             host.until("is gone", before=gone)
-        said = ended(island, 150)
+        said = ended(island)
         assert said.count("finished after step") == 2, said
         host.until("finished: validation loss")
         require_models_equal(out, host)
@@ -140,7 +140,7 @@ def test_no_process_remains_after_a_kill_while_the_host_is_down(tmp_path: Path) 
 def test_uploads_its_model_to_a_run_that_has_none(tmp_path: Path) -> None:
     out = tmp_path / "out.pt"
     with hosting(tmp_path, MODEL_RUN) as host:
-        ours = ended(start(host, sys.executable, "-m", "heliotrope", "join", name="ours"), 40)
+        ours = ended(start(host, sys.executable, "-m", "heliotrope", "join", name="ours"))
         assert "error HELIO-4006: This run trains a user-defined model" in ours
         said = ended(start(host, *TORCHRUN, LOOP, "--out", out))
         assert "the run has started with this island's model" in said

@@ -15,7 +15,7 @@ const IDLE_TIMEOUT_MS = 30_000;
 
 /**
  * Sends GET requests to the coordinator over the same routes as the WebSocket: same certificate, proxy and network
- * interface. After a failure, the next request uses the next route.
+ * interface. After a failure or HTTP 401, the next request uses the next route.
  */
 export class DataRequests {
   readonly #routes: readonly Route[];
@@ -31,10 +31,16 @@ export class DataRequests {
 
   async get(path: string, headers: Readonly<Record<string, string>>): Promise<Response> {
     const index = this.#index;
-    try {
-      return await this.#send(this.#routes[index]!, path, headers);
-    } catch (error) {
+    const advance = (): void => {
       if (this.#index === index) this.#index = (index + 1) % this.#routes.length;
+    };
+    try {
+      const response = await this.#send(this.#routes[index]!, path, headers);
+      // A relay refuses the token of an island that has connected directly to the host.
+      if (response.status === 401) advance();
+      return response;
+    } catch (error) {
+      advance();
       throw error;
     }
   }

@@ -170,6 +170,8 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     }),
   ],
 
+  dpo: [refuses('packing', 'DPO compares whole answers', REMOVE, { reportedIn: 'src/run/data/prepare-text.ts' })],
+
   'one-step-delay': [
     refuses(
       'mixing',

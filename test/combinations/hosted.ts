@@ -139,6 +139,8 @@ export async function hosted(
     const merges = has('regional-averaging') ? '2' : '1';
     running.push(commands.run('relay', link, '--port', '0', '--merges', merges, '--json', ...stateOf('town')));
     link = await printed('link');
+    // Islands would bypass a relay that is slow to answer. In reinforcement learning, it sends them to the host.
+    if (!has('rl')) link = link.replace(/beyond=[^&]*&/g, '');
   }
 
   const join = (type: IslandType, index: number): Promise<unknown> => {

@@ -139,6 +139,11 @@ it('the runs cover every accepted pair of the table', () => {
   expect(untrained).toEqual([]);
 });
 
+it('DPO with packing is refused once the data are read', async () => {
+  const { job } = readRunFile(write('packed-pairs', trainableRunFile(['dpo', 'packing'])));
+  await expect(prepareRun(job, folder)).rejects.toThrow('DPO compares whole answers');
+});
+
 for (const { name, ids } of RUNS) {
   const isSimulated = ids.includes('simulation');
   const isSlow = !isSimulated || needsPyTorch(ids);

@@ -62,6 +62,9 @@ export function headlineOf(
 ): Headline {
   const { before, after, limited } = s.validationLoss;
   const { trainingLoss = null } = s;
+  // Without any score, the summary does not tell a classifier from a regression, so no unit is named.
+  if (before === null && after === null && trainingLoss === null && s.privateData === true)
+    return { name: 'validation loss', before, after, of: 'unknown, because no site sent a score' };
   if (before !== null || after !== null || trainingLoss === null)
     return {
       name: 'validation loss',

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { overfittingNotice } from '../../src/report/model-quality.ts';
+import { headlineOf, overfittingNotice } from '../../src/report/model-quality.ts';
 
 it('warns about overfitting only if the validation loss has risen', () => {
   const at = (after: number | null, lowest: number) =>
@@ -10,4 +10,11 @@ it('warns about overfitting only if the validation loss has risen', () => {
   const validationLoss = { before: 6, after: 3 };
   expect(overfittingNotice({ validationLoss })).toBeNull();
   expect(overfittingNotice({ validationLoss, lowestLoss: null })).toBeNull();
+});
+
+it('names no unit if no site sent a score', () => {
+  const unscored = { validationLoss: { before: null, after: null }, trainingLoss: null, perplexity: null };
+  expect(headlineOf({ ...unscored, accuracy: null, privateData: true }).of).toBe(
+    'unknown, because no site sent a score',
+  );
 });

@@ -202,3 +202,15 @@ it('a new or returning island starts from the shared momentum', async () => {
     await again.release();
   }
 });
+
+it('a site computes metrics for the host only in a run without differential privacy', async () => {
+  const rows = table('many.csv', ['x,y', ...Array.from({ length: 300 }, (_, i) => `${i * i},${i % 3}`)]);
+  const metricsWith = async (name: string, more: object) => {
+    const { start, initial } = await site(name, { model: { architecture: 'mlp', hidden: [8] }, ...more }, rows);
+    const trainer = await start(initial);
+    return trainer.siteMetrics().finally(() => trainer.release());
+  };
+  expect(await metricsWith('open', {})).not.toBeNull();
+  const outer = { strategy: 'fedavg', secureAggregation: {}, differentialPrivacy: { epsilon: 8 } };
+  expect(await metricsWith('noisy', { islands: 3, outer })).toBeNull();
+});

@@ -101,6 +101,8 @@ export function runFileWith(features: readonly ExampleId[]): Mapping {
       sample: { tokens: 1 },
     }),
     ...(isNewLanguageModel && { model: { layers: 2, hiddenSize: 8, heads: 1 }, tokenizer: { vocabularySize: 257 } }),
+    // Tables have dropout by default.
+    ...(has('classifier') && { inner: { dropout: 0 } }),
     islands: 3,
     batchSize: 8,
     outer: { strategy: 'fedavg', innerSteps: 2 },

@@ -59,7 +59,7 @@ export function trainableRunFile(ids: readonly FeatureId[]): Readonly<Record<str
   const examples = ids.filter((id): id is ExampleId => isExample(id) && id !== 'transformers');
   // A data set this small is streamed only on request, and the request is an error where streaming cannot work.
   const onHub = (source: string): string =>
-    `hf://datasets/${recordsFor(ids)}/${source}${isOn('streaming', ids) ? '?shuffleTokens=1024' : ''}`;
+    `hf://datasets/${recordsFor(ids)}/${source}${isOn('streaming', ids) ? '?rowGroups=3&shuffleTokens=1024' : ''}`;
   const paths = ['a', 'b']
     .slice(0, has('several-sources') ? 2 : 1)
     .map((source) => (has('hub-data') ? onHub(source) : dataFile(ids, source)));

@@ -1,6 +1,8 @@
 """Runs one training loop of an external model for each invitation link in the arguments."""
 
 import multiprocessing
+import multiprocessing.connection
+import os
 import sys
 
 import torch
@@ -27,6 +29,8 @@ def train(number: int, link: str) -> None:
         return float(loss_of(rows)) * len(rows), len(rows)
 
     name = f"loop-{number}"
+    # Each site has its own key and privacy ledger.
+    os.environ["HELIOTROPE_HOME"] = os.path.abspath(name)
     with heliotrope.join(link, model, optimizer, name=name, tokens=lambda: ROWS, evaluate=evaluate) as island:
         while not island.should_stop:
             loss = loss_of(torch.randn(ROWS, 8))
@@ -41,9 +45,13 @@ if __name__ == "__main__":
     # The first optimizer imports much of PyTorch. The forked loops share these imports.
     torch.optim.AdamW([torch.zeros(1, requires_grad=True)])
     context = multiprocessing.get_context("fork")
-    loops = [context.Process(target=train, args=each) for each in enumerate(sys.argv[1:], 1)]
+    loops = [context.Process(target=train, args=each, daemon=True) for each in enumerate(sys.argv[1:], 1)]
     for loop in loops:
         loop.start()
-    for loop in loops:
-        loop.join()
-    sys.exit(any(loop.exitcode for loop in loops))
+    running = {loop.sentinel: loop for loop in loops}
+    while running:
+        ended = multiprocessing.connection.wait(running)
+        for loop in [running.pop(sentinel) for sentinel in list(running) if sentinel in ended]:
+            loop.join()
+            if loop.exitcode:
+                sys.exit(1)

@@ -8,6 +8,7 @@ import { getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import { FEATURES, type FeatureId, RUN_FEATURES } from '../../src/combinations/features.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
+import { streamedDatasetOf } from '../../src/data-loading/hub-dataset-files.ts';
 import { fetchHubDatasets } from '../../src/hub/dataset.ts';
 import { trainInWorld } from '../../src/launch/simulated/train-in-world.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
@@ -95,7 +96,8 @@ async function host(name: string, ids: Features): Promise<void> {
   const runFolder = path.join(folder, 'runs', name);
   const updates = merges.flatMap(({ contributions }) => contributions);
   const findings = findingsIn(runFolder);
-  expect(existsSync(path.join(runFolder, 'stream-cursors.json'))).toBe(isOn('streaming', ids));
+  const { job } = readRunFile(path.join(runFolder, 'run.yaml'));
+  expect(streamedDatasetOf(job) !== undefined).toBe(isOn('streaming', ids));
   expect(Object.values(findings.islands).flatMap(({ refuted }) => refuted ?? [])).toEqual([]);
   if (MAY_SKIP_AN_ISLAND.some((id) => ids.includes(id))) return;
   expect(new Set(updates.map(({ island }) => island)).size).toBe(islands.length);

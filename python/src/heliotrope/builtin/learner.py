@@ -30,7 +30,7 @@ from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import kinds_of
 from heliotrope.builtin.optimizers import build_optimizers, state_keys
 from heliotrope.builtin.passes import Passes
-from heliotrope.builtin.plan import Plan, back_off, choose_plan, common_plan
+from heliotrope.builtin.plan import Plan, back_off, choose_plan, common_plan, muon_dtype
 from heliotrope.builtin.preference import PreferencePasses, load_reference
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.schedule import schedule_factor
@@ -239,7 +239,9 @@ class Learner:
                 self.parameters.values(), torch.split(self._gradients, sizes), strict=True
             ):
                 parameter.grad = gradient.view_as(parameter)
-            self.optimizers = build_optimizers(self._job, self.parameters, kinds_of(self.model))
+            self.optimizers = build_optimizers(
+                self._job, self.parameters, kinds_of(self.model), muon_dtype(self.plan, device)
+            )
             self._moments = dict(self._new_moments())
 
             def zeros() -> dict[str, Tensor]:

@@ -21,11 +21,16 @@ _STACK_ELEMENTS = 2**24
 
 
 def build_optimizers(
-    job: Mapping[str, Any], parameters: Mapping[str, nn.Parameter], kinds: Mapping[str, ParameterKind]
+    job: Mapping[str, Any],
+    parameters: Mapping[str, nn.Parameter],
+    kinds: Mapping[str, ParameterKind],
+    muon_dtype: torch.dtype = torch.float32,
 ) -> list[Optimizer]:
     """Build the optimizers from the job's `inner` settings.
 
     A group's `initial_lr` is its peak learning rate.
+
+    :param muon_dtype: the type of Muon's matrix products
     """
     inner = job["inner"]
     by_muon: dict[object, dict[str, Any]] = {}
@@ -46,7 +51,9 @@ def build_optimizers(
     found: list[Optimizer] = []
     if by_muon:
         slow = inner.get("slowMomentum")
-        found.append(Muon(list(by_muon.values()), inner["muonMomentum"], inner["newtonSchulzSteps"], slow))
+        found.append(
+            Muon(list(by_muon.values()), inner["muonMomentum"], inner["newtonSchulzSteps"], slow, muon_dtype)
+        )
     if others and inner["optimizer"] == "sgd":
         found.append(Sgd(list(others.values()), inner["sgdMomentum"]))
     elif others:
@@ -106,7 +113,7 @@ class Muon(Sgd):
     """Muon (Jordan et al. 2024, kellerjordan.github.io/posts/muon).
 
     Replaces each update with the nearest semi-orthogonal matrix, scaled by √max(1, outputs / inputs).
-    PyTorch's Muon is not used: it computes in bfloat16, takes five steps, and cannot split fused matrices.
+    PyTorch's Muon is not used: it always computes in bfloat16, and cannot split fused matrices.
     """
 
     def __init__(
@@ -115,9 +122,10 @@ class Muon(Sgd):
         momentum: float,
         newton_schulz_steps: int,
         slow: Mapping[str, float] | None = None,
+        dtype: torch.dtype = torch.float32,
     ) -> None:
         super().__init__(groups, momentum)
-        self._steps = newton_schulz_steps
+        self._steps, self._dtype = newton_schulz_steps, dtype
         self.slow = slow
 
     def _mix_slow(self, updates: list[Tensor], group: Mapping[str, Any], slow: Mapping[str, float]) -> None:
@@ -137,7 +145,7 @@ class Muon(Sgd):
         width = columns // kind.blocks
         scale = math.sqrt(max(1, width / rows if kind.inputs_first else rows / columns))
         apart = torch.stack(updates).view(-1, rows, kind.blocks, width).transpose(1, 2)
-        orthogonal = scale * orthogonalize(apart, self._steps)
+        orthogonal = scale * orthogonalize(apart, self._steps, self._dtype)
         return list(orthogonal.transpose(1, 2).flatten(2).unbind())
 
 
@@ -147,16 +155,24 @@ _A, _B, _C = 3.4445, -4.775, 2.0315
 _GRAM_ASPECT_RATIO = 1.5
 
 
-def orthogonalize(matrices: Tensor, steps: int) -> Tensor:
+def orthogonalize(matrices: Tensor, steps: int, dtype: torch.dtype = torch.float32) -> Tensor:
     """Newton–Schulz: X ← P X with P = aI + bA + cA² and A = XXᵀ drives all singular values of X toward 1.
 
-    For a wide X, only A is iterated (A ← P A P), and X is multiplied once by the product of all P.
+    For a wide X in float32, only A is iterated (A ← P A P), and X is multiplied once by the product of all P.
 
     :param matrices: […, rows, columns]
+    :param dtype: the type of the products; the result has the type of `matrices`
     """
     if matrices.shape[-2] > matrices.shape[-1]:
-        return orthogonalize(matrices.mT, steps).mT
+        return orthogonalize(matrices.mT, steps, dtype).mT
     x = matrices / (matrices.square().sum((-2, -1), keepdim=True).sqrt() + 1e-7)
+    if dtype != torch.float32:
+        # Rounding gives A small negative eigenvalues, which grow without bound unless A is recomputed.
+        x = x.flatten(0, -3).to(dtype)
+        for _ in range(steps):
+            gram = x @ x.mT
+            x = torch.baddbmm(x, torch.baddbmm(gram, gram, gram, beta=_B, alpha=_C), x, beta=_A)
+        return x.to(matrices.dtype).reshape(matrices.shape)
     rows, columns = x.shape[-2:]
     one = torch.eye(rows, dtype=x.dtype, device=x.device)
 

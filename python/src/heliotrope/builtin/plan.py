@@ -212,6 +212,11 @@ def fit(plan: Plan, activations: Activations, budget_bytes: int, *, on_cpu: bool
     )
 
 
+def muon_dtype(plan: Plan, device: torch.device) -> torch.dtype:
+    """Muon can need more arithmetic than the passes, so a GPU gives it their precision."""
+    return torch.float32 if device.type == "cpu" else devices.HALF_TYPES.get(plan.precision, torch.float32)
+
+
 def back_off(plan: Plan, layers: int, *, on_cpu: bool = True) -> Plan | None:
     """The plan to try after `plan` ran out of memory; None if there is no smaller one."""
     if plan.micro_rows > 1:

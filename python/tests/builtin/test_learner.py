@@ -17,7 +17,8 @@ import torch.multiprocessing as processes  # noqa: E402
 import torch.nn.functional as F  # noqa: E402, N812
 from safetensors.torch import save_file  # noqa: E402
 
-from heliotrope.builtin import losses  # noqa: E402
+from heliotrope.builtin import devices, losses  # noqa: E402
+from heliotrope.builtin import learner as learner_module  # noqa: E402
 from heliotrope.builtin.data.batches import Batch  # noqa: E402
 from heliotrope.builtin.dropout import DropoutMasks  # noqa: E402
 from heliotrope.builtin.footprint import activations_of, state_bytes  # noqa: E402
@@ -161,6 +162,35 @@ def test_bfloat16_is_as_accurate_as_plain_autocast(model: dict[str, Any], tmp_pa
     autocast_error = (plain_step(plain, bfloat16=True)[1] - gradient).norm()
     assert learner.step(batch_of()).loss == pytest.approx(loss, rel=2e-3)
     assert 0.1 * autocast_error < (gradient_of(learner) - gradient).norm() < 1.5 * autocast_error
+
+
+def test_automatic_float16_repeats_a_step_whose_gradient_overflows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(devices, "has_fast_float16", lambda _: True)
+    monkeypatch.setattr(learner_module, "_FIRST_LOSS_SCALE", 2.0**22)
+    monkeypatch.setattr(learner_module, "_GROWTH_STEPS", 1)
+    learner, plain = pair(job_of(), tmp_path)
+    learner.load_counters(learner.state())
+    loss, gradient = plain_step(plain)
+    result = learner.step(batch_of())
+    assert (result.skipped, learner.steps, learner.plan.precision) == (False, 1, "float16")
+    assert (result.loss, result.grad_norm) == pytest.approx((loss, gradient.norm().item()), rel=5e-3)
+    assert 2**10 < learner._loss_scale <= 2**22
+    assert (learner.state()["lossScale"], learner.state()["goodSteps"]) == (1, 1)
+
+
+def test_automatic_float16_is_given_up_if_activations_overflow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(devices, "has_fast_float16", lambda _: True)
+    said: list[str] = []
+    learner, plain = pair(job_of(), tmp_path, report=said.append)
+    name = "model.layers.0.mlp.down_proj.weight"
+    for weight in (learner.parameters[name], plain.get_parameter(name)):
+        weight.data *= 1e5
+    assert_same_step(learner, plain)
+    assert said == ["float16 overflowed; continuing with float32, micro-batches of 4 rows"]
 
 
 def test_repeats_a_step_that_runs_out_of_memory(tmp_path: Path) -> None:

@@ -31,13 +31,17 @@ def job_of(**model: Any) -> dict[str, Any]:
 
 def fake_gpu(monkeypatch: pytest.MonkeyPatch, **properties: Any) -> None:
     monkeypatch.setattr(devices, "_properties", lambda _: SimpleNamespace(**properties))
+    speedup = properties.get("float16_speedup", 1)
+    monkeypatch.setattr(devices, "_product_s", lambda _, dtype: 1 / speedup if dtype == torch.float16 else 1)
     monkeypatch.setattr(torch.version, "hip", "7.0" if "gcnArchName" in properties else None)
 
 
 @pytest.mark.parametrize(
     ("kind", "properties", "for_text", "for_tables"),
     [
-        pytest.param("cuda", {"major": 7}, "float32", "float32", id="RTX 2080"),
+        pytest.param("cuda", {"major": 6}, "float32", "float32", id="GTX 1080"),
+        pytest.param("cuda", {"major": 7, "float16_speedup": 65 / 8.1}, "float16", "float32", id="T4"),
+        pytest.param("cuda", {"major": 7}, "float32", "float32", id="Turing without a gain"),
         pytest.param("cuda", {"major": 8}, "bfloat16", "tf32", id="RTX 4090"),
         pytest.param("cuda", {"major": 10, "gcnArchName": "gfx1030"}, "float32", "float32", id="RX 6800"),
         pytest.param("cuda", {"major": 11, "gcnArchName": "gfx1100"}, "bfloat16", "float32", id="RX 7900"),
@@ -58,6 +62,17 @@ def test_uses_the_precision_that_the_hardware_has(
     assert choose_plan(job_of(), SMALL, device, GB).precision == for_text
     assert choose_plan(job_of(), replace(SMALL, is_text=False), device, GB).precision == for_tables
     assert choose_plan(job_of(), SMALL, device, GB, exact=True).precision == "float32"
+
+
+@pytest.mark.parametrize(("major", "expected"), [(6, "float32"), (7, "float16"), (8, "bfloat16")])
+def test_uses_a_requested_bfloat16_only_where_it_is_not_emulated(
+    major: int, expected: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fake_gpu(monkeypatch, major=major, float16_speedup=8)
+    job = job_of()
+    job["inner"]["precision"] = "bfloat16"
+    assert choose_plan(job, SMALL, CUDA, GB).precision == expected
+    assert choose_plan(job, SMALL, CPU, GB).precision == "bfloat16"
 
 
 def test_a_small_run_on_a_cpu_follows_the_run_file_on_any_machine(monkeypatch: pytest.MonkeyPatch) -> None:

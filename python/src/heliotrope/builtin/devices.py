@@ -30,7 +30,7 @@ RANK_TIMEOUT_S = 1800.0
 
 # AMD architectures with bfloat16 matrix instructions: CDNA, and RDNA 3 and later.
 _AMD_BFLOAT16 = ("gfx908", "gfx90a", "gfx94", "gfx95", "gfx11", "gfx12")
-# Speedup of a matrix product from which bfloat16 outweighs the cost of its conversions.
+# Speedup of a matrix product from which a 16-bit type outweighs the cost of its conversions.
 _MIN_SPEEDUP = 1.3
 # The CPU, MPS and some GPU libraries report a failed allocation as a plain RuntimeError.
 _OUT_OF_MEMORY = ("out of memory", "DefaultCPUAllocator", "_ALLOC_FAILED", "OUT_OF_DEVICE_MEMORY")
@@ -121,6 +121,14 @@ def has_fast_bfloat16(device: torch.device) -> bool:
             except (RuntimeError, TypeError):
                 # macOS 13 has no bfloat16.
                 return False
+
+
+def has_fast_float16(device: torch.device) -> bool:
+    """Whether the device is a Volta or Turing GPU with tensor cores, which multiply only float16."""
+    if device.type != "cuda" or torch.version.hip or _properties(device).major != 7:
+        return False
+    # The GTX 16 series has the same compute capability, but no tensor cores.
+    return _product_s(device, torch.float32) > _MIN_SPEEDUP * _product_s(device, torch.float16)
 
 
 def has_tf32(device: torch.device) -> bool:

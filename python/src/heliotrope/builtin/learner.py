@@ -143,10 +143,27 @@ class Learner:
             loss_weight = self._loss_scale / terms
             return self._passes.accumulate(batch, plan, self._masks, self.steps, loss_weight)
 
-        loss_sum, gradient_norm = self.differentiate(accumulate, ())
-        # Read both values at once, because each read synchronizes with the device.
-        loss, norm = torch.stack([loss_sum / terms, gradient_norm]).tolist()
-        return self.update(loss, norm / self._loss_scale, tokens)
+        while True:
+            loss_sum, gradient_norm = self.differentiate(accumulate, ())
+            # Read both values at once, because each read synchronizes with the device.
+            loss, norm = torch.stack([loss_sum / terms, gradient_norm]).tolist()
+            if not self._chose_float16 or (math.isfinite(loss) and math.isfinite(norm)):
+                return self.update(loss, norm / self._loss_scale, tokens)
+            self._avoid_overflow(loss)
+
+    @property
+    def _chose_float16(self) -> bool:
+        """Whether float16 is this island's own choice, which must cost the run no step."""
+        return self.plan.precision == "float16" and self._job["inner"]["precision"] != "float16"
+
+    def _avoid_overflow(self, loss: float) -> None:
+        """Lower the loss scale, or give up float16 if the model's own values exceed its range."""
+        self._good_steps = 0
+        if math.isfinite(loss) and self._loss_scale > 1:
+            self._loss_scale /= 2
+            return
+        self._loss_scale, self.plan = 1.0, replace(self.plan, precision="float32")
+        self._report(f"float16 overflowed; continuing with {self.plan.describe()}")
 
     def differentiate(self, work: Callable[[Plan], Tensor], shape: tuple[int, ...]) -> tuple[Tensor, Tensor]:
         """Replace the gradients by those that `work` accumulates on all ranks.
@@ -193,7 +210,8 @@ class Learner:
         numbers = {
             "step": self.steps,
             "age": self._age,
-            "lossScale": self._loss_scale,
+            # Another engine or device may load the state, and would not use float16.
+            "lossScale": 1.0 if self._chose_float16 else self._loss_scale,
             "goodSteps": self._good_steps,
         }
         return {**self._moments, **numbers}
@@ -210,7 +228,8 @@ class Learner:
     def load_counters(self, state: Mapping[str, Tensor | float]) -> None:
         """Restore only the step counters of `state`."""
         self.steps, self._age, self._good_steps = (int(state[key]) for key in ("step", "age", "goodSteps"))
-        self._loss_scale = float(state["lossScale"])
+        if not self._chose_float16:
+            self._loss_scale = float(state["lossScale"])
         for optimizer in self.optimizers:
             for own in optimizer.state.values() if isinstance(optimizer, AdamW) else ():
                 own["step"].fill_(self._age)
@@ -349,7 +368,7 @@ class Learner:
                 group["lr"] = factor * group["initial_lr"]
             optimizer.step()
         self._skipped_in_a_row = 0
-        if self._job["inner"]["precision"] == "float16":
+        if self.plan.precision == "float16":
             self._good_steps += 1
             if self._good_steps % _GROWTH_STEPS == 0:
                 self._loss_scale = min(_MAX_LOSS_SCALE, self._loss_scale * 2)

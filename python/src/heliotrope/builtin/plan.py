@@ -159,16 +159,22 @@ def min_bytes(job: Mapping[str, Any], workload: Workload, device: torch.device) 
 
 
 def _precision(job: Mapping[str, Any], workload: Workload, device: torch.device) -> Precision:
-    """The run's half precision if it sets one; otherwise the fastest that the device computes natively.
+    """The run's half precision if the device has it; otherwise the fastest that it computes natively.
 
     Models of tables and images get at most TF32, because bfloat16 would round a regression's outputs.
     """
     asked: Precision = job["inner"]["precision"]
-    if asked != "float32":
+    # Older GPUs only emulate bfloat16.
+    is_emulated = (
+        asked == "bfloat16" and device.type in ("cuda", "xpu") and not devices.has_fast_bfloat16(device)
+    )
+    if asked != "float32" and not is_emulated:
         return asked
     may_gain = device.type != "cpu" or workload.parameters >= _LARGE_MODEL_PARAMETERS
     if workload.is_text and may_gain and devices.has_fast_bfloat16(device):
         return "bfloat16"
+    if workload.is_text and devices.has_fast_float16(device):
+        return "float16"
     return "tf32" if devices.has_tf32(device) else "float32"
 
 

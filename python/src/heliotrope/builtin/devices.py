@@ -140,6 +140,24 @@ def has_tf32(device: torch.device) -> bool:
     return bool(_properties(device).major >= 8)
 
 
+def has_fused_attention(device: torch.device) -> bool:
+    """Whether attention avoids storing all scores. PyTorch has no such kernel for many Radeons."""
+    if device.type != "cuda" or not torch.version.hip:
+        return True
+    return _can_fuse_attention(device)
+
+
+def _can_fuse_attention(device: torch.device) -> bool:
+    dtype = torch.bfloat16 if has_fast_bfloat16(device) else torch.float32
+    heads, cuda = (
+        torch.zeros((1, 1, 64, 64), dtype=dtype, device=device, requires_grad=True),
+        torch.backends.cuda,
+    )
+    # No mask, no dropout, causal, no grouped queries.
+    call = cuda.SDPAParams(heads, heads, heads, None, 0.0, True, False)
+    return cuda.can_use_flash_attention(call) or cuda.can_use_efficient_attention(call)
+
+
 def has_fused_adamw(device: torch.device) -> bool:
     """The fused kernel computes in float64, which Intel's Arc A-series lacks."""
     return device.type != "xpu" or bool(_properties(device).has_fp64)

@@ -25,7 +25,13 @@ def has_records(job: Mapping[str, Any]) -> bool:
 
 
 def workload_of(
-    model: nn.Module, job: Mapping[str, Any], example: tuple[int, ...], base: Path | None, *, ranks: int
+    model: nn.Module,
+    job: Mapping[str, Any],
+    example: tuple[int, ...],
+    base: Path | None,
+    *,
+    ranks: int,
+    fused_attention: bool = True,
 ) -> Workload:
     # DPO's reference model shares the frozen weights, and has its own 16-bit copy of the trained ones.
     trained = sum(
@@ -39,7 +45,7 @@ def workload_of(
         state_bytes=state_bytes(model, job) + reference_bytes,
         base_bytes=frozen_bytes(model, None if reference_bytes else base, quantized=False),
         quantized_base_bytes=frozen_bytes(model, base, quantized=True),
-        activations=activations_of(model, job, example),
+        activations=activations_of(model, job, example, fused_attention=fused_attention),
         four_bit_base_bytes=frozen_bytes(model, base, quantized=True, four_bit=True) if has_nf4() else 0,
         compiles=isinstance(model, LanguageModel) and model.compiles and not has_records(job),
     )
@@ -60,18 +66,22 @@ def state_bytes(model: nn.Module, job: Mapping[str, Any]) -> int:
     )
 
 
-def activations_of(model: nn.Module, job: Mapping[str, Any], example: tuple[int, ...]) -> Activations:
+def activations_of(
+    model: nn.Module, job: Mapping[str, Any], example: tuple[int, ...], *, fused_attention: bool = True
+) -> Activations:
     if isinstance(model, LanguageModel):
         # DPO keeps both records of a pair.
         width, row_bytes = model.head.width, 4 * job["context"] * (2 if "dpo" in job else 1)
         masks = 2 * width if job["inner"]["dropout"] > 0 else 0
+        # The attention weights, and while a block computes, the scores and their gradient.
+        scores = 0 if fused_attention else model.fused_heads * job["context"]
         # Logits, their log-softmax and its gradient. Chunks of logits do not grow with the micro-batch.
         logits = 0 if model.chunks_logits else 3 * model.head.rows
         return Activations(
             layers=model.layer_count,
-            layer_bytes=row_bytes * (model.saved_per_token + masks),
+            layer_bytes=row_bytes * (model.saved_per_token + masks + scores),
             input_bytes=row_bytes * width,
-            other_bytes=row_bytes * (4 * width + logits),
+            other_bytes=row_bytes * (4 * width + logits + 2 * scores),
         )
     floats = math.prod(example) + sum(3 * each.outputs for each in model.modules() if isinstance(each, Dense))
     if isinstance(model, Cnn):

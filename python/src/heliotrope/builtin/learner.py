@@ -104,7 +104,10 @@ class Learner:
         self._is_text = not data.example
         with torch.device("meta"):
             self.model = build_model(job, data.vocabulary, list(data.example), data.outputs)
-        workload = workload_of(self.model, job, data.example, base, ranks=self.ranks.count)
+        is_fused = devices.has_fused_attention(device)
+        workload = workload_of(
+            self.model, job, data.example, base, ranks=self.ranks.count, fused_attention=is_fused
+        )
         self._layers = workload.activations.layers
         free_bytes = devices.free_bytes(device) if memory_bytes is None else memory_bytes
         own = choose_plan(job, workload, device, free_bytes, exact=exact, compile=compile)

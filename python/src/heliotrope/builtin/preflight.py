@@ -28,7 +28,8 @@ def check_job(job: Mapping[str, Any], device: torch.device, memory_bytes: int | 
         nf4_library()
     with torch.device("meta"):
         built = build_model(job, 0, [], 0)
-    needed_bytes = min_bytes(job, workload_of(built, job, (), None, ranks=1), device)
+    workload = workload_of(built, job, (), None, ranks=1, fused_attention=devices.has_fused_attention(device))
+    needed_bytes = min_bytes(job, workload, device)
     available_bytes = devices.total_bytes(device) if memory_bytes is None else memory_bytes
     if needed_bytes <= available_bytes:
         return

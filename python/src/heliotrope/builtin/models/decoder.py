@@ -53,6 +53,7 @@ class Decoder(LanguageModel):
         queries = config.heads * config.head_width
         normed = 2 * (config.heads + config.key_value_heads) * config.head_width * config.query_key_norm
         self.saved_per_token = 6 * config.width + 4 * queries + normed + 4 * config.hidden_width
+        self.fused_heads = config.heads
 
     @property
     def blocks(self) -> Blocks:

@@ -44,6 +44,7 @@ class Gpt2(LanguageModel):
         self.dropout_widths = [config.width] * (1 + 2 * config.layers)
         # Two norms keep two tensors each; attention keeps q, k, v and its output; the MLP keeps two.
         self.saved_per_token = 8 * config.width + 2 * config.hidden_width
+        self.fused_heads = config.heads
 
     @property
     def blocks(self) -> Blocks:

@@ -48,6 +48,8 @@ def _call(block: nn.Module, *arguments: Tensor | Dropout | KvCache | None) -> Te
 class LanguageModel(nn.Module):
     # Floats per token that a block keeps for the backward pass, without LoRA and dropout.
     saved_per_token: int
+    # Heads of a block whose scores are kept too on a device without fused attention.
+    fused_heads: int
     # Whether `configure` can compile the blocks.
     compiles = True
 

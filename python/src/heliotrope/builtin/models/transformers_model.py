@@ -49,6 +49,9 @@ class TransformersModel(LanguageModel):
         if head.bias is not None:
             raise cannot_build(values["model_type"], ValueError("its output layer has a bias"))
         self.saved_per_token = max(_saved_floats(layer, built.config, context) for layer in self._layers)
+        self.fused_heads = (
+            0 if built.config._attn_implementation == "eager" else built.config.num_attention_heads
+        )
         with torch.device("meta"):
             self.lm_head = None if head.weight is embedding.weight else Embedding(*head.weight.shape)
             if lora is not None:

@@ -174,3 +174,15 @@ def test_only_a_missing_package_is_called_missing() -> None:
         explained = str(explain_import_error(error))
         assert str(error) in explained
         assert "install" not in explained
+
+
+def test_reads_a_macs_available_memory() -> None:
+    report = """Mach Virtual Memory Statistics: (page size of 16384 bytes)
+Pages free:                                4000.
+Pages active:                            300000.
+Pages inactive:                          200000.
+Pages speculative:                         1000.
+Pages wired down:                        150000.
+Pages occupied by compressor:            350000.
+"""
+    assert _platform.mac_available_bytes(report) == 205_000 * 16_384

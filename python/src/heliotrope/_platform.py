@@ -11,6 +11,7 @@ import ctypes
 import io
 import mmap
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -288,9 +289,19 @@ def host_memory() -> HostMemory:
     else:
         with contextlib.suppress(OSError, KeyError):
             return linux_memory(Path("/"))
-        # macOS compresses and swaps on demand, so its count of free pages says little.
+        # macOS compresses and swaps on demand.
         physical_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+        with contextlib.suppress(OSError, subprocess.SubprocessError, KeyError):
+            report = subprocess.check_output(["/usr/bin/vm_stat"], text=True, timeout=10)
+            return HostMemory(4 * physical_bytes, mac_available_bytes(report))
         return HostMemory(4 * physical_bytes, max(0, physical_bytes // 2 - peak_memory_bytes()))
+
+
+def mac_available_bytes(vm_stat: str) -> int:
+    """Read the output of vm_stat(1). Like psutil, count the pages that are free or not in active use."""
+    numbers = dict(re.findall(r"(page size of|Pages \w+):? +(\d+)", vm_stat))
+    pages = sum(int(numbers[f"Pages {kind}"]) for kind in ("free", "speculative", "inactive"))
+    return pages * int(numbers["page size of"])
 
 
 def linux_memory(root: Path) -> HostMemory:

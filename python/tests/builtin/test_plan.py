@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 torch = pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportError)
+from heliotrope import _platform  # noqa: E402
 from heliotrope.builtin import devices  # noqa: E402
 from heliotrope.builtin.plan import Activations, Plan, Workload, choose_plan, common_plan  # noqa: E402
 from heliotrope.errors import HelioError  # noqa: E402
@@ -142,3 +143,26 @@ def test_a_missing_device_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(torch.xpu, "is_available", lambda: False)
     with pytest.raises(HelioError, match="PyTorch sees no xpu device"):
         devices.select_device("xpu")
+
+
+@pytest.mark.parametrize(("available_gb", "free_gb"), [(14, 10), (3, 3)])
+def test_a_mac_plans_for_the_memory_that_other_programs_leave(
+    available_gb: int, free_gb: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(torch.mps, "empty_cache", lambda: None)
+    monkeypatch.setattr(torch.mps, "recommended_max_memory", lambda: 11 * GB)
+    monkeypatch.setattr(torch.mps, "driver_allocated_memory", lambda: GB)
+    monkeypatch.setattr(_platform, "host_memory", lambda: _platform.HostMemory(64 * GB, available_gb * GB))
+    assert devices.free_bytes(torch.device("mps")) == free_gb * GB
+
+
+def test_a_mac_runs_out_of_memory_at_the_recommended_size(monkeypatch: pytest.MonkeyPatch) -> None:
+    fractions: list[float] = []
+    monkeypatch.setattr(torch.backends.mps, "is_available", lambda: True)
+    monkeypatch.setattr(torch._C, "_mps_setMemoryFraction", fractions.append, raising=False)
+    monkeypatch.setenv("PYTORCH_MPS_HIGH_WATERMARK_RATIO", "0.0")
+    devices.select_device("mps")
+    assert fractions == []
+    monkeypatch.delenv("PYTORCH_MPS_HIGH_WATERMARK_RATIO")
+    devices.select_device("mps")
+    assert fractions == [1.0]

@@ -57,6 +57,9 @@ def select_device(name: str | None) -> torch.device:
             f"Install a matching driver and PyTorch build (this is {torch.__version__}), or pass --device "
             "cpu.",
         )
+    if kind == "mps" and "PYTORCH_MPS_HIGH_WATERMARK_RATIO" not in os.environ:
+        # By default an allocation fails only at 1.7 times Metal's recommended size, long after macOS swaps.
+        torch.mps.set_per_process_memory_fraction(1.0)
     if kind not in ("cuda", "xpu"):
         return torch.device(kind)
     module = torch.get_device_module(kind)
@@ -188,7 +191,9 @@ def free_bytes(device: torch.device) -> int:
         return _platform.host_memory().available_bytes // int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
     release_cache(device)
     if device.type == "mps":
-        return max(0, torch.mps.recommended_max_memory() - torch.mps.driver_allocated_memory())
+        # Metal's figures ignore other programs, which share the same memory.
+        own_bytes = torch.mps.recommended_max_memory() - torch.mps.driver_allocated_memory()
+        return max(0, min(own_bytes, _platform.host_memory().available_bytes))
     module = torch.get_device_module(device)
     try:
         return int(module.mem_get_info(device)[0])

@@ -212,6 +212,12 @@ it('takes only a native, released CPython that every build supports', () => {
   ];
   expect(suitablePython(JSON.stringify(unsuitable), 'arm64')).toBeUndefined();
   expect(suitablePython(JSON.stringify([...unsuitable, python('3.11.2')]), 'arm64')).toBe('3.11.2');
+
+  const prefix = emptyHome().HELIOTROPE_HOME!;
+  const installed = ['3.13', '3.12'].map((minor) => python(`${minor}.1`, { path: path.join(prefix, 'bin', minor) }));
+  expect(suitablePython(JSON.stringify(installed), 'arm64')).toBe(installed[0]!.path);
+  writeFileAtomic(path.join(prefix, 'include/python3.12/Python.h'), '');
+  expect(suitablePython(JSON.stringify(installed), 'arm64')).toBe(installed[1]!.path);
 });
 
 it.each([

@@ -10,7 +10,7 @@ import sys
 import threading
 from pathlib import Path
 
-from heliotrope import _platform
+from heliotrope import _platform, _toolchain
 from heliotrope.errors import HelioError, explain_import_error
 from heliotrope.version import VERSION
 
@@ -18,6 +18,7 @@ from heliotrope.version import VERSION
 def main() -> None:
     """Run the command and exit: 0 when the run ends, 130 when interrupted, or the error's exit status."""
     _platform.use_utf8_output()
+    _toolchain.avoid_unusable_triton()
     arguments = _parser().parse_args()
     # Container runtimes and job schedulers send SIGTERM. Handle it like Ctrl-C.
     _platform.handle_stop_signals(signal.default_int_handler)

@@ -17,6 +17,7 @@ import torch.multiprocessing as processes  # noqa: E402
 import torch.nn.functional as F  # noqa: E402, N812
 from safetensors.torch import save_file  # noqa: E402
 
+from heliotrope import _toolchain  # noqa: E402
 from heliotrope.builtin import devices, losses  # noqa: E402
 from heliotrope.builtin import learner as learner_module  # noqa: E402
 from heliotrope.builtin.data.batches import Batch  # noqa: E402
@@ -191,6 +192,16 @@ def test_automatic_float16_is_given_up_if_activations_overflow(
         weight.data *= 1e5
     assert_same_step(learner, plain)
     assert said == ["float16 overflowed; continuing with float32, micro-batches of 4 rows"]
+
+
+def test_a_gpu_says_what_compilation_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_toolchain, "missing_for_triton", lambda: "a C compiler (gcc)")
+    monkeypatch.setattr(Learner, "_allocate", lambda *_: None)
+    said: list[str] = []
+    options: dict[str, Any] = {"compile": True, "exact": True, "memory_bytes": 10**9, "report": said.append}
+    learner = Learner(job_of(), DataShape(VOCABULARY), seed=SEED, device=torch.device("xpu"), **options)
+    assert not learner.plan.compiled
+    assert said == ["training without torch.compile, which needs a C compiler (gcc)"]
 
 
 def test_repeats_a_step_that_runs_out_of_memory(tmp_path: Path) -> None:

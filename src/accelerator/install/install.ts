@@ -1,7 +1,7 @@
 /** Creates and removes the managed environment. `environment.ts` describes the folder. */
 
 import { randomBytes } from 'node:crypto';
-import { existsSync, lstatSync, readdirSync, statfsSync } from 'node:fs';
+import { existsSync, lstatSync, readdirSync, realpathSync, statfsSync } from 'node:fs';
 import { readdir, rm } from 'node:fs/promises';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -165,16 +165,26 @@ const pythonSchema = z.object({
   version: z.string().regex(/^3\.\d+\.\d+$/),
 });
 
-/** @param listed the JSON of `uv python list`, which has the newest version first */
+/** Whether Python's C headers are installed, which `torch.compile` needs. Distributions package them separately. */
+function hasHeaders({ path: program, version }: z.output<typeof pythonSchema>): boolean {
+  const prefix = path.resolve(orUndefined(() => realpathSync(program)) ?? program, '../..');
+  return existsSync(path.join(prefix, 'include', `python${version.replace(/\.\d+$/, '')}`, 'Python.h'));
+}
+
+/**
+ * The newest supported Python, preferring one with headers.
+ * @param listed the JSON of `uv python list`, which has the newest version first
+ */
 export function suitablePython(listed: string, arch: string): string | undefined {
-  return [tryParseJson(listed)]
+  const suitable = [tryParseJson(listed)]
     .flat()
-    .map((entry) => pythonSchema.safeParse(entry).data)
-    .find((python) => {
-      const minor = Number(python?.version.split('.')[1]);
-      const isNative = python?.arch.startsWith(arch === 'arm64' ? 'aarch64' : 'x86_64');
+    .flatMap((entry) => pythonSchema.safeParse(entry).data ?? [])
+    .filter((python) => {
+      const minor = Number(python.version.split('.')[1]);
+      const isNative = python.arch.startsWith(arch === 'arm64' ? 'aarch64' : 'x86_64');
       return isNative && minor >= PYTHON.min && minor <= PYTHON.max;
-    })?.path;
+    });
+  return (suitable.find(hasHeaders) ?? suitable[0])?.path;
 }
 
 /** uv reports progress only to a terminal, but unpacks as it downloads, so the size of its cache measures progress. */

@@ -20,7 +20,7 @@ import torch.distributed as dist
 from torch import Tensor
 from torch.optim import AdamW
 
-from heliotrope import _platform
+from heliotrope import _platform, _toolchain
 from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.dropout import DropoutMasks
@@ -82,7 +82,7 @@ class Learner:
     :param ranks: the island's process group; each of n ranks computes every n-th row of the batch
     :param exact: use the run's precision and the original base, so that other devices can repeat the steps
     :param memory_bytes: device memory to plan for, instead of all that is free
-    :param report: receives a sentence whenever `plan` changes after the start
+    :param report: receives a sentence whenever `plan` changes, or cannot be compiled
     :raises HelioError: HELIO-4006 for an unsupported model, HELIO-2003 if it does not fit in memory
     """
 
@@ -111,6 +111,9 @@ class Learner:
         self._layers = workload.activations.layers
         free_bytes = devices.free_bytes(device) if memory_bytes is None else memory_bytes
         own = choose_plan(job, workload, device, free_bytes, exact=exact, compile=compile)
+        if own.compiled and device.type != "cpu" and (missing := _toolchain.missing_for_triton()):
+            report(f"training without torch.compile, which needs {missing}")
+            own = replace(own, compiled=False)
         self.plan = common_plan(self.ranks.gather(own))
         self._resident_bytes = workload.resident_bytes(
             quantized=self.plan.quantized, four_bit=self.plan.four_bit

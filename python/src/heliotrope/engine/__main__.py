@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 
+from heliotrope import _toolchain
 from heliotrope.engine.channel import Channel
 from heliotrope.engine.server import serve
 from heliotrope.engine.torchrun import LAUNCHER_RANK, RANK_ARGUMENT, launch
@@ -20,6 +21,7 @@ def main() -> None:
     for name in ("SIGINT", "SIGTERM", "SIGHUP", "SIGBREAK"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
+    _toolchain.avoid_unusable_triton()
     if sys.argv[1] == RANK_ARGUMENT:
         serve(Channel(address, int(os.environ["RANK"])), is_distributed=True)
     elif sys.argv[1] == "1":

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { childPids } from '../../util/process-usage.ts';
 import { desktopIdleMs, thisDesktop } from './desktop-idle.ts';
 import { relayedIdleMs } from './idle-relay.ts';
+import { busiestOtherCpuS, type ProcessTimes, processTimes } from './process-load.ts';
 
 /**
  * Detects when the machine was last used: terminal input, desktop input or CPU load from another program. While the
@@ -14,6 +15,8 @@ export interface IdleSources {
   readonly terminals: readonly string[];
   /** Path of /proc; undefined on systems without it. */
   readonly proc: string | undefined;
+  /** Lists the processes on systems without /proc. Resolves to undefined if that fails. */
+  readonly processTimes?: (() => Promise<ProcessTimes | undefined>) | undefined;
   /** Milliseconds since the last input; Infinity without a desktop. Rejects or resolves to undefined if unknown. */
   readonly desktopIdleMs: (() => Promise<number | undefined>) | undefined;
   readonly nowMs: () => number;
@@ -26,6 +29,8 @@ export interface IdleSources {
 const BUSY_CORES = 0.5;
 const DESKTOP_EVERY_MS = 5_000;
 const LOAD_EVERY_MS = 1_000;
+/** Each list starts a program. */
+const PROCESSES_EVERY_MS = 15_000;
 
 export class IdleWatch {
   readonly #sources: IdleSources;
@@ -36,6 +41,8 @@ export class IdleWatch {
   #hasAnswered = false;
   #problem: string | undefined;
   #load: { readonly atMs: number; readonly others: number; readonly children: ReadonlyMap<number, number> } | undefined;
+  #processes: { readonly atMs: number; readonly times: ProcessTimes | undefined } | undefined;
+  #isListing = false;
 
   constructor(sources: IdleSources = systemSources(), say: (sentence: string) => void = () => {}) {
     this.#sources = sources;
@@ -59,6 +66,7 @@ export class IdleWatch {
     const terminal = lastAccessMs(this.#sources.terminals);
     if (terminal !== undefined) this.#used(Math.min(nowMs, terminal));
     this.#pollLoad(nowMs);
+    void this.#pollProcesses(nowMs);
     this.#pollDesktop(nowMs);
     const isUnknown = this.#sources.desktopIdleMs !== undefined && (!this.#hasAnswered || this.#problem !== undefined);
     return isUnknown ? nowMs : this.#usedMs;
@@ -84,6 +92,19 @@ export class IdleWatch {
     const childrenS = [...children].reduce((sum, [pid, cpuS]) => sum + cpuS - (before.children.get(pid) ?? 0), 0);
     const cores = (others - before.others - childrenS) / ((nowMs - before.atMs) / 1000);
     this.#used(cores > BUSY_CORES ? nowMs : 0);
+  }
+
+  async #pollProcesses(nowMs: number): Promise<void> {
+    const [sources, before] = [this.#sources, this.#processes];
+    if (sources.processTimes === undefined || this.#isListing) return;
+    if (before !== undefined && Math.abs(nowMs - before.atMs) < PROCESSES_EVERY_MS) return;
+    this.#isListing = true;
+    const times = await sources.processTimes().catch(() => undefined);
+    const atMs = sources.nowMs();
+    [this.#isListing, this.#processes] = [false, { atMs, times }];
+    if (times === undefined || before?.times === undefined) return;
+    const cores = busiestOtherCpuS(before.times, times, sources.ownPid) / ((atMs - before.atMs) / 1000);
+    if (cores > BUSY_CORES) this.#used(atMs);
   }
 
   #pollDesktop(nowMs: number): void {
@@ -183,6 +204,7 @@ export function systemSources(siteFolder?: string): IdleSources {
   return {
     terminals: platform === 'linux' ? ['/dev/pts', '/dev'] : [],
     proc: platform === 'linux' ? '/proc' : undefined,
+    processTimes: platform === 'linux' ? undefined : () => processTimes(thisDesktop),
     desktopIdleMs: () => desktopIdleMs({ ...thisDesktop, relayedIdleMs: relayed }),
     nowMs: Date.now,
     ownPid: process.pid,

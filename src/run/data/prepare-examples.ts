@@ -34,9 +34,11 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const piecewise = isNewTable ? piecewiseFor(job, layout, set, training, scaling) : stored;
   const shape = piecewise === undefined ? set.shape : [set.shape[0]! + piecewise.ramps.length];
   const common = { scaling, shape, outputs, ...(split && { split }) };
+  // The listing describes the host's folder, and a federation's sites read their own. A begun run keeps what it has.
+  const hasListing = given !== undefined || !job.data.private;
   const preparation: Preparation =
     layout === undefined
-      ? { kind: 'images', ...common, ...(format && { format }), ...(listing && { listing }) }
+      ? { kind: 'images', ...common, ...(format && { format }), ...(listing && hasListing && { listing }) }
       : { kind: 'table', layout, ...common, ...targetScalingOf(set, training, known), ...(piecewise && { piecewise }) };
   return {
     preparation,

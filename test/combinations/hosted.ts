@@ -135,7 +135,12 @@ export async function hosted(
   const printed = (key: string): Promise<string> =>
     Promise.race([commands.link(key), Promise.all(running).then(() => Promise.reject(new Error(`no ${key}`)))]);
   let link = await printed('invitation');
+  const numbers = islands.map((_, index) => String(index + 1));
+  const loops = (at: string, which: readonly string[]): Promise<unknown> =>
+    python(path.join(import.meta.dirname, 'own_loops.py'), at, ...which);
   if (has('relay')) {
+    // The host admits a relay once an island has uploaded the external model.
+    if (has('external')) running.push(loops(link, numbers.splice(0, 1)));
     const merges = has('regional-averaging') ? '2' : '1';
     running.push(commands.run('relay', link, '--port', '0', '--merges', merges, '--json', ...stateOf('town')));
     link = await printed('link');
@@ -151,7 +156,7 @@ export async function hosted(
     if (has('no-peer-port')) args.push(has('private-data') ? '--no-compare' : '--no-listen');
     return commands.run(...args, '--engine', type === 'pytorch-engine' ? 'pytorch' : 'embedded');
   };
-  if (has('external')) running.push(python(path.join(import.meta.dirname, 'own_loops.py'), ...islands.map(() => link)));
+  if (has('external')) running.push(loops(link, numbers));
   else running.push(...islands.filter((type) => type !== 'market').map(join));
   const [rented] = await Promise.all([has('market') ? rentIsland(name, ids, folder) : undefined, ...running]);
   idle = commands;

@@ -1,4 +1,4 @@
-"""Runs one training loop of an external model for each invitation link in the arguments."""
+"""Runs one training loop of an external model for each number. Usage: own_loops.py LINK NUMBER..."""
 
 import multiprocessing
 import multiprocessing.connection
@@ -45,7 +45,9 @@ if __name__ == "__main__":
     # The first optimizer imports much of PyTorch. The forked loops share these imports.
     torch.optim.AdamW([torch.zeros(1, requires_grad=True)])
     context = multiprocessing.get_context("fork")
-    loops = [context.Process(target=train, args=each, daemon=True) for each in enumerate(sys.argv[1:], 1)]
+    loops = [
+        context.Process(target=train, args=(int(number), sys.argv[1]), daemon=True) for number in sys.argv[2:]
+    ]
     for loop in loops:
         loop.start()
     running = {loop.sentinel: loop for loop in loops}

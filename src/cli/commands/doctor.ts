@@ -2,23 +2,32 @@ import { accessSync, constants, existsSync, readFileSync, statfsSync, statSync }
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
 import { measureMachine } from '../../engine-choice/benchmark.ts';
+import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeProviders } from '../../ml/engine/node-runtime.ts';
 import { bitRate } from '../../protocol/link-quality.ts';
 import { ENTRY } from '../../util/cli-entry.ts';
+import { HelioError } from '../../util/errors.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { bytes, integer } from '../../util/format.ts';
 import { VERSION } from '../../util/package.ts';
 import { siteFolder } from '../../util/state-folder.ts';
-import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
+import { type CommandContext, print, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';
+import { benchmarkReport, trainingFindings } from '../doctor/benchmark-report.ts';
 import { energyFindings } from '../doctor/energy-findings.ts';
-import { engineFindings } from '../doctor/engine-findings.ts';
+import { checkEngines } from '../doctor/engine-findings.ts';
 import type { Finding } from '../doctor/finding.ts';
+import { benchmarkTraining, type TrainingBenchmark } from '../doctor/training-benchmark.ts';
 
 /** A typical intercontinental round-trip time. */
 const ROUND_TRIP_S = 0.08;
 /** Measured share of a TCP send buffer that holds in-flight data (`npm run bench network -- --only links`). */
 const IN_FLIGHT_SHARE = 0.6;
 const ENOUGH_BITS_PER_S = 1e9;
+
+const BENCHMARK_TRAINING_MINUTES = 1.5;
+/** Counted from the start of the command. It leaves half a minute of five for stopping the run. */
+const BENCHMARK_TIMEOUT_MS = 270_000;
 
 /** TCP throughput limit at high latency: one send buffer per round trip. Empty if the buffer size is unknown. */
 export function linkFinding(file = '/proc/sys/net/ipv4/tcp_wmem'): readonly Finding[] {
@@ -36,32 +45,39 @@ export function linkFinding(file = '/proc/sys/net/ipv4/tcp_wmem'): readonly Find
   return [{ name: 'TCP throughput', ok: true, found, fix }];
 }
 
+export interface DoctorOptions {
+  readonly site?: string;
+  readonly benchmark?: boolean;
+}
+
 export function registerDoctor({ command, finish, context }: Registrar): void {
-  command('doctor', 'check what this machine has for training, and report what is missing', '  heliotrope doctor')
+  command(
+    'doctor',
+    'check what this machine has for training, and report what is missing',
+    '  heliotrope doctor\n  heliotrope doctor --benchmark',
+  )
     .option('--site <file>', "site file to check; default: this provider's")
-    .action(async (options: { readonly site?: string }) => finish(await doctor(options, context())));
+    .option('--benchmark', 'also train for a minute and a half, and write a report on speed and energy')
+    .action(async (options: DoctorOptions) => finish(await doctor(options, context())));
 }
 
 /** Checks this machine's resources for training, and suggests a fix for each problem. */
-export async function doctor({ site }: { readonly site?: string }, context: CommandContext): Promise<number> {
+export async function doctor({ site, benchmark }: DoctorOptions, context: CommandContext): Promise<number> {
+  const deadline = AbortSignal.timeout(BENCHMARK_TIMEOUT_MS);
   const energy = await energyFindings({
     siteFile: path.resolve(site ?? path.join(siteFolder(context.environment), 'site.yaml')),
     nowMs: Date.now(),
     builtMs: statSync(ENTRY).mtimeMs,
     environment: context.environment,
   });
-  const findings = [
-    node(),
-    cpu(),
-    memory(),
-    disk(context.runs),
-    ...providers(),
-    ...(onnxRuntimeError() === undefined ? await engineFindings(context.environment) : []),
-    ...linkFinding(),
-    ...energy,
-    ...(await speed()),
-  ];
-  if (context.json) printJson({ heliotrope: VERSION, findings });
+  const machine = [node(), cpu(), memory()];
+  const checked = onnxRuntimeError() === undefined ? await checkEngines(context.environment) : undefined;
+  const engines = [...providers(), ...(checked?.findings ?? [])];
+  const trained = benchmark === true ? await tryBenchmark(checked?.selection, deadline) : undefined;
+  const speeds = trained?.findings ?? (await speed());
+  const findings = [...machine, disk(context.runs), ...engines, ...linkFinding(), ...energy, ...speeds];
+  const report = trained && benchmarkReport([...machine, ...engines, ...speeds], trained.figures);
+  if (context.json) printJson({ heliotrope: VERSION, findings, ...(report && { training: report.training }) });
   else {
     print(`heliotrope ${VERSION} on ${platform()}-${arch()}`);
     for (const { name, ok, found, fix } of findings) {
@@ -69,7 +85,34 @@ export async function doctor({ site }: { readonly site?: string }, context: Comm
       if (fix !== undefined) print(`    ${' '.repeat(22)}${fix}`);
     }
   }
+  if (report !== undefined) {
+    const file = `heliotrope-benchmark-${new Date().toISOString().slice(0, 19).replaceAll(':', '')}.json`;
+    writeFileAtomic(file, `${JSON.stringify(report, null, 2)}\n`);
+    tell(`wrote ${file}, which holds no keys, tokens or location`);
+  }
   return findings.every((f) => f.ok) ? 0 : 1;
+}
+
+/** A failure becomes a finding, because the report of a GPU that does not train is useful too. */
+async function tryBenchmark(
+  selection: Selection | undefined,
+  deadline: AbortSignal,
+): Promise<{ readonly findings: readonly Finding[]; readonly figures: TrainingBenchmark | null }> {
+  // Without ONNX Runtime no engine was chosen, and another finding says so.
+  if (selection === undefined) return { findings: [], figures: null };
+  tell(`training with ${describeSelection(selection)}; this takes about two minutes`);
+  try {
+    const signal = AbortSignal.any([deadline, stopSignal()]);
+    const figures = await benchmarkTraining(selection, {
+      trainingMinutes: BENCHMARK_TRAINING_MINUTES,
+      signal,
+      say: tell,
+    });
+    return { findings: trainingFindings(figures), figures };
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    return { findings: [{ name: 'Training', ok: false, found: error.what, fix: error.remedy }], figures: null };
+  }
 }
 
 function node(): Finding {

@@ -1,14 +1,16 @@
 import { availableParallelism } from 'node:os';
 import { describeGpu } from '../../accelerator/gpus/gpu.ts';
 import { MACHINE, selectEngine } from '../../engine-choice/select-engine.ts';
-import { describeSelection } from '../../engine-choice/selection.ts';
+import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
 import type { Finding } from './finding.ts';
 
 const FIX =
   'Update the graphics driver. For PyTorch, run `heliotrope pytorch install`, or `repair` if it is installed. Until then, islands use the engine below.';
 
 /** The GPUs and the PyTorch that were found, the result of each self-test, and the engine that `join` would choose. */
-export async function engineFindings(environment: NodeJS.ProcessEnv): Promise<readonly Finding[]> {
+export async function checkEngines(
+  environment: NodeJS.ProcessEnv,
+): Promise<{ readonly findings: readonly Finding[]; readonly selection: Selection }> {
   const gpus = await MACHINE.gpus(environment);
   const pytorch = MACHINE.findPytorch(environment);
   const findings: Finding[] = gpus.map((gpu) => ({
@@ -33,5 +35,10 @@ export async function engineFindings(environment: NodeJS.ProcessEnv): Promise<re
     },
     { ...MACHINE, gpus: async () => gpus },
   );
-  return [...findings, { name: 'Engine', ok: true, found: describeSelection(selection!) }];
+  findings.push({ name: 'Engine', ok: true, found: describeSelection(selection!) });
+  return { findings, selection: selection! };
 }
+
+/** @deprecated Use {@link checkEngines}. */
+export const engineFindings = async (environment: NodeJS.ProcessEnv): Promise<readonly Finding[]> =>
+  (await checkEngines(environment)).findings;

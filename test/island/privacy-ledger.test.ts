@@ -3,6 +3,7 @@ import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
+import { gzipSync } from 'node:zlib';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { LedgerAccess } from '../../src/data-loading/data-access.ts';
@@ -187,6 +188,30 @@ describe('the identity of a data set', () => {
   };
   it.each(Object.entries(copies))('is kept by a copy that was %s', async (_, copy) => {
     expect(isSameData(await identify('x,age,outcome', own), await copy())).toBe(true);
+  });
+
+  const numbered = (lines: readonly (readonly string[])[], first = 1) =>
+    lines.map((cells, i) => [String(first + i), ...cells]);
+  it.each([
+    ['a repeated ID', [...numbered(own), ['7', '0.5', '40', 'ill']]],
+    ['a missing ID', [...numbered(own), ['', '0.5', '40', 'ill']]],
+    ['other IDs', numbered(rows, 9_000)],
+  ])('is kept by an extended copy with %s', async (_, lines) => {
+    const header = 'id,x,age,outcome';
+    expect(isSameData(await identify(header, numbered(own)), await identify(header, lines))).toBe(true);
+  });
+
+  it('is kept by a renumbered copy with few distinct rows', async () => {
+    const few = own.map(([x, , outcome]) => [Number(x) > 0 ? 'high' : 'low', outcome!]);
+    const copy = (first: number) => identify('id,level,outcome', numbered(few, first));
+    expect(isSameData(await copy(1), await copy(9_000))).toBe(true);
+  });
+
+  it.each(['table.csv.gz', 'table.txt'])('is kept by a copy named %s', async (name) => {
+    const text = ['x\tage\toutcome', ...own.map((cells) => cells.join('\t'))].join('\n');
+    const file = path.join(newFolder(), name);
+    writeFileSync(file, name.endsWith('.gz') ? gzipSync(text) : text);
+    expect(isSameData(await identify('x,age,outcome', own), await identifyData([file]))).toBe(true);
   });
 
   it('differs for other rows of the same population', async () => {

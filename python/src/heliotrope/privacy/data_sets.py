@@ -114,19 +114,25 @@ def _hashes_of(suffix: str, content: bytes) -> tuple[Hashes, list[int]]:
         return _mixed(filter(None, (crc32(line.removesuffix(b"\n")) for line in lines))), []
     # Hashes are summed, so the order of rows and columns does not matter.
     rows, columns = np.zeros(len(table[0][1]), np.uint32), []
+    numbers = np.zeros_like(rows)
     for name, values in table:
         cells = [_canonical(value) for value in values]
         distinct = set(cells)
-        # Exporting may add or renumber an index.
-        if len(table) > 1 and len(distinct) == len(cells) and all(cell.isdigit() for cell in cells):
-            continue
         salt = np.uint32(_crc(re.sub(r"[\s_-]+", "", name.lower())))
         hashes = np.fromiter(map(_crc, cells), np.uint32)
         is_filled = np.fromiter(map(bool, cells), np.bool_)
+        # Exporting may add or renumber an index.
+        if len(table) > 1 and len(distinct) == len(cells) and all(cell.isdigit() for cell in cells):
+            numbers += _mix(hashes ^ salt)
+            continue
         rows += _mix(hashes ^ salt) * is_filled
         # Unrelated tables of one size often have the same labels, such as half of each class.
         if len(distinct) >= _MIN_DISTINCT_VALUES:
             columns.append(int(_mix(hashes[is_filled]).sum(dtype=np.uint32)))
+    # One more row with a repeated or missing number makes an index an ordinary column, so both forms count.
+    # If most rows differ only in it, its hashes would outnumber the ones that a renumbered copy shares.
+    if 2 * len(np.unique(rows)) > len(rows):
+        rows = np.concatenate([rows, rows + numbers])
     return _mix(rows), columns
 
 

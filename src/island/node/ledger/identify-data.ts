@@ -8,6 +8,8 @@ import { type DataSet, encodeHashes, SKETCH_SIZE } from '../../../privacy/ledger
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 
 const TABLE = /\.(csv|tsv|xlsx|parquet|json|jsonl|ndjson)$/i;
+/** Often a table under another name, but possibly plain text. */
+const MAYBE_TABLE = /\.(gz|zst|txt|tab|dat|data)$/i;
 const IMAGE = /\.(png|jpe?g)$/i;
 /** A larger table is identified by its lines, and only this much of any file is read. */
 const MAX_FILE_BYTES = 2 ** 27;
@@ -22,10 +24,12 @@ export async function identifyData(named: readonly string[]): Promise<DataSet> {
     try {
       paths.add(realpathSync(each));
       for (const file of filesIn(each)) {
-        const table = await tableIn(file);
-        if (table !== undefined) columns.push(...addTable(table, sketch));
-        else if (IMAGE.test(file)) sketch.add(mix(crc32(readFileSync(file))));
-        else await addLines(file, sketch);
+        const isNamedTable = TABLE.test(file);
+        const table = isNamedTable || MAYBE_TABLE.test(file) ? await tableIn(file) : undefined;
+        if (table !== undefined && (isNamedTable || table.header.length > 1)) columns.push(...addTable(table, sketch));
+        if (IMAGE.test(file)) sketch.add(mix(crc32(readFileSync(file))));
+        // Text that parses as a table by chance keeps its lines, because an edited copy may not parse.
+        else if (table === undefined || !isNamedTable) await addLines(file, sketch);
       }
     } catch (error) {
       throw explainSystemError(error, `read ${each}`);
@@ -48,7 +52,7 @@ function filesIn(named: string): readonly string[] {
 }
 
 async function tableIn(file: string): Promise<TablePart | undefined> {
-  if (!TABLE.test(file) || statSync(file).size > MAX_FILE_BYTES) return undefined;
+  if (statSync(file).size > MAX_FILE_BYTES) return undefined;
   try {
     return (await openTable([file], []))[0];
   } catch (error) {
@@ -58,24 +62,33 @@ async function tableIn(file: string): Promise<TablePart | undefined> {
   }
 }
 
-/** Hashes are summed, so the order of rows and columns does not matter. @returns the hash of each column */
+/**
+ * Hashes are summed, so the order of rows and columns does not matter. A row is added with and without its row numbers,
+ * because one more row with a repeated or missing number makes them an ordinary column.
+ *
+ * @returns the hash of each column
+ */
 function addTable(table: TablePart, sketch: Sketch): readonly number[] {
   const rows = new Uint32Array(table.rowCount);
+  const numbers = new Uint32Array(table.rowCount);
   const columns = table.header.flatMap((name) => {
     const cells = (table.column(name) ?? []).map(canonical);
-    if (table.header.length > 1 && isRowNumbers(cells)) return [];
+    const isIndex = table.header.length > 1 && isRowNumbers(cells);
     const salt = crc32(name.toLowerCase().replace(/[\s_-]+/g, ''));
     let column = 0;
     for (const [row, cell] of cells.entries()) {
       if (cell === '') continue;
       const hash = crc32(cell);
-      rows[row]! += mix(hash ^ salt);
+      (isIndex ? numbers : rows)[row]! += mix(hash ^ salt);
       column = (column + mix(hash)) >>> 0;
     }
     // Unrelated tables of one size often have the same labels, such as half of each class.
-    return hasManyValues(cells) ? [column] : [];
+    return !isIndex && hasManyValues(cells) ? [column] : [];
   });
   for (const hash of rows) sketch.add(mix(hash));
+  // If most rows differ only in their numbers, those hashes would outnumber the ones that a renumbered copy shares.
+  if (numbers.some((hash) => hash !== 0) && 2 * new Set(rows).size > rows.length)
+    for (const [row, hash] of rows.entries()) sketch.add(mix(hash + numbers[row]!));
   return columns;
 }
 

@@ -51,7 +51,7 @@ export async function predictRows(
       ...columns.map((cells) => inputCell(cells?.[row])),
     ]);
   });
-  const { warnings, notices } = rowWarnings(encoded, preparation.layout);
+  const { warnings, notices } = rowWarnings(encoded, preparation);
   const outputs = await predictor.run(
     encodePiecewise({ ...encoded, shape: [encoded.width] }, preparation.piecewise).features,
   );
@@ -112,16 +112,25 @@ function inputCell(cell: unknown): InputCell {
 
 /** Standard deviations from the training mean beyond which a value is probably in another unit. */
 const FAR_DEVIATIONS = 10;
+/** The share of the training range by which a value may exceed it. Any new sample has a few values just outside. */
+const RANGE_MARGIN = 0.05;
 const MAX_WARNINGS_PER_ROW = 8;
 
 /** Which rows have values that are missing, unknown to the run, or far from its data. */
-function rowWarnings({ parts, features, width }: NewRows, layout: TableLayout) {
+function rowWarnings(
+  { parts, features, width }: NewRows,
+  { layout, piecewise }: Preparation & { readonly kind: 'table' },
+) {
   const found = new Map<number, string[]>();
   const warn = (row: number, warning: string): void => {
     if (!found.has(row)) found.set(row, []);
     found.get(row)!.push(warning);
   };
   const farColumns: string[] = [];
+  const outsideColumns: string[] = [];
+  // A classifier that levels off still predicts the class at the edge of the range.
+  const checked = taskOf(layout).kind === 'regression' ? piecewise?.ranges : undefined;
+  const ranges = new Map(checked?.map((range) => [range.input, range]));
   let input = 0;
   for (const column of layout.features) {
     const { name } = column;
@@ -132,21 +141,29 @@ function rowWarnings({ parts, features, width }: NewRows, layout: TableLayout) {
         if (index === UNKNOWN) warn(row, `${name} ${quoted(labelText(cells[row]))} is unknown`);
       }
     } else if (column.indicates === undefined) {
-      let far = 0;
+      const { min = Number.NEGATIVE_INFINITY, max = Number.POSITIVE_INFINITY } = ranges.get(input) ?? {};
+      const margin = RANGE_MARGIN * (max - min);
+      let [far, outside] = [0, 0];
       for (const [row, value] of readNumberColumn(parts, column, layout.format).values.entries()) {
+        const z = features[row * width + input]!;
         if (Number.isNaN(value)) warn(row, `${name} is missing`);
-        else if (Math.abs(features[row * width + input]!) > FAR_DEVIATIONS) {
+        else if (Math.abs(z) > FAR_DEVIATIONS) {
           warn(row, `${name} is far from the training data`);
           far++;
+        } else if (z < min - margin || z > max + margin) {
+          warn(row, `${name} is outside the training range`);
+          outside++;
         }
       }
       if (far > 0) farColumns.push(`${name} (${counted(far, 'row')})`);
+      if (outside > 0) outsideColumns.push(`${name} (${counted(outside, 'row')})`);
     }
     input += inputCount(column);
   }
   const notice = `Values in ${listed(farColumns)} are more than ${FAR_DEVIATIONS} standard deviations from the training mean. Check their units.`;
+  const rangeNotice = `Values in ${listed(outsideColumns)} are outside the training range, where this model's predictions level off. To follow a trend beyond it, train with data.numericEncoding: standard.`;
   return {
     warnings: new Map([...found].map(([row, warnings]) => [row, listed(warnings, MAX_WARNINGS_PER_ROW)])),
-    notices: farColumns.length === 0 ? [] : [notice],
+    notices: [...(farColumns.length === 0 ? [] : [notice]), ...(outsideColumns.length === 0 ? [] : [rangeNotice])],
   };
 }

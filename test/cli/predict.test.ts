@@ -245,3 +245,17 @@ describe('predict on images', () => {
     await expect(submittedJob(submission, [root])).rejects.toMatchObject({ code: 'HELIO-1007' });
   });
 });
+
+it('warns where a binned regression levels off, outside the range of its training rows', async () => {
+  const files = { 't.csv': table('dose,level', (i) => `${i / 3},${i + 0.5}`, 301) };
+  const warningsOf = async (more: object) => {
+    const { folder } = await runOf({ data: { table: 't.csv', target: 'level', ...more } }, files);
+    const { rows, stderr } = await predicted(folder, fileWith('dose\n-20\n0\n102\n120\n'));
+    return { warnings: rows.map(({ warning }) => warning ?? ''), stderr };
+  };
+  const { warnings, stderr } = await warningsOf({});
+  const outside = 'dose is outside the training range';
+  expect(warnings).toEqual([outside, '', '', outside]);
+  expect(stderr).toContain('dose (2 rows) are outside the training range');
+  expect((await warningsOf({ numericEncoding: 'standard' })).warnings).toEqual(['', '', '', '']);
+});

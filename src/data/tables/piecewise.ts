@@ -12,6 +12,8 @@ export interface PiecewiseEncoding {
   readonly clip: number;
   /** Appended to the inputs: height · (clamp((z − from) / (to − from), 0, 1) − center), with z = inputs[input]. */
   readonly ramps: readonly Ramp[];
+  /** The training rows' range of each numeric input, beyond which the encoding levels off. Fixed bins have none. */
+  readonly ranges?: readonly { readonly input: number; readonly min: number; readonly max: number }[];
 }
 
 interface Ramp {
@@ -46,7 +48,11 @@ export function fitPiecewise(set: ExampleSet, training: Uint32Array): PiecewiseE
   // A class label says less than a number does, so it supports fewer bins.
   const wanted = Math.sqrt(training.length) * (set.targets instanceof BigInt64Array ? 0.4 : 1);
   const bins = Math.floor(Math.min(MAX_BINS, wanted, Math.min(MAX_RAMPS, room) / numeric.length));
-  if (bins < 2) return { clip: CLIP, ramps: [] };
+  const ranges = numeric.map((input) => {
+    const values = valuesOf(input);
+    return { input, min: values.reduce((a, b) => Math.min(a, b)), max: values.reduce((a, b) => Math.max(a, b)) };
+  });
+  if (bins < 2) return { clip: CLIP, ramps: [], ranges };
   const ramps = numeric.flatMap((input) => {
     const sorted = valuesOf(input).sort();
     const quantiles = Array.from({ length: bins + 1 }, (_, i) => sorted[Math.round((i * (sorted.length - 1)) / bins)]!);
@@ -58,7 +64,7 @@ export function fitPiecewise(set: ExampleSet, training: Uint32Array): PiecewiseE
       return { input, from, to, center, height: SPAN / Math.sqrt(bins) };
     });
   });
-  return { clip: CLIP, ramps };
+  return { clip: CLIP, ramps, ranges };
 }
 
 const FIXED_BINS = 16;

@@ -38,6 +38,17 @@ describe('train --dry-run', () => {
     expect((JSON.parse(stdout) as Plan).warnings).toContainEqual(expect.stringContaining('may train badly or diverge'));
   });
 
+  it('estimates a run whose masks, noise and sampling need more islands than the trial has', async () => {
+    const folder = scratch();
+    const file = tinyRun(folder, 'masked', {
+      islands: 4,
+      outer: { secureAggregation: {}, differentialPrivacy: { epsilon: 8 }, sampling: { sites: 3 } },
+    });
+    const { status, stdout, stderr } = await run(['train', file, '--dry-run', '--json'], folder);
+    expect(status, stderr).toBe(0);
+    expect((JSON.parse(stdout) as Plan).warnings.join('\n')).toMatch(/leaves out the time for masks.*\n.*every round/);
+  });
+
   it.each([
     [
       'a model whose memory is dominated by logits',

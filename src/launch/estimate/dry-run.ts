@@ -190,6 +190,11 @@ function warningsOf(
     ...privacyNotices(job, trainedCount),
     ...examplePrivacyNotices(job),
     ...energyPlanNotices(job, Date.now()),
+    ...when(
+      job.outer.secureAggregation !== undefined,
+      'The estimate leaves out the time for masks and the traffic of their key shares, which one island cannot measure.',
+    ),
+    ...when(job.outer.sampling !== undefined, 'The estimate assumes that every island trains in every round.'),
     ...when(job.islands > 8, `${job.islands} islands: beyond 8, additional islands have diminishing returns.`),
     ...when(job.islands > cores, `${job.islands} islands share ${cores} cores: they take turns.`),
     ...when(

@@ -154,6 +154,10 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
       startSteps: 0,
       overlapSteps: Math.min(overlapSteps, innerSteps - 1),
       quorum: quorum === 'all' ? quorum : 1,
+      // These need several islands. Masked updates have the size of the f32 updates that replace them.
+      secureAggregation: undefined,
+      differentialPrivacy: undefined,
+      sampling: undefined,
     },
     // The loss after a few shortened rounds says nothing about the real run.
     stop: { steps: MERGES[pace] * innerSteps, divergence: false },

@@ -67,7 +67,7 @@ export async function readImages(
     channels: format.channels,
     format: given === undefined ? format : given.format,
     listing: (given ?? read).listing,
-    notices: [...read.notices, ...(given === undefined ? splitNotices(job, set, split, format) : [])],
+    notices: [...read.notices, ...split.notices, ...(given === undefined ? splitNotices(job, set, split, format) : [])],
   };
 }
 

@@ -4,6 +4,7 @@
  * again whenever it resumes, and every island derives the same one.
  */
 import { type ExampleSet, isHeldOut, splitExamples } from './examples.ts';
+import { repeatedRowNotices } from './repeated-rows.ts';
 
 /**
  * How a run chooses its validation rows. Runs without a rule hold out evenly spaced positions ({@link splitExamples}).
@@ -24,6 +25,11 @@ export interface SplitRequest {
 export interface Split {
   readonly training: Uint32Array;
   readonly validation: Uint32Array;
+}
+
+export interface NotedSplit extends Split {
+  /** Warnings about repeated rows. */
+  readonly notices: readonly string[];
 }
 
 const KEY_RANGE = 2 ** 53;
@@ -138,15 +144,16 @@ export const classesIn = (targets: ExampleSet['targets']): ((row: number) => num
   targets instanceof BigInt64Array ? (row) => Number(targets[row]) : undefined;
 
 /** Splits images by their labels and pixels, which must not be standardized yet. */
-export function splitImages({ count, features, targets }: ExampleSet, request: SplitRequest): Split {
-  if (request.rule === undefined) return splitExamples(count, request.share);
+export function splitImages({ count, features, targets }: ExampleSet, request: SplitRequest): NotedSplit {
+  if (request.rule === undefined) return { ...splitExamples(count, request.share), notices: [] };
   const hashes = new RowHashes(count);
   const size = features.length / count;
   for (let row = 0; row < count; row++) {
     hashes.addWord(row, Number(targets[row]));
     for (let i = row * size; i < (row + 1) * size; i++) hashes.addWord(row, Math.round(255 * features[i]!));
   }
-  return splitByContent(hashes.keys(), request, classesIn(targets));
+  const keys = hashes.keys();
+  return { ...splitByContent(keys, request, classesIn(targets)), notices: repeatedRowNotices(keys, 'images') };
 }
 
 /** The keys of `count` items whose content is given as text. */

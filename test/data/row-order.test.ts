@@ -121,6 +121,17 @@ describe('a table', () => {
     expect(heldOut).toEqual(own.filter((_, i) => i % 10 === 9));
   });
 
+  it('warns of copies of rows, but not of rows that are equal by chance', async () => {
+    const noticesOf = async (some: readonly (readonly string[])[]) =>
+      (await prepareData(classification, folderOf(some))).notices.filter((notice) => notice.includes('duplicates'));
+    const distinct = rows.slice(0, 300).map((row, i) => row.with(1, String(i / 8)));
+    expect(await noticesOf(distinct)).toEqual([]);
+    const [notice] = await noticesOf([...distinct, ...distinct.slice(0, 50)]);
+    expect(notice).toMatch(/^100 of 350 rows are equal to another one/);
+    // 1,200 rows with a few hundred possible values.
+    expect(await noticesOf(rows.map((row) => row.with(1, '1')))).toEqual([]);
+  });
+
   it('records the independent rule for DP-SGD', async () => {
     expect((await prepareData(dpSgd, folderOf(rows))).preparation.split).toBe('independent');
   });

@@ -38,12 +38,15 @@ export async function readTableExamples(
   const labeled = encodeTargets(parts, layout);
   const { rows, targets, outputs, notices: targetNotices } = labeled;
   const { features, width, notices } = encodeFeatures(parts, layout, rows, 'refuse');
+  const chosen = split ?? splitTable(parts, layout, labeled, { share: request.heldOut, rule: request.split });
   return {
     ...inferred,
-    ...(split ?? splitTable(parts, layout, labeled, { share: request.heldOut, rule: request.split })),
+    ...chosen,
     set: { count: rows.length, shape: [width], features, targets, outputs },
     layout,
-    notices: [...new Set([...fileNotices(parts), ...inferred.notices, ...targetNotices, ...notices])],
+    notices: [
+      ...new Set([...fileNotices(parts), ...inferred.notices, ...targetNotices, ...notices, ...chosen.notices]),
+    ],
   };
 }
 

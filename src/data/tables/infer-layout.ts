@@ -1,7 +1,7 @@
 import { columnFinder } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { Split, SplitRule } from '../row-order.ts';
+import type { NotedSplit, SplitRule } from '../row-order.ts';
 import { type ColumnType, typeColumn } from './column-types.ts';
 import { encodeTargets } from './encode-rows.ts';
 import { isNamedId, isPostalCode, mayBeIdentifier, numericIdentifier, textIdentifier } from './identifiers.ts';
@@ -40,7 +40,7 @@ export interface ColumnReading {
 export interface InferredLayout {
   readonly layout: TableLayout;
   /** Indexes among the rows that have a target. */
-  readonly split: Split;
+  readonly split: NotedSplit;
   readonly readings: readonly ColumnReading[];
   readonly notices: readonly string[];
 }

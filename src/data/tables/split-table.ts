@@ -1,5 +1,6 @@
 import { splitExamples } from '../examples.ts';
-import { classesIn, RowHashes, type Split, type SplitRequest, splitByContent } from '../row-order.ts';
+import { repeatedRowNotices } from '../repeated-rows.ts';
+import { classesIn, type NotedSplit, RowHashes, type SplitRequest, splitByContent } from '../row-order.ts';
 import { type EncodedTargets, readCategories } from './encode-rows.ts';
 import type { TableLayout } from './layout.ts';
 import { readNumberColumn } from './number-column.ts';
@@ -16,17 +17,24 @@ export function splitTable(
   layout: TableLayout,
   { rows, targets }: EncodedTargets,
   request: SplitRequest,
-): Split {
-  if (request.rule === undefined) return splitExamples(rows.length, request.share);
-  const hashes = new RowHashes(rows.length);
+): NotedSplit {
+  if (request.rule === undefined) return { ...splitExamples(rows.length, request.share), notices: [] };
   const columns = [...layout.features, ...layout.targets].sort((a, b) => (a.name < b.name ? -1 : 1));
-  for (const column of columns) {
-    if (column.kind === 'number' && column.indicates !== undefined) continue;
-    const values =
-      column.kind === 'number'
-        ? readNumberColumn(parts, column, layout.format).values
-        : readCategories(parts, column).indexes;
-    for (let i = 0; i < rows.length; i++) hashes.addNumber(i, values[rows[i]!]!);
+  function* valuesOfColumns(): Generator<Float64Array> {
+    for (const column of columns) {
+      if (column.kind === 'number' && column.indicates !== undefined) continue;
+      const values =
+        column.kind === 'number'
+          ? readNumberColumn(parts, column, layout.format).values
+          : readCategories(parts, column).indexes;
+      yield new Float64Array(rows.length).map((_, i) => values[rows[i]!]!);
+    }
   }
-  return splitByContent(hashes.keys(), request, classesIn(targets));
+  const hashes = new RowHashes(rows.length);
+  for (const values of valuesOfColumns()) for (let i = 0; i < values.length; i++) hashes.addNumber(i, values[i]!);
+  const keys = hashes.keys();
+  return {
+    ...splitByContent(keys, request, classesIn(targets)),
+    notices: repeatedRowNotices(keys, 'rows', valuesOfColumns()),
+  };
 }

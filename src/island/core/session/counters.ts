@@ -27,6 +27,8 @@ export class Counters {
   unit: Unit = 'tokens';
   /** Whether the island generates rollouts, so that it has no loss and its steps are not training steps. */
   isGenerating = false;
+  /** Whether the island answers a query, which has no steps or loss to log. */
+  isAnswering = false;
 
   constructor(platform: IslandPlatform) {
     this.#platform = platform;
@@ -74,7 +76,7 @@ export class Counters {
 
   /** Logs a progress line, at most once per interval. */
   tellOwner({ step, tokensPerS, tokens, computeS }: Progress): void {
-    if (this.#reportedMs - this.#loggedMs < LOG_INTERVAL_MS || tokensPerS === 0) return;
+    if (this.isAnswering || this.#reportedMs - this.#loggedMs < LOG_INTERVAL_MS || tokensPerS === 0) return;
     this.#loggedMs = this.#reportedMs;
     if (this.isGenerating)
       return this.#platform.say(`generated ${tokens} tokens · ${(tokens / computeS).toFixed(0)} tokens/s`);

@@ -5,6 +5,7 @@ import type { Transfer } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import type { CoordinatorMessage } from '../../../protocol/messages.ts';
 import { readJob, unitOf } from '../../../protocol/run-file/job.ts';
+import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { type Floats, release } from '../../../util/floats.ts';
 import { requireSameTerms, type Terms } from '../contract.ts';
 import { helloOf, readWelcome } from '../handshake.ts';
@@ -111,6 +112,7 @@ export class SessionStartup {
     if (job.outer.sampling !== undefined) this.#otherKeyRounds = platform.privacy?.otherKeyRounds(run);
     platform.onJob?.(job);
     counters.unit = unitOf(job);
+    counters.isAnswering = runKindOf(job).name === 'analytics';
     for (const feature of this.#features) feature.onPrepare?.(welcome);
     const parameters = Array.from({ length: countFragments(job.outer) }, (_, i) => newest[i]!);
     const fragments = fragmentsIn(manifest);

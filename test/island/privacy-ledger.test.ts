@@ -214,6 +214,14 @@ describe('the identity of a data set', () => {
     expect(isSameData(await identify('x,age,outcome', own), await identifyData([file]))).toBe(true);
   });
 
+  it('is kept by compressed records with one field', async () => {
+    const text = own.map((cells) => JSON.stringify({ text: cells.join(' ') })).join('\n');
+    const [plain, packed] = ['a.jsonl', 'b.jsonl.gz'].map((name) => path.join(newFolder(), name));
+    writeFileSync(plain!, text);
+    writeFileSync(packed!, gzipSync(text));
+    expect(isSameData(await identifyData([plain!]), await identifyData([packed!]))).toBe(true);
+  });
+
   it('differs for other rows of the same population', async () => {
     const [first, second] = [await identify('x,age,outcome', own), await identify('x,age,outcome', rows.slice(3_000))];
     expect(isSameData(first, second)).toBe(false);

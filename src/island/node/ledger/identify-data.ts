@@ -10,6 +10,7 @@ import { explainSystemError, HelioError } from '../../../util/errors.ts';
 const TABLE = /\.(csv|tsv|xlsx|parquet|json|jsonl|ndjson)$/i;
 /** Often a table under another name, but possibly plain text. */
 const MAYBE_TABLE = /\.(gz|zst|txt|tab|dat|data)$/i;
+const COMPRESSED = /\.(gz|zst)$/i;
 const IMAGE = /\.(png|jpe?g)$/i;
 /** A larger table is identified by its lines, and only this much of any file is read. */
 const MAX_FILE_BYTES = 2 ** 27;
@@ -26,7 +27,8 @@ export async function identifyData(named: readonly string[]): Promise<DataSet> {
       for (const file of filesIn(each)) {
         const isNamedTable = TABLE.test(file);
         const table = isNamedTable || MAYBE_TABLE.test(file) ? await tableIn(file) : undefined;
-        if (table !== undefined && (isNamedTable || table.header.length > 1)) columns.push(...addTable(table, sketch));
+        if (table !== undefined && (TABLE.test(file.replace(COMPRESSED, '')) || table.header.length > 1))
+          columns.push(...addTable(table, sketch));
         if (IMAGE.test(file)) sketch.add(mix(crc32(readFileSync(file))));
         // Text that parses as a table by chance keeps its lines, because an edited copy may not parse.
         else if (table === undefined || !isNamedTable) await addLines(file, sketch);

@@ -93,7 +93,11 @@ export class LedgerFile {
       });
       if (isFirst) syncFolder(this.#folder);
     } catch (error) {
-      throw explainSystemError(error, `write ${this.file}`);
+      const explained = explainSystemError(error, `write ${this.file}`);
+      if (explained.code !== 'HELIO-3003') throw explained;
+      // The usual advice, to choose another folder, would begin a new budget.
+      const remedy = `Make ${this.#folder} and its files writable. Until then this site releases nothing.`;
+      throw new HelioError(explained.code, explained.what, remedy, { cause: error });
     }
     this.#advance(added, entries.length);
     this.#writeHead();

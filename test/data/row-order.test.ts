@@ -128,6 +128,9 @@ describe('a table', () => {
     expect(await noticesOf(distinct)).toEqual([]);
     const [notice] = await noticesOf([...distinct, ...distinct.slice(0, 50)]);
     expect(notice).toMatch(/^100 of 350 rows are equal to another one/);
+    // A target that follows from the features.
+    const doses = range(300).map(() => random.integer(150));
+    expect(await noticesOf(doses.map((n) => [`${n / 4}`, `${n / 8}`, 'north', 'low', '1']))).toEqual([]);
     // 1,200 rows with a few hundred possible values.
     expect(await noticesOf(rows.map((row) => row.with(1, '1')))).toEqual([]);
   });

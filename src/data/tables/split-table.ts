@@ -2,7 +2,7 @@ import { splitExamples } from '../examples.ts';
 import { repeatedRowNotices } from '../repeated-rows.ts';
 import { classesIn, type NotedSplit, RowHashes, type SplitRequest, splitByContent } from '../row-order.ts';
 import { type EncodedTargets, readCategories } from './encode-rows.ts';
-import type { TableLayout } from './layout.ts';
+import type { Column, TableLayout } from './layout.ts';
 import { readNumberColumn } from './number-column.ts';
 import type { TablePart } from './table-parts.ts';
 
@@ -19,8 +19,7 @@ export function splitTable(
   request: SplitRequest,
 ): NotedSplit {
   if (request.rule === undefined) return { ...splitExamples(rows.length, request.share), notices: [] };
-  const columns = [...layout.features, ...layout.targets].sort((a, b) => (a.name < b.name ? -1 : 1));
-  function* valuesOfColumns(): Generator<Float64Array> {
+  function* valuesOf(columns: readonly Column[]): Generator<Float64Array> {
     for (const column of columns) {
       if (column.kind === 'number' && column.indicates !== undefined) continue;
       const values =
@@ -31,10 +30,12 @@ export function splitTable(
     }
   }
   const hashes = new RowHashes(rows.length);
-  for (const values of valuesOfColumns()) for (let i = 0; i < values.length; i++) hashes.addNumber(i, values[i]!);
+  const byName = [...layout.features, ...layout.targets].sort((a, b) => (a.name < b.name ? -1 : 1));
+  for (const values of valuesOf(byName)) for (let i = 0; i < values.length; i++) hashes.addNumber(i, values[i]!);
   const keys = hashes.keys();
   return {
     ...splitByContent(keys, request, classesIn(targets)),
-    notices: repeatedRowNotices(keys, 'rows', valuesOfColumns()),
+    // The features may determine the target, so it does not make equal rows less likely.
+    notices: repeatedRowNotices(keys, 'rows', valuesOf(layout.features)),
   };
 }

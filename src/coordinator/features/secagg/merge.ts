@@ -11,8 +11,9 @@ import {
 } from '../../../protocol/secure-sum.ts';
 import type { Event } from '../../core/events.ts';
 import { merge } from '../../core/merging.ts';
-import { entriesOf, entryOf, keysOf, valuesOf } from '../../core/persistent-map.ts';
+import { entriesOf, entryOf, has, keysOf, valuesOf } from '../../core/persistent-map.ts';
 import { sumsOf } from '../../core/sampling.ts';
+import { trainingIslands } from '../../core/schedule.ts';
 import type { FragmentState, Island, Pulling, RunState } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
 import { discardRound } from '../../core/updates.ts';
@@ -120,6 +121,12 @@ function endSecurePull(tx: Transition, index: number, sum: Sum, stage: Pulling):
     const spent = updates.filter(({ steps, tokens }) => steps > 0 && tokens === 0).length;
     const candidates = Math.max(stage.asked.size, tx.state.islands.training.size + tx.state.islands.away.size);
     if (spent > 0 && candidates - spent < secureAggregation!.minSites) tx.update({ isSpent: true });
+    // A merge does not wait for a site that joined during the round, but this sum needs its steps.
+    if (sampling === undefined)
+      for (const { name, expected } of trainingIslands(tx.state))
+        if (!expected[index] && has(stage.arrived, name)) tx.island(name, { expected: expected.with(index, true) });
+    const { due, lacking } = tx.state.islands.tallies[index]!;
+    if (sampling === undefined && due.size > 0 && lacking > 0) return backOff(tx, index);
     const { round } = tx.state.fragments[index]!;
     // Pulled islands block for the grace window and then need time to train; an earlier pull would get the same update.
     const untilMs = tx.nowMs + 1000 * (graceS + (sampling?.deadlineS ?? 0));
@@ -129,6 +136,20 @@ function endSecurePull(tx: Transition, index: number, sum: Sum, stage: Pulling):
     });
   }
   requestUnmasking(tx, index, sum, stage);
+}
+
+/**
+ * Repeats a pull once all sites are due, or else with exponential backoff, up to the heartbeat timeout. Each pull costs
+ * every site an upload, and interrupts the slow site that the sum waits for.
+ */
+function backOff(tx: Transition, index: number): void {
+  const { outer, leaseMs } = tx.settings;
+  const firstDueMs = keysOf(tx.state.islands.tallies[index]!.due).reduce(
+    (first, name) => Math.min(first, tx.islandOf(name).due[index]!),
+    tx.nowMs,
+  );
+  const untilMs = tx.nowMs + Math.max(1000 * outer.graceS, Math.min(leaseMs, tx.nowMs - firstDueMs));
+  tx.fragment(index, { stage: { kind: 'grace', sinceMs: tx.nowMs, untilMs, holdsMs: firstDueMs } });
 }
 
 /** Merges a secure sum whose masks were recovered, or drops it. */

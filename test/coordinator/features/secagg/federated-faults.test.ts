@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
-import { allIslands } from '../../../../src/coordinator/core/roster.ts';
+import { allIslands, islandOf } from '../../../../src/coordinator/core/roster.ts';
 import { SecAggClient } from '../../../../src/island/features/secagg/client.ts';
 import { planNoise } from '../../../../src/privacy/differential/noise-plan.ts';
 import { newIdentity } from '../../../../src/protocol/identity.ts';
@@ -89,6 +89,26 @@ describe('a federation', () => {
       1_200_000,
     );
     expect(w.asks.length).toBeLessThan(100);
+  });
+  it('backs off while a slow site has too few steps to hide the others', () => {
+    const outer = { ...SECURE, innerSteps: 800, graceS: 0.25 };
+    const w = world(outer, { steps: 1_600, leaseMs: 10_000 }, {}, 3, 1, (n) => (n.endsWith('2') ? 200 : 5)).run(
+      600_000,
+    );
+    expect(w.end?.status).toBe('finished');
+    // The slow site needs 20 s for an eighth of a round. Doubling from 0.25 s, that is eight pulls of three sites.
+    expect(w.asks.length).toBeLessThanOrEqual(w.merges.length * 10 * 3);
+  });
+  it('backs off while a site that crashed trains its round again', () => {
+    const outer = { ...SECURE, innerSteps: 800, graceS: 0.25 };
+    // Only a site that restarted is slow.
+    const stepMs = (name: string): number => ((islandOf(w.state.islands, name)?.joins ?? 1) > 1 ? 200 : 5);
+    const w: World = world(outer, { steps: 2_400, leaseMs: 10_000 }, { crash: 0.0001 }, 3, 1, stepMs);
+    w.run();
+    expect(w.end?.status).toBe('finished');
+    const rejoins = allIslands(w.state.islands).reduce((sum, { joins }) => sum + joins - 1, 0);
+    expect(rejoins).toBeGreaterThan(0);
+    expect(w.asks.length).toBeLessThanOrEqual(w.merges.length * 10 * 3);
   });
   it('siteWeights do not single out an update', async () => {
     const text =

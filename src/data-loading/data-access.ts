@@ -15,6 +15,8 @@ export type DataAccess =
       readonly paths: readonly string[];
       /** The privacy ledger that records what is released from these files. Absent where nothing is, as in a dry run. */
       readonly ledger?: LedgerAccess;
+      /** Holds out examples although the island does not evaluate, for the site's comparison with a local model. */
+      readonly holdsOut?: boolean;
     }
   | { readonly kind: 'shared'; readonly data: Job['data']; readonly folder: string };
 

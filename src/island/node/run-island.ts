@@ -175,7 +175,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
       folder = options.stateFolder(run);
       return folder;
     },
-    data: options.data,
+    data: options.data.kind === 'own' ? { ...options.data, holdsOut: options.evaluates } : options.data,
     evaluates: options.evaluates && !isCapped,
     privacy,
     openedSums: options.openedSums,

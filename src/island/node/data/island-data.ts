@@ -82,8 +82,11 @@ export async function openIslandData(
     }
     case 'own': {
       const files = ownFiles(job, access);
-      if (evaluates && offer.kind === 'private' && holdsOutOwn(job))
-        return openRunData(job, preparation, files, { index: 0, count: 1 }, seed, options, environment.say);
+      if ((evaluates || access.holdsOut === true) && offer.kind === 'private' && holdsOutOwn(job)) {
+        const data = await openRunData(job, preparation, files, { index: 0, count: 1 }, seed, options, environment.say);
+        // Without the examples, the island cannot send a score even if the host asks for one.
+        return evaluates ? data : { ...data, heldOut: [] };
+      }
       const training = await openOwn(job, preparation, files, seed, options, environment.say);
       const validates = evaluates && offer.kind === 'delivered';
       return { ...training, ...(validates ? await openDeliveredHeldOut(offer, job, environment) : { heldOut: [] }) };

@@ -207,8 +207,8 @@ function warningsOf(
     ),
     ...when(
       // For whole records, the key also counts padding.
-      heldOutTokens < job.evaluation.tokens && !('packing' in job.data && !job.data.packing),
-      `${integer(heldOutTokens)} ${isLanguage(model) ? 'tokens' : 'examples'} are held out, fewer than evaluation.tokens ${integer(job.evaluation.tokens)}: all of them are used.`,
+      isLanguage(model) && heldOutTokens < job.evaluation.tokens && !('packing' in job.data && !job.data.packing),
+      `${integer(heldOutTokens)} tokens are held out, fewer than evaluation.tokens ${integer(job.evaluation.tokens)}: all of them are used.`,
     ),
     ...when(
       job.inner.warmUpSteps >= steps,

@@ -63,8 +63,10 @@ function disclosureNotices(layout: TableLayout | undefined, rows: number): reado
     column.kind === 'category' ? [column] : [],
   );
   const single = named.find(({ values }) => values.length > FEW_CLASSES && 2 * values.length > rows);
+  const categories =
+    named.length === 0 ? '' : `the category names in ${named.map(({ name }) => name).join(', ')}, and `;
   return [
-    `every site receives the category names in ${named.map(({ name }) => name).join(', ')}, and the mean and standard deviation of each numeric column of this table: use synthetic rows in it`,
+    `every site receives ${categories}the mean and standard deviation of each numeric column of this table: use synthetic rows in it`,
     ...(single === undefined
       ? []
       : [

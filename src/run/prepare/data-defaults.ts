@@ -64,7 +64,7 @@ export function withRunLength(
   const job = withTableSize(asked, isNew ? { rows: data.training, task } : undefined);
   const { provisional, ...settled } = job;
   if (job.stop.epochs === undefined && (provisional === undefined || !isNew)) return settled;
-  const { epochs: _, ...stop } = { ...job.stop, steps: stepsOf(job, data, isNew) };
+  const { epochs: _, ...stop } = { ...job.stop, steps: stepsOf(job, withChosenBatch(data, job), isNew) };
   const file = { ...explicitRunFile(job), stop };
   const resolved = resolveAgain(file, base?.width);
   if (!isNew || !isFineTune(job)) return resolved;
@@ -77,6 +77,10 @@ export function withRunLength(
   const validated = countsValidations ? file : withValidationInterval(file, resolved, data);
   return resolveAgain({ ...validated, checkpoints }, base?.width);
 }
+
+/** A table is read before its batch size is chosen, so its examples per step are counted again. */
+export const withChosenBatch = <Data extends Amounts>(data: Data, job: Job): Data =>
+  'table' in job.data ? { ...data, targets: { ...data.targets, perStep: job.batch } } : data;
 
 /** Steps per island in one pass over the training data. Usually not a whole number. */
 const stepsPerEpoch = ({ rl, islands }: Job, { targets }: Amounts): number =>

@@ -20,7 +20,13 @@ import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { prepareBase } from './base-model.ts';
-import { describeSettings, lengthNotices, withRecordDefaults, withRunLength } from './data-defaults.ts';
+import {
+  describeSettings,
+  lengthNotices,
+  withChosenBatch,
+  withRecordDefaults,
+  withRunLength,
+} from './data-defaults.ts';
 
 export { folderPreparation, storedReaderVersion } from './base-model.ts';
 
@@ -77,12 +83,13 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   const { job: asked, notices: hubNotices } = await fetchData(base?.job ?? read);
   const preparation = given ?? base?.preparation;
   let sized = asked;
-  const data = await prepareData(asked, dataFolder, preparation, isNew, (records) => {
+  const summary = await prepareData(asked, dataFolder, preparation, isNew, (records) => {
     if (isNew) sized = withRecordDefaults(asked, records, base?.model);
     return sized;
   });
+  const settled = withRunLength(sized, summary, base?.model, isNew);
+  const data = withChosenBatch(summary, settled);
   const { prompt = data.opening, chat = data.isChat } = asked.sample;
-  const settled = withRunLength(sized, data, base?.model, isNew);
   const job = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
   if (read.provisional !== undefined) checkOuter(job);
   // Only now is it known whether the base and the data need the PyTorch engine.

@@ -33,6 +33,21 @@ it.each(['', 'stop: { epochs: 20 }'])('adapts only the settings that the file le
   expect(job).toMatchObject({ batch: 128, inner: { optimizer: 'adamw', rate: 0.01, weightDecay: 2.5, dropout: 0.05 } });
 });
 
+it('counts epochs with the batch size that it chose', async () => {
+  const { targets, chosen } = await prepare(DATA);
+  expect(targets).toEqual({ perEpoch: 800, perStep: 128 });
+  expect(chosen).toContain('400 steps (128 epochs), batch 128');
+  // 16 passes over 800 rows, on two islands with 128 rows per step.
+  expect((await prepare(`${DATA}\nstop: { epochs: 16 }`)).job.stop.steps).toBe(50);
+});
+
+it('names only the statistics that a private table has', async () => {
+  const noticesOf = async (source: string) => (await prepare(source)).notices.join();
+  expect(await noticesOf(PRIVATE)).toContain('receives the category names in outcome, and the mean');
+  const numbers = PRIVATE.replace('outcome', 'level, columns: { outcome: ignore }');
+  expect(await noticesOf(numbers)).toContain('receives the mean and standard deviation');
+});
+
 it.each([
   PRIVATE,
   `${DATA}\ninner: { differentialPrivacy: { epsilon: 4 } }`,

@@ -76,6 +76,10 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
         ? `EACH UPDATE of this site${inner.differentialPrivacy === undefined ? ': training data can be partly reconstructed from it' : ', with noise'}`
         : `the mean of at least ${minSites} sites, and no single update`,
     ],
+    [
+      'and',
+      `when this site takes part, how many steps and examples it trained${inner.differentialPrivacy === undefined ? ', and its losses' : ''}`,
+    ],
     ...(secure === undefined ? [] : ([['masks', holders(secure.committee, islands)]] as const)),
     ['weights', weightingText(job as Job)],
     ...(outer.siteWeights === undefined
@@ -88,10 +92,6 @@ export function contractLines({ run, hostKey, parameters, columns, job }: Terms)
               .join(', ')}; others once`,
           ],
         ] as const)),
-    [
-      'and',
-      `when this site takes part, how many steps and examples it trained${inner.differentialPrivacy === undefined ? ', and its losses' : ''}`,
-    ],
     ...(holdsOutOwn(job as Job) ? ([['measures', measuresOf(job as Job)]] as const) : []),
     ...(sendsMetrics(job as Job) ? ([['at the end', FINAL_METRICS]] as const) : []),
     [

@@ -278,11 +278,13 @@ export async function review(options: ReviewOptions, context: CommandContext): P
   writeFileAtomic(options.out, `${JSON.stringify(contract, null, 2)}\n`);
   if (!context.json) for (const line of contractLines(offer.terms)) print(line);
   const more: OwnData = options.data === undefined ? {} : await checkOwnData(offer, options, context);
-  const spent =
+  const budget =
     options.data === undefined
-      ? {}
+      ? undefined
       : await checkBudget(offer, identity.identity.publicKey, more.examples, options, context);
-  if (context.json) printJson({ ...contract, ...more, ...spent });
+  if (context.json) printJson({ ...contract, ...more, ...budget });
+  else if (budget?.refusal != null)
+    print(`\nThe full terms are in ${options.out}. To change this site's cap: heliotrope site budget --help`);
   else print(`\nThe full terms are in ${options.out}. If this site agrees: heliotrope site approve ${options.out}`);
   return 0;
 }
@@ -294,7 +296,7 @@ async function checkBudget(
   examples: number | undefined,
   { data, state }: ReviewOptions,
   { environment, json: asJson }: CommandContext,
-): Promise<object> {
+): Promise<{ readonly spent: ReturnType<typeof spendingIn>; readonly refusal: string | null }> {
   const files = data!.map((file) => path.resolve(file));
   const access = await openLedgerAccess(files, key, state, environment);
   const store = new LedgerStore(access.folders);
@@ -313,7 +315,7 @@ async function checkBudget(
   if (refusal !== null) print(`${'WILL REFUSE'.padEnd(14)} ${refusal}`);
   else if (spent.caps.length > 0 && job.inner.differentialPrivacy !== undefined && examples === undefined)
     print(`${''.padEnd(14)} \`join\` checks the cap before training, when it has counted the documents`);
-  return {};
+  return { spent, refusal };
 }
 
 /** The findings for `--json`. Only tables and images have a count of `examples`. */

@@ -10,6 +10,7 @@ import { completion } from '../../src/cli/commands/completion.ts';
 import { RenamedOption } from '../../src/cli/common/renamed.ts';
 import { buildProgram } from '../../src/cli/program.ts';
 import { COMMAND_ALIASES, FLAG_ALIASES } from '../../src/util/aliases.ts';
+import { MAIN } from '../e2e/command.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-aliases-'));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -146,7 +147,6 @@ describe('the environment and --config', () => {
 });
 
 describe('renamed commands', () => {
-  const MAIN = path.resolve(import.meta.dirname, '../../src/cli/main.ts');
   const heliotrope = (line: string) =>
     spawnSync(process.execPath, [MAIN, ...line.split(' ')], {
       cwd: folder,

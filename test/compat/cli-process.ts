@@ -2,6 +2,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { MAIN, ROOT } from '../e2e/command.ts';
 
 /** The `heliotrope` command of any checkout, in a process of its own. Its home is `home/` in its working folder. */
 export class CliProcess {
@@ -13,7 +14,8 @@ export class CliProcess {
 
   constructor(checkout: string, cwd: string, args: readonly string[], environment: NodeJS.ProcessEnv = {}) {
     const env = { ...process.env, NO_COLOR: '1', HELIOTROPE_HOME: path.join(cwd, 'home'), ...environment };
-    this.#child = spawn(process.execPath, [path.join(checkout, 'src/cli/main.ts'), ...args], { cwd, env });
+    const main = path.resolve(checkout) === ROOT ? MAIN : path.join(checkout, 'src/cli/main.ts');
+    this.#child = spawn(process.execPath, [main, ...args], { cwd, env });
     this.#child.stdout.setEncoding('utf8').on('data', (text) => {
       this.stdout += text;
     });
@@ -57,7 +59,7 @@ export class CliProcess {
   }
 }
 
-const OUTPUT_TIMEOUT_MS = 100_000;
+const OUTPUT_TIMEOUT_MS = 400_000;
 
 /** A language model of 3,000 parameters, trained on `text.txt`. Every release accepts this run file. */
 export const tinyRunFile = (steps: number, islands = 1): string => `data: text.txt

@@ -7,6 +7,7 @@ import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { named } from '../../src/outer/registry.ts';
 import { jobSchema } from '../../src/protocol/run-file/run-file.ts';
 import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
+import { firstVariants } from '../soak.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 
@@ -67,44 +68,42 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
     expect(resumed.status, resumed.stderr).toBe(0);
   });
 
-  it.each([
-    ['averaging', 'even', 'into[i]! += scale', 'into[i]! += NaN', /outer\.averaging even produced NaN or infinity/],
-    [
-      'averaging',
-      'even',
-      'deltas.map(length)',
-      'deltas.mop(length)',
-      /outer\.averaging even threw TypeError.*even\.ts:\d+/,
-    ],
-    [
-      'optimizer',
-      'restart',
-      'into.parameters[i] =',
-      'into.parameters = parameters.map(() => NaN); return; //',
-      /outer\.optimizer restart produced NaN or infinity/,
-    ],
-  ])(
-    'reports the %s %s if `%s` becomes `%s`, and resumes once it is fixed',
-    (key, name, right, wrong, message) => {
-      const source = path.join(copy, `src/outer/${key === 'averaging' ? key : 'optimizers'}/${name}.ts`);
-      const code = readFileSync(source, 'utf8');
-      rmSync(path.join(copy, 'runs/broken'), { recursive: true, force: true });
-      // With a float32 download, no codec would detect the NaN.
-      const outer = { innerSteps: 5, downCodec: 'f32', [key]: name };
-      writeFileSync(source, code.replace(right, wrong));
-      const broken = node(
-        'src/cli/main.ts',
-        'train',
-        tinyRun(copy, 'broken', { islands: 2, outer, stop: { steps: 10 } }),
-      );
-      writeFileSync(source, code);
-      expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(message)]);
-      expect(broken.stderr.match(/HELIO-\d+/g)).toEqual(['HELIO-2004']);
-      const mended = node('src/cli/main.ts', 'train', '--resume', 'broken');
-      expect(mended.status, mended.stderr).toBe(0);
-    },
-    240_000,
-  );
+  it.each(
+    firstVariants(1, [
+      ['averaging', 'even', 'into[i]! += scale', 'into[i]! += NaN', /outer\.averaging even produced NaN or infinity/],
+      [
+        'averaging',
+        'even',
+        'deltas.map(length)',
+        'deltas.mop(length)',
+        /outer\.averaging even threw TypeError.*even\.ts:\d+/,
+      ],
+      [
+        'optimizer',
+        'restart',
+        'into.parameters[i] =',
+        'into.parameters = parameters.map(() => NaN); return; //',
+        /outer\.optimizer restart produced NaN or infinity/,
+      ],
+    ] as const),
+  )('reports the %s %s if `%s` becomes `%s`, and resumes once it is fixed', (key, name, right, wrong, message) => {
+    const source = path.join(copy, `src/outer/${key === 'averaging' ? key : 'optimizers'}/${name}.ts`);
+    const code = readFileSync(source, 'utf8');
+    rmSync(path.join(copy, 'runs/broken'), { recursive: true, force: true });
+    // With a float32 download, no codec would detect the NaN.
+    const outer = { innerSteps: 5, downCodec: 'f32', [key]: name };
+    writeFileSync(source, code.replace(right, wrong));
+    const broken = node(
+      'src/cli/main.ts',
+      'train',
+      tinyRun(copy, 'broken', { islands: 2, outer, stop: { steps: 10 } }),
+    );
+    writeFileSync(source, code);
+    expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(message)]);
+    expect(broken.stderr.match(/HELIO-\d+/g)).toEqual(['HELIO-2004']);
+    const mended = node('src/cli/main.ts', 'train', '--resume', 'broken');
+    expect(mended.status, mended.stderr).toBe(0);
+  });
 });
 
 describe('user code in a merge', () => {

@@ -33,11 +33,11 @@ function endOf(job: Job): string {
 }
 
 /** A run's terms, for a site's review: what is trained, which columns are read, what is sent, and who sees it. */
-export function contractLines({ run, hostKey, parameters, columns, job }: Terms): readonly string[] {
+export function contractLines({ run, hostKey, parameters, columns, job }: Terms, isCapped = false): readonly string[] {
   const { model, outer, inner, islands, stop } = job as Job;
   const host = ['run', `${run}, hosted by the key ${hostKey}`] as const;
   const kind = runKindOf(job as Job);
-  const warnings = privacyWarnings(job as Job).map((warning) => ['WARNING', warning] as const);
+  const warnings = privacyWarnings(job as Job, { isCapped }).map((warning) => ['WARNING', warning] as const);
   if (kind.name === 'analytics') return [host, ...questionTerms(kind.job), ...warnings].map(lineOf);
   const { secureAggregation: secure, differentialPrivacy: noisy } = outer;
   const merges = roundsIn(stop.steps, outer) * outer.fragments;

@@ -4,6 +4,7 @@ import { expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { openLedgerAccess } from '../../src/island/node/federation/ledger-access.ts';
 import { PrivacyLedger } from '../../src/island/node/ledger/privacy-ledger.ts';
+import { contractLines } from '../../src/report/contract-text.ts';
 import { privacyWarnings } from '../../src/report/site-warnings.ts';
 import { run, scratch } from './command.ts';
 
@@ -53,6 +54,14 @@ it.each([
   const { budget, folder } = newSite();
   expect(await budget(...args)).toMatchObject({ status: 2, stdout: '', stderr: expect.stringMatching(message) });
   expect(['home/privacy', 'mistyped'].filter((name) => existsSync(path.join(folder, name)))).toEqual([]);
+});
+
+it('the review of a capped site does not warn of validation scores, which the site withholds', () => {
+  const job = jobOf('inner: { differentialPrivacy: { epsilon: 4 } }');
+  const terms = { run: 'a', hostKey: 'k', parameters: 99, columns: null, preparation: '', job };
+  const warns = (isCapped: boolean): boolean =>
+    contractLines(terms, isCapped).some((line) => /^WARNING.*validation loss/.test(line));
+  expect([warns(false), warns(true)]).toEqual([true, false]);
 });
 
 it('a site is told of metrics and example counts in exactly the runs that send them', () => {

@@ -276,12 +276,12 @@ export async function review(options: ReviewOptions, context: CommandContext): P
   if (offer === undefined) return 130;
   const contract: Contract = { terms: offer.terms, approval: null };
   writeFileAtomic(options.out, `${JSON.stringify(contract, null, 2)}\n`);
-  if (!context.json) for (const line of contractLines(offer.terms)) print(line);
+  const ledger =
+    options.data === undefined ? undefined : await openLedger(options, identity.identity.publicKey, context);
+  const isCapped = ledger !== undefined && ledger.spent.caps.length > 0;
+  if (!context.json) for (const line of contractLines(offer.terms, isCapped)) print(line);
   const more: OwnData = options.data === undefined ? {} : await checkOwnData(offer, options, context);
-  const budget =
-    options.data === undefined
-      ? undefined
-      : await checkBudget(offer, identity.identity.publicKey, more.examples, options, context);
+  const budget = ledger && checkBudget(offer, ledger, more.examples, context);
   if (context.json) printJson({ ...contract, ...more, ...budget });
   else if (budget?.refusal != null)
     print(`\nThe full terms are in ${options.out}. To change this site's cap: heliotrope site budget --help`);
@@ -289,19 +289,30 @@ export async function review(options: ReviewOptions, context: CommandContext): P
   return 0;
 }
 
-/** Prints what the site's data have spent so far, and whether its cap rules the run out. */
-async function checkBudget(
-  { terms, job }: RunOffer,
-  key: string,
-  examples: number | undefined,
+interface SiteSpending {
+  readonly access: Awaited<ReturnType<typeof openLedgerAccess>>;
+  readonly spent: ReturnType<typeof spendingIn>;
+}
+
+async function openLedger(
   { data, state }: ReviewOptions,
-  { environment, json: asJson }: CommandContext,
-): Promise<{ readonly spent: ReturnType<typeof spendingIn>; readonly refusal: string | null }> {
+  key: string,
+  { environment }: CommandContext,
+): Promise<SiteSpending> {
   const files = data!.map((file) => path.resolve(file));
   const access = await openLedgerAccess(files, key, state, environment);
   const store = new LedgerStore(access.folders);
   store.locked(() => {});
-  const spent = spendingIn(store, access.data, access.earlierEpsilon ?? 0);
+  return { access, spent: spendingIn(store, access.data, access.earlierEpsilon ?? 0) };
+}
+
+/** Prints what the site's data have spent so far, and whether its cap rules the run out. */
+function checkBudget(
+  { terms, job }: RunOffer,
+  { access, spent }: SiteSpending,
+  examples: number | undefined,
+  { json: asJson }: CommandContext,
+): { readonly spent: SiteSpending['spent']; readonly refusal: string | null } {
   let refusal: string | null = null;
   try {
     new PrivacyLedger(access).check(terms.run, job, examples);

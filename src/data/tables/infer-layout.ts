@@ -47,6 +47,7 @@ export interface InferredLayout {
 
 export const MAX_CATEGORIES = 256;
 const MAX_NUMERIC_CLASSES = 10;
+const MAX_LISTED_COLUMNS = 20;
 const BY_RUN_FILE = 'by data.columns';
 
 interface Context {
@@ -80,7 +81,10 @@ export function inferLayout(parts: readonly TablePart[], request: TableRequest):
   const find = columnFinder(header);
   const resolve = (name: string, purpose: string, key: string): string => {
     if (find(name) !== -1) return header[find(name)]!;
-    throw unusable(files, `it has no column ${name} ${purpose}; it has ${listed(header, 20)}`, `Correct ${key}.`);
+    // The target is often the last column.
+    const last = header.length > MAX_LISTED_COLUMNS ? `, ending with ${listed(header.slice(-1))}` : '';
+    const columns = `${listed(header, MAX_LISTED_COLUMNS)}${last}`;
+    throw unusable(files, `it has no column ${name} ${purpose}; it has ${columns}`, `Correct ${key}.`);
   };
   const targetNames = new Set(request.target.map((name) => resolve(name, 'to predict', 'data.target')));
   const { types, others } = declaredTypes(request.columns, (name) => resolve(name, 'for data.columns', 'data.columns'));

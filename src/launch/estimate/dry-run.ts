@@ -198,7 +198,8 @@ function warningsOf(
     ...when(job.islands > 8, `${job.islands} islands: beyond 8, additional islands have diminishing returns.`),
     ...when(job.islands > cores, `${job.islands} islands share ${cores} cores: they take turns.`),
     ...when(
-      epochs > 4 && !isFineTune(job),
+      // Table models are regularized for many passes, which is their default.
+      epochs > 4 && !isFineTune(job) && !('table' in job.data),
       `The run makes ${epochs.toFixed(1)} passes over the data: expect overfitting.`,
     ),
     ...when(

@@ -122,12 +122,6 @@ describe('tables', () => {
   });
 
   it.each([
-    [
-      'a missing column of a wide table',
-      `${Array.from({ length: 30 }, (_, i) => `x${i}`)},outcome\n${'1,'.repeat(30)}1\n`,
-      ['result'],
-      /has no column result to predict; it has x0, .* and 11 more, ending with outcome/,
-    ],
     ['a missing column', 'a,b\n1,2\n', ['c'], /has no column c to predict; it has a, b/],
     [
       'a column with too many categories',

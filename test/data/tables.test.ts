@@ -36,6 +36,13 @@ async function read(content: string | Uint8Array, request: Partial<TableRequest>
 const rowsOf = (count: number, row: (i: number) => string): string =>
   Array.from({ length: count }, (_, i) => row(i)).join('|');
 
+it('names the last column of a wide table when the target is not found', async () => {
+  const header = [...Array.from({ length: 30 }, (_, i) => `x${i}`), 'outcome'];
+  await expect(read(`${header}|${header.map(() => 1)}`)).rejects.toThrow(
+    /has no column y to predict; it has x0, .* and 11 more, ending with outcome/,
+  );
+});
+
 describe('missing values', () => {
   it('become the mean of the training rows, with an indicator', async () => {
     // The fourth row is held out.

@@ -88,9 +88,13 @@ export const RUNS: readonly { readonly name: string; readonly steps: number; rea
   {
     name: 'mlp',
     steps: 6,
-    run: { data: 'table', model: { architecture: 'mlp', hidden: [8, 6] }, inner: { dropout: 0.2 } },
+    run: { data: 'table', model: { architecture: 'mlp', hidden: [8, 6] }, inner: { optimizer: 'muon', dropout: 0.2 } },
   },
-  { name: 'mlp, regression', steps: 6, run: { data: 'table', model: { architecture: 'mlp', task: 'regression' } } },
+  {
+    name: 'mlp, regression',
+    steps: 6,
+    run: { data: 'table', model: { architecture: 'mlp', task: 'regression' }, inner: { optimizer: 'muon' } },
+  },
   { name: 'cnn', steps: 6, run: { data: 'images', model: { architecture: 'cnn', stages: [8, 16] } } },
   {
     name: 'llama, slow momentum',

@@ -71,7 +71,8 @@ describe('train --dry-run', () => {
       stop: { steps: 6 },
     });
     const told = JSON.parse((await run(['train', file, '--dry-run', '--json'], folder)).stdout) as Plan;
-    const trained = await run(['train', file, '--json'], folder);
+    // The estimate is what a run needs. With RAM to spare, it would also keep its exchange state in memory.
+    const trained = await run(['train', file, '--json'], folder, { HELIOTROPE_SPILL_MB: '16' });
     expect(trained.stdout).toContain('finished');
     const had = JSON.parse(trained.stdout) as Summary;
     const most = Math.max(...had.islandDetails.map(({ peakMemoryBytes }) => peakMemoryBytes));

@@ -18,7 +18,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
     ),
     fact(
       'memory',
-      `${bytes(plan.memoryPerIslandBytes)} per island (measured), ${bytes(plan.coordinatorMemoryBytes)} for the coordinator`,
+      `${bytes(plan.memoryPerIslandBytes)} per island (measured), ${bytes(plan.coordinatorMemoryBytes)} for the coordinator; more if RAM is spare`,
     ),
     fact('disk', `${bytes(plan.diskBytes)}, if all islands are on this machine: checkpoints and the model`),
     fact(

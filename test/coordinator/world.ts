@@ -811,10 +811,11 @@ export class World {
     this.#mayRest(island);
     this.#lie(island);
     const { state, activity: next } = activity(island.state, this.nowMs);
-    // The momentum has its own grace window, and may be pulled while an island blocks on the model.
-    const begun = state.clocks.findIndex(({ heldSinceMs }, i) => heldSinceMs !== island.state.clocks[i]!.heldSinceMs);
-    const isShared = state.work?.outer.shareMomentumEvery !== undefined;
-    if (isShared && begun >= 0 && begun !== island.heldFor) [island.heldFor, island.heldSinceMs] = [begun, null];
+    // Each fragment has its own grace period, and so has the momentum. One wait may directly follow another.
+    const begun = state.clocks.findIndex(
+      ({ heldSinceMs }, i) => heldSinceMs !== null && heldSinceMs !== island.state.clocks[i]!.heldSinceMs,
+    );
+    if (begun >= 0 && begun !== island.heldFor) [island.heldFor, island.heldSinceMs] = [begun, null];
     island.state = state;
     this.asked(island.name, this.nowMs, next.kind === 'step' ? null : next.untilMs);
     island.stepping = next.kind === 'step';

@@ -3,11 +3,15 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { fragmentsOf, modelOf } from '../../src/island/core/layout.ts';
 import { islandMemoryNeed } from '../../src/island/core/memory-need.ts';
 import type { CoordinatorConnection, Incoming, OwnerRules } from '../../src/island/core/platform.ts';
+import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { type RolloutPlatform, RolloutTrainer } from '../../src/island/trainer/rollout-trainer.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
 import { initializeParameters, type ParameterArrays } from '../../src/ml/tensor/parameters.ts';
+import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
+import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
+import { StepInterrupted } from '../../src/ml/training/step-interrupted.ts';
 import type { Content } from '../../src/protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../src/protocol/messages.ts';
 import type { RlPrompts, RlRollouts } from '../../src/protocol/rl.ts';
@@ -166,6 +170,28 @@ describe('a rollout island', () => {
     expect(island.uploaded()).toEqual([2]);
     expect(island.sent.findLast(({ kind }) => kind === 'hello')).toMatchObject({ role: 'rollout' });
   });
+});
+
+it("stops loading the base at the owner's pause, and loads it again for the next request", async () => {
+  const adapted = { ...job, model: { ...job.model, lora: { rank: 2, alpha: 2 } } } as typeof job;
+  const withAdapters = modelOf(adapted, SIZES);
+  const cut = fragmentsOf(withAdapters, adapted.outer);
+  const frozen = parametersOf(withAdapters).filter((spec) => spec.frozen === true);
+  const file = layOutSafetensors(
+    new Map(frozen.map(({ name, shape }) => [name, inMemory(shape, VERSIONS[0]!.get(name)!)])),
+  );
+  const base = new Uint8Array(Buffer.concat([...file.pieces()].map((piece) => Buffer.from(piece))));
+  const platform = Object.assign(new NodeTrainerPlatform(), { dataSizes: () => SIZES, memoryBytes: () => 4e9 });
+  let [reads, allowedReads] = [0, 3];
+  platform.mustYield = () => ++reads > allowedReads;
+  const trainer = new RolloutTrainer(platform);
+  onTestFinished(() => trainer.release());
+  const assignment = { job: adapted, fragments: cut, base, threads: 1, device: 'cpu' };
+  await trainer.prepare(assignment as never, [new Float32Array(cut[0]!.elements)]);
+  expect(reads).toBe(4);
+  await expect(trainer.generate(prompts(1))).rejects.toThrow(StepInterrupted);
+  allowedReads = Number.POSITIVE_INFINITY;
+  expect(await trainer.generate({ ...prompts(1), maxTokens: 1 })).toMatchObject({ isDone: true });
 });
 
 describe('on a small machine', () => {

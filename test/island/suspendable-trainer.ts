@@ -11,11 +11,13 @@ import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
 import { pack } from '../../src/outer/fragments/fragments.ts';
 import { prepareData } from '../../src/run/data/prepare-data.ts';
 
+export const newFlag = () => new Int32Array(new SharedArrayBuffer(4));
+
 /** A trainer for a small table, whose engine can be suspended as on a provider's island. */
 export async function suspendableTrainer(
   folder: string,
   settings: object,
-  { engine = { kind: 'embedded' } as EngineChoice, isPaused = false } = {},
+  { engine = { kind: 'embedded' } as EngineChoice, isPaused = false, flag = newFlag() } = {},
 ) {
   const rows = path.join(folder, 'rows.csv');
   writeFileSync(rows, ['x,y', ...Array.from({ length: 400 }, (_, i) => `${i * i},${i % 3}`), ''].join('\n'));
@@ -34,11 +36,12 @@ export async function suspendableTrainer(
   const fragments = [...fragmentsOf(model, job.outer, []), ...momentumFragmentsOf(model, job.outer, job.inner)];
   const initial = pack(fragments[0]!, initializeParameters(parametersOf(model), 1));
   const platform = new NodeTrainerPlatform();
-  const flag = new Int32Array(new SharedArrayBuffer(4)).fill(Number(isPaused));
+  flag[0] = Number(isPaused);
   const holder = new EngineHolder(flag, platform);
   const starts: string[] = [];
   platform.useEngine(engine);
   platform.started = ({ name }) => starts.push(name);
+  platform.mustYield = holder.mustYield;
   platform.suspendable = (request, start) => holder.open(request, start);
   const trainer = new LocalTrainer(platform);
   const access = { kind: 'own', paths: [rows] } as const;

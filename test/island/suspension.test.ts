@@ -139,6 +139,19 @@ describe('the decision to suspend', () => {
     expect([state.isLoaded, suspension.rest]).toEqual([true, null]);
   });
 
+  it('stays away after a pause has ended a start, and starts afresh', async () => {
+    const { state, suspension, pass, pause } = island();
+    pause('paused-by-owner');
+    await pass(1);
+    state.failure = new StepInterrupted();
+    pause(null);
+    await pass(1);
+    expect([suspension.isSuspended, suspension.rest?.reason]).toEqual([true, 'engine-starts']);
+    state.failure = undefined;
+    await pass(1);
+    expect([state.starts, state.isLoaded, suspension.rest]).toEqual([2, true, null]);
+  });
+
   it('starts the engine again for a GPU that appears later', async () => {
     const { state, suspension, pass } = island();
     await pass(1);

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
@@ -19,7 +19,7 @@ import { Trainer } from '../../src/ml/training/trainer.ts';
 import { type TrainingEngine, writeKeeping } from '../../src/ml/training/training-engine.ts';
 import { writePiecesAtomic } from '../../src/util/files.ts';
 import { childPids, totalCpuS, totalPeakMemoryBytes } from '../../src/util/process-usage.ts';
-import { suspendableTrainer } from '../island/suspendable-trainer.ts';
+import { newFlag, suspendableTrainer } from '../island/suspendable-trainer.ts';
 import { dataOf, jobOf, RUNS, specsOf } from '../island/training-reference.ts';
 import { IS_SOAK } from '../soak.ts';
 import { cpuSecondsOf, engineProcesses, isRunning, listeningAddressesOf, PYTHON, peakBytesOf } from './python.ts';
@@ -270,6 +270,41 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
     await trainer.saved();
     await trainer.restore('000001', []);
     expectNear(await trainer.snapshot(0), from);
+  });
+
+  it("ends the first start and a later one at the owner's pause, and loses no state", async () => {
+    const [folder, flag] = [scratch(), newFlag()];
+    const marker = path.join(folder, 'loading');
+    // A load that never ends.
+    writeFileSync(
+      path.join(folder, 'torch.py'),
+      `import time\nopen(${JSON.stringify(marker)}, "w")\ntime.sleep(3600)\n`,
+    );
+    const engine = { ...ON_CPU, env: { PYTHONPATH: folder }, fallBack: true };
+    const pauseWhileLoading = async (): Promise<void> => {
+      await expect.poll(() => existsSync(marker), { timeout: 60_000 }).toBe(true);
+      expect(engineProcesses(process.pid)).toHaveLength(1);
+      rmSync(marker);
+      flag[0] = 1;
+    };
+    const [paused] = await Promise.all([suspendableTrainer(scratch(), {}, { engine, flag }), pauseWhileLoading()]);
+    const reference = await suspendableTrainer(scratch(), {});
+    onTestFinished(() => Promise.all([paused.trainer.release(), reference.trainer.release()]).then(() => {}));
+    expect([engineProcesses(process.pid), paused.starts]).toEqual([[], []]);
+    const trainEmbedded = async (): Promise<void> => {
+      flag[0] = 0;
+      paused.platform.useEngine({ kind: 'embedded' });
+      await paused.holder.resume();
+      await paused.steps(2);
+    };
+    await trainEmbedded();
+    await paused.holder.suspend();
+    paused.platform.useEngine(engine);
+    await Promise.all([expect(paused.holder.resume()).rejects.toThrow(StepInterrupted), pauseWhileLoading()]);
+    expect(engineProcesses(process.pid)).toEqual([]);
+    await trainEmbedded();
+    await reference.steps(4);
+    expect(await paused.trainer.snapshot(0)).toEqual(await reference.trainer.snapshot(0));
   });
 
   it('skips a step whose gradient is not finite, and keeps its state when training diverges', async () => {

@@ -37,9 +37,12 @@ export interface IslandTrainer extends Partial<StagingTrainer> {
    * On a rollout island: samples groups for a moment, so that the caller can pause between calls.
    * @param request abandons any earlier one, and uses the parameters last loaded; null continues the current request
    */
-  generate?(request: RlPrompts | null): Promise<GeneratedGroups>;
-  /** On a learner at policy version `version`: checks a batch and, if it is for training, steps on what passes. */
-  learn?(batch: RlBatch, version: number): Promise<LearnedBatch>;
+  generate?(request: RlPrompts | null): Promise<GeneratedGroups | null>;
+  /**
+   * On a learner at policy version `version`: checks a batch and, if it is for training, steps on what passes.
+   * @returns null, as does `generate`, if the owner's pause interrupted the engine's start
+   */
+  learn?(batch: RlBatch, version: number): Promise<LearnedBatch | null>;
   /** A flat copy of a fragment's local parameters at a step boundary. */
   snapshot(fragment: number): Promise<Float32Array>;
   /** Like `snapshot`, piece by piece into an array on disk. */

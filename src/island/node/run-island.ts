@@ -3,6 +3,7 @@ import { cpuFallbackOperators } from '../../ml/engine/capabilities.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
 import type { Provider } from '../../ml/engine/session.ts';
 import type { EngineChoice } from '../../ml/pytorch/engine-choice.ts';
+import { StepInterrupted } from '../../ml/training/step-interrupted.ts';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { HubSource } from '../../protocol/base-offer.ts';
 import type { EngineReport } from '../../protocol/engine-report.ts';
@@ -190,7 +191,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
         const best = isVerified ? undefined : devices.best();
         choice = best?.engine ?? choice;
         if (best !== undefined) await engine.call('useEngine', [best.engine]);
-        await engine.call('resume', [best?.device]);
+        if (!(await engine.call<boolean>('resume', [best?.device]))) throw new StepInterrupted();
       },
       isPrepared: () => started?.isPrepared === true && !started.isAsked,
       hasWork: () => started?.isTraining === true && started.link === 'joined',

@@ -1,6 +1,6 @@
 import type { Provider } from '../../ml/engine/session.ts';
 import type { EngineChoice } from '../../ml/pytorch/engine-choice.ts';
-import { StepInterrupted } from '../../ml/training/step-interrupted.ts';
+import { nullIfInterrupted } from '../../ml/training/step-interrupted.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
@@ -22,9 +22,12 @@ platform.started = (report) => notify(port, report);
 let trainer: IslandTrainer = new LocalTrainer(platform);
 /** Set on an island that follows its owner's rules. */
 let holder: EngineHolder | undefined;
-function nullIfInterrupted(error: unknown): null {
-  if (error instanceof StepInterrupted) return null;
-  throw error;
+/** @returns false if the owner needs the device before the model has loaded */
+async function resume(device?: Provider): Promise<boolean> {
+  const starting = trainer instanceof RolloutTrainer ? trainer.resume() : holder?.resume(device);
+  if ((await starting?.catch(nullIfInterrupted)) !== null) return true;
+  collectGarbage();
+  return false;
 }
 const chosen: Required<IslandTrainer> = {
   prepare(assignment, fragments) {
@@ -41,12 +44,9 @@ const chosen: Required<IslandTrainer> = {
   stage: (...args) => trainer.stage!(...args),
   takeStaged: (...args) => trainer.takeStaged!(...args),
   saved: async () => trainer.saved?.(),
-  generate: (request) => trainer.generate!(request),
-  async learn(batch, version) {
-    // A learner's passes reach the engine directly.
-    await holder?.resume();
-    return trainer.learn!(batch, version);
-  },
+  generate: (request) => trainer.generate!(request).catch(nullIfInterrupted),
+  // A learner's passes reach the engine directly.
+  learn: async (batch, version) => ((await resume()) ? trainer.learn!(batch, version) : null),
   snapshot: (fragment) => trainer.snapshot(fragment),
   snapshotInto: async (fragment, target) =>
     trainer.snapshotInto?.(fragment, target) ?? target.set(await trainer.snapshot(fragment), 0),
@@ -73,12 +73,13 @@ answerAsTrainer(
     useSuspension(flag: YieldFlag) {
       const made = new EngineHolder(flag, platform);
       platform.suspendable = (request, start) => made.open(request, start);
+      platform.mustYield = made.mustYield;
       holder = made;
     },
     async suspend() {
       await (trainer instanceof RolloutTrainer ? trainer : holder)?.suspend();
       collectGarbage();
     },
-    resume: (device?: Provider) => (trainer instanceof RolloutTrainer ? trainer.resume() : holder?.resume(device)),
+    resume,
   }),
 );

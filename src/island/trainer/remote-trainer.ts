@@ -54,10 +54,10 @@ export class RemoteTrainer implements IslandTrainer {
   saved(): Promise<void> {
     return this.#thread.call('saved', []);
   }
-  generate(request: RlPrompts | null): Promise<GeneratedGroups> {
+  generate(request: RlPrompts | null): Promise<GeneratedGroups | null> {
     return this.#thread.call('generate', [request]);
   }
-  learn(batch: RlBatch, version: number): Promise<LearnedBatch> {
+  learn(batch: RlBatch, version: number): Promise<LearnedBatch | null> {
     return this.#thread.call('learn', [batch, version]);
   }
   snapshot(fragment: number): Promise<Float32Array> {

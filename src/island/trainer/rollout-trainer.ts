@@ -3,6 +3,7 @@ import { isLanguage, type LanguageConfig, parametersOf } from '../../ml/models/m
 import { DEFAULT_CACHE_BYTES, EmbeddedDecoder } from '../../ml/rl/embedded-decoder.ts';
 import { type BatchDecoder, type GenerationProgress, sampleGroups } from '../../ml/rl/group-generator.ts';
 import { countParameters, type ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { nullIfInterrupted } from '../../ml/training/step-interrupted.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { RlPrompts } from '../../protocol/rl.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -55,13 +56,18 @@ export class RolloutTrainer implements IslandTrainer {
     this.#sliceMs = sliceMs;
   }
 
+  /** If the owner needs the device before the model has loaded, the decoder begins suspended. */
   async prepare(assignment: Assignment, packed: readonly Floats[]): Promise<void> {
-    const platform = this.#platform;
     this.#assignment = assignment;
     for (const [fragment, parameters] of packed.entries()) hold(this.#latest, fragment, parameters);
+    await this.#start().catch(nullIfInterrupted);
+  }
+
+  async #start(): Promise<void> {
+    const [platform, assignment] = [this.#platform, this.#assignment!];
     const model = modelOf(assignment.job, platform.dataSizes(assignment));
     if (!isLanguage(model)) throw unexpected('generate with a model that is not a language model');
-    const { parameters, base } = openParameters(assignment, packed, model, platform);
+    const { parameters, base } = openParameters(assignment, this.#latest, model, platform);
     try {
       const request = { assignment, model, parameters };
       const opened = (await platform.otherDecoder?.(request)) ?? (await openEmbeddedDecoder(platform, request));
@@ -84,8 +90,9 @@ export class RolloutTrainer implements IslandTrainer {
     await decoder?.release();
   }
 
+  /** @throws StepInterrupted if the owner needs the device before the model has loaded */
   async resume(): Promise<void> {
-    if (this.#engine === undefined) await this.prepare(this.#assignment!, [...this.#latest]);
+    if (this.#engine === undefined) await this.#start();
   }
 
   async generate(next: RlPrompts | null): Promise<GeneratedGroups> {

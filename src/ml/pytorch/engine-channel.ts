@@ -2,12 +2,14 @@ import { MessageChannel, type MessagePort, receiveMessageOnPort, SHARE_ENV, Work
 import { HelioError } from '../../util/errors.ts';
 // Loaded before the worker starts, so that it shares the counters.
 import '../../util/process-usage.ts';
+import { StepInterrupted } from '../training/step-interrupted.ts';
 import type { ChannelReply, ChannelRequest, ChannelSetup } from './channel-thread.ts';
 import type { PyTorchChoice } from './engine-choice.ts';
 import type { Frame } from './frames.ts';
 
 /** A blocking request only copies a few megabytes. */
 const BLOCKING_TIMEOUT_MS = 300_000;
+const YIELD_POLL_MS = 100;
 
 /**
  * Requests to the Python engine. A thread of its own holds the sockets, so that a request may block:
@@ -33,6 +35,30 @@ export class EngineChannel {
     const worker = new Worker(entry, { workerData, transferList: [port2, blocking.port2], env: SHARE_ENV });
     worker.on('error', (cause: Error) => this.#fail(`failed: ${cause.message}`));
     this.#exited = new Promise((resolve) => worker.on('exit', resolve)).then(() => this.#fail('has ended'));
+  }
+
+  /**
+   * Starts Python and runs `load`, which may take minutes. After any error, Python has ended.
+   * @param mustYield polled during `load`: whether the machine's owner needs the device now
+   * @throws StepInterrupted if `mustYield` ended the start
+   */
+  static async start<T>(
+    choice: PyTorchChoice,
+    mustYield: (() => boolean) | undefined,
+    load: (channel: EngineChannel) => Promise<T>,
+  ): Promise<T> {
+    if (mustYield?.()) throw new StepInterrupted();
+    const channel = new EngineChannel(choice);
+    const interrupted = Promise.withResolvers<never>();
+    const timer = setInterval(() => mustYield?.() && interrupted.reject(new StepInterrupted()), YIELD_POLL_MS);
+    try {
+      return await Promise.race([load(channel), interrupted.promise]);
+    } catch (error) {
+      await channel.close();
+      throw error;
+    } finally {
+      clearInterval(timer);
+    }
   }
 
   /** @param payload its buffer is transferred */

@@ -24,6 +24,8 @@ export interface PyTorchTrainerOptions extends Pick<TrainerOptions, 'model' | 'o
   readonly exact?: boolean | undefined;
   /** Receives what Python decides by itself, such as a smaller micro-batch after running out of memory. */
   readonly say?: ((sentence: string) => void) | undefined;
+  /** Polled while the model loads. If true, Python is ended, and `create` throws `StepInterrupted`. */
+  readonly mustYield?: (() => boolean) | undefined;
 }
 
 /** What Python found and chose. */
@@ -88,8 +90,7 @@ export class PyTorchTrainer implements TrainingEngine {
     const { job, data, baseFile = null, exact = false, threads, seed = 0 } = options;
     const shapes = stateShapesOf(options);
     const tensors = Object.fromEntries([...shapes.parameters, ...shapes.moments]);
-    const channel = new EngineChannel(choice);
-    try {
+    return EngineChannel.start(choice, options.mustYield, async (channel) => {
       const { header } = await channel.request({
         op: 'create',
         job,
@@ -105,10 +106,7 @@ export class PyTorchTrainer implements TrainingEngine {
       trainer.#sayNotices(header);
       await sendTensors(channel, { op: 'write', isGlobal: true }, sourcesIn(parameters, shapes.parameters));
       return trainer;
-    } catch (error) {
-      await channel.close();
-      throw error;
-    }
+    });
   }
 
   get steps(): number {

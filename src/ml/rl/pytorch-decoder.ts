@@ -12,6 +12,8 @@ export interface PyTorchDecoderOptions {
   /** Safetensors file with the frozen weights, if the model has any. */
   readonly baseFile?: string | undefined;
   readonly threads: number;
+  /** As in `PyTorchTrainerOptions`. */
+  readonly mustYield?: (() => boolean) | undefined;
 }
 
 /** What Python found and chose. */
@@ -45,11 +47,10 @@ export class PyTorchDecoder implements BatchDecoder {
    */
   static async create(
     choice: PyTorchChoice,
-    { job, model, baseFile, threads }: PyTorchDecoderOptions,
+    { job, model, baseFile, threads, mustYield }: PyTorchDecoderOptions,
     parameters: ParameterArrays,
   ): Promise<PyTorchDecoder> {
-    const channel = new EngineChannel({ ...choice, gpus: 1 });
-    try {
+    return EngineChannel.start({ ...choice, gpus: 1 }, mustYield, async (channel) => {
       const { header } = await channel.request({
         op: 'create',
         generates: true,
@@ -64,10 +65,7 @@ export class PyTorchDecoder implements BatchDecoder {
       const decoder = new PyTorchDecoder(channel, model, header.facts as PyTorchDecoderFacts);
       await decoder.load(parameters);
       return decoder;
-    } catch (error) {
-      await channel.close();
-      throw error;
-    }
+    });
   }
 
   load(parameters: ParameterArrays): Promise<void> {

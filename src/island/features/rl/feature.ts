@@ -89,6 +89,7 @@ class WorkRequests implements StepSource {
   async step(): ReturnType<StepSource['step']> {
     const work = this.#queue[0]!;
     const step = await this.#worker.perform(work);
+    if (step === 'interrupted') return null;
     if (this.#worker.isUnfinished?.(work) !== true) this.#queue = this.#queue.filter((other) => other !== work);
     return step;
   }

@@ -13,7 +13,9 @@ export function learnerRole(context: SessionContext, job: Job, rl: RlSettings): 
       return steps < stepsUntilDue && handedIn === null ? job.batch / rl.groupSize : 0;
     },
     async perform(batch) {
-      const { step, ...report } = await context.trainer.learn!(batch, context.state.clocks[0]!.version);
+      const learned = await context.trainer.learn!(batch, context.state.clocks[0]!.version);
+      if (learned === null) return 'interrupted';
+      const { step, ...report } = learned;
       context.send({ kind: 'rl-verdicts', ...report });
       return step;
     },

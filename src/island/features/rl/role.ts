@@ -6,8 +6,8 @@ export interface RoleWorker<Work> {
   readonly countsTowardRound: boolean;
   /** How many groups to request now. */
   capacity(): number;
-  /** Performs the work and reports to the host. @returns null if it was not a step */
-  perform(work: Work): Promise<IslandStep | null>;
+  /** Performs the work and reports to the host. @returns null if it was not a step, `interrupted` if it has not begun */
+  perform(work: Work): Promise<IslandStep | null | 'interrupted'>;
   /** Whether `perform` has done only a part of the work, and must be called again. */
   isUnfinished?(work: Work): boolean;
 }

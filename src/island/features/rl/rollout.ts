@@ -23,8 +23,10 @@ export function rolloutRole(context: SessionContext, _job: Job, rl: RlSettings):
       const isNew = current?.request !== request;
       if (isNew) current = { request, version: context.state.clocks[0]!.version };
       const { version } = current!;
-      const { groups, tokens, isDone, quantized } = await context.trainer.generate!(isNew ? request : null);
-      if (isDone) current = undefined;
+      const generated = await context.trainer.generate!(isNew ? request : null);
+      if (generated === null || generated.isDone) current = undefined;
+      if (generated === null) return 'interrupted';
+      const { groups, tokens, quantized } = generated;
       for (const { id, completions } of groups) {
         const group = { id, version, completions: completions.map(forUpload) };
         const { text } = await rolloutClaim(context.run!, group);

@@ -5,6 +5,7 @@ import { stateShapesOf } from '../../../ml/pytorch/pytorch-trainer.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { joinArrays, LazyArrays } from '../../../ml/tensor/tensor-source.ts';
 import { LossScaler } from '../../../ml/training/loss-scaler.ts';
+import { nullIfInterrupted } from '../../../ml/training/step-interrupted.ts';
 import type { TrainingEngine } from '../../../ml/training/training-engine.ts';
 import type { EngineRequest, StartEngine, TrainerPlatform } from '../../trainer/local-trainer.ts';
 import { StoredEngine } from './stored-engine.ts';
@@ -27,14 +28,14 @@ export class EngineHolder {
 
   readonly mustYield = (): boolean => Atomics.load(this.#flag, 0) === 1;
 
-  /** While the owner needs the device, the engine begins suspended. */
+  /** If the owner needs the device before the model has loaded, the engine begins suspended. */
   async open({ parameters, ...request }: EngineRequest, startEngine: StartEngine): Promise<TrainingEngine> {
     const shapes = stateShapesOf(request.options);
     const folder = request.assignment.stateFolder;
     const counters = { step: 0, age: 0, ...new LossScaler(request.options.precision).save() };
-    const first = this.mustYield()
-      ? StoredEngine.of(shapes, { ...counters, parameters, moments: new Map() }, folder)
-      : await startEngine({ ...request, parameters });
+    const started = this.mustYield() ? null : await startEngine({ ...request, parameters }).catch(nullIfInterrupted);
+    if (started === null) collectGarbage();
+    const first = started ?? StoredEngine.of(shapes, { ...counters, parameters, moments: new Map() }, folder);
     const start = this.#starter(request, startEngine);
     this.#engine = new SuspendableEngine(first, { shapes, folder, start, mustYield: this.mustYield });
     return this.#engine;
@@ -44,7 +45,10 @@ export class EngineHolder {
     await this.#engine?.suspend();
   }
 
-  /** @param device the embedded engine's device from now on */
+  /**
+   * @param device the embedded engine's device from now on
+   * @throws StepInterrupted if the owner needs the device before the model has loaded
+   */
   async resume(device = this.#device): Promise<void> {
     this.#device = device;
     await this.#engine?.resume();

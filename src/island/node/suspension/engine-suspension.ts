@@ -5,6 +5,7 @@
  * - `suspendable-engine.ts`: ends an engine, and restores its state in a new one
  * - `stored-engine.ts`, `suspendable-buffers.ts`: the state and the host buffers in between
  */
+import { StepInterrupted } from '../../../ml/training/step-interrupted.ts';
 import { type ExplainedStatus, explainedStatus, type Reason } from '../../../protocol/status.ts';
 import { type ErrorCode, HelioError } from '../../../util/errors.ts';
 import type { OwnerRules } from '../../core/platform.ts';
@@ -13,7 +14,7 @@ import type { YieldFlag } from './engine-holder.ts';
 export interface SuspensionOptions {
   readonly rules: OwnerRules;
   readonly suspend: () => Promise<void>;
-  /** Chooses the device again, and starts the engine on it. */
+  /** Chooses the device again, and starts the engine on it. @throws StepInterrupted if the flag ends the start */
   readonly resume: () => Promise<void>;
   /** False while the island has no model to suspend. */
   readonly isPrepared: () => boolean;
@@ -26,7 +27,7 @@ export interface SuspensionOptions {
 /** The engine rejected the model, lacks a device or memory, or crashed. */
 export const ENGINE_ERRORS: readonly ErrorCode[] = ['HELIO-2001', 'HELIO-2003', 'HELIO-2005'];
 
-/** Pauses for which the owner wants the machine. They interrupt a step, and free the engine at once. */
+/** Pauses for which the owner wants the machine. They interrupt a step or a start, and free the engine at once. */
 const OWNER_REASONS: ReadonlySet<string> = new Set<Reason>([
   'paused-by-owner',
   'switched-off',
@@ -40,6 +41,7 @@ const RETRY_MS = 60_000;
 /** After this many failed starts, the next step reports the error. */
 const MAX_STARTS = 10;
 
+const FREED = "the engine's memory is free until training continues";
 const LOADING = explainedStatus('away', 'engine-starts', 'The model is being loaded again.');
 
 /** The owner's rules, with each pause extended until the engine runs again, so that no merge waits for its start. */
@@ -125,7 +127,7 @@ export class EngineSuspension implements OwnerRules {
     const { suspend, say } = this.#options;
     [this.#isSuspended, this.#mustRestart] = [true, false];
     await suspend().then(
-      () => say("the engine's memory is free until training continues"),
+      () => say(FREED),
       (error: unknown) => say(`the engine's memory could not be freed: ${messageOf(error)}`),
     );
   }
@@ -136,6 +138,11 @@ export class EngineSuspension implements OwnerRules {
     try {
       await resume();
     } catch (error) {
+      if (error instanceof StepInterrupted) {
+        this.#held = LOADING;
+        say(FREED);
+        return this.#notify();
+      }
       if (error instanceof HelioError && ENGINE_ERRORS.includes(error.code) && ++this.#failures < MAX_STARTS) {
         const what = `${error.what.slice(0, 1_000)} The engine starts again in a minute.`;
         say(what);

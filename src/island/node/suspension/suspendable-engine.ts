@@ -71,7 +71,7 @@ export class SuspendableEngine implements TrainingEngine {
     await engine.release();
   }
 
-  /** After a failure, the engine stays suspended with its state. */
+  /** After a failure or an interruption, the engine stays suspended with its state. */
   async resume(): Promise<TrainingEngine> {
     const stored = this.#current;
     if (!(stored instanceof StoredEngine)) return stored;

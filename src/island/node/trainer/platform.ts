@@ -18,6 +18,8 @@ import { PyTorchPolicy } from '../../../ml/rl/pytorch-policy.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { readSafetensors, type Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
+import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
+import { StepInterrupted } from '../../../ml/training/step-interrupted.ts';
 import { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { StepLedger } from '../../../privacy/ledger/site-ledger.ts';
 import type { EngineReport } from '../../../protocol/engine-report.ts';
@@ -71,6 +73,8 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
   #requests: DataRequests | undefined;
   #gpuMemoryBytes = Number.POSITIVE_INFINITY;
   suspendable: TrainerPlatform['suspendable'];
+  /** Whether the owner needs the machine now. An engine that is starting then ends with `StepInterrupted`. */
+  mustYield: () => boolean = () => false;
   started: (report: EngineReport) => void = () => {};
 
   /** @param onProgress called with the fraction of a large text that has been tokenized */
@@ -102,12 +106,14 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
   }
 
   otherEngine(request: EngineRequest): Promise<PyTorchTrainer | undefined> {
-    return this.#startPyTorch(request.assignment.job, (choice) => pyTorchEngineFor(choice, request, this.#say));
+    return this.#startPyTorch(request.assignment.job, (choice) =>
+      pyTorchEngineFor(choice, request, this.#say, this.mustYield),
+    );
   }
 
   async otherDecoder(request: DecoderRequest): Promise<OpenedDecoder | undefined> {
     const decoder = await this.#startPyTorch(request.assignment.job, (choice) =>
-      pyTorchDecoderFor(choice, request, this.#say),
+      pyTorchDecoderFor(choice, request, this.#say, this.mustYield),
     );
     return decoder && { decoder, quantized: decoder.facts.isInt8 || decoder.facts.precision !== 'float32' };
   }
@@ -200,9 +206,10 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
         `The base model ${base.file} was deleted while the island was starting, perhaps by \`heliotrope cache clear\`.`,
         'Start the island again; it downloads the base.',
       );
-    return 'file' in base
-      ? openSafetensors(base.file)
-      : readSafetensors(base, 'the base model sent by the coordinator');
+    const opened =
+      'file' in base ? openSafetensors(base.file) : readSafetensors(base, 'the base model sent by the coordinator');
+    const tensors = [...opened.tensors].map(([name, each]) => [name, interruptible(each, this.mustYield)] as const);
+    return { ...opened, tensors: new Map(tensors) };
   }
 
   async checkpoints({ stateFolder }: Assignment): Promise<IslandCheckpointStore> {
@@ -227,6 +234,15 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
     this.#requests?.close();
   }
 }
+
+/** The embedded engine loads a base without returning to the event loop, so only its reads can stop it. */
+const interruptible = ({ readInto: _, ...source }: TensorSource, mustYield: () => boolean): TensorSource => ({
+  ...source,
+  read(begin, end) {
+    if (mustYield()) throw new StepInterrupted();
+    return source.read(begin, end);
+  },
+});
 
 const sizesOf = (preparation: Preparation): DataSizes =>
   preparation.kind === 'text'

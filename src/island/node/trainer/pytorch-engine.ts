@@ -18,7 +18,8 @@ export function embeddedEngineReason(job: Job): string | undefined {
   return undefined;
 }
 
-export interface PyTorchJob extends Pick<PyTorchTrainerOptions, 'threads' | 'seed' | 'baseFile' | 'exact' | 'say'> {
+export interface PyTorchJob
+  extends Pick<PyTorchTrainerOptions, 'threads' | 'seed' | 'baseFile' | 'exact' | 'say' | 'mustYield'> {
   readonly job: Job;
   readonly sizes: DataSizes;
 }
@@ -50,10 +51,12 @@ export async function pyTorchEngineFor(
   choice: PyTorchChoice,
   { assignment: { job, base, checked }, sizes, options: { threads, seed = job.seed }, parameters }: EngineRequest,
   say: (sentence: string) => void,
+  mustYield?: () => boolean,
 ): Promise<PyTorchTrainer> {
   // The host recomputes verified rounds in float32, and its tolerance does not cover a lower precision.
   const exact = checked === true;
-  return createPyTorchEngine(choice, { job, sizes, threads, seed, baseFile: fileOf(base), exact, say }, parameters);
+  const options = { job, sizes, threads, seed, baseFile: fileOf(base), exact, say, mustYield };
+  return createPyTorchEngine(choice, options, parameters);
 }
 
 /** Starts the PyTorch engine for a rollout island. The caller releases it. */
@@ -61,9 +64,11 @@ export async function pyTorchDecoderFor(
   choice: PyTorchChoice,
   { assignment: { job, base, threads }, model, parameters }: DecoderRequest,
   say: (sentence: string) => void,
+  mustYield?: () => boolean,
 ): Promise<PyTorchDecoder> {
   if ((choice.gpus ?? 1) > 1) say('generating on one device; to use the others, join once for each with --device');
-  const decoder = await PyTorchDecoder.create(choice, { job, model, baseFile: fileOf(base), threads }, parameters);
+  const options = { job, model, baseFile: fileOf(base), threads, mustYield };
+  const decoder = await PyTorchDecoder.create(choice, options, parameters);
   say(`PyTorch generates in ${decoder.facts.precision}${decoder.facts.isInt8 ? ' with an int8 base' : ''}`);
   return decoder;
 }

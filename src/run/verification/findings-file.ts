@@ -7,11 +7,19 @@ import { readJson, writeFileAtomic } from '../../util/files.ts';
 
 const findingSchema = z.object({
   island: z.string(),
-  /** The number of updates that passed verification, and their tokens. */
+  /** The number of checks that passed, and their tokens. */
   stood: z.int().min(0),
   tokens: z.int().min(0),
   /** Evidence of incorrect work that a third party can check, or null if none was found. */
   refuted: z.string().nullable(),
+  /** `steps`: sampled microbatches are recomputed. `none`: this island cannot be verified. Absent: whole rounds are. */
+  method: z.enum(['steps', 'none']).exactOptional(),
+  /** With `steps`: the merged tokens that have passed verification and may be paid. Never decreases. */
+  payableTokens: z.int().min(0).exactOptional(),
+  /** With `steps`: merged tokens that will never be paid, because challenges were not answered. Not a proven cheat. */
+  forfeitedTokens: z.int().min(0).exactOptional(),
+  /** With `steps`: challenges that await the island's answer, or the recomputation. */
+  pending: z.int().min(0).exactOptional(),
 });
 export type Finding = z.output<typeof findingSchema>;
 

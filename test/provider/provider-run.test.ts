@@ -16,8 +16,10 @@ import { parseSite } from '../../src/energy/site/site-file.ts';
 import { piecesIn } from '../../src/island/node/data/piece-files.ts';
 import { writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import type { Receipt } from '../../src/protocol/receipts.ts';
+import { DiskQuota } from '../../src/provider/run-state/disk-quota.ts';
 import { ProviderRun } from '../../src/provider/run-state/provider-run.ts';
 import { readRunHistory } from '../../src/provider/run-state/run-history.ts';
+import { forgetIsland } from '../../src/provider/setup/forget-island.ts';
 import { HelioError } from '../../src/util/errors.ts';
 
 const jobOf = (model: object) =>
@@ -43,15 +45,23 @@ function home(diskGB: number) {
     `location: { latitudeDeg: 48, longitudeDeg: 8 }\npolicy: { mode: always }\nmachine: { diskGB: ${diskGB} }`,
     'site.yaml',
   );
-  const folderOf = (run: string): string => path.join(state, 'islands', `${run}-home`);
+  const folderOf = (run: string, name = 'home'): string => path.join(state, 'islands', `${run}-${name}`);
   const environment = { HELIOTROPE_HOME: state };
-  const start = () =>
-    new ProviderRun({ site, host: 'lab:7420', name: 'novel', cacheBytes: 4e9, folderOf, environment, say() {} });
+  const start = (name = 'home', island = name) =>
+    new ProviderRun({
+      site: { ...site, name },
+      host: 'lab:7420',
+      name: 'novel',
+      cacheBytes: 4e9,
+      folderOf: (run) => folderOf(run, island),
+      environment,
+      say() {},
+    });
   const files = (folder: string): readonly string[] =>
     readdirSync(path.resolve(state, folder), { recursive: true, encoding: 'utf8' })
-      .filter((file) => statSync(path.resolve(state, folder, file)).isFile())
+      .filter((file) => statSync(path.resolve(state, folder, file)).isFile() && !file.endsWith('.provider'))
       .sort();
-  return { put, start, files, folderOf, history: () => readRunHistory(path.join(state, 'site')) };
+  return { state, put, start, files, folderOf, history: () => readRunHistory(path.join(state, 'site')) };
 }
 
 it('cleans up a finished run but for its receipts, results and ledgers, and keeps one that was only left', () => {
@@ -103,6 +113,30 @@ it('makes room by deleting the least recently used state of its own, and nothing
   run.end('interrupted');
   expect(run.cacheBytes).toBe(1e9);
   expect(files('.')).toEqual([...kept.map(([name]) => name), 'site/runs.json'].sort());
+});
+
+it('counts, cleans and uninstalls the folders of its earlier names, but not those of other islands', () => {
+  const { state, put, start, files, folderOf } = home(10);
+  const names = [`${RUN}-home`, `${RUN}-named-by-flag`, 'old-0000000b-home', `${RUN}-ward`];
+  for (const name of names) {
+    put(`islands/${name}/checkpoint-1.safetensors`, 2, name.startsWith('old') ? 40 : 1);
+    put(`islands/${name}/receipts.jsonl`);
+  }
+  const join = (run: ProviderRun, id: string, ending: string): void => {
+    run.begin(id, SMALL);
+    run.end(ending);
+  };
+  const withCheckpoints = () => names.filter((name) => files(`islands/${name}`).includes('checkpoint-1.safetensors'));
+  join(start('home', 'named-by-flag'), RUN, 'interrupted');
+  put('islands/old-0000000b-home/checkpoint-1.safetensors', 2, 40);
+  expect(new DiskQuota(state, 'attic').usedBytes).toBe(6e9);
+  join(start('attic'), RUN, 'interrupted');
+  expect(withCheckpoints()).toEqual(names.filter((name) => !name.startsWith('old')));
+  join(start('attic'), RUN, 'finished');
+  expect(withCheckpoints()).toEqual([`${RUN}-ward`]);
+  for (const name of names) expect(files(`islands/${name}`)).toContain('receipts.jsonl');
+  expect(forgetIsland(state, 'attic').folders).toBe(1);
+  expect(files(folderOf(RUN, 'ward'))).toHaveLength(2);
 });
 
 it("evicts the last run's base before it downloads a base that does not fit beside it", () => {

@@ -11,6 +11,7 @@ import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import { providerFolders } from './run-folders.ts';
 
 /** Something that may be deleted: a run's checkpoints and cached data, or a base model. */
 interface Disposable {
@@ -40,7 +41,7 @@ export class DiskQuota {
   readonly #state: string;
   readonly #island: string;
 
-  /** @param island the site's island name. The folders of other islands are left alone. */
+  /** @param island the site's current island name. The folders of other islands are left alone. */
   constructor(stateFolder: string, island: string) {
     this.#state = stateFolder;
     this.#island = island;
@@ -57,6 +58,12 @@ export class DiskQuota {
    */
   cleanRun(folder: string, hasResult: boolean): number {
     return remove([disposableIn(folder, hasResult)]);
+  }
+
+  /** Like {@link cleanRun}, for the folders in which the island trained for a run under any name. */
+  cleanRunUnderAllNames(run: string): number {
+    const folders = providerFolders(this.#state, this.#island).filter((at) => path.basename(at).startsWith(`${run}-`));
+    return remove(folders.map((folder) => disposableIn(folder, false)));
   }
 
   /**
@@ -98,9 +105,8 @@ export class DiskQuota {
 
   /** Runs that were joined by link are in `islands/RUN-NAME`, and leased ones in `leases/LEASE/N`. */
   #runFolders(): readonly string[] {
-    const isOwn = new RegExp(`-[0-9a-f]{8}-${this.#island}$`);
-    const joined = entriesOf(path.join(this.#state, 'islands')).filter((folder) => isOwn.test(folder));
-    return [...joined, ...entriesOf(path.join(this.#state, 'leases')).flatMap(entriesOf)];
+    const leased = entriesOf(path.join(this.#state, 'leases')).flatMap(entriesOf);
+    return [...providerFolders(this.#state, this.#island), ...leased];
   }
 }
 

@@ -8,6 +8,7 @@ import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { siteFolder, stateFolder } from '../../util/state-folder.ts';
 import { DiskQuota, diskNeedOf } from './disk-quota.ts';
+import { markProviderFolders } from './run-folders.ts';
 import { purposeOf, type RunRecord, readRunHistory, runNameOf, saveRunRecord } from './run-history.ts';
 
 export interface ProviderRunOptions {
@@ -68,7 +69,8 @@ export class ProviderRun {
   /** Call when the model has arrived. */
   begin(run: string, job: Job): void {
     [this.#need, this.#folder] = [diskNeedOf(job), this.#options.folderOf(run)];
-    const { host, environment } = this.#options;
+    const { host, site, environment } = this.#options;
+    markProviderFolders(stateFolder(environment), site.name, this.#folder);
     const known = readRunHistory(siteFolder(environment)).find((each) => each.run === run);
     const { startedMs = Date.now(), updates = 0, steps = 0 } = known ?? {};
     const about = { run, host, purpose: purposeOf(job), totalSteps: job.stop.steps };
@@ -97,7 +99,9 @@ export class ProviderRun {
     const ending = hasMissedEnd || outcome === 'finished' ? 'finished' : outcome === 'interrupted' ? 'left' : 'failed';
     this.#save({ ...record, ending });
     if (ending !== 'finished') return;
-    const freedBytes = this.#quota.cleanRun(this.#options.folderOf(record.run), !hasMissedEnd);
+    const freedBytes =
+      this.#quota.cleanRun(this.#options.folderOf(record.run), !hasMissedEnd) +
+      this.#quota.cleanRunUnderAllNames(record.run);
     if (freedBytes > 0) this.#options.say(`deleted the run's checkpoints and cached data (${bytes(freedBytes)})`);
   }
 

@@ -156,6 +156,8 @@ export interface Payload {
 export interface Sink extends Payload {
   /** The file's path. */
   readonly file?: string;
+  /** For a stored payload that need not be hashed again: the hash that the receiver itself computed earlier. */
+  readonly verifiedHash?: string | undefined;
   /** For float32 values on disk: hands the complete array over to the caller. */
   takeFloats?(): StoredFloats;
   set(piece: Uint8Array, offset: number): void;
@@ -256,6 +258,8 @@ interface OpenTransfer extends PartialTransfer {
   received: number;
   /** Undefined if the transfer is being discarded. */
   readonly hasher: PieceHasher | undefined;
+  /** The whole payload is stored, and is known to have `hash`. */
+  readonly isVerified?: boolean;
 }
 type KeptTransfer = OpenTransfer & { readonly hasher: PieceHasher };
 
@@ -356,15 +360,16 @@ export class FrameAssembler {
       return { content, hash, payload: sink(content, totalBytes), received: 0, hasher: new PieceHasher() };
     this.#beginnings = this.#beginnings.filter((beginning) => beginning !== before);
     const hasher = new PieceHasher();
-    hasher.addPrefix(held, offset);
-    return { content, hash, payload: held, received: offset, hasher };
+    const isVerified = offset === totalBytes && held.verifiedHash === hash;
+    if (!isVerified) hasher.addPrefix(held, offset);
+    return { content, hash, payload: held, received: offset, hasher, isVerified };
   }
 }
 
 const isKept = (open: OpenTransfer): open is KeptTransfer => open.hasher !== undefined;
 
-async function verified({ content, hash, payload, hasher }: KeptTransfer): Promise<Transfer> {
-  if ((await hasher.end()) !== hash) throw corruptFrame('the payload does not match its hash');
+async function verified({ content, hash, payload, hasher, isVerified }: KeptTransfer): Promise<Transfer> {
+  if (isVerified !== true && (await hasher.end()) !== hash) throw corruptFrame('the payload does not match its hash');
   payload.checked?.(hash);
   return payload instanceof Uint8Array
     ? { content, payload: payload as Uint8Array<ArrayBuffer>, hash }

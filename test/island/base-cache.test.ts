@@ -1,9 +1,20 @@
-import { mkdtempSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { BaseCache } from '../../src/island/node/storage/base-cache.ts';
-import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
+import { BaseFile, BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
 import { resumeOffset, withCacheTag } from '../../src/protocol/cached-base.ts';
 import { encodeFrames, FrameAssembler, joined, type Packed } from '../../src/protocol/frame.ts';
@@ -123,6 +134,44 @@ describe('the cache of base models', () => {
     const files = new BaseFiles(new BaseCache(path.join(cache.folder, 'file', 'bases')), (line) => said.push(line));
     expect(await join(await baseOf(1), { files })).toEqual({ sentBytes: 1000, isIntact: true });
     expect(said).toEqual([expect.stringMatching(/^cannot cache the base model in .* \(ENOTDIR\)$/)]);
+  });
+});
+
+describe('a large cached base', () => {
+  const isRecorded = (): boolean => cache.verified.has(cache.list()[0]!.file);
+  async function cached() {
+    const base = await baseOf(1, 16 * PIECE_BYTES);
+    await join(base);
+    await expect.poll(isRecorded).toBe(true);
+    const read = vi.spyOn(BaseFile.prototype, 'subarray');
+    onTestFinished(() => read.mockRestore());
+    const hashedPieces = async (): Promise<number> => {
+      read.mockClear();
+      expect(await join(base)).toEqual({ sentBytes: 0, isIntact: true });
+      return read.mock.calls.length;
+    };
+    return { base, file: cache.list()[0]!.file, hashedPieces };
+  }
+
+  it('is hashed again only after another program has touched it, or after 30 days', async () => {
+    const { file, hashedPieces } = await cached();
+    expect([await hashedPieces(), await hashedPieces()]).toEqual([0, 0]);
+    age(file, 1);
+    expect(await hashedPieces()).toBe(16);
+    await expect.poll(isRecorded).toBe(true);
+    expect(await hashedPieces()).toBe(0);
+    const now = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 31 * 86_400_000);
+    expect(await hashedPieces().finally(() => now.mockRestore())).toBe(16);
+  });
+
+  it('is discarded after a change of one byte that no sample covers', async () => {
+    const { base, file } = await cached();
+    const descriptor = openSync(file, 'r+');
+    writeSync(descriptor, '!', statSync(file).size - 1);
+    closeSync(descriptor);
+    await expect(join(base)).rejects.toThrow(/does not match its hash/);
+    cache.clear();
+    expect(readdirSync(path.join(cache.folder, 'verified'))).toEqual([]);
   });
 });
 

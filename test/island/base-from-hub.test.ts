@@ -83,7 +83,7 @@ describe('a public base', () => {
   it("comes from the Hub once, without the owner's token", async () => {
     expect([await join(offer), await join(offer)]).toEqual([0, 0]);
     expect([hub.sentBytes, hub.requestsWithToken]).toEqual([offer.bytes - 8 - offer.hub!.header.length, 0]);
-    expect(readdirSync(cache.folder)).toEqual([`${offer.hash}.safetensors`]);
+    await expect.poll(() => readdirSync(cache.folder)).toEqual([`${offer.hash}.safetensors`, 'verified']);
   });
 
   it('is downloaded once by two islands on one machine', async () => {

@@ -6,6 +6,7 @@ import { explainSystemError } from '../../../util/errors.ts';
 import { isLocked, lockFile } from '../../../util/file-lock.ts';
 import { makeFolder, readJson, writeFileAtomic } from '../../../util/files.ts';
 import { renamePath } from '../../../util/platform/files.ts';
+import { fingerprintOf, VerifiedBases } from './verified-bases.ts';
 
 /** The Python island shares this folder and its rules (`connection/base_cache.py`). */
 const ENTRY = /^([0-9a-f]{64})\.safetensors$/;
@@ -34,15 +35,17 @@ export const baseCacheFolder = (stateFolder: string): string => path.join(stateF
 
 /**
  * Frozen base models on disk, named by content hash, with a size limit and LRU eviction. Several processes may share
- * the folder. Files are not synced, because every use verifies the hash again.
+ * the folder. Every use verifies the hash again, unless {@link verified} has a record for the unchanged file.
  */
 export class BaseCache {
   readonly folder: string;
+  readonly verified: VerifiedBases;
   /** Called before a download, with the bytes that it will add. */
   readonly makeRoom: (bytes: number) => void;
 
   constructor(folder: string, makeRoom: BaseCache['makeRoom'] = () => {}) {
     this.folder = folder;
+    this.verified = new VerifiedBases(folder);
     this.makeRoom = makeRoom;
   }
 
@@ -72,11 +75,7 @@ export class BaseCache {
   /** Finds a base and marks it as used. The caller must verify its content. */
   use(hash: string): CachedBase | undefined {
     const found = this.list().find((entry) => entry.hash === hash);
-    try {
-      if (found !== undefined) utimesSync(found.file, new Date(), new Date());
-    } catch {
-      // A read-only cache is still usable.
-    }
+    if (found !== undefined) this.verified.keepThrough(found.file, () => touch(found.file));
     return found;
   }
 
@@ -129,6 +128,8 @@ export class BaseCache {
     this.#remove(evicted);
     const file = path.join(this.folder, `${hash}.safetensors`);
     renamePath(download, file);
+    touch(file);
+    void this.verified.add(file, fingerprintOf(file));
     return file;
   }
 
@@ -147,6 +148,7 @@ export class BaseCache {
         throw explainSystemError(error, `delete ${file}`);
       }
     }
+    this.verified.prune();
   }
 
   #files(pattern: RegExp): readonly FileStatus[] {
@@ -162,6 +164,12 @@ export class BaseCache {
       return [];
     }
   }
+}
+
+/** Sets a time in whole milliseconds, from which that of a write in the same clock tick differs. */
+function touch(file: string): void {
+  // A read-only cache is still usable.
+  orUndefined(() => utimesSync(file, new Date(), new Date()));
 }
 
 /** The least recently used entries whose removal leaves at most `maxBytes`. @param entries most recently used first */

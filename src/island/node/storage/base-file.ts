@@ -12,10 +12,12 @@ import { explainSystemError } from '../../../util/errors.ts';
 import { bytesOf } from '../../../util/files.ts';
 import { bytes as bytesText } from '../../../util/format.ts';
 import type { BaseCache } from './base-cache.ts';
+import { fingerprintOf } from './verified-bases.ts';
 
 export interface BaseFileOptions {
   /** Opens a cache entry for reading, instead of creating a file. */
   readonly isCached?: boolean;
+  readonly verifiedHash?: Sink['verifiedHash'];
   /** Continues the file if it exists, and leaves it for the next process unless it has been verified. */
   readonly isResumable?: boolean;
   /** Called when the content matches its hash. @returns the file's path in the cache, or undefined if it is not kept */
@@ -26,6 +28,7 @@ export interface BaseFileOptions {
 export class BaseFile implements Sink {
   #file: string;
   readonly length: number;
+  readonly verifiedHash: Sink['verifiedHash'];
   readonly #descriptor: number;
   #keep: BaseFileOptions['keep'];
   #isCached: boolean;
@@ -33,9 +36,14 @@ export class BaseFile implements Sink {
   #isOpen = true;
   #isDamaged = false;
 
-  constructor(file: string, length: number, { isCached = false, isResumable = false, keep }: BaseFileOptions = {}) {
+  constructor(
+    file: string,
+    length: number,
+    { isCached = false, isResumable = false, keep, verifiedHash }: BaseFileOptions = {},
+  ) {
     this.#file = file;
     this.length = length;
+    this.verifiedHash = verifiedHash;
     this.#isCached = isCached;
     this.#keep = keep;
     this.#isResumable = isResumable;
@@ -205,13 +213,17 @@ export class BaseFiles {
     const entry = this.#cache?.use(hash);
     if (entry === undefined || entry.bytes !== (bytes ?? entry.bytes)) return undefined;
     this.#unusable.add(hash);
+    const { verified } = this.#cache!;
+    const verifiedHash = verified.has(entry.file) ? hash : undefined;
+    const fingerprint = fingerprintOf(entry.file);
     const keep = (): string => {
+      if (verifiedHash === undefined) void verified.add(entry.file, fingerprint);
       this.#unusable.delete(hash);
       this.#say(`using the cached base model (${bytesText(entry.bytes)})`);
       return entry.file;
     };
     try {
-      return this.#retain(new BaseFile(entry.file, entry.bytes, { isCached: true, keep }));
+      return this.#retain(new BaseFile(entry.file, entry.bytes, { isCached: true, keep, verifiedHash }));
     } catch {
       return undefined;
     }

@@ -138,7 +138,11 @@ const PAGES = {
     runFileDefaults(),
   ),
   'training-arguments.md': trainingArgumentsPage(),
-  'site-file.md': schemaPage('Site file', 'site', 'A site file is YAML that describes a home and its energy policy.'),
+  'site-file.md': schemaPage(
+    'Site file',
+    'site',
+    'A site file is YAML that describes a home and its energy policy. The [provider guide](../guides/provider.md#without-a-browser) shows a minimal one.',
+  ),
   'renamed.md': renamedPage(),
   'errors.md': errorsPage(),
 };

@@ -30,6 +30,8 @@ export interface YamlKind<S extends z.ZodType> {
   readonly aliases?: readonly Alias[];
   /** The remedy for an unknown key that has a meaning elsewhere, such as in another tool. */
   readonly explainUnknown?: (path: KeyPath, value: unknown) => string | undefined;
+  /** Valid YAML that sets a top-level key, which an error about that key shows. */
+  readonly exampleOf?: (key: string) => string | undefined;
   /** Adds defaults that depend on other keys, before validation. It sees the key names of `schema`. */
   readonly withDefaults?: (value: unknown) => unknown;
 }
@@ -62,7 +64,7 @@ const isDeeperThan = (depth: number, value: unknown): boolean =>
 
 function parseExactly<S extends z.ZodType>(
   source: string,
-  { file, schema, code, published, aliases = [], explainUnknown, withDefaults }: YamlKind<S>,
+  { file, schema, code, published, aliases = [], explainUnknown, exampleOf, withDefaults }: YamlKind<S>,
 ): z.output<S> {
   const lines = new LineCounter();
   const document = parseDocument(source, { lineCounter: lines, prettyErrors: false, merge: true });
@@ -120,10 +122,11 @@ function parseExactly<S extends z.ZodType>(
   const node = locate(document.contents, fault.key);
   const known = { names, keysAt: (path: KeyPath) => knownKeys(parts, value, path) };
   const { key, issue } = fault;
+  const example = exampleOf?.(String(key[0]));
   const remedy =
     issue.code === 'unrecognized_keys' && known.keysAt(issue.path).length > 0
       ? unknownKeyRemedy(String(key.at(-1)), issue.path, known, explainUnknown?.(key, key.reduce(within, written)))
-      : `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.`;
+      : `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.${example === undefined ? '' : ` Example: ${example}`}`;
   return refuse(node?.offset ?? 0, describeFault(fault, node?.value), spellingRemedy(fault, node?.value) ?? remedy);
 }
 

@@ -4,6 +4,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { readSource } from '../config/source-file.ts';
 import { MODES, type Mode } from '../energy/policy/index.ts';
 import { withMode } from '../energy/site/mode.ts';
+import { MINIMAL_SITE } from '../energy/site/site-examples.ts';
 import { checkSite, parseSite } from '../energy/site/site-file.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import type { Source } from '../formats/problems.ts';
@@ -14,7 +15,8 @@ import { writeFileAtomic } from '../util/files.ts';
 
 /** @throws HelioError HELIO-1011 if the file is unreadable or invalid, with the line and column */
 export function readSiteFile(file: string): Site {
-  const source = readSource(file, { code: 'HELIO-1011', what: 'site file', where: '`heliotrope provide` writes one.' });
+  const where = `\`heliotrope provide\` writes one. The shortest has two lines: \`${MINIMAL_SITE.join('` and `')}\`.`;
+  const source = readSource(file, { code: 'HELIO-1011', what: 'site file', where });
   const site = parseSite(source, file);
   const at = <T extends Part>(part: T): T => resolved(part, path.dirname(path.resolve(file)));
   const { intensity, tariff } = site.grid;

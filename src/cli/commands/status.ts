@@ -172,9 +172,11 @@ async function showProvider(context: CommandContext): Promise<number> {
     printIndented([onPage.activity.detail, ...overviewLines(onPage)]);
     return shown === undefined ? 0 : 1;
   }
-  const site = orUndefined(() => readSiteFile(shown?.siteFile ?? siteFile));
+  const usedFile = shown?.siteFile ?? siteFile;
+  const site = orUndefined(() => readSiteFile(usedFile));
+  // The page describes only its own site file, and `join --site` may have named another.
   const overview =
-    onPage ??
+    (isOwnSiteFile(usedFile, folder) ? onPage : undefined) ??
     (site && new OverviewReader(site, folder).read({ status: runningStatus(folder, Date.now()) }, Date.now()));
   if (shown !== undefined) return printProviderStatus(shown, folder, context, overview);
   if (existsSync(siteFile)) return printUnstartedProviderStatus(siteFile, context, onPage);
@@ -221,6 +223,17 @@ function printIndented(lines: readonly string[]): void {
   for (const line of lines) print(`  ${sanitized(line, 1_000)}`);
 }
 
+const isOwnSiteFile = (file: string, folder: string): boolean =>
+  path.resolve(file) === path.resolve(folder, 'site.yaml');
+
+/** The command that starts the island again, with a site file that still exists. */
+function startHint(lastFile: string | null, folder: string): string {
+  const file = [lastFile, path.join(folder, 'site.yaml')].find((each) => each !== null && existsSync(each));
+  return typeof file === 'string'
+    ? `heliotrope join LINK --site ${shellWord(file)}`
+    : 'Its site file no longer exists. `heliotrope provide` writes one.';
+}
+
 const marketHint = (market: string): string =>
   `It takes jobs while this command runs: heliotrope provide --market ${shellWord(market)}`;
 
@@ -252,10 +265,11 @@ export function printProviderStatus(
   if (detail !== '') print(`  ${sanitized(detail, 400)}`);
   if (gridOperator !== undefined && !gridOperator.isHeard)
     print(`  no signal from the grid operator: ${sanitized(gridOperator.problem ?? 'none received yet', 300)}`);
-  const start =
-    market === undefined ? `heliotrope join LINK --site ${path.join(folder, 'site.yaml')}` : marketHint(market);
+  const start = market === undefined ? startHint(shown.siteFile, folder) : marketHint(market);
   const fix = isActive ? standing.fix : start;
   if (fix !== null) print(`  ${sanitized(fix, 500)}`);
+  if (shown.siteFile !== null && !isOwnSiteFile(shown.siteFile, folder))
+    printIndented([`Site file:  ${shown.siteFile}`]);
   if (overview !== undefined) printIndented(overviewLines(overview));
   return isActive ? 0 : 1;
 }

@@ -1,6 +1,7 @@
 import { parseYaml } from '../../formats/yaml-document.ts';
 import { HelioError } from '../../util/errors.ts';
 import { homeOf, reservePercentOf } from './home.ts';
+import { siteExample } from './site-examples.ts';
 import { metersOf, type Site, siteSchema } from './site-schema.ts';
 import { inverterPowerW, plantOf } from './solar.ts';
 
@@ -19,6 +20,7 @@ export function parseSite(source: string, file: string, { isSimulated = false } 
     schema: siteSchema,
     code: 'HELIO-1011',
     published: 'schema/site.schema.json',
+    exampleOf: siteExample,
   });
   checkSite(site, file, isSimulated);
   return site;
@@ -109,12 +111,12 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
     if ((mode === 'sun' || mode === 'sun-and-battery') && solar === undefined && hasNoMeter)
       throw invalid(
         `${file}: policy.mode is ${mode}, and the site has no solar panels and no meter.`,
-        'Add a `solar` section, or use mode: always with a rule such as maxIntensityGPerKWh.',
+        `Add \`${siteExample('solar')}\`, or use mode: always (\`${siteExample('policy')}\`) with a rule such as maxIntensityGPerKWh.`,
       );
     if (mode === 'sun-and-battery' && battery === undefined && hasNoMeter)
       throw invalid(
         `${file}: policy.mode is sun-and-battery, and the site has no battery and no meter.`,
-        'Add a `battery` section, or use mode: sun.',
+        `Add \`${siteExample('battery')}\`, or use mode: sun.`,
       );
     if (batteryStopPercent >= batteryStartPercent)
       throw invalid(
@@ -124,7 +126,10 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
   },
   ({ policy, grid }, file) => {
     if (policy.maxPricePerKWh !== undefined && grid.tariff === undefined)
-      throw invalid(`${file}: policy.maxPricePerKWh is set, and the site has no tariff.`, 'Add `tariff` under `grid`.');
+      throw invalid(
+        `${file}: policy.maxPricePerKWh is set, and the site has no tariff.`,
+        `Add \`tariff\` under \`grid\`. Example: ${siteExample('grid')}`,
+      );
   },
   ({ policy, machine }, file) => {
     const { powerCapW } = policy;

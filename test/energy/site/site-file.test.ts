@@ -1,5 +1,8 @@
 import { describe, expect, it } from 'vitest';
+import { MINIMAL_SITE } from '../../../src/energy/site/site-examples.ts';
 import { parseSite } from '../../../src/energy/site/site-file.ts';
+import { siteSchema } from '../../../src/energy/site/site-schema.ts';
+import type { HelioError } from '../../../src/util/errors.ts';
 
 const HOME = `name: attic
 location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: Europe/Berlin }
@@ -103,4 +106,16 @@ describe('reports the location of an error and a remedy', () => {
   ])('%s', (_, source, message) => {
     expect(errorOf(source)).toMatch(message);
   });
+});
+
+it.each(Object.keys(siteSchema.shape))('shows an example that corrects an invalid %s', (key) => {
+  const others = MINIMAL_SITE.filter((line) => !line.startsWith(`${key}:`));
+  let example = '';
+  try {
+    parseSite([...others, `${key}: [[]]`].join('\n'), 'site.yaml');
+  } catch (error) {
+    example = /Example: (.+)$/.exec((error as HelioError).remedy)![1]!;
+  }
+  expect(example).toMatch(new RegExp(`^${key}: `));
+  expect(parseSite([...others, example].join('\n'), 'site.yaml')).toHaveProperty(key);
 });

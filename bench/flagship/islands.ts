@@ -13,6 +13,7 @@ import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { readJson } from '../../src/util/files.ts';
+import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { descendantsCpuS } from '../sft/cpu-time.ts';
 
 /** What a scenario can do to a run. */
@@ -33,6 +34,8 @@ export interface Outcome {
   /** Of the host and all islands, from submission to exit. */
   readonly cpuS: number;
   readonly steps: number;
+  /** Of all islands, including those that a crash lost. */
+  readonly tokens: number;
   /** For each merge, the steps by island. */
   readonly merges: readonly Readonly<Record<string, number>>[];
   readonly notices: readonly string[];
@@ -49,6 +52,7 @@ export async function train(runFile: object, data: string, scenario: Scenario, w
   const islands = new Map<string, ChildProcess>();
   const exits: Promise<unknown>[] = [];
   const [merges, notices]: [Record<string, number>[], string[]] = [[], []];
+  const tokens = new Map<string, number>();
   let result: Pick<Outcome, 'loss' | 'steps'> | undefined;
   try {
     const file = JSON.stringify({ ...runFile, data: path.basename(data), islands: 1 });
@@ -71,6 +75,8 @@ export async function train(runFile: object, data: string, scenario: Scenario, w
       if (line.kind === 'error') throw new Error(line.what);
       if (line.kind === 'notice') notices.push(line.sentence);
       if (line.kind === 'record') onRecord(line.record);
+      if (line.kind === 'record' && line.record.kind === 'progress')
+        tokens.set(line.record.island, line.record.progress.tokens);
       if (line.kind === 'record' && line.record.kind === 'merge') {
         merges.push(Object.fromEntries(line.record.contributions.map(({ island, steps }) => [island, steps])));
         console.error(`step ${line.record.runStep} of ${job.stop.steps}: ${JSON.stringify(merges.at(-1))}`);
@@ -87,7 +93,8 @@ export async function train(runFile: object, data: string, scenario: Scenario, w
     await host.close();
     for (const name of ['machines', 'runs']) rmSync(path.join(work, name), { recursive: true, force: true });
   }
-  return { ...result!, cpuS: cpuS() - startS, merges, notices };
+  const trained = [...tokens.values()].reduce((sum, each) => sum + each, 0);
+  return { ...result!, cpuS: cpuS() - startS, tokens: trained, merges, notices };
 }
 
 const SUMMARY_TIMEOUT_S = 3_600;
@@ -122,6 +129,8 @@ function join(invitation: string, name: string, work: string): ChildProcess {
   const own = ['--name', name, '--state', path.join(machine, 'state'), '--quiet', '--exit-on-stdin-close'];
   const engine = ['--engine', 'embedded', '--device', 'cpu', '--threads', '1'];
   const args = ['--disable-warning=ExperimentalWarning', ENTRY, 'join', invitation, ...own, ...engine];
-  const env = { ...process.env, HELIOTROPE_HOME: machine };
+  // As on a machine where Heliotrope has run before. A source checkout would also strip its types at each start.
+  const compiled = process.env.NODE_COMPILE_CACHE ?? path.join(PACKAGE_FOLDER, '.heliotrope/compile-cache');
+  const env = { ...process.env, HELIOTROPE_HOME: machine, NODE_COMPILE_CACHE: compiled };
   return spawn(process.execPath, args, { env, stdio: ['pipe', 'ignore', 'inherit'] });
 }

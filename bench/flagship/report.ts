@@ -17,7 +17,8 @@ export function handOverFigures(alone: Outcome, passed: Outcome, isJudged: boole
   if (islandsOf(passed) !== TURNS) throw new Error(`${islandsOf(passed)} islands had steps merged, not ${TURNS}`);
   const atMost = (max: number, measured: Figure): Figure =>
     isJudged ? { ...measured, target: `≤ ${max}`, met: measured.value <= max } : measured;
-  const cpu = `${passed.cpuS.toFixed(0)} s and ${alone.cpuS.toFixed(0)} s for ${alone.steps} steps, with the host`;
+  const repeated = `the kill repeats ${(100 * (passed.tokens / alone.tokens - 1)).toFixed(0)} % of ${alone.tokens} tokens`;
+  const cpu = `${passed.cpuS.toFixed(0)} s and ${alone.cpuS.toFixed(0)} s for ${alone.steps} steps, with the host; ${repeated}`;
   const losses = `${passed.loss.toFixed(5)} and ${alone.loss.toFixed(5)} nats/token; one seed`;
   const notices = passed.notices.filter((sentence) => sentence.includes('optimizer state'));
   return [

@@ -12,6 +12,7 @@ const TARGETS = {
   'kernels/adamw.ts': 'src/ml/training/adamw-wasm.ts',
   'kernels/masks.ts': 'src/privacy/secure-sum/masks-wasm.ts',
   'kernels/merge-lora.ts': 'src/ml/models/merge-half-wasm.ts',
+  'kernels/int8.ts': 'src/ml/tensor/int8-wasm.ts',
 };
 
 const root = path.resolve(import.meta.dirname, '../..');

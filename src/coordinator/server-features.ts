@@ -29,8 +29,9 @@ export function createServerFeatures(context: FeatureContext): ServerFeatures {
     // The relay feature must precede `slowLinksFeature`, which reads the link reports that the relay feature stores.
     relay,
     slowLinksFeature(context),
-    verificationFeature(context),
+    // Sees every update only if it precedes `verificationFeature`, which returns a verdict.
     handOver,
+    verificationFeature(context),
     energy,
     rlFeature(context),
     combinationsFeature(context),

@@ -96,7 +96,14 @@ export const contentSchema = z.discriminatedUnion('kind', [
     codec,
   }),
   /** Coordinator → island: the result of a merge. */
-  z.object({ kind: z.literal('merged'), ...version, form, codec }),
+  z.object({
+    kind: z.literal('merged'),
+    ...version,
+    form,
+    codec,
+    /** The payload is empty, because it equals the island's own update with this hash (capability `hand-over`). */
+    sameAs: z.string().regex(HASH_PATTERN).optional(),
+  }),
   /** Coordinator → island: the current global fragment in float32, for a joining island. */
   z.object({ kind: z.literal('global'), ...version }),
   /** Coordinator → island: the run's data preprocessing as JSON: its tokenizer or table layout. */

@@ -15,7 +15,7 @@ describe('the fine-tuning benchmarks', () => {
   });
 
   const outcome = (change: Partial<Outcome>): Outcome => ({
-    ...{ loss: 2, cpuS: 100, steps: 64, merges: [], notices: [] },
+    ...{ loss: 2, cpuS: 100, steps: 64, tokens: 6_400, merges: [], notices: [] },
     ...change,
   });
 

@@ -19,12 +19,12 @@ import { ROOT, scratch } from './command.ts';
 const [STEPS, ROUND] = [40, 5];
 /** The test's own timeout ends a run that hangs. */
 const WAITING = { timeout: 3_600_000, interval: 200 };
-const runFile = (handOver: boolean): string =>
+const runFile = (handOver: boolean, innerSteps = ROUND): string =>
   JSON.stringify({
     data: { table: 'iris/iris.csv', target: 'species' },
     model: { architecture: 'mlp', hidden: [8] },
     inner: { optimizer: 'adamw', learningRate: 0.02, dropout: 0.1 },
-    outer: { strategy: 'fedavg', innerSteps: ROUND, handOver },
+    outer: { strategy: 'fedavg', innerSteps, handOver },
     checkpoints: { keepBest: false },
     batchSize: 16,
     islands: 1,
@@ -86,6 +86,9 @@ async function join(link: string, name: string, onStep: (home: Home) => void, en
       log: () => {},
       ...{ name, invitation, rules, engine, threads: 1, device: 'cpu', cacheBytes: 2 ** 20 },
       ...{ patienceS: 600, evaluates: true, traceFile: undefined },
+    }).catch((error: unknown) => {
+      // An island on standby may reconnect only after the run has ended.
+      if (!/has ended/.test(String(error))) throw error;
     }),
   };
   return home;
@@ -106,8 +109,8 @@ const reference = (async () => {
   return weightsOf('alone');
 })();
 
-async function distanceFromReference(run: string): Promise<number> {
-  const [own, expected] = [await weightsOf(run), await reference];
+async function distanceFromReference(run: string, weights = reference): Promise<number> {
+  const [own, expected] = [await weightsOf(run), await weights];
   expect(own).toHaveLength(expected.length);
   return Math.max(...own.map((value, i) => Math.abs(value - expected[i]!)));
 }
@@ -133,6 +136,9 @@ it('a run that survives a sunset, a relief, a crash and a restart of its host en
   steppers[0]!.rule(null);
 
   expect(await distanceFromReference('passed')).toBeLessThan(1e-5);
+  // A quantized base amplifies rounding errors, so the merges must not add any.
+  await join((await host.submit({ file: runFile(true, STEPS), name: 'unmerged' })).invitation, 'attic', () => {});
+  expect(await distanceFromReference('passed', weightsOf('unmerged'))).toBe(0);
   const turns = steppers.map(({ name }) => name).filter((name, i, all) => name !== all[i - 1]);
   expect(new Set(turns).size).toBe(3);
   // The relieved island stays on standby, also after the restart.

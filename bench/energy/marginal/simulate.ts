@@ -113,7 +113,8 @@ const LONE_ROUND_S =
     diskIntervalMs(1e9 * (weightsGB + stateGB)),
     1_000 * ASSUMED.workS,
   ) / 1_000;
-const BACKUP_S = backupIntervalMs(1e9 * stateGB, (1_000 * stateGB) / upGBPerS) / 1_000;
+const STEPS = (ASSUMED.workS * ASSUMED.tokensPerS) / ASSUMED.tokensPerStep;
+const BACKUP_S = backupIntervalMs(1e9 * stateGB, (1_000 * stateGB) / upGBPerS, STEPS) / 1_000;
 const TOKENS = ASSUMED.workS * ASSUMED.tokensPerS;
 const networkWh = (gigabytes: number): number => gigabytes * SUSTAINABLE_WEB_DESIGN.whPerGB;
 

@@ -69,8 +69,10 @@ const calls = {
   dropChunks: (fragment: number): void => aggregation!.dropChunks(fragment),
   mergeReduced: (...given: Parameters<Aggregation['mergeReduced']>): MergeResult =>
     withHash(aggregation!.mergeReduced(...given)),
-  follow(fragment: number, delta: Uint8Array<ArrayBuffer>, rates: OuterRates | undefined): void {
-    aggregation!.follow(fragment, new Float32Array(delta.buffer, delta.byteOffset, delta.byteLength / 4), rates);
+  follow(fragment: number, delta: Uint8Array<ArrayBuffer>, rates: OuterRates | undefined, isCopy: boolean): void {
+    const values = new Float32Array(delta.buffer, delta.byteOffset, delta.byteLength / 4);
+    if (isCopy) aggregation!.followCopy(fragment, values);
+    else aggregation!.follow(fragment, values, rates);
     freeNow(delta);
   },
   async digest(fragment: number): Promise<Digest> {

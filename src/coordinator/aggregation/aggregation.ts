@@ -21,7 +21,7 @@ import { maskedBytes, openSum, openWithinClip } from '../../privacy/secure-sum/m
 import type { Mask } from '../../privacy/secure-sum/masks.ts';
 import { openWhole } from '../../privacy/secure-sum/whole-numbers.ts';
 import type { NumberCodecName } from '../../protocol/codec-names.ts';
-import type { EncodedFragment, MaskedFragment } from '../../protocol/frame.ts';
+import { decodeFloats, type EncodedFragment, type MaskedFragment } from '../../protocol/frame.ts';
 import { type Floats, loadFloats } from '../../util/floats.ts';
 import { type ColdStorage, GlobalState } from './global-state.ts';
 import type { AggregationState, StatePart } from './state-pieces.ts';
@@ -29,7 +29,7 @@ import type { AggregationState, StatePart } from './state-pieces.ts';
 export type AggregationSettings = MergeRule &
   Exchanging &
   Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
-  Partial<Pick<OuterSettings, 'fragments' | 'topology'>>;
+  Partial<Pick<OuterSettings, 'fragments' | 'topology' | 'handOver'>>;
 
 export interface PayloadBuffer {
   /** @returns a function that reads the payload back; valid until {@link clear} */
@@ -82,6 +82,8 @@ export interface UpdateNorm {
 interface Merged {
   readonly encoded: EncodedFragment;
   readonly delta: Float32Array;
+  /** Set if the merge copied one island's parameters. `delta` then holds those, for {@link Aggregation.followCopy}. */
+  readonly isCopy?: true;
   readonly agreement: Agreement;
   /** The fraction of updates whose norm was within the adaptive clipping bound. */
   readonly within?: number;
@@ -212,9 +214,26 @@ export class Aggregation {
       };
       return { squares, addTo, weight };
     });
-    const merged = this.#merge(fragment, contributions, samples, rates);
+    const merged = this.#copy(fragment, weights, rates) ?? this.#merge(fragment, contributions, samples, rates);
     this.#keepOnly(fragment, later);
     return merged;
+  }
+
+  /** In a run that hands over, the parameters of an island that trains alone become the global ones, bit for bit. */
+  #copy(fragment: number, weights: Parameters<Aggregation['merge']>[1], rates?: OuterRates): Merged | undefined {
+    const state = this.#states[fragment]!;
+    const rule = { ...this.#settings, ...rates };
+    const [only, other] = weights.filter(({ weight }) => weight > 0);
+    if (rule.handOver !== true || rule.averaging !== 'mean' || !state.onlyCopies(rule)) return undefined;
+    if (only === undefined || other !== undefined) return undefined;
+    const { form, payload, squares } = this.#pending[fragment]!.get(only.island)!;
+    if (form !== 'parameters') return undefined;
+    const delta = state.copy(decodeFloats(payload()));
+    const sample = new Sample(delta.length);
+    sample.take(delta.subarray(0, statisticsOffset(state.layout)), 0);
+    const agreement = this.#agreement(fragment, delta, [{ island: only.island, squares, sample }], rates);
+    delta.set(state.parameters);
+    return { encoded: this.whole(fragment), delta, isCopy: true, agreement };
   }
 
   #keepOnly(fragment: number, later: readonly string[]): void {
@@ -351,6 +370,11 @@ export class Aggregation {
   follow(fragment: number, delta: Float32Array, rates?: OuterRates): void {
     this.#direct(fragment, delta);
     this.#states[fragment]!.advance(delta, mergeRuleOf({ ...this.#settings, ...rates }, fragment));
+  }
+
+  /** Replays a merge that copied these parameters, which are overwritten. */
+  followCopy(fragment: number, parameters: Float32Array): void {
+    this.#direct(fragment, this.#states[fragment]!.copy(parameters));
   }
 
   version(fragment: number): number {

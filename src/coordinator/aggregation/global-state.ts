@@ -88,6 +88,31 @@ export class GlobalState {
     return encoded;
   }
 
+  /** Whether a step along θ − θ₁ ends at θ₁, apart from rounding, and nothing else depends on the result. */
+  onlyCopies({ optimizer, rate, momentum }: OuterStep): boolean {
+    return (
+      optimizer === 'nesterov' && rate === 1 && momentum === 0 && this.#down === undefined && this.tail.length === 0
+    );
+  }
+
+  /**
+   * Takes such a step without rounding. Training amplifies any change of the weights, so the result of a run would
+   * otherwise depend on when it was merged.
+   *
+   * @returns Δ, which is written over `parameters`
+   */
+  copy(parameters: Float32Array): Float32Array {
+    for (let i = 0; i < parameters.length; i++) {
+      const next = parameters[i]!;
+      parameters[i] = this.parameters[i]! - next;
+      this.parameters[i] = next;
+    }
+    // Without momentum, the buffer holds the last Δ.
+    this.velocity.set(parameters, 0);
+    this.steps++;
+    return parameters;
+  }
+
   /** Tail averaging: replaces the parameters with the running average of the merged models. */
   settle(): void {
     const { parameters } = this;

@@ -21,6 +21,8 @@ import { type AggregationState, piecesOf, type StatePart, type StatePieces } fro
 export interface MergeResult {
   readonly encoded: EncodedFragment;
   readonly delta: Uint8Array<ArrayBuffer>;
+  /** Set if the merge copied one island's parameters, which `delta` then holds. */
+  readonly isCopy?: true;
   readonly hash: string;
   readonly agreement: Agreement;
   /** The fraction of updates whose norm was within the adaptive clipping bound. */
@@ -127,10 +129,10 @@ export class WorkerAggregation {
   }
 
   /** Replays a committed outer step. @param delta is transferred to the thread */
-  follow(fragment: number, delta: Uint8Array, rates?: OuterRates): Promise<void> {
+  follow(fragment: number, delta: Uint8Array, rates?: OuterRates, isCopy = false): Promise<void> {
     const { buffer, byteLength } = delta;
     const own = byteLength === buffer.byteLength ? (delta as Uint8Array<ArrayBuffer>) : delta.slice();
-    return this.#thread.call('follow', [fragment, own, rates], [own.buffer]);
+    return this.#thread.call('follow', [fragment, own, rates, isCopy], [own.buffer]);
   }
 
   /** A fragment's version and hash, after all merges requested so far. */

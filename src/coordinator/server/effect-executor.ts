@@ -214,11 +214,12 @@ export class EffectExecutor {
     const features = this.#context.features();
     const result = await (firstFeatureResult(features, (feature) => feature.merge?.(effect)) ??
       aggregation.merge(fragment, weights, waiting, rates));
-    const { encoded, delta, hash, agreement } = result;
+    const { encoded, delta, hash, agreement, isCopy } = result;
     await blobs.put(hash, delta);
     freeNow(delta);
     this.#context.logProgress();
-    const what = recordOf(effect, decision.state, (island) => this.#receipts.hashOf(fragment, island));
+    const record = recordOf(effect, decision.state, (island) => this.#receipts.hashOf(fragment, island));
+    const what = { ...record, ...(isCopy && { isCopy }) };
     await store.commitMerge({ seq: decision.seq, fragment, version, blob: hash, what });
     committed();
     if (!isMomentum(this.#options.settings.outer, fragment))

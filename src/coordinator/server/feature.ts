@@ -56,7 +56,7 @@ export interface ServerFeature {
   /** Computes a merge in place of the plain weighted average. */
   merge?(effect: Kind<Effect, 'merge'>): Promise<MergeResult> | undefined;
   /** Lets the feature deliver a merge result by another route, such as between peers. */
-  routeResult?(effect: Kind<Effect, 'merge'>, packed: Packed): Promise<AlternativeRoute | undefined>;
+  routeResult?(effect: Kind<Effect, 'merge'>, packed: Packed): Promise<AlternativeRoute | undefined> | undefined;
   /** Lets the feature deliver a full model fragment by another route, such as between peers. */
   routeFragment?(peer: Peer, packed: Packed, fragment: number, version: number): Promise<AlternativeRoute | undefined>;
   /** Overrides how a payload is sent to a peer. @returns true if the feature handled the transfer */

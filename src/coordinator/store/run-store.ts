@@ -108,6 +108,8 @@ export interface MergeRecord {
   readonly runStep: number;
   readonly progress: number;
   readonly nextStep: number;
+  /** Set if the blob holds the merged parameters instead of the pseudo-gradient. */
+  readonly isCopy?: true;
 }
 
 export interface RecordedContribution extends MergedUpdate {

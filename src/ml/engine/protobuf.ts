@@ -1,4 +1,5 @@
 const encoder = new TextEncoder();
+const NOT_ASCII = /[^ -~]/;
 
 /** Writes the subset of the Protocol Buffers wire format that ONNX files need. */
 export class ProtobufWriter {
@@ -29,7 +30,11 @@ export class ProtobufWriter {
   }
 
   string(field: number, value: string): this {
-    return this.bytes(field, encoder.encode(value));
+    if (NOT_ASCII.test(value)) return this.bytes(field, encoder.encode(value));
+    // A graph has a hundred thousand names, and the encoder allocates an array for each.
+    this.#varint(8 * field + 2).#varint(value.length);
+    for (let i = 0; i < value.length; i++) this.#bytes.push(value.charCodeAt(i));
+    return this;
   }
 
   message(field: number, build: (writer: ProtobufWriter) => void): this {

@@ -1,3 +1,5 @@
+import { loadWasm } from '../../util/wasm.ts';
+import { KERNELS_BASE64 } from './int8-wasm.ts';
 import type { TensorSource } from './tensor-source.ts';
 
 /**
@@ -19,7 +21,8 @@ export interface Int8Weights {
 }
 
 /** The size of H's blocks: the largest power of two up to 32 that divides the input width. */
-export const rotationBlock = (inputs: number): number => Math.min(32, inputs & -inputs);
+export const rotationBlock = (inputs: number): number => Math.min(MAX_BLOCK, inputs & -inputs);
+const MAX_BLOCK = 32;
 
 /** Multiplies each block of `row` by the orthonormal Hadamard matrix, in place (fast Walsh–Hadamard transform). */
 export function rotate(row: Float32Array, block: number): void {
@@ -72,11 +75,10 @@ export function quantizeMatrix(source: TensorSource, layout: 'in-out' | 'out-in'
   }
   const codes = new Int8Array(inputs * outputs);
   const scales = new Float32Array(outputs);
-  const tile = new Int8Array(TILE * inputs);
+  const { tile, quantize } = block === MAX_BLOCK ? kernelQuantizer(mean) : plainQuantizer(mean);
   eachChannel(source, layout, (channel, output) => {
-    rotate(channel, block);
     const column = output % TILE;
-    scales[output] = roundChannel(channel, mean, tile, column);
+    scales[output] = quantize(channel, column);
     if (column < TILE - 1 && output < outputs - 1) return;
     for (let i = 0; i < inputs; i++)
       codes.set(tile.subarray(i * TILE, i * TILE + column + 1), i * outputs + output - column);
@@ -86,6 +88,51 @@ export function quantizeMatrix(source: TensorSource, layout: 'in-out' | 'out-in'
 
 /** Output channels that are read and transposed together, which keeps the strided writes in the CPU cache. */
 const TILE = 64;
+
+interface Quantizer {
+  /** Codes, [in, TILE]. */
+  readonly tile: Int8Array;
+  /** Rotates a channel, and writes its codes to a column of the tile. @returns their scale */
+  quantize(channel: Float32Array, column: number): number;
+}
+
+function plainQuantizer(mean: Float32Array): Quantizer {
+  const tile = new Int8Array(TILE * mean.length);
+  return {
+    tile,
+    quantize(channel, column) {
+      rotate(channel, rotationBlock(mean.length));
+      return roundChannel(channel, mean, tile, column);
+    },
+  };
+}
+
+interface Kernel {
+  readonly memory: { readonly buffer: ArrayBuffer; grow(pages: number): number };
+  readonly FREE: { readonly value: number };
+  quantizeChannel(channel: number, mean: number, inputs: number, codes: number, stride: number): number;
+}
+let kernel: Kernel | undefined;
+const PAGE_BYTES = 2 ** 16;
+
+/** The same with SIMD, for blocks of the largest size, which all published models have. Valid until the next call. */
+function kernelQuantizer(mean: Float32Array): Quantizer {
+  kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
+  const { memory, FREE, quantizeChannel } = kernel;
+  const inputs = mean.length;
+  const [channelAt, meanAt, tileAt] = [FREE.value, FREE.value + 4 * inputs, FREE.value + 8 * inputs];
+  const missingBytes = tileAt + TILE * inputs - memory.buffer.byteLength;
+  if (missingBytes > 0) memory.grow(Math.ceil(missingBytes / PAGE_BYTES));
+  new Float32Array(memory.buffer, meanAt).set(mean);
+  const own = new Float32Array(memory.buffer, channelAt, inputs);
+  return {
+    tile: new Int8Array(memory.buffer, tileAt, TILE * inputs),
+    quantize(channel, column) {
+      own.set(channel);
+      return quantizeChannel(channelAt, meanAt, inputs, tileAt + column, TILE);
+    },
+  };
+}
 
 /**
  * Writes the codes of `channel − mean` to one column of `tile`, and returns their scale.

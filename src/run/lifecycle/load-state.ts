@@ -114,9 +114,9 @@ export async function loadRunState({
     const { records, seq, trainedMs, complete } = recovery;
     const { merges, settledAfter } = best === undefined ? recovery : { merges: [], settledAfter: [] as number[] };
     const state = best === undefined ? recovery.state : rolledBack({ ...recovery.state, trainedMs }, best.validated);
-    for (const [i, { fragment, blob, rates }] of merges.entries()) {
+    for (const [i, { fragment, blob, rates, what }] of merges.entries()) {
       if (settledAfter.includes(i)) await aggregation.settle();
-      await aggregation.follow(fragment, await blobs.get(blob), rates);
+      await aggregation.follow(fragment, await blobs.get(blob), rates, what?.isCopy);
     }
     if (settledAfter.includes(merges.length)) await aggregation.settle();
     await store.truncate(seq);

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts';
 import { decodeAll } from '../../../src/outer/codecs/codec.ts';
 import { codecFor } from '../../../src/outer/codecs/index.ts';
-import { packUpdate } from '../../../src/outer/encoded-fragment.ts';
+import { packUpdate, packWhole } from '../../../src/outer/encoded-fragment.ts';
 import type { Fragment } from '../../../src/outer/fragments/fragments.ts';
 import { STRATEGIES, type Strategy } from '../../../src/outer/strategies.ts';
 
@@ -39,6 +39,20 @@ describe('aggregation', () => {
     const mean = arrived[0]!.map((x, i) => (x + arrived[1]![i]!) / 2);
     expect(aggregation.merge(0, weights, ['late', 'nobody']).delta).toEqual(mean);
     expect(aggregation.merge(0, [{ island: 'late', weight: 1 }]).delta).toEqual(arrived[2]);
+  });
+
+  it("copies a lone island's weights exactly in a run that hands over, also when the merge is replayed", () => {
+    const outer = { ...settings, upCodec: 'f32', downCodec: 'f32', handOver: true } as const;
+    const open = () =>
+      new Aggregation([fragment], outer, { parameters: new Map([['w', Float32Array.of(1, 2, 3, 4)]]) });
+    const [live, replayed] = [open(), open()];
+    // The difference from the old weights would round these away.
+    const own = Float32Array.of(1e-9, -1e-9, 3e-8, 4);
+    live.contribute(0, 'a', packWhole(own));
+    const { delta, isCopy, agreement } = live.merge(0, [{ island: 'a', weight: 7 }]);
+    expect([isCopy, live.array('parameters', 0), agreement.length]).toEqual([true, own, expect.closeTo(Math.sqrt(14))]);
+    replayed.followCopy(0, delta);
+    expect(replayed.state()).toEqual(live.state());
   });
 
   it.each([true, false])('keeps the codec residual only with error feedback: %s', (errorFeedback) => {

@@ -75,6 +75,15 @@ describe('an int8 layer', () => {
     expect([...y].map((value) => value === 0)).toEqual([true, false, true, true]);
   });
 
+  it.each([48, 96, 16_384])('restores each weight of width %d, and bounds the codes of each pair', (width) => {
+    const w = normal(3 * width);
+    expect(relativeError(dequantized(specOf('embedding', [3, width]), w), w)).toBeLessThan(0.015);
+    const { codes } = quantizeMatrix(inMemory([3, width], w), 'out-in', false);
+    const pairs = Array.from(codes, (code, at) => (Math.floor(at / 3) % 2 === 0 ? code + codes[at + 3]! : code));
+    expect(Math.max(...pairs.map(Math.abs))).toBeOneOf([127, 128]);
+    expect(quantizeMatrix(inMemory([3, width], w.with(5, Number.NaN)), 'out-in', false).scales[0]).toBeNaN();
+  });
+
   it('has the same codes for both layouts', () => {
     const w = normal(70 * 32);
     const swapped = w.map((_, at) => w[(at % 70) * 32 + Math.floor(at / 70)]!);

@@ -39,10 +39,10 @@ export function butterflyFeature(context: FeatureContext): ServerFeature {
       const uploaded = butterfly.take(fragment);
       return uploaded && options.aggregation.mergeReduced(fragment, uploaded, waiting, rates);
     },
-    async routeResult({ fragment, receivers }, packed) {
-      const allGather = await butterfly.gather(fragment, packed, receivers);
-      return allGather && ((peer) => allGather.sendTo(peer));
-    },
+    routeResult: ({ fragment, receivers }, packed) =>
+      options.settings.outer.topology === 'butterfly'
+        ? butterfly.gather(fragment, packed, receivers).then((gather) => gather && ((peer) => gather.sendTo(peer)))
+        : undefined,
     async routeFragment(peer, packed, fragment, version) {
       const allGather = await butterfly.gatherWhole(peer, packed, { fragment, version });
       if (allGather === undefined) return undefined;

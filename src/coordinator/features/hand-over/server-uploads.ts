@@ -7,14 +7,23 @@ import type { OptimizerStateStore } from './server-state-store.ts';
 /** How long the host waits for an upload of `bytes`: a fixed time for the island's current step, plus 1 Mbit/s. */
 export const uploadTimeoutMs = (bytes: number): number => 300_000 + bytes / 125;
 
+/**
+ * After a crash, an outdated state misdirects the steps until the optimizer has forgotten it, which takes some twenty.
+ * That matters only in a short run.
+ */
+const MAX_SHORT_RUN_STEPS = 500;
 /** Backups may occupy the island's uplink for this share of the time. */
-const MAX_BACKUP_SHARE = 0.05;
-/** A smaller state is backed up at every merge. */
+const MAX_BACKUP_SHARE = { shortRun: 0.05, longRun: 0.005 };
+/** A smaller state is backed up at every merge, and in a short run so is one that uploads faster. */
 const SMALL_STATE_BYTES = 2 ** 22;
+const QUICK_UPLOAD_MS = 10_000;
 
 /** The time from the start of one backup to the next. */
-export const backupIntervalMs = (bytes: number, uploadMs: number): number =>
-  bytes <= SMALL_STATE_BYTES ? 0 : Math.max(uploadMs / MAX_BACKUP_SHARE, diskIntervalMs(bytes));
+export function backupIntervalMs(bytes: number, uploadMs: number, runSteps: number): number {
+  if (bytes <= SMALL_STATE_BYTES) return 0;
+  if (runSteps > MAX_SHORT_RUN_STEPS) return Math.max(uploadMs / MAX_BACKUP_SHARE.longRun, diskIntervalMs(bytes));
+  return uploadMs <= QUICK_UPLOAD_MS ? 0 : uploadMs / MAX_BACKUP_SHARE.shortRun;
+}
 
 interface Upload {
   readonly peer: Peer;
@@ -32,6 +41,7 @@ interface Upload {
 export interface UploadsContext {
   readonly store: OptimizerStateStore;
   readonly maxBytes: number;
+  readonly runSteps: number;
   nowMs(): number;
   nextTransfer(): number;
   failed(island: string, reason: string): void;
@@ -94,12 +104,12 @@ export class StateUploads {
     const upload = this.#uploadOf(peer, transfer);
     if (upload === undefined) return;
     if (payload.length !== statePartBytes(bytes, index)) throw malformed(`has a part of ${payload.length} bytes`);
-    const { store, nowMs, failed } = this.#context;
+    const { store, runSteps, nowMs, failed } = this.#context;
     const { parts, merges, sinceMs } = upload;
     parts.set(index, store.putPart(payload));
     if (parts.size < countStateParts(bytes)) return;
     this.#end(upload);
-    this.#nextBackupMs = sinceMs + backupIntervalMs(bytes, nowMs() - sinceMs);
+    this.#nextBackupMs = sinceMs + backupIntervalMs(bytes, nowMs() - sinceMs, runSteps);
     const ordered = Array.from({ length: parts.size }, (_, i) => parts.get(i)!);
     store
       .commit({ island: peer.name!, key: peer.key, merges, bytes }, ordered)

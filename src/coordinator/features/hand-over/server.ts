@@ -65,11 +65,36 @@ export function handOverFeature(context: FeatureContext): HandOverFeature {
         receive: (peer, _, part, { payload }) => uploads.receive(peer, part, payload),
       },
     },
+    ...ownResults(),
     onIslandLeft(island) {
       uploads.abandon(island);
       handOvers.endWait(island, false);
     },
     close: () => handOvers.close(),
+  };
+}
+
+/** Spares an island the download of a merge that equals its own update, as each merge of a lone island does. */
+function ownResults(): Pick<ServerFeature, 'inspectUpdate' | 'routeResult'> {
+  // By connection, because a new process of the island no longer has its update.
+  const uploaded = new WeakMap<Peer, { readonly hash: string; readonly round: number; readonly version: number }>();
+  return {
+    inspectUpdate(peer, _, { round, version }, { hash }) {
+      if (canHandOver(peer)) uploaded.set(peer, { hash, round, version });
+      return undefined;
+    },
+    async routeResult({ version, contributions }, { content, hash: sameAs }) {
+      const payload = new Uint8Array(0);
+      const reference = { content: { ...content, sameAs }, payload, hash: await contentHash(payload) };
+      return (peer) => {
+        const own = uploaded.get(peer);
+        const isMerged = contributions.some(({ island, round }) => island === peer.name && round === own?.round);
+        if (!isMerged || own?.hash !== sameAs || own.version !== version - 1) return false;
+        // The island reconnects for the model if its connection fails.
+        peer.channel.transfer(reference).catch(() => {});
+        return true;
+      };
+    },
   };
 }
 
@@ -92,12 +117,13 @@ class HandOvers {
   #isClosed = false;
 
   constructor(context: FeatureContext) {
-    const { store, blobs, aggregation, nowMs } = context.options;
+    const { store, blobs, aggregation, settings, nowMs } = context.options;
     this.#context = context;
     this.#store = new OptimizerStateStore(store, blobs);
     this.#parameters = aggregation.fragments[0]!.elements;
     this.uploads = new StateUploads({
       store: this.#store,
+      runSteps: settings.steps,
       maxBytes: maxStateBytes(this.#parameters),
       nowMs,
       nextTransfer: () => ++this.#transfers,

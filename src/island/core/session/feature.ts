@@ -31,6 +31,8 @@ export interface SessionHooks {
   afterSend?(message: IslandMessage): void;
   /** Called after the state machine has handled a download. */
   onTransfer?(content: Content, payload: Transfer['payload']): void | Promise<void>;
+  /** Called between steps, when the parameters are copied for a later upload. */
+  onSnapshot?(): Promise<void>;
   /** Customizes the upload of `own`. The first feature that returns a plan is used. */
   planUpload?(effect: IslandEffect & { readonly kind: 'contribute' }, own: Floats): Promise<UploadPlan | undefined>;
   onLeave?(): void;

@@ -3,6 +3,7 @@ import { type Floats, hold, isStored, release, retain } from '../../../util/floa
 import { isNewerVersion } from '../rounds.ts';
 import type { IslandEffect, Merged, Welcome } from '../state.ts';
 import type { KeptProgress, StagingTrainer } from '../trainer-interface.ts';
+import { malformedMessage } from '../transition.ts';
 import type { SessionContext } from './context.ts';
 import type { SessionHooks, UploadPlan } from './feature.ts';
 import { Outbox, type Outgoing, type UpdateId } from './outbox.ts';
@@ -65,6 +66,7 @@ export class FragmentSync {
 
   /** Snapshots a fragment for a later upload. */
   async read(fragment: number): Promise<void> {
+    for (const feature of this.#features) await feature.onSnapshot?.();
     const staged = this.#staged;
     if (staged !== undefined) {
       const [seconds] = await this.#context.timed('copy', () => staged.capture(fragment));
@@ -132,7 +134,10 @@ export class FragmentSync {
 
   /** Holds a downloaded merged fragment until the state machine asks to decode it. */
   store(content: Content & { readonly kind: 'merged' }, payload: EncodedFragment['payload']): void {
-    this.#payloads.set(keyOf(content), payload);
+    const { fragment, sameAs } = content;
+    const merged = sameAs === undefined ? payload : this.#outbox.payloadOf(fragment, sameAs);
+    if (merged === undefined) throw malformedMessage('referred to an update that this island has not uploaded');
+    this.#payloads.set(keyOf(content), merged);
   }
 
   /** Decodes a merged fragment in the background, for {@link applyDecoded}. */

@@ -22,6 +22,8 @@ export interface UpdateId extends Pick<Contribution, 'fragment' | 'round'> {
 export class Outbox {
   readonly #identity: Identity;
   readonly #outgoing: Outgoing[] = [];
+  /** Per fragment, an update that a repeated request has replaced. The coordinator may still merge it. */
+  readonly #replaced: (Outgoing | undefined)[] = [];
   /** Serializes signing, so that updates are sent in the order requested. */
   #signing: Promise<void> = Promise.resolve();
   /** Partial uploads that the coordinator listed in its welcome message. */
@@ -58,6 +60,13 @@ export class Outbox {
 
   merged(fragment: number): void {
     delete this.#outgoing[fragment];
+    delete this.#replaced[fragment];
+  }
+
+  /** A copy of the payload of an unmerged update. */
+  payloadOf(fragment: number, hash: string): Uint8Array<ArrayBuffer> | undefined {
+    const payload = [this.#outgoing[fragment], this.#replaced[fragment]].find((each) => each?.hash === hash)?.payload;
+    return payload?.subarray(0, payload.length).slice();
   }
 
   /** If the coordinator repeats a request: the update already encoded for it, and the offset to resume at. */
@@ -87,6 +96,8 @@ export class Outbox {
       const commitment =
         work === null ? {} : { work: { ...work, signature: await this.#identity.sign(workText(hash, work)) } };
       const outgoing: Outgoing = { content: { ...update, signature, ...commitment }, payload, hash, session };
+      const before = this.#outgoing[content.fragment];
+      if (before?.hash !== hash && before?.content.round === content.round) this.#replaced[content.fragment] = before;
       this.#outgoing[content.fragment] = outgoing;
       return outgoing;
     });

@@ -14,6 +14,9 @@ import { malformedMessage } from '../../core/transition.ts';
 /** Longer than any wait of the session's loop, so no step starts. */
 const HOLD_MS = 60_000;
 
+/** A larger state takes too long to copy at each round. */
+const MAX_SNAPSHOT_BYTES = 2 ** 26;
+
 interface Download {
   readonly transfer: number;
   readonly ifNewer: boolean;
@@ -27,8 +30,17 @@ export function handOverSession(context: SessionContext): SessionHooks {
   let download: Download | undefined;
   /** The transfer that is being uploaded. A later request or a new connection ends it. */
   let uploading: number | undefined;
+  /** Whether the host has requested or offered a state since the last snapshot, and is likely to request the next. */
+  let isBackedUp = false;
+  /** The state that goes with the parameters of an overlapped round. Training has moved on when the host asks for it. */
+  let snapshot: Uint8Array | null = null;
   const fail = (transfer: number, reason: string): void =>
     context.send({ kind: 'optimizer-failed', transfer, reason: reason.slice(0, 500) });
+
+  const isOverlapping = (): boolean => context.state.clocks[0]?.overlap?.snapshot != null;
+  // The state is derived from the training data, so the island decides this itself, whatever the host asks for.
+  const currentState = async (): Promise<Uint8Array | null> =>
+    platform.data.kind === 'own' ? null : context.longTask(trainer.optimizerState!());
 
   async function upload(transfer: number, state: Uint8Array): Promise<void> {
     for (let index = 0; index < countStateParts(state.length); index++) {
@@ -65,8 +77,8 @@ export function handOverSession(context: SessionContext): SessionHooks {
   return {
     effects: {
       async 'send-optimizer'({ transfer }) {
-        // The state is derived from the training data, so the island decides this itself, whatever the host asks for.
-        const state = platform.data.kind === 'own' ? null : await context.longTask(trainer.optimizerState!());
+        const state = (isOverlapping() ? snapshot : null) ?? (await currentState());
+        [isBackedUp, snapshot] = [true, null];
         if (state === null) return fail(transfer, 'The island keeps its optimizer state private.');
         if (context.state.rest?.reason === 'data-budget') return fail(transfer, "The island's data budget is used up.");
         uploading = transfer;
@@ -75,9 +87,14 @@ export function handOverSession(context: SessionContext): SessionHooks {
       'load-optimizer'({ transfer, bytes, ifNewer }) {
         if (!context.state.prepared || bytes > maxStateBytes(context.newest[0]!.length))
           throw malformedMessage(`offered an unexpected optimizer state of ${bytes} bytes`);
+        isBackedUp = true;
         if (bytes > 0) download = { transfer, ifNewer, bytes: new Uint8Array(bytes), parts: 0 };
         else if (download?.transfer === transfer) download = undefined;
       },
+    },
+    async onSnapshot() {
+      const isWanted = isBackedUp && isOverlapping() && maxStateBytes(context.newest[0]!.length) <= MAX_SNAPSHOT_BYTES;
+      [isBackedUp, snapshot] = [false, isWanted ? await currentState() : null];
     },
     onWelcome() {
       [download, uploading] = [undefined, undefined];

@@ -7,6 +7,9 @@ import { type Hosted, hosted, Puppet } from '../../hosted.ts';
 const ELEMENTS = 600_000;
 const BYTES = 8 * ELEMENTS;
 
+const UNVALIDATED = { evaluation: { everyMerges: 1_000, parts: 0 } } as const;
+const COPYING = { handOver: true, rate: 1, momentum: 0, upCodec: 'f32', downCodec: 'f32' } as const;
+
 let run: Hosted;
 let notices: string[];
 
@@ -21,7 +24,7 @@ async function ready(name: string, capabilities = ['hand-over']): Promise<Puppet
 /** An island whose first round is merged, and the number of the host's request for its state. */
 async function afterFirstMerge() {
   notices = [];
-  const rest = { handsOver: true, evaluation: { everyMerges: 1_000, parts: 0 } } as const;
+  const rest = { handsOver: true, ...UNVALIDATED } as const;
   run = await hosted(
     { onNotice: (sentence) => notices.push(sentence) },
     { elements: ELEMENTS, leaseMs: 600_000, rest },
@@ -75,6 +78,29 @@ it('an island of an earlier version takes over without the state, and the host i
   await run.server.handOver!.relieve('barn');
 });
 
-it('backups of an 8 B LoRA job take a twentieth of a 20 Mbit/s uplink', () => {
-  expect(backupIntervalMs(336e6, 134_400) / 60_000).toBeCloseTo(44.8);
+it.each([
+  ['a 135 M model in a short run, on a LAN', 10e6, 1_000, 24, 0],
+  ['an 8 B model in a short run, at 20 Mbit/s', 336e6, 134_400, 300, 44.8],
+  ['an 8 B model in a long run, at 20 Mbit/s', 336e6, 134_400, 5_000, 448],
+])('the minutes between two backups of the LoRA state of %s', (_, bytes, uploadMs, steps, minutes) => {
+  expect(backupIntervalMs(bytes, uploadMs, steps) / 60_000).toBeCloseTo(minutes);
+});
+
+it.each([
+  [['hand-over'], 0],
+  [[], 4 * ELEMENTS],
+])('an island with the capabilities %j downloads %d bytes of a merge that equals its update', async (has, bytes) => {
+  run = await hosted(
+    {},
+    { elements: ELEMENTS, leaseMs: 600_000, rest: { handsOver: true, ...UNVALIDATED }, outer: COPYING },
+  );
+  onTestFinished(() => run.close());
+  const island = await ready('attic', has);
+  await island.hears('start');
+  island.say({ kind: 'due', fragment: 0, version: 0, slackMs: 0 });
+  await island.hears('pull');
+  await island.contribute(new Uint8Array(new Float32Array(ELEMENTS).fill(0.1).buffer));
+  const merged = () => island.frames.find((frame) => frame.includes('"kind":"merged"'));
+  await island.until(() => merged() !== undefined);
+  expect(/"totalBytes":(\d+)/.exec(String(merged()))![1]).toBe(String(bytes));
 });

@@ -329,14 +329,16 @@ def _numbers_in(file: Path) -> dict[str, int]:
 
 
 def return_freed_memory() -> None:
-    """From now on, map each allocation of 1 MB or more separately, at the cost of page faults.
+    """Return the heap's free pages, and map each later allocation of 1 MB or more, at a cost in speed.
 
     glibc otherwise serves up to 32 MB from its heap, where tensors of mixed lifetimes leave large holes.
     """
     if sys.platform == "linux":
         # musl has no mallopt. -3 is M_MMAP_THRESHOLD.
         with contextlib.suppress(AttributeError):
-            ctypes.CDLL(None).mallopt(-3, 2**20)
+            libc = ctypes.CDLL(None)
+            libc.mallopt(-3, 2**20)
+            libc.malloc_trim(0)
 
 
 def peak_memory_bytes() -> int:

@@ -261,6 +261,9 @@ class Learner:
                 _platform.return_freed_memory()
         with self._explaining_memory():
             materialize(self.model, device, base, quantized=self.plan.quantized, four_bit=self.plan.four_bit)
+            if device.type == "cpu" and self.plan.four_bit:
+                # Dequantized blocks would fragment the heap. This follows the load, which it would slow.
+                _platform.return_freed_memory()
             self._passes = self._new_passes(base)
             # The exchanged parameters, by manifest name. The run's values are loaded into them later.
             self.parameters = {name: p for name, p in self.model.named_parameters() if p.requires_grad}

@@ -122,14 +122,17 @@ function diskWritesOf({ id, link }: Scenario, recording: Recording, method: stri
   const { merges, checkpointBytes, trainedParameters } = recording;
   const [first, last] = [merges[0]!, merges.at(-1)!];
   const [windowMs, checkpoints] = [last.atMs - first.atMs, last.checkpoints - first.checkpoints];
+  const roundMs = windowMs / (merges.length - 1);
+  // The host checks its intervals only after a merge (`isCheckpointDue`, `isValidationDue`).
+  const inWholeRounds = (ms: number): number => roundMs * Math.ceil(ms / roundMs);
   const intervalMs = Math.min(
-    diskIntervalMs(CHECKPOINT_BYTES_PER_PARAMETER * trainedParameters),
-    (MAX_REPLAYED_MERGES * windowMs) / (merges.length - 1),
+    inWholeRounds(diskIntervalMs(CHECKPOINT_BYTES_PER_PARAMETER * trainedParameters)),
+    MAX_REPLAYED_MERGES * roundMs,
     windowMs / Math.max(0, checkpoints - 1),
   );
   const validations = last.validations - first.validations;
   const validationMs = Math.min(
-    bestModelIntervalMs(trainedParameters, DAY_MS),
+    inWholeRounds(bestModelIntervalMs(trainedParameters, DAY_MS)),
     windowMs / Math.max(0, validations - 1),
   );
   const daily = last.writtenBytes.map((bytes, i) => {

@@ -216,7 +216,8 @@ export const OPERATIONS: Readonly<Record<OperationName, Operation>> = {
   async join(input, given, context): Promise<api.JoinResult | undefined> {
     const [invitation, options] = [parse(text, input, 'invitation'), withOldNames('join', joinOptions(given))];
     for (const warning of optionWarnings('join', invitation, options)) context.notify(warning);
-    const { JOIN_DEFAULTS, joinRun } = await import('./join.ts');
+    const { joinRun } = await import('./join.ts');
+    const { JOIN_DEFAULTS } = await import('./join/options.ts');
     const notify = (message: string): void => context.notify(sanitized(message));
     const joined = await joinRun(
       invitation,

@@ -1,6 +1,8 @@
 import { constants, getPriority, setPriority } from 'node:os';
 import { Option } from 'commander';
-import { islandNameOf, JOIN_DEFAULTS, type JoinOptions, joinRun, LAN_SEARCH_S } from '../../api/join.ts';
+import { LAN_SEARCH_S } from '../../api/join/link.ts';
+import { islandNameOf, JOIN_DEFAULTS, type JoinOptions } from '../../api/join/options.ts';
+import { joinRun } from '../../api/join.ts';
 import { DAMAGED_CHECKPOINT_NOTICE } from '../../island/trainer/checkpoint.ts';
 import { FALLBACK_NOTICE } from '../../ml/pytorch/engine-choice.ts';
 import { type FoundRun, findRuns } from '../../net/lan/discovery.ts';

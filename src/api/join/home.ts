@@ -1,0 +1,41 @@
+/** The home whose energy policy an island follows: a real site, or a simulated one. */
+
+import { once } from 'node:events';
+import { openSimulatedHome } from '../../launch/simulated/simulated-home.ts';
+import type { IslandLocation } from '../../protocol/location.ts';
+import type { OpenSite } from '../../provider/control-loop.ts';
+import { openHomeOf } from '../../provider/home.ts';
+import { readClock } from '../../simulate/homes/site-clock.ts';
+import { siteFolder } from '../../util/state-folder.ts';
+import type { JoinOptions } from './options.ts';
+
+export interface IslandHome
+  extends Pick<OpenSite, 'governor' | 'close'>,
+    Partial<Pick<OpenSite, 'books' | 'onBytes' | 'onSession' | 'onReceipt' | 'linkCaps' | 'trainsOnGpu'>> {
+  readonly place?: IslandLocation | undefined;
+}
+
+/** @returns undefined for an island without a home, or if `signal` aborts first */
+export async function openHome(
+  options: JoinOptions,
+  environment: NodeJS.ProcessEnv,
+  notify: (sentence: string) => void,
+  signal: AbortSignal,
+): Promise<IslandHome | undefined> {
+  const opening = open(options, environment, notify);
+  await Promise.race([opening, signal.aborted || once(signal, 'abort')]);
+  if (!signal.aborted) return opening;
+  // Do not wait for unresponsive meters. If they open later, close them.
+  opening.then((late) => late?.close()).catch(() => {});
+  return undefined;
+}
+
+async function open(
+  { site, simulatedHome, siteClock, state }: JoinOptions,
+  environment: NodeJS.ProcessEnv,
+  notify: (sentence: string) => void,
+): Promise<IslandHome | undefined> {
+  if (simulatedHome !== undefined)
+    return openSimulatedHome(simulatedHome, readClock(siteClock ?? ''), state ?? siteFolder(environment));
+  return site === undefined ? undefined : openHomeOf(site, environment, notify);
+}

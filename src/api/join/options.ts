@@ -1,0 +1,72 @@
+/** The options of `join`, and the island's name that follows from them. */
+
+import { createHash } from 'node:crypto';
+import { hostname } from 'node:os';
+import path from 'node:path';
+import type { EngineOptions } from '../../engine-choice/options.ts';
+import type { LinkOptions } from '../../provider/bandwidth-limits.ts';
+import { readSiteFile } from '../../provider/site-file.ts';
+import { HelioError } from '../../util/errors.ts';
+
+export interface JoinOptions extends LinkOptions, EngineOptions {
+  readonly name?: string;
+  readonly threads?: number;
+  /** The engine that `train` or `provide` has chosen for this island, as JSON. */
+  readonly selected?: string;
+  readonly state?: string;
+  readonly data?: readonly string[];
+  /** Cap on the total ε per row of `data`, over all runs and queries. */
+  readonly epsilon?: number;
+  readonly dataCache: number;
+  /** The folder of a run that is hosted on this machine; `train` sets it. */
+  readonly runFolder?: string;
+  readonly at?: readonly string[];
+  readonly patience: number;
+  readonly evaluate: boolean;
+  /** The role in a reinforcement learning run. By default the host chooses. */
+  readonly role?: 'learner' | 'rollout' | undefined;
+  /** False: do not download the result when a federated run ends. */
+  readonly fetch?: boolean;
+  /** False: do not compare the result of a federation with a model trained on `data` alone. */
+  readonly compare?: boolean;
+  readonly parent?: boolean;
+  readonly quiet?: boolean;
+  readonly trace?: string;
+  readonly streams?: number;
+  readonly uplink?: readonly string[];
+  /** Port for butterfly peers; false opens none. */
+  readonly listen?: number | false;
+  readonly site?: string;
+  /** Path of the contract that this site has signed. */
+  readonly contract?: string;
+  /** FILE#NAME of a simulated home, and its simulated clock. `train --homes` sets both. */
+  readonly simulatedHome?: string;
+  readonly siteClock?: string;
+}
+
+export const JOIN_DEFAULTS = { device: 'auto', dataCache: 4, patience: 3_600, evaluate: true } as const;
+
+/** The island's name: from the options, else from the site file, else from the hostname. @throws HelioError HELIO-1006 */
+export function islandNameOf(options: JoinOptions): string {
+  const name = options.name ?? (options.site === undefined ? defaultName(options) : readSiteFile(options.site).name);
+  if (!/^[a-z0-9][a-z0-9-]{0,62}$/.test(name)) {
+    throw new HelioError(
+      'HELIO-1006',
+      `--name ${name} is not a valid name for an island.`,
+      'Use up to 63 lower-case letters, digits and dashes.',
+    );
+  }
+  return name;
+}
+
+/** The hostname, with a suffix that distinguishes islands on one machine. A site gets the same name when it rejoins. */
+function defaultName({ data, state }: JoinOptions): string {
+  const own = data === undefined ? process.pid : [state ?? [], data].flat().map((each) => path.resolve(each));
+  const host =
+    hostname()
+      .toLowerCase()
+      .replace(/[^a-z0-9]+/g, '-')
+      .replace(/^-+|-+$/g, '')
+      .slice(0, 40) || 'island';
+  return `${host}-${createHash('sha256').update(`${hostname()} ${own}`).digest('hex').slice(0, 4)}`;
+}

@@ -125,6 +125,8 @@ export const jobQuoteSchema = z.object({
       byDeadline: z.array(z.object({ deadlineS: amount, islands: count, gCO2e: amount })),
     })
     .optional(),
+  /** Whether the server verifies the providers' work, or else why not. Absent in quotes of earlier versions. */
+  verification: z.object({ isVerified: z.boolean(), reason: z.string().nullable() }).optional(),
   notices: z.array(z.string()),
 });
 export type JobQuote = z.output<typeof jobQuoteSchema>;

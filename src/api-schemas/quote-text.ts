@@ -1,7 +1,7 @@
 import { percent } from '../util/format.ts';
 import type { JobQuote } from './community.ts';
 
-/** The words of a quote's table of emissions by deadline, which the command line and the app share. */
+/** The words of a quote's emissions and verification, which the command line and the app share. */
 
 type Emissions = NonNullable<JobQuote['emissions']>;
 
@@ -11,6 +11,18 @@ export function againstOneMachine({ signal, oneMachineGCO2e }: Emissions, gCO2e:
   if (!Number.isFinite(change) || Math.abs(change) < 0.005) return '';
   return change > 0 ? `${percent(change)} more` : signal === 'marginal' ? `${percent(-change)} less` : '';
 }
+
+type Verification = NonNullable<JobQuote['verification']>;
+
+export const quotedVerification = (whyNot: string | null | undefined): Verification => ({
+  isVerified: whyNot == null,
+  reason: whyNot ?? null,
+});
+
+export const verificationText = ({ reason }: Verification): string =>
+  reason === null
+    ? 'Work is verified by recomputation before it is paid. Islands older than 0.4.0 may train unverified.'
+    : `Work is not verified: ${reason.replace(/\.?$/, '.')}`;
 
 export const signalText = ({ signal }: Emissions): string =>
   signal === 'marginal'

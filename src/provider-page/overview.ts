@@ -128,6 +128,8 @@ function workOf(folder: string, status: SiteStatus | undefined): Pick<HomeOvervi
             availableMicro: account.availableMicro,
             heldMicro: account.heldMicro,
             claimedMicro: account.claimedMicro,
+            unverifiedMicro: account.unverifiedMicro,
+            disputableMicro: account.disputableMicro,
           },
   };
 }

@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { flopPerTokenOf } from '../market/core/model/throughput.ts';
 import { type ParticipantView, type Rental, rentalSchema } from '../market/server/schema.ts';
 import { readJson, writeFileAtomic } from '../util/files.ts';
 
@@ -13,10 +14,12 @@ export function writeRental(
 ): void {
   const own = deployments.find(({ id }) => id === deployment);
   if (own === undefined) return;
-  const orderIds = new Set(orders.filter((order) => order.deployment === deployment).map(({ id }) => id));
+  const ordered = orders.filter((order) => order.deployment === deployment);
+  const orderIds = new Set(ordered.map(({ id }) => id));
   const names = new Map(bids.map(({ id, name }) => [id, name]));
   const rental = {
     deployment: own,
+    parameters: ordered[0] && ordered[0].wants.flopPerToken / flopPerTokenOf(1),
     bids: bids.filter(({ order, standing }) => orderIds.has(order) && standing.state === 'open'),
     leases: leases
       .filter((lease) => lease.deployment === deployment)

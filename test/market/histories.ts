@@ -6,7 +6,7 @@ import type { Table } from '../../src/market/core/ledger/table.ts';
 import { coverage } from '../../src/market/core/matching/capacity.ts';
 import type { Command } from '../../src/market/core/model/commands.ts';
 import { HEALTH_STATES } from '../../src/market/core/model/health.ts';
-import { owedBy } from '../../src/market/core/model/state.ts';
+import { amountOf, isContested, owedBy } from '../../src/market/core/model/state.ts';
 import {
   bidStatus,
   deploymentStatus,
@@ -47,6 +47,8 @@ export const WHAT: readonly Move['what'][] = [
     'object',
     'object',
     'reject',
+    'report-verification',
+    'report-verification',
     'dispute',
   ] as const),
   ...(['dispute', 'decide', 'close-lease', 'reclaim', 'pause-group', 'resume-group', 'close-group'] as const),
@@ -171,6 +173,10 @@ export function play(world: World, { what, by, at, size }: Move): boolean {
           owner(lease?.tenant),
           { kind: 'report-health', lease: lease?.id ?? 'none', state: HEALTH_STATES[size % HEALTH_STATES.length]! },
         ];
+      case 'report-verification': {
+        const verification = { method: 'steps', passed: at, pending: 0, forfeitedTokens: size * 7_001 } as const;
+        return [owner(lease?.tenant), { kind: what, lease: lease?.id ?? 'none', verification }];
+      }
       case 'reclaim':
         return [owner(lease?.provider), { kind: 'reclaim', lease: lease?.id ?? 'none' }];
       case 'resell':
@@ -274,6 +280,9 @@ export function checkMarket({ market, nowS }: World): void {
     // The billed amount equals the proven tokens at the agreed price.
     expect(lease.billedMicro).toBe(Math.floor((lease.tokens * lease.price.perMTokensMicro) / 1e6));
     const payments = market.payments.of(id);
+    const contestedMicro = payments.filter(isContested).reduce((sum, each) => sum + amountOf(each), 0);
+    expect(lease.withheldMicro ?? 0).toBeGreaterThanOrEqual(contestedMicro);
+    expect(lease.withheldMicro ?? 0).toBeLessThanOrEqual(lease.billedMicro);
     if (payments.length === lease.payments)
       expect(payments.reduce((sum, each) => sum + each.coveredMicro, 0)).toBeLessThanOrEqual(lease.billedMicro);
   }

@@ -68,6 +68,7 @@ it.skipIf(findChromium() === undefined).each(
     const chats = { name: 'chats.jsonl', mimeType: 'text/plain', buffer: Buffer.from(CONVERSATIONS) };
     await page.getByLabel('Upload files').setInputFiles(chats);
     await region('Summary').getByText('No offer fits the job now').waitFor();
+    await region('Summary').getByText('Work is verified by recomputation').waitFor();
     await page.getByLabel('Budget in credits').fill('11');
     await page.getByText('The budget exceeds your credits.').waitFor();
     await page.getByLabel('Budget in credits').fill('4');

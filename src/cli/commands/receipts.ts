@@ -1,9 +1,11 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
+import { describeIslandVerification } from '../../market/core/model/verification.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { RECEIPTS_FILE, type ReceiptOfFile, readReceipts } from '../../report/receipts-file.ts';
+import { storedVerificationOf } from '../../run/market/verification-summary.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
@@ -42,7 +44,10 @@ export async function receipts(place: string, options: ReceiptsOptions, context:
       }),
   );
   const wrong = checked.filter(({ valid }) => !valid).length;
-  if (context.json) printJson(checked);
+  // Checks follow the merge, so their results are not part of the signed receipt.
+  const verified = isFile ? null : storedVerificationOf(findRun(context.runs, place));
+  const results = new Map(verified?.islands.map((each) => [each.key, each]));
+  if (context.json) printJson(checked.map((each) => ({ ...each, verification: results.get(each.key) })));
   else {
     const byIsland = Map.groupBy(checked, ({ island }) => island);
     for (const [island, theirs] of byIsland) {
@@ -51,7 +56,12 @@ export async function receipts(place: string, options: ReceiptsOptions, context:
       const tokens = Math.max(...byFragment.map((of) => of.reduce((sum, each) => sum + each.tokens, 0)));
       const last = new Date(1000 * theirs.reduce((newest, { atS }) => Math.max(newest, atS), 0)).toISOString();
       print(`${island.padEnd(24)} ${count(theirs.length, 'merge')}  ${integer(tokens)} ${unit}  last ${last}`);
+      for (const key of new Set(theirs.map(({ key }) => key))) {
+        const result = results.get(key);
+        if (result !== undefined) print(`${''.padEnd(24)} ${sanitized(describeIslandVerification(result), 1_000)}`);
+      }
     }
+    if (verified?.whyNot != null) print(`The work of rented islands is not verified: ${verified.whyNot}`);
     if (checked.length === 0)
       print(options.island === undefined ? 'No receipts yet.' : `No receipts of ${options.island}.`);
     else print(verdict(checked.length, wrong, [...new Set(checked.map(({ host }) => sanitized(host, 64)))]));

@@ -22,6 +22,7 @@ import { shownRunState, stateLabel } from '../../report/state-text.ts';
 import type { Summary } from '../../report/summary.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { isExternalRun } from '../../run/checkpoints/trained-model.ts';
+import { storedVerificationOf, verificationLines } from '../../run/market/verification-summary.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readHosting } from '../../run-folder/hosting-file.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
@@ -90,7 +91,7 @@ export async function status(named: string | undefined, context: CommandContext)
   const joinRequests = await askCoordinator<readonly JoinRequest[]>(folder, 'GET', '/v1/join-requests');
   const simulation = simulationOf({ folder });
   // `knocks` is the deprecated name of `joinRequests`.
-  if (context.json) printJson({ ...now, joinRequests, knocks: joinRequests, simulation });
+  if (context.json) printJson({ ...now, joinRequests, knocks: joinRequests, simulation, ...verificationField(folder) });
   else {
     const phase = shownRunState(now.phase, now.islands.filter(({ status }) => status === 'training').length);
     const loss = now.validationLoss === null ? '' : ` · validation loss ${now.validationLoss.toFixed(4)}`;
@@ -138,10 +139,16 @@ export async function status(named: string | undefined, context: CommandContext)
       now.islands.flatMap(({ island, measured }) => (measured === undefined ? [] : [{ island, ...measured }])),
     );
     for (const line of sites.length === 0 ? [] : ['model quality at each site:', ...sites]) print(`  ${line}`);
+    for (const line of verificationLines(folder)) print(`  ${line}`);
     for (const request of joinRequests)
       print(`  ${describeJoinRequest(request)}; heliotrope admit ${run} ${request.island}`);
   }
   return 0;
+}
+
+function verificationField(folder: string): object {
+  const verification = storedVerificationOf(folder);
+  return verification === null ? {} : { verification };
 }
 
 /** Shows a run that is waiting for its first island to upload the model. */
@@ -194,10 +201,11 @@ const energyLine = (energy: RunEnergy): string =>
 
 function showReport(summary: Summary, folder: string, context: CommandContext): number {
   if (context.json) {
-    printJson(summary);
+    printJson({ ...summary, ...verificationField(folder) });
     return 0;
   }
   for (const line of reportLines(summary, folder, colorful(context.environment))) print(line);
+  for (const line of verificationLines(folder)) print(line);
   if (summary.status !== 'finished') print(`  It is not being served. To resume it: ${resumeCommand(folder)}`);
   return 0;
 }

@@ -1,11 +1,14 @@
+import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import { lastServed } from '../../listener/addresses.ts';
 import type { ReceiptOfFile } from '../../report/receipts-file.ts';
+import type { Summary } from '../../report/summary.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { openStores } from '../../run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
+import { readJson } from '../../util/files.ts';
 import { askCoordinator } from './host-client.ts';
 
 /** The signed receipts of a local run, newest first, from its host or from its store. */
@@ -17,7 +20,10 @@ export async function receiptsOf(folder: string, island?: string): Promise<reado
       const signed = await askCoordinator<readonly SignedReceipt[]>(folder, 'GET', `/v1/receipts${query}`);
       return signed.map((each) => ({ ...each, host }));
     } catch (error) {
-      if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
+      if (!(error instanceof HelioError)) throw error;
+      // A host of many runs stays up after this one has finished.
+      const isFinished = readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished';
+      if (error.code !== 'HELIO-4002' && !(error.code === 'HELIO-1005' && isFinished)) throw error;
     }
   }
   // The run is not being served, so its store can be opened.

@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { quotedVerification, verificationText } from '../../api-schemas/quote-text.ts';
 import type { Run } from '../../api-schemas/runs.ts';
 import { readRunFile } from '../../config/run-file.ts';
 import { forRentedIslands } from '../../hub/dataset.ts';
@@ -8,9 +9,10 @@ import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import type { QuoteView } from '../../market/server/schema.ts';
 import type { Summary } from '../../report/summary.ts';
 import { invitationTo } from '../../run/market/invitations.ts';
-import { verificationLines } from '../../run/market/verification-summary.ts';
+import { hasStepChecks, verificationLines } from '../../run/market/verification-summary.ts';
 import { workloadOf } from '../../run/market/workload.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
+import { whyUnverifiable } from '../../run/verification/verifiable.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -40,7 +42,7 @@ async function plannedOrder(file: string, asked: PlanOptions, context: CommandCo
     ...wantsFor(prepared.job, islands, prepared.parameterCount, options),
     workload: workloadOf(prepared),
   };
-  return { market, wants, prefer };
+  return { market, wants, prefer, whyUnverified: whyUnverifiable(prepared.job, prepared.trainedCount) };
 }
 
 /** Shows which offers match a run file, and why the others do not. Nothing is ordered. */
@@ -65,10 +67,14 @@ export async function quote(
   asked: PlanOptions,
   context: CommandContext,
 ): Promise<number> {
-  const { market, wants, prefer } = await plannedOrder(file, asked, context);
+  const { market, wants, prefer, whyUnverified } = await plannedOrder(file, asked, context);
   const quoted = await market.quote({ ...wants, prefer });
-  if (context.json) printJson(quoted);
-  else for (const line of quoteLines(quoted, wants.islands, isDepth)) print(line);
+  const verification = quotedVerification(whyUnverified);
+  if (context.json) printJson({ ...quoted, verification });
+  else {
+    for (const line of quoteLines(quoted, wants.islands, isDepth)) print(line);
+    print(verificationText(verification));
+  }
   return quoted.filled === 0 ? 1 : 0;
 }
 
@@ -150,6 +156,7 @@ export async function order(
       budgetMicro: parseCredits(options.budget),
       accepts: options.byHand !== true,
       stands: options.stand === true,
+      outlastsDeployment: true,
       say: tell,
       signal: over.signal,
     });
@@ -170,7 +177,9 @@ const HOST_RESTART_GRACE_MS = 60_000;
  */
 async function stageOf(folder: string): Promise<'alive' | 'over' | 'stopped'> {
   try {
-    return OVER.has((await askAboutRun<Run>(folder)).state) ? 'over' : 'alive';
+    const { state, endedAtS } = await askAboutRun<Run>(folder);
+    // The host finishes its step checks after the last merge, and their results decide the last payments.
+    return OVER.has(state) && (endedAtS !== null || !hasStepChecks(folder)) ? 'over' : 'alive';
   } catch {
     const status = readJson<Summary>(path.join(folder, 'summary.json'))?.status;
     return status === undefined ? 'alive' : status === 'finished' ? 'over' : 'stopped';

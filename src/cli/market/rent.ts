@@ -2,6 +2,7 @@ import path from 'node:path';
 import { readRunFile } from '../../config/run-file.ts';
 import { lastServed, readServed } from '../../listener/addresses.ts';
 import { describeLeaseEnergy, energyByIsland } from '../../market/agents/lease-energy.ts';
+import { describeUnpaid } from '../../market/agents/lease-text.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import type { SeenIsland } from '../../market/agents/tenant/lease-monitor.ts';
 import type { TenantOptions } from '../../market/agents/tenant/options.ts';
@@ -12,7 +13,7 @@ import type { BidView, LeaseView } from '../../market/server/schema.ts';
 import type { Preference } from '../../protocol/run-file/market.ts';
 import type { Summary } from '../../report/summary.ts';
 import { invitationTo, islandsOfLease } from '../../run/market/invitations.ts';
-import { refutedIn, verificationNotice } from '../../run/market/verification-summary.ts';
+import { refutedIn, verificationNotice, verificationReader } from '../../run/market/verification-summary.ts';
 import { hostedWorkloadOf } from '../../run/market/workload.ts';
 import { writeRental } from '../../run-folder/rental-file.ts';
 import { listRuns } from '../../run-folder/run-folder.ts';
@@ -34,6 +35,7 @@ export async function rentFor(
     readonly accepts: boolean;
     readonly canAfford?: (bid: BidView) => boolean;
     readonly stands: boolean;
+    readonly outlastsDeployment?: boolean;
     /** Default: asks the run's host. */
     readonly receipts?: TenantOptions['receipts'];
     readonly prefer?: Preference | undefined;
@@ -52,6 +54,7 @@ export async function rentFor(
     },
     run: { id: readServed(folder).run, host: host.publicKey },
     refuted: () => refutedIn(folder),
+    verification: verificationReader(folder, wants),
     invite: (islands, reliability) => invitationTo(folder, islands, reliability),
     receipts: options.receipts ?? (() => receiptsOf(folder)),
     banned: () => bannedOf(folder),
@@ -105,8 +108,7 @@ export function folderOfRun(id: string, { runs }: CommandContext): string {
 
 export const rentedLines = ({ leases, tokens, billedMicro }: RentalSummary): readonly string[] => [
   `rented on the market: ${integer(tokens)} tokens for ${formatCredits(billedMicro)} credits`,
-  ...leases.map(
-    ({ id, provider, islands, tokens: own, billedMicro: cost, energy }) =>
-      `  ${id}  ${count(islands, 'island')} of ${provider.slice(0, 8)}…  ${integer(own)} tokens  ${formatCredits(cost)} credits${describeLeaseEnergy(energy)}`,
+  ...leases.map(({ id, provider, islands, tokens: own, billedMicro: cost, energy, ...checked }) =>
+    `  ${id}  ${count(islands, 'island')} of ${provider.slice(0, 8)}…  ${integer(own)} tokens  ${formatCredits(cost)} credits${describeLeaseEnergy(energy)}  ${describeUnpaid(checked)}`.trimEnd(),
   ),
 ];

@@ -1,4 +1,5 @@
 import { describeBid, describeLowBudget, isPaidByWork, minBudgetMicro } from '../../market/agents/bid-text.ts';
+import { describeLeaseChecks } from '../../market/agents/lease-text.ts';
 import { fundsOf } from '../../market/core/ledger/accounts.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { OrderView, ParticipantView } from '../../market/server/schema.ts';
@@ -38,9 +39,12 @@ function* statusLines(mine: ParticipantView, nowS: number, all: boolean): Genera
   }
   for (const bid of alive(mine.bids))
     yield* lines('bid', bid.id, `${bid.name}: ${describeBid(bid)}`, bid.standing, nowS);
-  for (const { id, run, islands, tokens, billedMicro, standing } of alive(mine.leases)) {
+  for (const lease of alive(mine.leases)) {
+    const { id, run, islands, tokens, billedMicro, standing } = lease;
     const sum = `${integer(tokens)} tokens for ${formatCredits(billedMicro)} credits`;
     yield* lines('lease', id, `${islands} for ${run.id}: ${sum}`, standing, nowS);
+    const checks = describeLeaseChecks(lease);
+    if (checks !== '') yield `${' '.repeat(12)}${checks}`;
   }
   for (const { id, coveredMicro, owedMicro, objection, standing } of alive(mine.payments)) {
     yield* lines('payment', id, `${formatCredits(coveredMicro + owedMicro)} credits`, standing, nowS);

@@ -16,6 +16,7 @@ export function overviewLines({
   joined,
   today,
   month,
+  account,
   warnings,
 }: HomeOverview): readonly string[] {
   const row = (name: string, text: string): string => `${`${name}:`.padEnd(12)}${text}`;
@@ -29,6 +30,12 @@ export function overviewLines({
     ...(device === null ? [] : [row('Device', device)]),
     row('Today', totalsText(today)),
     row('This month', totalsText(month)),
+    ...(account?.unverifiedMicro
+      ? [row('Pending', `${formatCredits(account.unverifiedMicro)} credits wait for verification`)]
+      : []),
+    ...(account?.disputableMicro
+      ? [row('Withheld', `${formatCredits(account.disputableMicro)} credits; see \`heliotrope market status\``)]
+      : []),
     ...warnings.map((warning) => row('Warning', warning)),
   ];
 }

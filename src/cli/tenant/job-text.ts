@@ -1,6 +1,6 @@
 /** What the tenant's commands print. Times are local. */
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
-import { againstOneMachine, signalText } from '../../api-schemas/quote-text.ts';
+import { againstOneMachine, signalText, verificationText } from '../../api-schemas/quote-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { bytes, compact, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
@@ -46,6 +46,7 @@ export function quoteLines(quote: JobQuote): readonly string[] {
       emissions: emissionsText(quote) ?? 'unknown',
     }),
     ...deadlineLines(quote),
+    ...(quote.verification === undefined ? [] : [plain(verificationText(quote.verification))]),
     ...quote.notices.map(plain),
   ];
 }

@@ -1,4 +1,5 @@
 import { rlViewOf } from '../../rl/view.ts';
+import { runVerificationOf } from '../../run/market/verification-summary.ts';
 import { curveOf, energyCurveOf } from '../../run/views/curve.ts';
 import { eventsOf } from '../../run/views/events.ts';
 import { islandsOf, placesOf, replayOf, sitesOf } from '../../run/views/islands.ts';
@@ -76,6 +77,7 @@ export function addReadRoutes(app: Api, options: ApiOptions): void {
     const { folder } = await requestedRun(c, runs);
     return c.json(c.get('visitor').role === 'operator' ? readRental(folder) : null, 200);
   });
+  app.openapi(READ_ROUTES.verification, async (c) => c.json(runVerificationOf(await requestedRun(c, runs)), 200));
   app.openapi(OTHER_ROUTES.offer, async (c) => {
     // This route needs no sign-in: the invitation is verified instead.
     const { run } = c.req.valid('param');

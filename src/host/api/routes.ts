@@ -29,7 +29,7 @@ import {
 import { rlViewSchema } from '../../api-schemas/rl.ts';
 import { runLineSchema, runSchema, streamSchema } from '../../api-schemas/runs.ts';
 import { RECORD_KINDS } from '../../coordinator/store/series.ts';
-import { rentalSchema } from '../../market/server/schema.ts';
+import { rentalSchema, runVerificationSchema } from '../../market/server/schema.ts';
 import { json } from '../../net/openapi.ts';
 import { MAX_INVITATION_CHARS } from '../../protocol/invitation.ts';
 
@@ -159,6 +159,14 @@ export const READ_ROUTES = {
       '/v1/runs/{run}/rental',
       'The islands that the run rents, or null if there are none. Operators only.',
       rentalSchema.nullable(),
+    ),
+    request: { params: run },
+  }),
+  verification: createRoute({
+    ...get(
+      '/v1/runs/{run}/verification',
+      "Whether the work of the run's rented islands is verified, or null if it has rented none.",
+      runVerificationSchema.nullable(),
     ),
     request: { params: run },
   }),

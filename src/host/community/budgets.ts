@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { debtOf, escrowOf, fundsOf } from '../../market/core/ledger/accounts.ts';
 import { accountOf, availableMicro } from '../../market/core/ledger/ledger.ts';
 import { MICRO } from '../../market/core/ledger/money.ts';
+import { isContested } from '../../market/core/model/state.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { JobRecord } from './job-record.ts';
@@ -10,7 +11,7 @@ import type { JobStore } from './job-store.ts';
 /** On a server that is free of charge, jobs are paid from a pool, so that the ledger still shows who contributed what. */
 const POOL_MICRO = 1e9 * MICRO;
 export const FREE_BUDGET_MICRO = 1e5 * MICRO;
-/** Late receipts and disputes can change an ended job's account for this long. */
+/** Late receipts can change an ended job's account for this long, and open payments for longer. */
 export const SETTLEMENT_S = 3 * 86_400;
 
 /** The change of a job that records a transfer into its account, or out of it if the amount is negative. */
@@ -66,11 +67,16 @@ export class Budgets {
     return end(amountMicro);
   }
 
-  /** Brings `spentMicro` up to date. It includes payments that providers have earned but not yet received. */
+  /** Brings `spentMicro` up to date. It includes payments that are pending, but none that the job has objected to. */
   async withSpending(job: JobRecord): Promise<JobRecord> {
     if (job.pendingTransfer !== null) return job;
-    const { fundsMicro, escrowMicro, owedMicro } = await this.#balance(job);
-    return { ...job, spentMicro: Math.max(0, job.fundedMicro - fundsMicro - escrowMicro + owedMicro) };
+    const { fundsMicro, escrowMicro, withheldMicro, owedMicro } = await this.#balance(job);
+    return { ...job, spentMicro: Math.max(0, job.fundedMicro - fundsMicro - escrowMicro - withheldMicro + owedMicro) };
+  }
+
+  /** Whether a payment of the job awaits verification or a dispute. */
+  hasOpenPayments({ account }: JobRecord): Promise<boolean> {
+    return this.#market.look(({ payments }) => payments.of(account).some(({ life }) => life.state !== 'closed'));
   }
 
   /** Refunds the rest of the budget. If the last merge cost more than was left, pays that debt as far as the payer can. */
@@ -86,12 +92,14 @@ export class Budgets {
   #balance({ account }: JobRecord) {
     return this.#market.look((market) => {
       const debt = accountOf(market, debtOf(account));
+      const contested = market.payments.of(account).filter(isContested);
       return {
         fundsMicro: availableMicro(market, fundsOf(account)),
         escrowMicro: market.deployments
           .of(account)
           .reduce((sum, { id }) => sum + availableMicro(market, escrowOf(id)), 0),
-        owedMicro: debt.heldMicro - debt.balanceMicro,
+        withheldMicro: contested.reduce((sum, { coveredMicro }) => sum + coveredMicro, 0),
+        owedMicro: contested.reduce((left, { owedMicro }) => left - owedMicro, debt.heldMicro - debt.balanceMicro),
       };
     });
   }

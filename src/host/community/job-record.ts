@@ -202,6 +202,10 @@ function stageStatus(job: JobRecord): ExplainedStatus {
   if (placement?.islands.length === 0) return statusOf('waiting', placement.reason, placement.what, placement.nextS);
   if (progress.waiting !== null) return { ...progress.waiting, state: 'waiting', fix: null };
   if (job.plan !== null && progress.step >= job.plan.steps)
-    return statusOf('running', 'saving', 'Training has ended. The server is evaluating and saving the model.');
+    return statusOf(
+      'running',
+      'saving',
+      'Training has ended. The server finishes its checks, and evaluates and saves the model.',
+    );
   return statusOf('running', 'training', placement?.what ?? 'Rented islands are training the model.', progress.endsAtS);
 }

@@ -1,4 +1,5 @@
 import type { JobQuote, JobQuoteRequest } from '../../api-schemas/community.ts';
+import { quotedVerification } from '../../api-schemas/quote-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { HEADROOMS } from '../../market/core/matching/bidding.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
@@ -89,6 +90,7 @@ export class Quotes {
       energyWh: forecast?.energyWh ?? null,
       gCO2e: forecast?.gCO2e ?? null,
       emissions: waiting?.emissions,
+      verification: quotedVerification(read.whyUnverified),
       notices: [...read.notices, ...(notice === undefined ? [] : [notice]), ...(forecast === undefined ? unknown : [])],
     };
   }

@@ -173,10 +173,11 @@ export class Scheduler {
     const { store, tenants } = this.#services;
     const found = await store.find(id);
     if (found === undefined || !['ending', 'ended', 'deleted'].includes(found.stage)) return;
+    const isOpen = await this.budgets.hasOpenPayments(found);
     const job = await this.budgets.settle(found);
     const atS = Math.floor(nowS());
     const { stage, outcome, progress, startedAtS, budgetMicro, spentMicro } = job;
-    const isFinal = startedAtS === null || atS > (job.endedAtS ?? atS) + SETTLEMENT_S;
+    const isFinal = startedAtS === null || (!isOpen && atS > (job.endedAtS ?? atS) + SETTLEMENT_S);
     if (stage === 'deleted' && isFinal) return store.purge(id);
     const settleAtS = isFinal ? null : atS + SETTLE_INTERVAL_S;
     if (stage !== 'ending') return void (await store.update(id, () => ({ settleAtS })));

@@ -6,6 +6,8 @@ import type { TenantWorkspace } from './tenant-files.ts';
 export interface QuotedWork {
   readonly plan: JobPlan;
   readonly notices: readonly string[];
+  /** Why the work, or that of a trial, would not be verified; null if it would be. */
+  readonly whyUnverified: string | null;
   /** The number of trials, if the run file has a sweep. */
   readonly trials?: number;
 }
@@ -52,6 +54,7 @@ export async function quotedWork(
       order: { ...largest.order, islands: largest.order.islands * parallel },
     },
     notices: [...new Set([...read.values()].flatMap(({ notices }) => notices)), scope],
+    whyUnverified: [...read.values()].find(({ whyUnverified }) => whyUnverified !== null)?.whyUnverified ?? null,
     trials: plans.length,
   };
 }

@@ -60,7 +60,7 @@ export class TenantWorkspace extends Workspace {
     file: string,
     from: JobRecord['from'],
     signal: AbortSignal,
-  ): Promise<{ plan: JobPlan; notices: string[] }> {
+  ): Promise<{ plan: JobPlan; notices: string[]; whyUnverified: string | null }> {
     requireTenantRunFile(file);
     const { preview, paths, base, placeable } = await this.inspect(this.submissionOf(file, from), signal);
     const relative = (place: string): string => portablePath(path.relative(this.folder, place));
@@ -74,7 +74,7 @@ export class TenantWorkspace extends Workspace {
       placeable,
       uploads: paths.filter((place) => isWithin(place, this.folder)).map(relative),
     };
-    return { plan, notices: preview.notices };
+    return { plan, notices: preview.notices, whyUnverified: preview.whyUnverified ?? null };
   }
 
   /** Converts `from` to the form that is valid on every host. @throws HelioError HELIO-1007 */

@@ -16,6 +16,7 @@ import { openRlTask } from '../../rl/task.ts';
 import { workloadOf } from '../../run/market/workload.ts';
 import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
+import { whyUnverifiable } from '../../run/verification/verifiable.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Preview, PreviewDocument, Sample } from './schema.ts';
 
@@ -62,6 +63,7 @@ export async function previewOf(submitted: Job, source?: string): Promise<Previe
     ),
     notices: [...run.notices, ...(source === undefined ? [] : keyWarnings(source, run))],
     order: { ...wantsFor(job, islands, run.parameterCount, {}), workload: workloadOf(run) },
+    whyUnverified: whyUnverifiable(job, run.trainedCount) ?? null,
   };
 }
 

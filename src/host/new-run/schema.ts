@@ -143,6 +143,8 @@ export const previewSchema = z.object({
   notices: z.array(z.string()),
   /** The order that the run would place on a market. */
   order: orderRequirementsSchema,
+  /** Why the work of rented islands would not be verified; null if it would be. Absent in earlier versions. */
+  whyUnverified: z.string().nullable().optional(),
 });
 export type Preview = z.output<typeof previewSchema>;
 

@@ -22,6 +22,7 @@ import {
   resumeGroup,
   takeOver,
 } from './handlers/tenant.ts';
+import { reportVerification } from './handlers/withholding.ts';
 import { appendTo, type StoredJournalRecord } from './ledger/journal.ts';
 import type { Command } from './model/commands.ts';
 import {
@@ -104,6 +105,8 @@ function dispatch(context: MarketContext, command: Command, receipts: readonly G
       return confirm(context, command);
     case 'report-health':
       return reportHealth(context, command);
+    case 'report-verification':
+      return reportVerification(context, command);
     case 'reject':
       return reject(context, command);
     case 'object':

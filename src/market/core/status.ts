@@ -197,10 +197,16 @@ export function leaseStatus(
   });
 }
 
-export const paymentStatus = ({ id, objection, dueAtS, life }: Payment): ExplainedStatus =>
+export const paymentStatus = ({ id, objection, dueAtS, awaitsChecks, isForfeited, life }: Payment): ExplainedStatus =>
   lifecycleStatus(PAYMENT, life, (state) => {
     switch (state) {
       case 'pending':
+        if (awaitsChecks)
+          return {
+            reason: 'awaits-verification',
+            next: 'It waits for verification. It is paid when the checks have passed, and at the latest after a week.',
+            atS: dueAtS,
+          };
         return {
           reason: 'can-be-checked',
           next: 'It will be paid unless the tenant objects after verification.',
@@ -208,7 +214,7 @@ export const paymentStatus = ({ id, objection, dueAtS, life }: Payment): Explain
         };
       case 'objected':
         return {
-          reason: 'found-false',
+          reason: isForfeited ? 'forfeited' : 'found-false',
           next: `It will not be paid (${objection?.check}) unless its provider disputes the objection.`,
           atS: dueAtS,
           fix: `heliotrope market dispute ${id} ANSWER`,

@@ -203,7 +203,7 @@ export class MarketHost {
       key: this.key,
       nowS: this.nowS,
       feePermille: market.rules.feePermille,
-      features: ['hourly-cap', 'accelerator-lists', 'accelerator-memory', 'reachability'],
+      features: ['hourly-cap', 'accelerator-lists', 'accelerator-memory', 'reachability', 'verification'],
       offers: market.offers.size,
       openOrders: market.orders.of('open').length,
       leases: market.leases.of('active').length,

@@ -11,6 +11,7 @@ import {
   priceSchema,
   runSchema,
 } from '../core/model/terms.ts';
+import { verificationSchema } from '../core/model/verification.ts';
 
 /** Response schemas of the market API, with integer micro-credits, Unix seconds, and public keys as participants. */
 
@@ -27,7 +28,7 @@ export const marketSummarySchema = z.object({
   /**
    * `hourly-cap`: supports `maxPerHourMicro` in prices. `accelerator-lists`: supports `acceleratorModels` and
    * `acceleratorCount`. `accelerator-memory`: supports `acceleratorMemory`. `reachability`: has that route.
-   * Absent in older markets.
+   * `verification`: accepts `report-verification`. Absent in older markets.
    */
   features: z.array(z.string()).optional(),
   /** The market's clock, by which signatures expire. Absent in older markets. */
@@ -215,10 +216,17 @@ const lease = z.object({
   hours: hoursSchema.nullable(),
   beganS: seconds,
   reclaimedAtS: seconds.nullable(),
-  /** Tokens proven by receipts, tokens confirmed by the tenant, and the amount billed. */
+  /** Tokens proven by receipts, tokens confirmed by the tenant, and the amount billed, less `withheldMicro`. */
   tokens: count,
   confirmedTokens: count,
   billedMicro: micro,
+  /** The part of `billedMicro` that is not paid yet, and what the tenant has objected to. Absent in older markets. */
+  pendingMicro: micro.optional(),
+  withheldMicro: micro.optional(),
+  /** As last reported by the tenant; absent before the first report. */
+  verification: verificationSchema.optional(),
+  /** Set if the tenant has rejected the lease's work, after a failed check or a ban. */
+  isRejected: z.boolean().optional(),
   /** Energy use and emissions as reported by the tenant; null before the first report. */
   energy: leaseEnergySchema.nullable(),
   /** The health last reported by the tenant; absent before the first report. */
@@ -230,11 +238,23 @@ export type LeaseView = z.output<typeof lease>;
 /** GET /v1/runs/RUN/rental: the islands that a run rents, for its operator. */
 export const rentalSchema = z.object({
   deployment,
+  /** The model size for which the islands were ordered. Absent in files of earlier versions. */
+  parameters: z.number().optional(),
   /** Open bids only. */
   bids: z.array(bid),
   leases: z.array(lease.omit({ invitation: true, keys: true }).extend({ name: z.string() })),
 });
 export type Rental = z.output<typeof rentalSchema>;
+
+/** GET /v1/runs/RUN/verification: whether the work of the run's rented islands is verified. */
+export const runVerificationSchema = z.object({
+  /** Why the run cannot be verified; null if it can. */
+  whyNot: z.string().nullable(),
+  /** `refuted` is the evidence that an island's work is false. */
+  islands: z.array(verificationSchema.extend({ island: z.string(), key: z.string(), refuted: z.string().nullable() })),
+});
+export type RunVerification = z.output<typeof runVerificationSchema>;
+
 const payment = z.object({
   id: z.string(),
   lease: z.string(),

@@ -7,7 +7,7 @@ import { quoteFor } from '../core/matching/quote.ts';
 import { hasLeaseHistory, leaseRecordOf, reliabilityOf, trustIn } from '../core/matching/reputation.ts';
 import { billedPriceMicro, expectedOf, screenAll, screeningSentences } from '../core/matching/screen.ts';
 import { hoursAhead } from '../core/matching/windows.ts';
-import type { Bid, Lease, Market, Order, Payment } from '../core/model/state.ts';
+import { amountOf, type Bid, type Lease, type Market, type Order, type Payment } from '../core/model/state.ts';
 import { type OrderRequirements, perMTokensMicro } from '../core/model/terms.ts';
 import {
   bidStatus,
@@ -132,7 +132,13 @@ const leaseOf = (market: Market, lease: Lease, nowS: number): LeaseView => ({
   reclaimedAtS: lease.reclaimedAtS,
   tokens: lease.tokens,
   confirmedTokens: lease.confirmedTokens,
-  billedMicro: lease.billedMicro,
+  billedMicro: lease.billedMicro - (lease.withheldMicro ?? 0),
+  pendingMicro: market.payments
+    .of(lease.id)
+    .reduce((sum, payment) => sum + (payment.life.state === 'pending' ? amountOf(payment) : 0), 0),
+  withheldMicro: lease.withheldMicro ?? 0,
+  ...(lease.verification === undefined ? {} : { verification: lease.verification }),
+  ...(lease.rejected === undefined ? {} : { isRejected: true }),
   energy: lease.energy ?? null,
   ...(lease.health === undefined ? {} : { health: lease.health }),
   standing: leaseStatus(lease, nowS),

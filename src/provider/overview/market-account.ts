@@ -3,6 +3,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import { isIncome } from '../../market/core/ledger/statement.ts';
+import { amountOf } from '../../market/core/model/state.ts';
 import { readJson, writeFileAtomic } from '../../util/files.ts';
 import { writeEarnings } from './daily-counts.ts';
 
@@ -15,6 +16,9 @@ const accountSchema = z.object({
   heldMicro: z.number(),
   /** What tenants still owe. */
   claimedMicro: z.number(),
+  /** Payments that wait for verification, and withheld ones that can still be disputed. */
+  unverifiedMicro: z.number().optional(),
+  disputableMicro: z.number().optional(),
   /** By run id: the tenant's public key, and what its leases have billed. */
   runs: z.record(z.string(), z.object({ tenant: z.string(), billedMicro: z.number() })),
 });
@@ -35,13 +39,20 @@ export async function copyMarketAccount(
   timeZone: string,
 ): Promise<void> {
   writeEarnings(folder, (await client.statement()).filter(isIncome), timeZone);
-  const { funds, leases, key } = await client.mine();
+  const { funds, leases, payments, key } = await client.mine();
   const current = new Map<string, MarketAccount['runs'][string]>();
-  for (const { run, tenant, billedMicro } of leases.filter(({ provider }) => provider === key))
+  const own = leases.filter(({ provider }) => provider === key);
+  for (const { run, tenant, billedMicro } of own)
     current.set(run.id, { tenant, billedMicro: billedMicro + (current.get(run.id)?.billedMicro ?? 0) });
   // The market forgets old leases.
   const earlier = Object.entries(readMarketAccount(folder)?.runs ?? {}).filter(([run]) => !current.has(run));
   const runs = Object.fromEntries([...current, ...earlier].slice(0, MAX_RUNS));
-  const account: MarketAccount = { link, atMs: Date.now(), ...funds, runs };
+  const unverifiedMicro = own
+    .filter(({ verification }) => verification?.method === 'steps')
+    .reduce((sum, { pendingMicro = 0 }) => sum + pendingMicro, 0);
+  const disputableMicro = payments
+    .filter(({ lease, standing }) => standing.state === 'objected' && own.some(({ id }) => id === lease))
+    .reduce((sum, payment) => sum + amountOf(payment), 0);
+  const account: MarketAccount = { link, atMs: Date.now(), ...funds, unverifiedMicro, disputableMicro, runs };
   writeFileAtomic(fileOf(folder), `${JSON.stringify(account)}\n`, 0o600);
 }

@@ -1,17 +1,31 @@
+import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { readRunFile } from '../../config/run-file.ts';
+import { storedJobOf } from '../../config/run-file.ts';
+import type { IslandVerification } from '../../market/agents/tenant/options.ts';
 import type { OrderRequirements } from '../../market/core/model/terms.ts';
 import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
-import { count } from '../../util/format.ts';
-import { findingsIn } from '../verification/findings-file.ts';
+import { describeIslandVerification, MAX_REASON_CHARS } from '../../market/core/model/verification.ts';
+import type { RunVerification } from '../../market/server/schema.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { readRental } from '../../run-folder/rental-file.ts';
+import { sanitized } from '../../util/terminal-text.ts';
+import { type Finding, findingsIn } from '../verification/findings-file.ts';
 import { whyUnverifiable } from '../verification/verifiable.ts';
 
+/** The results of verification as the tenant's agent, the command line and the app need them. */
+
+const TOO_OLD = 'its version of Heliotrope has no step checks';
+
+/** With LoRA, `whyUnverifiable` counts the trained parameters itself. */
+const whyNot = (job: Job, parameters: number): string | undefined =>
+  whyUnverifiable(job, job.model.lora === undefined ? parameters : 0);
+
+const whyNotIn = (folder: string, { flopPerToken }: OrderRequirements): string | undefined =>
+  whyNot(storedJobOf(folder), flopPerToken / flopPerTokenOf(1));
+
 /** A notice if the work of the run in `folder` cannot be verified; otherwise undefined. */
-export function verificationNotice(folder: string, { flopPerToken }: OrderRequirements): string | undefined {
-  const { job } = readRunFile(path.join(folder, 'run.yaml'));
-  // With LoRA, `whyUnverifiable` counts the trained parameters itself.
-  const parameters = job.model.lora === undefined ? flopPerToken / flopPerTokenOf(1) : 0;
-  const why = whyUnverifiable(job, parameters);
+export function verificationNotice(folder: string, wants: OrderRequirements): string | undefined {
+  const why = whyNotIn(folder, wants);
   return why && `the work of rented islands is not verified (docs/guides/market.md): ${why}`;
 }
 
@@ -23,14 +37,72 @@ export const refutedIn = (folder: string): ReadonlyMap<string, string> =>
     ),
   );
 
+const verificationOf = ({ method, stood, pending, payableTokens, forfeitedTokens }: Finding): IslandVerification => ({
+  method: method ?? 'rounds',
+  passed: stood,
+  pending: pending ?? 0,
+  payableTokens: payableTokens ?? 0,
+  forfeitedTokens: forfeitedTokens ?? 0,
+  ...(method === 'none' && { reason: TOO_OLD }),
+});
+
+/** `TenantOptions.verification` for the run in `folder`. */
+export function verificationReader(
+  folder: string,
+  wants: OrderRequirements,
+): () => (key: string) => IslandVerification | undefined {
+  const reason = whyNotIn(folder, wants)?.slice(0, MAX_REASON_CHARS);
+  const nothing = { passed: 0, pending: 0, payableTokens: 0, forfeitedTokens: 0 };
+  const unverified = reason === undefined ? undefined : ({ method: 'none', ...nothing, reason } as const);
+  return () => {
+    const { islands } = findingsIn(folder);
+    return (key) => (islands[key] === undefined ? unverified : verificationOf(islands[key]));
+  };
+}
+
+/** Whether any island of the run has step checks, whose last results follow the end of training. */
+export const hasStepChecks = (folder: string): boolean =>
+  Object.values(findingsIn(folder).islands).some(({ method }) => method === 'steps');
+
+const hasRented = (folder: string): boolean =>
+  readRental(folder) !== null || Object.keys(findingsIn(folder).islands).length > 0;
+
+/** Null if the run has rented no islands. */
+export function runVerificationOf({
+  folder,
+  job,
+  parameters,
+}: {
+  readonly folder: string;
+  readonly job: Job;
+  readonly parameters: number;
+}): RunVerification | null {
+  if (!hasRented(folder)) return null;
+  const islands = Object.entries(findingsIn(folder).islands).map(([key, finding]) => {
+    const { payableTokens: _, ...verification } = verificationOf(finding);
+    return { island: finding.island, key, ...verification, refuted: finding.refuted };
+  });
+  return { whyNot: whyNot(job, parameters) ?? null, islands };
+}
+
+/** {@link runVerificationOf} for a run that may not be hosted. */
+export function storedVerificationOf(folder: string): RunVerification | null {
+  if (!hasRented(folder) || !existsSync(path.join(folder, 'run.yaml'))) return null;
+  return runVerificationOf({ folder, job: storedJobOf(folder), parameters: readRental(folder)?.parameters ?? 0 });
+}
+
+/** Says whether the work of the run's rented islands is verified, and gives the result of each. */
 export function* verificationLines(folder: string): Generator<string> {
-  const { handedInTokens, repeatedTokens, islands } = findingsIn(folder);
-  if (repeatedTokens === 0) return;
-  const share = Number(((100 * repeatedTokens) / handedInTokens).toPrecision(2));
-  const all = Object.values(islands);
-  const failed = all.filter(({ refuted }) => refuted !== null);
-  const stood = all.reduce((sum, each) => sum + each.stood, 0);
-  const found = failed.length === 0 ? 'all' : count(stood, 'round');
-  yield `verified by recomputation: ${share} % of the uploaded work; ${found} passed`;
-  for (const { island, refuted } of failed) yield `  ${island} is not paid. ${refuted}`;
+  const verification = storedVerificationOf(folder);
+  if (verification === null) return;
+  const { whyNot, islands } = verification;
+  const { handedInTokens, repeatedTokens } = findingsIn(folder);
+  if (whyNot !== null) yield `the work of rented islands is not verified: ${whyNot}`;
+  else if (islands.length === 0) yield 'no work of rented islands has been verified yet';
+  else if (repeatedTokens === 0 || handedInTokens === 0) yield 'verification of rented islands:';
+  else {
+    const share = Number(((100 * repeatedTokens) / handedInTokens).toPrecision(2));
+    yield `verified by recomputation: ${share} % of the uploaded work`;
+  }
+  for (const each of islands) yield `  ${each.island}  ${sanitized(describeIslandVerification(each), 1_000)}`;
 }

@@ -4,6 +4,7 @@ import { rlViewOf } from '../../rl/view.ts';
 import { readRental } from '../../run-folder/rental-file.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
+import { runVerificationOf } from '../market/verification-summary.ts';
 import { curveOf, energyCurveOf } from './curve.ts';
 import { openEndedRun } from './ended-run.ts';
 import { placesOf, replayOf, sitesOf } from './islands.ts';
@@ -73,6 +74,7 @@ export async function collectResponses(source: RunSource, answers: Record<string
   );
   keep('/rl', await rlViewOf(source));
   keep('/rental', readRental(source.folder));
+  keep('/verification', runVerificationOf(source));
   keep('/places', placesOf(source));
   keep('/replay', await replayOf(source));
   keep(

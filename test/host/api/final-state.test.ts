@@ -19,7 +19,7 @@ it('an exiting host sends the final state only to pages that asked for it and ma
   }
   await sent;
   const { answers } = JSON.parse(/event: final\ndata: (.*)/.exec(text)![1]!);
-  for (const part of ['', '/curve', '/events', '/sites', '/rental'])
+  for (const part of ['', '/curve', '/events', '/sites', '/rental', '/verification'])
     expect(answers[`/v1/runs/sun${part}`], part).toEqual(await (await viewer(`/v1/runs/sun${part}`)).json());
   expect(answers['/v1/runs']).toMatchObject([{ run: 'sun' }]);
   close();

@@ -32,8 +32,8 @@ export class VirtualMarket {
   exitStatus: (run: string) => number | undefined = () => undefined;
   /** When each island was started. */
   readonly starts: number[] = [];
-  /** The features that the market advertises to providers. */
-  features: string[] | undefined = ['hourly-cap'];
+  /** The features that the market advertises. */
+  features: string[] | undefined = ['hourly-cap', 'verification'];
   readonly #watchers = new Watchers('test');
   readonly #killed = new Set<string>();
   readonly #islands = new Map<string, { readonly startedS: number; readonly script: Script }>();

@@ -38,6 +38,10 @@
   </div>
   <p><span class="value" data-figure="Balance">{credits(available)}</span> credits</p>
   {#if account.heldMicro > 0}<p role="status">{credits(account.heldMicro / 1e6)} credits are held until the operator sends your payout.</p>{/if}
+  {#if account.unverifiedMicro}<p>{credits(account.unverifiedMicro / 1e6)} more credits wait for verification, for a week at most.</p>{/if}
+  {#if account.disputableMicro}
+    <p>Tenants withhold {credits(account.disputableMicro / 1e6)} credits. To see why, or to dispute it within a day, run <code>heliotrope market status</code>.</p>
+  {/if}
   {#if account.claimedMicro > 0}<p>Tenants still owe you {credits(account.claimedMicro / 1e6)} credits.</p>{/if}
   {#if isAsking}
     <form class="group" onsubmit={ask}>

@@ -3,7 +3,7 @@
   import type { Checkpoint, Curve, Timeline as Spans } from '../../../src/api-schemas/history.ts';
   import type { Inference } from '../../../src/api-schemas/inference.ts';
   import type { Site } from '../../../src/api-schemas/islands.ts';
-  import type { Rental } from '../../../src/market/server/schema.ts';
+  import type { Rental, RunVerification } from '../../../src/market/server/schema.ts';
   import { compact, duration, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
   import Timeline from '../charts/Timeline.svelte';
   import { queryOf, runPath } from '../data/api.ts';
@@ -22,6 +22,7 @@
   import TaskScores from './run/TaskScores.svelte';
   import Traffic from './run/Traffic.svelte';
   import TryIt from './run/try/TryIt.svelte';
+  import Verification from './run/Verification.svelte';
 
   const { run: name }: { run: string } = $props();
   const POINTS = 1_000;
@@ -34,6 +35,7 @@
 
   const sites = polled<readonly Site[]>(page, () => runPath(name, 'sites'));
   const rental = polled<Rental | null>(page, () => runPath(name, 'rental'));
+  const verification = polled<RunVerification | null>(page, () => runPath(name, 'verification'));
   const inference = polled<Inference>(page, () => runPath(name, 'inference'));
   /** A report, and a page whose host has exited, cannot run or download the model. */
   const model = $derived(live.exited ? undefined : inference.data);
@@ -113,6 +115,7 @@
     </div>
   {/if}
   {#if rental.data && !awaitsLease}<RentedIslands rental={rental.data} />{/if}
+  {#if verification.data}<Verification run={run.run} verification={verification.data} />{/if}
   {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} checkpoints={checkpoints.data} />{/if}
   <RunFile run={run.run} model={run.parameters === 0 ? run.model : `${run.model}, ${compact(run.parameters)} parameters`} strategy={run.strategy} />
 {/if}

@@ -9,6 +9,7 @@ import type { LeaseEnd } from '../../core/model/lifecycles.ts';
 import type { OfferTerms } from '../../core/model/terms.ts';
 import type { LeaseView, ParticipantView } from '../../server/schema.ts';
 import { leasedIslandName } from '../island-names.ts';
+import { describeUnpaid } from '../lease-text.ts';
 import { Bidder, type BidderOptions } from './bidder.ts';
 import { LeasedIsland, type StartIsland } from './leased-island.ts';
 import { publishedOffer } from './published-offer.ts';
@@ -224,7 +225,10 @@ export class Provider {
     else await Promise.all(known.map((island) => island.stop()));
     if (await this.#report(known)) return true;
     if (standing.reason === 'never-joined') this.#bidder.noteFailure(lease);
-    if (isOver) await this.#end(id, `${standing.next?.what ?? ''} Billed: ${formatCredits(lease.billedMicro)} credits`);
+    const bill = [`Billed: ${formatCredits(lease.billedMicro)} credits`, describeUnpaid(lease)]
+      .filter(Boolean)
+      .join('; ');
+    if (isOver) await this.#end(id, `${standing.next?.what ?? ''} ${bill}`);
     else if (known.every(({ isHopeless }) => isHopeless)) {
       say(`lease ${id}: its island keeps crashing; see ${this.#folderOf(id)}`);
       this.#bidder.noteFailure(lease);

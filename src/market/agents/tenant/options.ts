@@ -1,9 +1,13 @@
 import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import type { Preference } from '../../../protocol/run-file/market.ts';
 import type { LeaseEnergy, OrderRequirements, RunOfLease } from '../../core/model/terms.ts';
+import type { WorkVerification } from '../../core/model/verification.ts';
 import type { BidView, LeaseView, ParticipantView } from '../../server/schema.ts';
 import type { MarketClient } from '../market-client.ts';
 import type { SeenIsland } from './lease-monitor.ts';
+
+/** The verification of one island in the whole run. With `steps`, only `payableTokens` may be paid. */
+export type IslandVerification = WorkVerification & { readonly payableTokens: number };
 
 export interface TenantOptions {
   readonly client: MarketClient;
@@ -28,6 +32,10 @@ export interface TenantOptions {
   readonly banned: () => Promise<ReadonlyMap<string, string>>;
   /** The evidence against each island that failed verification, by public key. */
   readonly refuted: () => ReadonlyMap<string, string>;
+  /** The current verification of each island, by public key; undefined for an island without a result yet. */
+  readonly verification?: () => (key: string) => IslandVerification | undefined;
+  /** Whether to settle held work until the run is over, also if the deployment closes earlier. */
+  readonly outlastsDeployment?: boolean;
   /**
    * The coordinator's current view of each lease's islands; undefined while it is unreachable. Without this option,
    * stalled leases are not replaced.

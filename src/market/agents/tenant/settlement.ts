@@ -8,7 +8,8 @@ import type { LeaseView } from '../../server/schema.ts';
 import { isNamedAfter } from '../island-names.ts';
 import { sumOfEnergy } from '../lease-energy.ts';
 import { MAX_RECEIPTS_PER_MESSAGE } from '../market-client.ts';
-import type { TenantOptions } from './options.ts';
+import type { IslandVerification, TenantOptions } from './options.ts';
+import { VerificationReporter } from './verification-reporter.ts';
 
 /** The time that a provider has for submitting the last receipts of a closed lease itself, with its idle time. */
 const OWN_RECEIPTS_S = 120;
@@ -65,6 +66,7 @@ export function newestReceipts(
 export class Settlement {
   readonly #options: TenantOptions;
   readonly #merged = new MergedTokens();
+  readonly #reporter: VerificationReporter;
   #receipts: readonly SignedReceipt[] = [];
   /** Island names by public key. */
   readonly #names = new Map<string, string>();
@@ -79,6 +81,7 @@ export class Settlement {
 
   constructor(options: TenantOptions) {
     this.#options = options;
+    this.#reporter = new VerificationReporter(options);
   }
 
   isRejected({ id }: LeaseView): boolean {
@@ -124,25 +127,56 @@ export class Settlement {
     }
   }
 
-  /** Confirms merged tokens, which releases payment, once the verification hold has passed or the run is over. */
+  /**
+   * Reports the verification of the run's leases, and confirms tokens, which releases their payment. Tokens of islands
+   * with step checks are confirmed only once they are payable, also when the run has stopped.
+   */
   async confirm(leases: readonly LeaseView[], isOver: boolean): Promise<void> {
-    const { client } = this.#options;
+    const { client, verification } = this.#options;
+    const verificationOf = verification?.() ?? (() => undefined);
+    // Forfeited tokens must be withheld before the tokens around them are confirmed.
+    await this.#reporter.report(leases, verificationOf, isOver);
     const open = leases.filter(
       ({ id, tokens, confirmedTokens }) => tokens > confirmedTokens && !this.#rejected.has(id),
     );
     if (open.length === 0 || !(await this.countReceipts())) return;
-    for (const { id, keys, tokens } of open) {
-      const known = this.#unchecked.get(id) ?? { tokens, atMs: performance.now(), merged: this.#newest };
-      this.#unchecked.set(id, known);
-      const isHeld =
-        this.#newest < known.merged + PAYMENT_HOLD.rounds ||
-        performance.now() < known.atMs + 1000 * PAYMENT_HOLD.seconds;
-      if (isHeld && !isOver) continue;
-      this.#unchecked.delete(id);
-      const checked = isOver ? tokens : known.tokens;
-      // Do not confirm the lease's work for payment if the market counts more tokens than the coordinator merged.
-      if (this.#merged.of(keys) >= checked) await client.send({ kind: 'confirm', lease: id, tokens: checked });
+    for (const lease of open) {
+      const tokens = this.#releasedTokens(lease, verificationOf, isOver);
+      if (tokens > lease.confirmedTokens) await client.send({ kind: 'confirm', lease: lease.id, tokens });
     }
+  }
+
+  #releasedTokens(
+    lease: LeaseView,
+    verificationOf: (key: string) => IslandVerification | undefined,
+    isOver: boolean,
+  ): number {
+    const stepChecked = lease.keys.filter((key) => verificationOf(key)?.method === 'steps');
+    // If the lease had step checks, their results are unreadable, and nothing is known to have passed.
+    if (stepChecked.length === 0) return lease.verification?.method === 'steps' ? 0 : this.#afterHold(lease, isOver);
+    const otherTokens = this.#merged.of(lease.keys.filter((key) => !stepChecked.includes(key)));
+    let [released, held] = [otherTokens, 0];
+    for (const key of stepChecked) {
+      const { payableTokens, forfeitedTokens } = verificationOf(key)!;
+      const settled = payableTokens + (this.#reporter.isSupported ? forfeitedTokens : 0);
+      released += settled;
+      held += Math.max(0, this.#merged.of([key]) - settled);
+    }
+    // A key's results also cover its earlier leases of this run, which must not release the work of this one.
+    return Math.min(released, lease.tokens - held, otherTokens === 0 ? released : this.#afterHold(lease, isOver));
+  }
+
+  /** The tokens whose fixed hold has just passed, or all if the run is over; otherwise 0. */
+  #afterHold({ id, keys, tokens }: LeaseView, isOver: boolean): number {
+    const known = this.#unchecked.get(id) ?? { tokens, atMs: performance.now(), merged: this.#newest };
+    this.#unchecked.set(id, known);
+    const isHeld =
+      this.#newest < known.merged + PAYMENT_HOLD.rounds || performance.now() < known.atMs + 1000 * PAYMENT_HOLD.seconds;
+    if (isHeld && !isOver) return 0;
+    this.#unchecked.delete(id);
+    const checked = isOver ? tokens : known.tokens;
+    // Do not confirm the lease's work for payment if the market counts more tokens than the coordinator merged.
+    return this.#merged.of(keys) >= checked ? checked : 0;
   }
 
   async reportEnergy(leases: readonly LeaseView[]): Promise<void> {
@@ -196,11 +230,11 @@ export class Settlement {
    * Submits the receipts that providers lack because an island was killed or left early, so all work is paid. That
    * includes the run's earlier deployments, whose last merges may have followed their end.
    */
-  async submitMissingReceipts(deployment: string): Promise<void> {
+  async submitMissingReceipts(): Promise<void> {
     const { client, run } = this.#options;
-    await this.#submitMissing((await client.mine()).leases.filter((lease) => lease.run.id === run.id));
-    const own = (await client.mine()).leases.filter((lease) => lease.deployment === deployment);
-    await this.confirm(own, true);
+    const leases = async () => (await client.mine()).leases.filter((lease) => lease.run.id === run.id);
+    await this.#submitMissing(await leases());
+    await this.confirm(await leases(), true);
   }
 
   async #submitMissing(leases: readonly LeaseView[]): Promise<void> {

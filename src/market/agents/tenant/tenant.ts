@@ -16,7 +16,16 @@ export interface RentalSummary {
   readonly deployment: string;
   readonly leases: readonly Pick<
     LeaseView,
-    'id' | 'provider' | 'islands' | 'tokens' | 'billedMicro' | 'energy' | 'standing'
+    | 'id'
+    | 'provider'
+    | 'islands'
+    | 'tokens'
+    | 'billedMicro'
+    | 'pendingMicro'
+    | 'withheldMicro'
+    | 'verification'
+    | 'energy'
+    | 'standing'
   >[];
   readonly tokens: number;
   readonly billedMicro: number;
@@ -88,6 +97,7 @@ export class Tenant {
       deployment = await this.#order((fundsMicro) => Math.min(leftMicro, fundsMicro) || leftMicro);
       await this.#attend(deployment);
     }
+    if (this.#options.outlastsDeployment === true) await this.#awaitVerification();
     await this.#settle(deployment);
     await this.#tolerateErrors(async () => {
       const { leases } = await client.mine();
@@ -136,6 +146,32 @@ export class Tenant {
     };
     const watch = () => new HealthReporter(this.#options, this.#monitor).watch(() => this.#leases, active);
     await Promise.all([follow().finally(() => ended.abort()), watch()]).finally(() => ended.abort());
+  }
+
+  /** Follows the step checks of a closed deployment's work while the run goes on without it. */
+  async #awaitVerification(): Promise<void> {
+    const { client, signal } = this.#options;
+    let isHeld = true;
+    while (isHeld && !signal.aborted)
+      await this.#tolerateErrors(async () => {
+        const leases = this.#leasesOfRun(await client.mine());
+        await this.#pay(leases);
+        isHeld = leases.some(
+          ({ verification, pendingMicro = 0 }) => verification?.method === 'steps' && pendingMicro > 0,
+        );
+        if (isHeld) await wait(RETRY_DELAY_MS, undefined, { signal }).catch(() => {});
+      });
+  }
+
+  /** Includes the leases of earlier deployments, whose work may still await verification. */
+  #leasesOfRun({ leases }: ParticipantView): readonly LeaseView[] {
+    return leases.filter(({ run }) => run.id === this.#options.run.id);
+  }
+
+  async #pay(leases: readonly LeaseView[]): Promise<void> {
+    await this.#settlement.reject(leases);
+    await this.#settlement.completeClosed(leases);
+    await this.#settlement.confirm(leases, false);
   }
 
   #deploy(budgetMicro: number): Promise<string> {
@@ -199,7 +235,8 @@ export class Tenant {
     else if (own.standing.state === 'closed') this.#state = 'closed';
     if (own !== undefined && (this.#state === 'closed' || ['overdrawn', 'credits-low'].includes(own.standing.reason)))
       this.#logStatus('deployment', own);
-    const excluded = new Set(leases.flatMap((lease) => (this.#settlement.isRejected(lease) ? [lease.provider] : [])));
+    const ofRun = this.#leasesOfRun(mine);
+    const excluded = new Set(ofRun.flatMap((lease) => (this.#settlement.isRejected(lease) ? [lease.provider] : [])));
     for (const order of mine.orders)
       if (order.deployment === deployment && order.standing.state === 'open')
         await this.#bids.decide(
@@ -208,9 +245,7 @@ export class Tenant {
           leases,
         );
     this.#logObstacle(deployment, mine);
-    await this.#settlement.reject(leases);
-    await this.#settlement.completeClosed(mine.leases.filter(({ run }) => run.id === this.#options.run.id));
-    await this.#settlement.confirm(leases, false);
+    await this.#pay(ofRun);
     // Report the energy of closed leases now, not at the end of the run.
     await this.#settlement.reportEnergy(
       leases.filter((lease) => lease.standing.state === 'closed' && !this.#settlement.hasReportedEnergy(lease)),
@@ -251,10 +286,10 @@ export class Tenant {
         const mine = await this.#options.client.mine();
         const own = mine.leases.filter((lease) => lease.deployment === deployment);
         const isCounted = await this.#settlement.countReceipts();
-        await this.#settlement.reject(own);
-        await this.#settlement.confirm(own, true);
+        const ofRun = this.#leasesOfRun(mine);
+        await this.#settlement.reject(ofRun);
+        await this.#settlement.confirm(ofRun, true);
         const awaitsKey = own.some((lease) => this.#settlement.awaitsKey(lease));
-        const ofRun = mine.leases.filter(({ run }) => run.id === this.#options.run.id);
         isSettled = isCounted && !awaitsKey && ofRun.every((lease) => this.#settlement.isSettled(lease));
         const tokens = own.reduce((sum, lease) => sum + lease.tokens, 0);
         if (tokens > known || awaitsKey) newsMs = performance.now();
@@ -262,7 +297,7 @@ export class Tenant {
       });
       if (!isSettled) await wait(RETRY_DELAY_MS / 10);
     }
-    if (!isSettled) await this.#tolerateErrors(() => this.#settlement.submitMissingReceipts(deployment));
+    if (!isSettled) await this.#tolerateErrors(() => this.#settlement.submitMissingReceipts());
   }
 
   async #close(deployment: string): Promise<RentalSummary> {
@@ -283,15 +318,31 @@ export class Tenant {
     const leases = [...this.#history.values()];
     return {
       deployment,
-      leases: leases.map(({ id, provider, islands, tokens, billedMicro, energy, standing }) => ({
-        id,
-        provider,
-        islands,
-        tokens,
-        billedMicro,
-        energy,
-        standing,
-      })),
+      leases: leases.map(
+        ({
+          id,
+          provider,
+          islands,
+          tokens,
+          billedMicro,
+          pendingMicro,
+          withheldMicro,
+          verification,
+          energy,
+          standing,
+        }) => ({
+          id,
+          provider,
+          islands,
+          tokens,
+          billedMicro,
+          pendingMicro,
+          withheldMicro,
+          verification,
+          energy,
+          standing,
+        }),
+      ),
       tokens: leases.reduce((sum, { tokens }) => sum + tokens, 0),
       billedMicro: leases.reduce((sum, { billedMicro }) => sum + billedMicro, 0),
     };

@@ -48,7 +48,7 @@ export function passTime(context: MarketContext): void {
     advanceLease(context, id);
   for (const payment of market.payments.of('pending')) if (payment.dueAtS <= nowS) end(context, payment, 'paid');
   for (const payment of market.payments.of('objected'))
-    if (payment.dueAtS <= nowS) end(context, payment, 'found-false');
+    if (payment.dueAtS <= nowS) end(context, payment, payment.isForfeited ? 'forfeited' : 'found-false');
   for (const deployment of market.deployments.of('active'))
     if (deployment.closesAtS !== null && deployment.closesAtS <= nowS)
       closeDeployment(context, deployment, 'overdrawn');

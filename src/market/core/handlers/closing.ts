@@ -19,7 +19,7 @@ import type { Bid, Deployment, Group, Lease, Order } from '../model/state.ts';
 import type { Hours } from '../model/terms.ts';
 import { closed, moved } from '../model/transitions.ts';
 import { type MarketContext, recordEvent } from './context.ts';
-import { payHours, refundEscrow } from './escrow.ts';
+import { coverWithheld, payHours, refundEscrow } from './escrow.ts';
 
 /** Cascading closure: a deployment closes its groups, a group its order, and an order its bids and leases. */
 
@@ -183,5 +183,6 @@ export function closeDeployment(context: MarketContext, { id }: Deployment, end:
     escrow: closed(ESCROW, id, now().escrow, 'deployment-closed', nowS),
   });
   if (end === 'overdrawn') updateReputation(context, now().tenant, { wronged: 1 });
+  coverWithheld(context, now());
   refundEscrow(context, now(), 'closed');
 }

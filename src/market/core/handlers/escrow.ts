@@ -4,8 +4,9 @@ import { claimOf, debtOf, escrowOf, FEES, fundsOf } from '../ledger/accounts.ts'
 import { accountOf, availableMicro } from '../ledger/ledger.ts';
 import { costMicro } from '../ledger/money.ts';
 import { ESCROW, GROUP, LEASE } from '../model/lifecycles.ts';
-import { type Deployment, type Lease, owedBy, type Payment } from '../model/state.ts';
+import { type Deployment, type Lease, type Market, owedBy, type Payment } from '../model/state.ts';
 import { moved } from '../model/transitions.ts';
+import { MAX_HOLD_S } from '../model/verification.ts';
 import { type MarketContext, recordEntry, recordEvent } from './context.ts';
 
 /** How long an overdrawn deployment waits for credits, if its tenant chose to pause. */
@@ -202,19 +203,42 @@ const paymentOf = (
   answer: null,
 });
 
+/** The extended hold of a payment that was made at `sinceS`. */
+export const awaitingChecks = ({ rules }: Market, sinceS: number): Pick<Payment, 'awaitsChecks' | 'dueAtS'> => ({
+  awaitsChecks: true,
+  dueAtS: sinceS + Math.max(MAX_HOLD_S, rules.objectionS),
+});
+
 /** Creates a pending payment, which holds the cost of work until it is confirmed. */
 export function hold(context: MarketContext, lease: Lease, dueMicro: number, upToTokens: number): void {
   const { market, nowS } = context;
-  const { id: leaseId, deployment, tenant, provider } = lease;
-  const id = `${leaseId}.${lease.payments + 1}`;
-  const coveredMicro = Math.min(dueMicro, availableMicro(market, escrowOf(deployment)));
+  const id = `${lease.id}.${lease.payments + 1}`;
+  const coveredMicro = Math.min(dueMicro, availableMicro(market, escrowOf(lease.deployment)));
   const shortMicro = dueMicro - coveredMicro;
-  const owedMicro = shortMicro === 0 ? 0 : cappedDebt(context, lease, shortMicro);
-  const what = `work of ${leaseId}`;
+  pend(context, {
+    ...paymentOf(context, lease, id),
+    ...(lease.verification?.method === 'steps' && awaitingChecks(market, nowS)),
+    upToTokens,
+    coveredMicro,
+    owedMicro: shortMicro === 0 ? 0 : cappedDebt(context, lease, shortMicro),
+    life: { state: 'pending', sinceS: nowS },
+  });
+  market.leases.set(lease.id, { ...lease, payments: lease.payments + 1, billedMicro: lease.billedMicro + dueMicro });
+  recordEvent(context, 'payment-held', id);
+  if (shortMicro > 0) overdraw(context, lease.deployment);
+}
+
+const transferIdOf = (part: 'work' | 'owed', { id, revision }: Payment): string =>
+  revision === undefined ? `${part}:${id}` : `${part}:${id}:${revision}`;
+
+/** Stores a payment, and opens its pending transfers. */
+function pend(context: MarketContext, payment: Payment): void {
+  const { lease, deployment, tenant, provider, coveredMicro, owedMicro } = payment;
+  const what = `work of ${lease}`;
   if (coveredMicro > 0)
     recordEntry(context, {
       kind: 'pend',
-      id: `work:${id}`,
+      id: transferIdOf('work', payment),
       from: escrowOf(deployment),
       to: fundsOf(provider),
       amountMicro: coveredMicro,
@@ -223,31 +247,71 @@ export function hold(context: MarketContext, lease: Lease, dueMicro: number, upT
   if (owedMicro > 0)
     recordEntry(context, {
       kind: 'pend',
-      id: `owed:${id}`,
+      id: transferIdOf('owed', payment),
       from: debtOf(tenant),
       to: claimOf(provider),
       amountMicro: owedMicro,
       what,
     });
-  market.payments.set(id, {
-    ...paymentOf(context, lease, id),
-    upToTokens,
-    coveredMicro,
-    owedMicro,
-    life: { state: 'pending', sinceS: nowS },
-  });
-  market.leases.set(leaseId, { ...lease, payments: lease.payments + 1, billedMicro: lease.billedMicro + dueMicro });
-  recordEvent(context, 'payment-held', id);
-  if (shortMicro > 0) overdraw(context, deployment);
+  context.market.payments.set(payment.id, payment);
 }
 
 /** Posts or voids the pending transfers of a payment. */
 export function release(context: MarketContext, payment: Payment, isPaid: boolean): void {
   const { id, coveredMicro, owedMicro } = payment;
   const kind = isPaid ? 'post' : 'void';
-  if (coveredMicro > 0) recordEntry(context, { kind, id: `work:${id}`, amountMicro: coveredMicro });
-  if (owedMicro > 0) recordEntry(context, { kind, id: `owed:${id}`, amountMicro: owedMicro });
+  if (coveredMicro > 0) recordEntry(context, { kind, id: transferIdOf('work', payment), amountMicro: coveredMicro });
+  if (owedMicro > 0) recordEntry(context, { kind, id: transferIdOf('owed', payment), amountMicro: owedMicro });
   if (isPaid) takeFee(context, payment, coveredMicro, id);
+}
+
+/** Replaces an open payment's pending transfers by ones of other amounts. */
+function revise(context: MarketContext, payment: Payment, coveredMicro: number, owedMicro: number): void {
+  release(context, payment, false);
+  pend(context, { ...payment, coveredMicro, owedMicro, revision: (payment.revision ?? 0) + 1 });
+}
+
+/** Moves part of a pending payment, its debt first, to a new payment. @returns the new payment */
+export function splitPayment(context: MarketContext, payment: Payment, amountMicro: number): Payment {
+  const { leases } = context.market;
+  const lease = leases.get(payment.lease)!;
+  const owedMicro = Math.min(amountMicro, payment.owedMicro);
+  const coveredMicro = amountMicro - owedMicro;
+  const part = { ...payment, id: `${lease.id}.${lease.payments + 1}`, coveredMicro, owedMicro, revision: undefined };
+  revise(context, payment, payment.coveredMicro - coveredMicro, payment.owedMicro - owedMicro);
+  pend(context, part);
+  leases.set(lease.id, { ...lease, payments: lease.payments + 1 });
+  recordEvent(context, 'payment-split', payment.id, part.id);
+  return part;
+}
+
+const contestedOf = ({ payments }: Market, deployment: string): readonly Payment[] =>
+  [...payments.of('objected'), ...payments.of('disputed')].filter((payment) => payment.deployment === deployment);
+
+/**
+ * Returns the credits of objected payments to an open deployment's escrow, so that the work can be bought again at
+ * once. A provider that wins its dispute is then owed them. These debts never exceed the deployment's deposits, so a
+ * tenant cannot spend the same credits over and over by objecting.
+ */
+export function uncoverWithheld(context: MarketContext, lease: Lease): void {
+  const { life, depositedMicro = 0 } = context.market.deployments.get(lease.deployment)!;
+  if (life.state === 'closed') return;
+  const contested = contestedOf(context.market, lease.deployment);
+  const uncoveredMicro = contested.reduce((sum, { owedMicro }) => sum + owedMicro, 0);
+  let leftMicro = cappedDebt(context, lease, depositedMicro - uncoveredMicro);
+  for (const payment of contested) {
+    const movedMicro = payment.lease === lease.id ? Math.min(leftMicro, payment.coveredMicro) : 0;
+    if (movedMicro > 0) revise(context, payment, payment.coveredMicro - movedMicro, payment.owedMicro + movedMicro);
+    leftMicro -= movedMicro;
+  }
+}
+
+/** Covers objected payments with the rest of a closing deployment's escrow, so that it is not refunded mid-dispute. */
+export function coverWithheld(context: MarketContext, { id }: Deployment): void {
+  for (const payment of contestedOf(context.market, id)) {
+    const movedMicro = Math.min(payment.owedMicro, availableMicro(context.market, escrowOf(id)));
+    if (movedMicro > 0) revise(context, payment, payment.coveredMicro + movedMicro, payment.owedMicro - movedMicro);
+  }
 }
 
 /** @param part makes the transfer id unique within a payment */

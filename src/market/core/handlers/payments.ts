@@ -3,10 +3,19 @@ import { updateReputation } from '../matching/reputation.ts';
 import type { CommandOf } from '../model/commands.ts';
 import { isCounted, withMerge } from '../model/counted-merges.ts';
 import { PAYMENT, type PaymentEnd } from '../model/lifecycles.ts';
-import type { GenuineReceipt, Lease, LeasedIsland, Market, Objection, Payment } from '../model/state.ts';
+import {
+  amountOf,
+  type GenuineReceipt,
+  type Lease,
+  type LeasedIsland,
+  type Market,
+  type Objection,
+  type Payment,
+} from '../model/state.ts';
 import { closed, invalidState, moved } from '../model/transitions.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
 import { hold, refundEscrow, release } from './escrow.ts';
+import { pendingOf, withhold, withholdForfeited } from './withholding.ts';
 
 /** Without an hourly cap, billing stops at this multiple of the promised throughput, so inflated claims do not pay. */
 const MAX_SPEED_FACTOR = 2;
@@ -78,13 +87,12 @@ export function work(
   market.leases.set(id, counted);
   if (dueMicro > 0) hold(context, counted, dueMicro, tokens);
   if (lease.rejected !== undefined) {
-    for (const payment of market.payments.of(id))
-      if (payment.life.state === 'pending') objectTo(context, payment, lease.rejected);
+    withhold(context, id, pendingOf(context, id), lease.rejected);
     return id;
   }
+  withholdForfeited(context, id);
   // The tenant may have confirmed these tokens in advance.
-  if (lease.confirmedTokens >= tokens)
-    for (const payment of market.payments.of(id)) if (payment.life.state === 'pending') pay(context, payment);
+  if (lease.confirmedTokens >= tokens) for (const payment of pendingOf(context, id)) pay(context, payment);
   return id;
 }
 
@@ -124,14 +132,9 @@ export function end(context: MarketContext, payment: Payment, how: PaymentEnd): 
   if (deployment !== undefined) refundEscrow(context, deployment, payment.id);
 }
 
-/** Marks a payment as objected. It is voided unless the provider disputes it and the operator agrees. */
-export function objectTo(context: MarketContext, payment: Payment, objection: Objection): void {
-  const { market, nowS } = context;
-  const life = moved(PAYMENT, payment.id, payment.life, 'objected', nowS);
-  const dueAtS = nowS + market.rules.disputeS;
-  market.payments.set(payment.id, { ...payment, life, dueAtS, objection });
-  recordEvent(context, 'payment-objected', payment.id, objection.check);
-}
+/** Withholds one payment. */
+export const objectTo = (context: MarketContext, payment: Payment, objection: Objection): void =>
+  withhold(context, payment.lease, [payment], objection);
 
 export function dispute(context: MarketContext, { payment: id, answer }: CommandOf<'dispute'>): string {
   const { market, nowS } = context;
@@ -147,12 +150,21 @@ export function decide(context: MarketContext, { payment: id, paid }: CommandOf<
   if (payment?.life.state !== 'disputed' && payment?.life.state !== 'objected')
     throw invalidState(`There is no dispute about a payment ${id}.`, 'See `heliotrope ledger disputes`.');
   end(context, payment, paid ? 'paid' : 'decided-against');
-  // Rejected work cost the provider's reputation one broken lease, not one per payment, so restore it only once.
-  const lease = context.market.leases.get(payment.lease);
-  if (paid && lease?.rejected !== undefined) {
-    context.market.leases.set(lease.id, { ...lease, rejected: undefined });
+  const { leases, payments } = context.market;
+  const before = leases.get(payment.lease);
+  if (!paid || before === undefined) return id;
+  const lease = { ...before, withheldMicro: Math.max(0, (before.withheldMicro ?? 0) - amountOf(payment)) };
+  leases.set(lease.id, lease);
+  // Reputations change once per lease, not once per payment.
+  if (payment.isForfeited) {
+    const overruled = payments.of(lease.id).filter((each) => each.isForfeited && isPaid(each));
+    if (overruled.length === 1) updateReputation(context, payment.tenant, { wronged: 1 });
+  } else if (lease.rejected !== undefined) {
+    leases.set(lease.id, { ...lease, rejected: undefined });
     updateReputation(context, payment.tenant, { wronged: 1 });
     updateReputation(context, payment.provider, { broken: -1, kept: 1 });
   }
   return id;
 }
+
+const isPaid = ({ life }: Payment): boolean => life.state === 'closed' && life.end === 'paid';

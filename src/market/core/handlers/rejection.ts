@@ -5,7 +5,7 @@ import type { Objection } from '../model/state.ts';
 import { moved } from '../model/transitions.ts';
 import { closeLease } from './closing.ts';
 import { type MarketContext, ownRow } from './context.ts';
-import { objectTo } from './payments.ts';
+import { pendingOf, withhold } from './withholding.ts';
 
 /** Tenant commands that reject work after a failed verification. */
 
@@ -29,8 +29,7 @@ function rejectWork(context: MarketContext, id: string, objection: Objection): v
   const { market } = context;
   const lease = market.leases.get(id);
   if (lease !== undefined) market.leases.set(id, { ...lease, rejected: objection });
-  for (const payment of market.payments.of(id))
-    if (payment.life.state === 'pending') objectTo(context, payment, objection);
+  withhold(context, id, pendingOf(context, id), objection);
   if (lease === undefined || lease.rejected !== undefined) return;
   if (lease.life.state !== 'closed') closeLease(context, market.leases.get(id)!, 'false-work');
   // Recount a fulfilled lease as broken. It had closed normally, or the provider had won an earlier dispute.

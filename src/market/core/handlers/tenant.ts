@@ -75,6 +75,10 @@ function moveToEscrow(context: MarketContext, deployment: string, amountMicro: n
     amountMicro,
     what,
   });
+  // A repeated command moves nothing.
+  if (context.entries.length === 0) return;
+  const before = context.market.deployments.get(deployment)!;
+  context.market.deployments.set(deployment, { ...before, depositedMicro: (before.depositedMicro ?? 0) + amountMicro });
 }
 
 export function deposit(context: MarketContext, { deployment: id, amountMicro }: CommandOf<'deposit'>): string {
@@ -315,6 +319,9 @@ const nothingBilled = (nowS: number) =>
     premiumMicro: null,
     soldFromS: undefined,
     health: undefined,
+    verification: undefined,
+    withheldMicro: undefined,
+    withheldTokens: undefined,
     idleS: undefined,
     life: { state: 'active', sinceS: nowS },
   }) as const;

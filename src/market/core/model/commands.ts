@@ -12,6 +12,7 @@ import {
   providersSchema,
   runSchema,
 } from './terms.ts';
+import { verificationSchema } from './verification.ts';
 
 /** The market's commands. The schema is the wire format, the validator and the API documentation. */
 
@@ -80,6 +81,11 @@ export const commandSchema = z.discriminatedUnion('kind', [
     state: z.enum(HEALTH_STATES),
     detail: z.string().max(300).optional(),
   }),
+  /**
+   * Reports how a lease's work is verified, also after it has closed. With `steps`, its payments wait up to a week for
+   * `confirm`, and the price of its forfeited tokens is withheld.
+   */
+  z.object({ kind: z.literal('report-verification'), lease: idSchema, verification: verificationSchema }),
   /** Rejects all unpaid and future work of a lease after a failed verification. */
   z.object({
     kind: z.literal('reject'),

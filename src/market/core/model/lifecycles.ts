@@ -147,7 +147,7 @@ export const BROKEN: ReadonlySet<LeaseEnd> = new Set([
 
 /** A payment holds the credits for merged work until the tenant confirms it or the objection period ends. */
 export type PaymentState = 'pending' | 'objected' | 'disputed';
-export type PaymentEnd = 'paid' | 'found-false' | 'decided-against';
+export type PaymentEnd = 'paid' | 'found-false' | 'forfeited' | 'decided-against';
 export type PaymentLife = Lifecycle<PaymentState, PaymentEnd>;
 
 export const PAYMENT: LifecycleSpec<PaymentState, PaymentEnd> = {
@@ -159,6 +159,7 @@ export const PAYMENT: LifecycleSpec<PaymentState, PaymentEnd> = {
       said: 'the work failed verification, and the provider did not dispute the objection',
       fix: null,
     },
+    forfeited: { said: 'a verification challenge was not answered, and the provider did not dispute it', fix: null },
     'decided-against': { said: 'the operator decided against the provider', fix: null },
   },
 };

@@ -14,6 +14,7 @@ import type {
   PaymentLife,
 } from './lifecycles.ts';
 import type { BidTerms, Hours, LeaseEnergy, OfferTerms, OrderRequirements, Price, RunOfLease } from './terms.ts';
+import type { WorkVerification } from './verification.ts';
 
 /** The market's rows. Participants are identified by public key, and times are Unix seconds. */
 
@@ -26,6 +27,8 @@ export interface Deployment {
   readonly escrow: EscrowLife;
   /** While overdrawn: when the deployment closes unless credits are added. */
   readonly closesAtS: number | null;
+  /** All deposits so far. Absent in deployments stored by earlier versions. */
+  readonly depositedMicro?: number | undefined;
 }
 
 export interface Group {
@@ -88,7 +91,11 @@ export interface Lease {
   /** Tokens proven by receipts, and tokens confirmed by the tenant. */
   readonly tokens: number;
   readonly confirmedTokens: number;
+  /** The cost of `tokens`, and the part of it that the tenant has objected to. */
   readonly billedMicro: number;
+  readonly withheldMicro?: number | undefined;
+  /** The forfeited tokens whose price has been withheld. */
+  readonly withheldTokens?: number | undefined;
   /** Idle island-seconds, as reported by the provider. */
   readonly idleS?: number | undefined;
   /** As last reported by the tenant. */
@@ -103,6 +110,7 @@ export interface Lease {
   readonly rejected?: Objection | undefined;
   /** As last reported by the tenant. */
   readonly health?: LeaseHealth | undefined;
+  readonly verification?: WorkVerification | undefined;
   readonly life: LeaseLife;
 }
 
@@ -135,8 +143,20 @@ export interface Payment {
   readonly dueAtS: number;
   readonly objection: Objection | null;
   readonly answer: string | null;
+  /** Whether its hold was extended for step checks. */
+  readonly awaitsChecks?: boolean | undefined;
+  /** Whether it is withheld for an unanswered challenge, and not for false work. */
+  readonly isForfeited?: boolean | undefined;
+  /** How often its pending transfers have been replaced, which gives them new ids. */
+  readonly revision?: number | undefined;
   readonly life: PaymentLife;
 }
+
+export const amountOf = ({ coveredMicro, owedMicro }: Pick<Payment, 'coveredMicro' | 'owedMicro'>): number =>
+  coveredMicro + owedMicro;
+
+/** Whether the tenant has objected to a payment that its provider may still win. */
+export const isContested = ({ life }: Payment): boolean => life.state === 'objected' || life.state === 'disputed';
 
 export interface Offer {
   readonly provider: string;

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
   import type { JobQuote } from '../../../../src/api-schemas/community.ts';
-  import { againstOneMachine, signalText } from '../../../../src/api-schemas/quote-text.ts';
+  import { againstOneMachine, signalText, verificationText } from '../../../../src/api-schemas/quote-text.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { count } from '../../../../src/util/format.ts';
   import { gramsCO2e, watthours } from '../../charts/curves.ts';
@@ -65,6 +65,7 @@
   {#if !quote.isFree && quote.costMicro !== null && form.budget !== null && form.budget * MICRO < quote.costMicro}
     <p class="small"><b>The budget is below the cost, so the job would stop early.</b></p>
   {/if}
+  {#if quote.verification !== undefined}<p class="small"><Message text={verificationText(quote.verification)} /></p>{/if}
   {#each quote.notices.filter((notice) => !form.preview?.notices.includes(notice)) as notice, i (i)}<p class="small"><Message text={notice} /></p>{/each}
   <p class="small muted">Modelled from the current offers, and not binding.</p>
 {:else if problem !== undefined}

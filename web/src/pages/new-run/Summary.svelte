@@ -1,10 +1,12 @@
 <script lang="ts">
+  import { quotedVerification, verificationText } from '../../../../src/api-schemas/quote-text.ts';
   import type { EstimateLine } from '../../../../src/host/new-run/schema.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { bytes, compact, count, duration, gramsCO2e, integer, watthours } from '../../../../src/util/format.ts';
   import type { Problem } from '../../data/api.ts';
   import { router } from '../../data/router.svelte.ts';
   import Icon from '../../design/Icon.svelte';
+  import Message from '../../design/Message.svelte';
   import { estimateLines, problemIn, problemOf } from './client.ts';
   import FieldError from './FieldError.svelte';
   import type { NewRunForm } from './form.svelte.ts';
@@ -117,6 +119,9 @@
       <p class="small muted">Times a few steps on this machine. A base model takes minutes.</p>
     {/if}
   </div>
+  {#if !form.isTenant && entries.on === 'market' && form.failure === undefined && preview?.whyUnverified !== undefined}
+    <p class="small"><Message text={verificationText(quotedVerification(preview.whyUnverified))} /></p>
+  {/if}
   <FieldError {problem} />
   <button type="button" class="button start" class:primary={missing === undefined && !isStarting} disabled={missing !== undefined || isStarting} onclick={start}>
     <Icon name="play" />{form.isTenant ? (isStarting ? 'Submitting…' : 'Submit job') : isStarting ? 'Starting…' : 'Start run'}

@@ -11,6 +11,7 @@
   const { rental }: { rental: Rental } = $props();
   const { deployment, bids, leases } = $derived(rental);
   const spentMicro = $derived(leases.reduce((sum, { billedMicro }) => sum + billedMicro, 0));
+  const pendingMicro = $derived(leases.reduce((sum, each) => sum + (each.verification?.method === 'steps' ? (each.pendingMicro ?? 0) : 0), 0));
   const sumOf = (wh: BySource): number => wh.pv + wh.battery + wh.grid + wh.unallocated;
   const within = (atS: number | null): string => (atS === null ? '' : ` In ${duration(Math.max(0, atS - live.nowMs / 1_000))}.`);
 </script>
@@ -18,7 +19,7 @@
 <section>
   <h2>Rented islands</h2>
   <p>
-    {formatCredits(spentMicro)} credits spent, {formatCredits(deployment.availableMicro)} remaining in escrow.
+    {formatCredits(spentMicro)} credits spent{pendingMicro > 0 ? ` (${formatCredits(pendingMicro)} of them held for verification)` : ''}, {formatCredits(deployment.availableMicro)} remaining in escrow.
     {#if deployment.standing.next !== null}<Message text={deployment.standing.next.what} />{within(deployment.standing.next.atS)}{/if}
   </p>
   {#if leases.length + bids.length > 0}

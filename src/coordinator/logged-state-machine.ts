@@ -34,6 +34,9 @@ export class LoggedStateMachine {
   #state: RunState;
   #suspended = false;
   #stopped = false;
+  /** The restarts in progress, and the events that wait for them. */
+  #holds = 0;
+  readonly #held: Event[] = [];
   /** The latest progress, status and energy event per island. They trigger no decision, so they are logged lazily. */
   readonly #latest = new Map<string, Latest>();
 
@@ -76,6 +79,29 @@ export class LoggedStateMachine {
     this.#suspended = true;
   }
 
+  get isHeld(): boolean {
+    return this.#holds > 0;
+  }
+
+  /** Freezes the state. Events wait until {@link continueFrom} has been called as often. */
+  hold(): void {
+    this.logProgress(this.#options.nowMs());
+    this.#holds++;
+  }
+
+  /** Continues as after a restart of the process, from a state that the store holds as its newest snapshot. */
+  continueFrom(state: RunState): void {
+    this.#state = state;
+    if (--this.#holds > 0) return;
+    if (!isOver(state.phase)) this.take({ kind: 'recovered', trainedMs: state.trainedMs });
+    if (state.stopRequested) this.take({ kind: 'stop-requested' });
+    for (const event of this.#held.splice(0)) this.take(event);
+  }
+
+  fail(error: unknown): void {
+    this.#fail(error);
+  }
+
   stop(): void {
     this.#stopped = true;
     clearInterval(this.#ticker);
@@ -85,6 +111,7 @@ export class LoggedStateMachine {
   take(event: Event): void {
     const isLate = isOver(this.#state.phase) && event.kind !== 'recovered' && event.kind !== 'energy';
     if (this.#suspended || isLate) return;
+    if (this.isHeld) return void (event.kind === 'tick' || this.#held.push(event));
     const { settings, nowMs } = this.#options;
     const now = nowMs();
     try {

@@ -10,6 +10,7 @@ import { readiness } from './api/host-routes.ts';
 import { coordinatorApi } from './api/http.ts';
 import { RunMetrics } from './api/metrics.ts';
 import { resumeStatusOf } from './api/resume-status.ts';
+import { verificationStatusOf } from './api/verification-status.ts';
 import type { Effect, Event, RunRecord } from './core/events.ts';
 import { islandOf } from './core/roster.ts';
 import type { RunSettings, RunState } from './core/state.ts';
@@ -100,11 +101,14 @@ export class RunServer {
       fault: (error, place) => this.#fault(error, place),
       failed: (error) => this.#machine.suspended || this.fail(error),
     });
-    this.#features = createServerFeatures({
-      ...parts,
-      refuse: (peer, error) => this.#connections.refuse(peer, error),
-      letIn: ({ wire }) => listener.guard.letIn(wire),
-    });
+    this.#features = createServerFeatures(
+      {
+        ...parts,
+        refuse: (peer, error) => this.#connections.refuse(peer, error),
+        letIn: ({ wire }) => listener.guard.letIn(wire),
+      },
+      () => this.#machine,
+    );
     this.#machine = this.#createStateMachine();
     this.#detach = this.#attach();
   }
@@ -126,7 +130,10 @@ export class RunServer {
 
   get waiting(): ExplainedStatus | undefined {
     const { run, names, settings, nowMs, nowS } = this.#options;
-    return resumeStatusOf(names?.[0] ?? run, settings, this.state, { ms: nowMs(), s: nowS() });
+    return (
+      verificationStatusOf(this.state) ??
+      resumeStatusOf(names?.[0] ?? run, settings, this.state, { ms: nowMs(), s: nowS() })
+    );
   }
 
   get state(): RunState {
@@ -196,6 +203,10 @@ export class RunServer {
   /** Undefined if the run does not hand over (`outer.handOver`). */
   get handOver(): ServerFeatures['handOver'] {
     return this.#features.handOver;
+  }
+
+  get rollback(): ServerFeatures['rollback'] {
+    return this.#features.rollback;
   }
 
   get plan(): PlanView | undefined {

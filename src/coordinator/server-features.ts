@@ -5,6 +5,7 @@ import { type HandOverControl, handOverFeature } from './features/hand-over/serv
 import { relayFeature } from './features/relay/server.ts';
 import type { Relays } from './features/relay/server-connections.ts';
 import { rlFeature } from './features/rl/server.ts';
+import { type RestartableMachine, type RollbackControl, rollbackFeature } from './features/rollback/server.ts';
 import { secaggFeature } from './features/secagg/server.ts';
 import { slowLinksFeature } from './features/slow-links/server.ts';
 import { verificationFeature } from './features/verification/server.ts';
@@ -16,19 +17,22 @@ export interface ServerFeatures {
   readonly relays: Relays;
   readonly energy: EnergyFeature;
   readonly handOver: HandOverControl | undefined;
+  readonly rollback: RollbackControl;
 }
 
 /** The table through which the server dispatches messages, uploads and effects. Register a new feature here. */
-export function createServerFeatures(context: FeatureContext): ServerFeatures {
+export function createServerFeatures(context: FeatureContext, machine: () => RestartableMachine): ServerFeatures {
   const relay = relayFeature(context);
   const energy = energyFeature(context);
   const handOver = handOverFeature(context);
+  const rollback = rollbackFeature(context, machine);
   const all = [
     secaggFeature(context),
     butterflyFeature(context),
     // The relay feature must precede `slowLinksFeature`, which reads the link reports that the relay feature stores.
     relay,
     slowLinksFeature(context),
+    rollback,
     // Sees every update only if it precedes `verificationFeature`, which returns a verdict.
     handOver,
     verificationFeature(context),
@@ -36,5 +40,5 @@ export function createServerFeatures(context: FeatureContext): ServerFeatures {
     rlFeature(context),
     combinationsFeature(context),
   ];
-  return { all, relays: relay.relays, energy, handOver: handOver.control };
+  return { all, relays: relay.relays, energy, handOver: handOver.control, rollback: rollback.control };
 }

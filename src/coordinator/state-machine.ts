@@ -6,8 +6,8 @@ import { islandDue } from './core/due-reports.ts';
 import { answerEvaluation } from './core/evaluation.ts';
 import type { Effect, Event } from './core/events.ts';
 import { admit, forgetKeys, leave, recordViolation, rememberRelay, revoke } from './core/membership.ts';
-import { emptyMap } from './core/persistent-map.ts';
-import { advance, afterMerge, endRun, enterPhase, islandReady } from './core/phases.ts';
+import { emptyMap, has } from './core/persistent-map.ts';
+import { advance, afterMerge, beginVerification, endRun, enterPhase, islandReady } from './core/phases.ts';
 import { extendPullTimeout } from './core/pull.ts';
 import { islandOf, mapIslands, trainingNames } from './core/roster.ts';
 import { reportOtherKeyRounds } from './core/sampling.ts';
@@ -60,8 +60,8 @@ export function transition(
     accept(tx, event);
     // Progress events are logged lazily, so they must not trigger decisions. Nor may link or status reports, unless the
     // status changes the run.
-    if (event.kind !== 'progress' && event.kind !== 'link' && !(event.kind === 'standing' && tx.effects.length === 0))
-      advance(tx);
+    const isReport = event.kind === 'progress' || event.kind === 'link' || event.kind === 'verification-due';
+    if (!isReport && !(event.kind === 'standing' && tx.effects.length === 0)) advance(tx);
   }
   return { state: tx.state, effects: tx.effects };
 }
@@ -70,7 +70,9 @@ export function transition(
 function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovered' | 'keys-forgotten' }>): void {
   if ('island' in event && event.kind !== 'joined') {
     const island = islandOf(tx.state.islands, event.island);
-    if (island === undefined || island.status === 'gone') return;
+    // A verdict may come long after its island has left.
+    const isVerdict = event.kind === 'offended' && event.bans === true;
+    if (island === undefined || (island.status === 'gone' && (!isVerdict || has(tx.state.banned, island.key)))) return;
   }
   switch (event.kind) {
     // Merges
@@ -148,6 +150,13 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
     case 'relief-ordered':
     case 'handed-over':
       return handleHandOverEvent(tx, event);
+    // features/rollback
+    case 'verification-due':
+      return tx.state.verification === undefined ? tx.update({ verification: 'due' }) : undefined;
+    case 'verified':
+      return tx.state.verification === 'running'
+        ? tx.update({ verification: undefined, aloneSinceMs: null })
+        : undefined;
     // features/slow-links
     case 'link':
       return linkMeasured(tx, event);
@@ -200,6 +209,8 @@ function restart(tx: Transition, trainedMs: number): void {
   });
   resumeHandOver(tx);
   resumeAfterDivergence(tx);
+  if (state.verification === 'running')
+    return whyComplete(tx) === null ? tx.update({ verification: 'due' }) : beginVerification(tx);
   if (state.phase !== 'finished' || whyComplete(tx) === null) return;
   enterPhase(tx, 'finished', 'the run had already finished');
   endRun(tx, 'finished', 'the stop rule is met');

@@ -42,6 +42,8 @@ function sentenceOf(record: LiveRecord): string | undefined {
       return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.limited === undefined ? '' : `; ${describeLimitedLoss(record.limited)}`}`;
     case 'checkpoint':
       return `checkpoint ${record.checkpoint} is complete at step ${record.runStep}${without(record.missing)}`;
+    case 'rollback':
+      return `the run returns from step ${record.fromStep} to step ${record.toStep}: ${record.reason}`;
     case 'took-records':
       return `${count(record.merges, 'merge')}, from version ${record.version} of fragment ${record.fragment} on: replayed as recorded, although this version of Heliotrope would decide differently`;
     case 'schedule':

@@ -84,6 +84,12 @@ export function headlineOf(
 export const divergenceLines = ({ diverged }: Pick<Summary, 'diverged'>): readonly string[] =>
   diverged === undefined ? [] : [`${diverged.what.replace(/^t/, 'T')}.`, `${diverged.remedy}.`];
 
+/** One line for each return to an earlier step. */
+export const rollbackLines = ({ rollbacks = [] }: Pick<Summary, 'rollbacks'>): readonly string[] =>
+  rollbacks.map(
+    ({ fromStep, toStep, reason }) => `The run returned from step ${fromStep} to step ${toStep}: ${reason}.`,
+  );
+
 /** A validation loss above this multiple of its minimum counts as overfitting rather than noise. */
 const OVERFIT_RATIO = 1.01;
 

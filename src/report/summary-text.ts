@@ -8,7 +8,7 @@ import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { energyAccountingLines } from './energy-text.ts';
-import { divergenceLines, headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
+import { divergenceLines, headlineOf, overfittingNotice, qualityOf, rollbackLines } from './model-quality.ts';
 import { answerLines } from './question-text.ts';
 import { rlResultOf } from './rl-text.ts';
 import { siteLines } from './site-text.ts';
@@ -55,7 +55,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
         ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${integer(s.steps)} steps · ${compact(s.tokens)} ${unit} · ${duration(s.wallS)}`,
       ),
     ...(simulation === undefined ? [] : [simulationNotice(simulation)]),
-    ...divergenceLines(s).map((line) => sanitized(line, MAX_QUOTED_CHARS)),
+    ...[...rollbackLines(s), ...divergenceLines(s)].map((line) => sanitized(line, MAX_QUOTED_CHARS)),
     '',
     ...(rl === undefined
       ? []

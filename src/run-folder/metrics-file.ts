@@ -70,8 +70,10 @@ export type ValidationCurve = readonly (readonly [number, number])[];
 /** Reads the validation curve from metrics.jsonl, downsampled for a long run. */
 export async function readValidation(folder: string): Promise<ValidationCurve> {
   const validation = new DownsampledCurve();
-  for await (const record of streamMetrics(folder, ['evaluation']))
+  for await (const record of streamMetrics(folder, ['evaluation', 'rollback'])) {
     if (record.kind === 'evaluation') validation.add(record.runStep, record.loss);
+    if (record.kind === 'rollback') validation.points = validation.points.filter(([step]) => step <= record.toStep);
+  }
   return validation.points;
 }
 

@@ -3,6 +3,7 @@ import { pathToFileURL } from 'node:url';
 import { expect, it, onTestFinished } from 'vitest';
 import type { RentalSummary } from '../../src/market/agents/tenant/tenant.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
+import type { Summary } from '../../src/report/summary.ts';
 import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { run, SOURCE_CLI, scratch, start, tinyRun } from './command.ts';
 
@@ -35,10 +36,13 @@ it('an island that skips three of four steps is detected and not paid, and the l
   const words = ['train', file, '--on', 'market', '--budget', '2', '--port', '0', '--json', '--market', url];
   const trained = await run(words, folder, at('tenant'));
   expect(trained, trained.stderr).toMatchObject({ status: 0 });
-  const { rented, checks } = JSON.parse(trained.stdout) as {
+  const { rented, checks, ...summary } = JSON.parse(trained.stdout) as Summary & {
     readonly rented: RentalSummary;
     readonly checks: Findings;
   };
+
+  expect(summary).toMatchObject({ steps: 200, rollbacks: [{ reason: expect.stringContaining('the work of lazy') }] });
+  expect(trained.stderr).toContain('the run returns from step');
 
   // Work that was merged before the detection is billed but not paid out.
   await expect.poll(async () => (await mineOf('lazy')).payments.length).toBeGreaterThan(0);

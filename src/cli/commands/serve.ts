@@ -280,7 +280,9 @@ function describeLine(line: ServeLine): string | undefined {
     case 'awaits-model':
       return `waiting for the first island, which uploads the model. To join: ${joinCommand(true, line.invitation)}`;
     case 'record':
-      return ['phase', 'offence', 'schedule'].includes(line.record.kind) ? describeRecord(line.record) : undefined;
+      return ['phase', 'offence', 'rollback', 'schedule'].includes(line.record.kind)
+        ? describeRecord(line.record)
+        : undefined;
     case 'join-request':
       return describeJoinRequest(line);
     case 'notice':

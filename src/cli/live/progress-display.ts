@@ -47,7 +47,7 @@ export class ProgressDisplay {
     this.#view = fold(this.#view, record);
     if (record.kind === 'rl-validation' || record.kind === 'rl-rejected' || record.kind === 'rl-warning')
       return this.say(describeRecord(record)!);
-    if (record.kind === 'schedule') return this.say(describeRecord(record)!);
+    if (record.kind === 'schedule' || record.kind === 'rollback') return this.say(describeRecord(record)!);
     if (record.kind === 'examples' && record.examples === null) return this.say(describeRecord(record)!);
     if (!this.#live) return this.#printLine(record);
     // The extra panel already shows simulated homes joining and leaving.

@@ -30,6 +30,7 @@ let cold: ColdStorage;
 
 /** Cached hashes, by fragment. */
 const digests: Digest[] = [];
+let resets = 0;
 
 function withHash({ delta, ...merged }: ReturnType<Aggregation['merge']>): MergeResult {
   const bytes = new Uint8Array(delta.buffer as ArrayBuffer);
@@ -51,6 +52,10 @@ const calls = {
     placed = new StateLoader(fragments, (part, fragment) => made.part(part, fragment));
     aggregation = made;
   },
+  reset(steps: readonly number[]): void {
+    aggregation!.reset(steps);
+    placed = new StateLoader(aggregation!.fragments, (part, fragment) => aggregation!.part(part, fragment));
+  },
   place(piece: StatePiece): void {
     placed!.put(piece);
     freeNow(piece.data);
@@ -58,6 +63,8 @@ const calls = {
   placed(): void {
     placed!.requireAll();
     placed = undefined;
+    digests.length = 0;
+    resets++;
   },
   contribute: (fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): UpdateNorm =>
     aggregation!.contribute(fragment, island, encoded, maxNorm),
@@ -79,8 +86,10 @@ const calls = {
     const version = aggregation!.version(fragment);
     const known = digests[fragment];
     if (known?.version === version) return known;
+    const resetsBefore = resets;
     const digest = { version, hash: await contentHash(floatBytes(aggregation!.part('parameters', fragment))) };
-    digests[fragment] = digest;
+    // A rollback may have replaced the weights meanwhile.
+    if (resets === resetsBefore) digests[fragment] = digest;
     return digest;
   },
   whole: (fragment: number): EncodedFragment => aggregation!.whole(fragment),

@@ -377,6 +377,16 @@ export class Aggregation {
     this.#direct(fragment, this.#states[fragment]!.copy(parameters));
   }
 
+  /** Drops the pending updates and all state but the parameters. @param steps outer steps, by fragment */
+  reset(steps: readonly number[]): void {
+    for (const [fragment, state] of this.#states.entries()) {
+      this.#keepOnly(fragment, []);
+      this.dropChunks(fragment);
+      state.reset(steps[fragment] ?? 0);
+    }
+    this.#directions.length = 0;
+  }
+
   version(fragment: number): number {
     return this.#states[fragment]!.steps;
   }

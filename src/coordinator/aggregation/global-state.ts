@@ -113,6 +113,15 @@ export class GlobalState {
     return parameters;
   }
 
+  /** Sets the optimizer and codec state to their initial values, before a saved state is loaded over them. */
+  reset(steps: number): void {
+    const first = initialSecondMomentOf(this.#settings.optimizer)?.(this.#settings) ?? 0;
+    for (const part of [this.velocity, this.tail, this.residual]) updatePieces(part, (piece) => piece.fill(0));
+    updatePieces(this.second, (piece) => piece.fill(first));
+    this.memory = new Float32Array(this.memory.length);
+    this.steps = steps;
+  }
+
   /** Tail averaging: replaces the parameters with the running average of the merged models. */
   settle(): void {
     const { parameters } = this;

@@ -33,8 +33,10 @@ export interface StatePiece {
 }
 
 export interface StatePieces {
-  /** Outer steps taken, by fragment; empty for a new run. */
+  /** Versions, by fragment; empty for a new run. */
   readonly steps: readonly number[];
+  /** How many of those versions are not outer steps of these tensors, because of rollbacks. */
+  readonly skipped?: readonly number[];
   readonly pieces: AsyncIterable<StatePiece> | Iterable<StatePiece>;
 }
 

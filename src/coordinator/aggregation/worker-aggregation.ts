@@ -42,6 +42,9 @@ export interface OnDisk extends FloatFolder {
 
 const BUFFER_BYTES = 2 ** 30;
 
+const outerStepsOf = ({ steps, skipped = [] }: StatePieces): readonly number[] =>
+  steps.map((version, fragment) => version - (skipped[fragment] ?? 0));
+
 /** Runs `Aggregation` in a worker thread, so that merges do not block heartbeats and messages. Calls run in order. */
 export class WorkerAggregation {
   readonly fragments: readonly Fragment[];
@@ -54,6 +57,7 @@ export class WorkerAggregation {
     sharesFiles: true,
   });
   readonly #files = new FloatFiles();
+  #skipped: readonly number[] = [];
 
   private constructor(fragments: readonly Fragment[], settings: AggregationSettings) {
     this.fragments = fragments;
@@ -79,15 +83,39 @@ export class WorkerAggregation {
     const thread = aggregation.#thread;
     try {
       const onDisk = disk && { ...disk, table: aggregation.#files.table };
-      await thread.call('begin', [fragments, settings, state.steps ?? [], bufferBytes, onDisk]);
-      for await (const piece of 'pieces' in state ? state.pieces : piecesOf(fragments, state))
-        await thread.call('place', [piece], [piece.data.buffer]);
-      await thread.call('placed', []);
+      const source: StatePieces =
+        'pieces' in state ? state : { steps: state.steps ?? [], pieces: piecesOf(fragments, state) };
+      aggregation.#skipped = source.skipped ?? [];
+      await thread.call('begin', [fragments, settings, outerStepsOf(source), bufferBytes, onDisk]);
+      await aggregation.#place(source);
     } catch (error) {
       await aggregation.close();
       throw error;
     }
     return aggregation;
+  }
+
+  /**
+   * Replaces all tensors with a saved state, and drops the pending updates. The outer optimizer and the tail average
+   * continue at that state's step, and the versions at `versions`.
+   *
+   * @throws HelioError HELIO-3001 if the state is damaged; the tensors are then unusable
+   */
+  async restore(state: StatePieces, versions: readonly number[]): Promise<void> {
+    const steps = outerStepsOf(state);
+    this.#skipped = versions.map((version, fragment) => version - (steps[fragment] ?? 0));
+    await this.#thread.call('reset', [steps]);
+    await this.#place(state);
+  }
+
+  async #place({ pieces }: StatePieces): Promise<void> {
+    for await (const piece of pieces) await this.#thread.call('place', [piece], [piece.data.buffer]);
+    await this.#thread.call('placed', []);
+  }
+
+  /** By fragment: the difference between its version and its outer steps. Empty before the first rollback. */
+  get skipped(): readonly number[] {
+    return this.#skipped;
   }
 
   /** @throws HelioError HELIO-4004 if the update cannot be decoded. @see Aggregation.contribute */
@@ -136,8 +164,10 @@ export class WorkerAggregation {
   }
 
   /** A fragment's version and hash, after all merges requested so far. */
-  digest(fragment: number): Promise<Digest> {
-    return this.#thread.call('digest', [fragment]);
+  async digest(fragment: number): Promise<Digest> {
+    const skipped = this.#skipped[fragment] ?? 0;
+    const { version, hash } = await this.#thread.call<Digest>('digest', [fragment]);
+    return { version: version + skipped, hash };
   }
 
   whole(fragment: number): Promise<EncodedFragment> {
@@ -158,9 +188,10 @@ export class WorkerAggregation {
     return this.#thread.call('read', [part, fragment, begin, end]);
   }
 
-  /** Outer steps taken, by fragment. */
-  steps(): Promise<readonly number[]> {
-    return this.#thread.call('steps', []);
+  /** Versions, by fragment: the outer steps taken, and those {@link skipped}. */
+  async steps(): Promise<readonly number[]> {
+    const steps = await this.#thread.call<readonly number[]>('steps', []);
+    return steps.map((taken, fragment) => taken + (this.#skipped[fragment] ?? 0));
   }
 
   /** Tail averaging, if enabled: replaces the parameters with the running average of the merged models. */

@@ -60,6 +60,8 @@ function trainingStatus(settings: RunSettings, state: RunState, island: Island):
   const readyCount = `${islands.training.size} of ${awaitedIslands} islands are ready`;
   if (phase === 'gathering')
     return explainedStatus('holding', 'run-gathers', `Training begins when all are ready: ${readyCount}.`);
+  if (phase === 'concluding' && state.verification === 'running')
+    return explainedStatus('holding', 'run-validates', 'Training has ended, and the host is verifying the work.');
   if (phase === 'measuring' || phase === 'concluding')
     return explainedStatus('holding', 'run-validates', 'The model is being evaluated on the validation data.');
   if (phase === 'paused')

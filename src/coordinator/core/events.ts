@@ -11,6 +11,7 @@ import type { EnergyClaim, EnergyRejection } from './energy-state.ts';
 import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
 import type { HandOverEffect, HandOverEvent } from './hand-over-state.ts';
 import type { RlEvent, RlRecord } from './rl-state.ts';
+import type { RollbackRecord, VerificationEvent } from './rollback-state.ts';
 import type { ScheduleRecord } from './schedule-state.ts';
 import type { MeasuredSite } from './site-quality.ts';
 import type { Island, KnownRelay, LocalFragmentState, MergedUpdate, Phase, RunState } from './state.ts';
@@ -153,6 +154,7 @@ export type Event =
   | { readonly kind: 'validation-requested' }
   | RlEvent
   | HandOverEvent
+  | VerificationEvent
   | { readonly kind: 'tick' };
 
 export interface Region {
@@ -233,6 +235,8 @@ export type Effect =
   | { readonly kind: 'rank-candidate'; readonly model: ValidatedModel }
   /** Tail averaging: replaces the model's parameters with the running average of the recent merged models. */
   | { readonly kind: 'settle' }
+  /** Finishes the checks of rented islands' work; answered by `verified`. */
+  | { readonly kind: 'verify' }
   /** Completes a checkpoint. `missing` lists the islands that did not save their state. */
   | { readonly kind: 'commit'; readonly checkpoint: string; readonly missing: readonly string[] }
   | { readonly kind: 'record'; readonly record: RunRecord }
@@ -242,6 +246,7 @@ export type Effect =
 export type RunRecord =
   | RlRecord
   | ScheduleRecord
+  | RollbackRecord
   | { readonly kind: 'phase'; readonly phase: Phase; readonly reason: string }
   | { readonly kind: 'island'; readonly island: string; readonly status: Island['status']; readonly reason: string }
   | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }

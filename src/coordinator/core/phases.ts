@@ -28,6 +28,7 @@ import { reportExamples } from './weights.ts';
 
 /**
  * The phases of a run: gathering → measuring (initial validation) → training ⇄ paused → concluding → finished.
+ * A run that has merged unverified work stays in `concluding` until the checks are done.
  * A stop request ends a run as interrupted; a run that diverges or has no islands ends as failed.
  */
 
@@ -124,7 +125,11 @@ export function islandReady(tx: Transition, name: string, claimed: string | null
 export function advance(tx: Transition): void {
   for (const feature of tx.features) feature.beforeAdvance?.(tx);
   advanceEvaluation(tx);
-  if (tx.state.divergence?.isFatal === true) return failAsDiverged(tx);
+  if (tx.state.divergence?.isFatal === true) {
+    if (tx.state.verification === undefined) return failAsDiverged(tx);
+    // False work may be the cause, which a rollback would undo.
+    if (tx.state.verification === 'due') beginVerification(tx);
+  }
   switch (tx.state.phase) {
     case 'gathering':
       gather(tx);
@@ -145,6 +150,8 @@ export function advance(tx: Transition): void {
       break;
     }
     case 'concluding':
+      // Verification needs no island.
+      if (tx.state.verification === 'running') break;
       checkQuorum(tx);
       if (isUnsettled(tx)) settle(tx);
       else if (tx.state.evaluation === null && !isStopping(tx)) conclude(tx);
@@ -243,10 +250,19 @@ const describeEmptyRun = ({ islands }: RunState): string =>
 function conclude(tx: Transition): void {
   if (tx.state.checkpoint !== null) return;
   if (tx.state.checkpointMerges !== tx.state.merges) return beginCheckpoint(tx, false);
+  if (tx.state.verification !== undefined) return beginVerification(tx);
   // A resumed run has not been seen to recover.
   if (tx.state.divergence?.diverged !== undefined) return failAsDiverged(tx);
   enterPhase(tx, 'finished', describeResult(tx));
   endRun(tx, 'finished', 'the stop rule is met');
+}
+
+/** Islands stay connected: they answer the last challenges, and train again after a rollback. */
+export function beginVerification(tx: Transition): void {
+  tx.update({ verification: 'running' });
+  enterPhase(tx, 'concluding', 'verifying the work of rented islands');
+  for (const { name } of trainingIslands(tx.state)) tx.send(name, { kind: 'wait' });
+  tx.effect({ kind: 'verify' });
 }
 
 function describeResult(tx: Transition): string {

@@ -13,6 +13,7 @@ import type { HandOverState } from './hand-over-state.ts';
 import type { NormSample } from './norm-outliers.ts';
 import type { PersistentMap } from './persistent-map.ts';
 import type { RlState } from './rl-state.ts';
+import type { Rollback, VerificationStage } from './rollback-state.ts';
 import type { MeasuredSchedule, MeasuredSettings, RoundEnd } from './schedule-state.ts';
 import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';
@@ -117,7 +118,7 @@ export interface RunState {
   readonly merges: number;
   /** The value of `merges` after the model was last replaced by the running average of all merges (tail averaging). */
   readonly settled?: number;
-  /** How many of `merges` only applied tail weight averaging, without updates from islands. */
+  /** How many of `merges` had no updates from islands: tail averaging, and the versions that a rollback skips. */
   readonly means?: number;
   readonly mergedTokens: number;
   /** Inner steps in merged updates, summed over islands and fragments; absent if an earlier version began the run. */
@@ -160,6 +161,10 @@ export interface RunState {
   readonly divergence?: DivergenceWatch;
   readonly rl?: RlState;
   readonly handOver?: HandOverState | undefined;
+  /** Set while the model may hold unverified work. The run cannot finish then. */
+  readonly verification?: VerificationStage | undefined;
+  /** The latest returns to a restore point, oldest first. */
+  readonly rollbacks?: readonly Rollback[];
   readonly checkpoints: number;
   readonly checkpoint: PendingCheckpoint | null;
   /** Value of {@link RunState.merges} when the latest checkpoint started. */

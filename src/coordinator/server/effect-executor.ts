@@ -134,6 +134,11 @@ export class EffectExecutor {
     return this.#working;
   }
 
+  /** Drops the cached copies of the model, whose weights are about to be replaced. */
+  forgetTensors(): void {
+    this.#wholes.dropAll();
+  }
+
   /** Discards the queued effects after a failure. */
   drop(): void {
     this.#decisions.clear();

@@ -76,6 +76,8 @@ export interface ServerOptions {
   readonly codes?: JoinCodeServer | undefined;
   /** Verifies paid islands' work by recomputation. */
   readonly checks?: WorkChecks | undefined;
+  /** Resolves when every check has its verdict. `signal` is aborted if the run stops or trains again first. */
+  readonly finishChecks?: ((signal: AbortSignal) => Promise<void>) | undefined;
   /** The prompts and the reward, if the run is reinforcement learning. */
   readonly rl?: RlTask | undefined;
   /** Called when an island without an invitation asks to join; answer with `RunServer.answerJoinRequest`. */

@@ -179,6 +179,8 @@ export class UpdateReceiver {
       if (faultOf(error) === 'disk') return reject(`the coordinator could not store it: ${(error as HelioError).what}`);
       throw error;
     }
+    // After a rollback has closed the connection, the weights are no longer those that the update refers to.
+    if (peer.stage === 'refused') return;
     // A merge that was decided meanwhile has dropped all buffered updates except late ones. The island will be pulled
     // again.
     const now = this.#context.state().fragments[fragment]!;

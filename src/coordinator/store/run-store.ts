@@ -1,5 +1,6 @@
 import type { ValidatedModel } from '../core/divergence-state.ts';
 import type { Effect, Event } from '../core/events.ts';
+import type { TrainingProgress } from '../core/rollback.ts';
 import { islandOf } from '../core/roster.ts';
 import type { MergedUpdate, RunSettings, RunState } from '../core/state.ts';
 import type { Bucket } from './downsample.ts';
@@ -30,6 +31,18 @@ export interface RunStore {
   /** Replaces or removes weights that outlive checkpoints. @returns the blobs that are no longer referenced */
   pin<Id extends keyof Pins>(id: Id, pinned: Pins[Id] | undefined): Promise<readonly string[]>;
   pinned<Id extends keyof Pins>(id: Id): Promise<Pins[Id] | undefined>;
+  saveRestorePoint(id: string, point: RestorePoint): Promise<void>;
+  restorePoint(id: string): Promise<RestorePoint | undefined>;
+  restorePointIds(): Promise<readonly string[]>;
+  /** @returns the blobs that are no longer referenced */
+  dropRestorePoint(id: string): Promise<readonly string[]>;
+  /**
+   * In one transaction: makes `snapshot` the state that the run resumes from, returns the pins and all later restore
+   * points to those of `id`, and deletes that point and the checkpoints after it.
+   *
+   * @returns the blobs that are no longer referenced
+   */
+  rollBack(id: string, snapshot: Omit<Snapshot, 'seq'>): Promise<readonly string[]>;
   /** The latest complete checkpoint, if any, and everything after it. */
   history(): Promise<History>;
   /** Imports another store's {@link history}. */
@@ -64,6 +77,14 @@ export interface Pins {
     readonly model: { readonly island: string; readonly key: string; readonly merges: number; readonly bytes: number };
     readonly blobs: Snapshot['blobs'];
   };
+}
+
+/** A state to which the run returns after a proven cheat, with the pins that it had then. */
+export interface RestorePoint {
+  readonly progress: TrainingProgress;
+  readonly blobs: Snapshot['blobs'];
+  readonly best: Pins['best'] | undefined;
+  readonly optimizer: Pins['optimizer'] | undefined;
 }
 
 export interface TelemetryBatch {

@@ -23,6 +23,7 @@ const KINDS: Readonly<Record<RecordKind, true>> = {
   evaluation: true,
   'evaluation-given-up': true,
   'took-records': true,
+  rollback: true,
   plan: true,
   schedule: true,
   examples: true,

@@ -12,6 +12,7 @@ import type {
   LoggedEvent,
   MergeRecord,
   Pins,
+  RestorePoint,
   RunStore,
   Snapshot,
   TelemetryBatch,
@@ -35,8 +36,12 @@ const MAX_PENDING = 1_000_000;
 /** The checkpoint ID of the shutdown snapshot. */
 const SUSPENDED = 'suspended';
 
-/** Pinned weights are uncommitted rows of the checkpoint table, which no release resumes from. They hold no events. */
-const NOT_PINNED = "id NOT IN ('best', 'candidate', 'optimizer')";
+/** Precedes a restore point's ID in the checkpoint table. */
+const RESTORE = 'restore:';
+const IS_RESTORE_POINT = `id LIKE '${RESTORE}%'`;
+
+/** Pins and restore points are uncommitted checkpoint rows, which no release resumes from. They hold no events. */
+const NOT_PINNED = `id NOT IN ('best', 'candidate', 'optimizer') AND NOT ${IS_RESTORE_POINT}`;
 
 /** A {@link RunStore} on SQLite or PostgreSQL. Events are batched, so that many share one transaction and one fsync. */
 export class SqlRunStore implements RunStore {
@@ -107,16 +112,17 @@ export class SqlRunStore implements RunStore {
   }
 
   saveSuspended(suspended: Omit<Snapshot, 'seq'>): Promise<void> {
-    return this.#transact((transaction) => {
-      const snapshot = { ...suspended, id: SUSPENDED, seq: this.#seq, islandsSaved: false, missing: [] };
-      return insertCheckpoint(transaction, this.#run, snapshot, true);
-    });
+    return this.#transact((transaction) => this.#insertSuspended(transaction, suspended));
+  }
+
+  #insertSuspended(transaction: Transaction, suspended: Omit<Snapshot, 'seq'>): Promise<void> {
+    const snapshot = { ...suspended, id: SUSPENDED, seq: this.#seq, islandsSaved: false, missing: [] };
+    return insertCheckpoint(transaction, this.#run, snapshot, true);
   }
 
   commitCheckpoint(id: string, keep: number, missing: readonly string[] = []): Promise<readonly string[]> {
     const run = this.#run;
-    return this.#transact(async (transaction) => {
-      const before = await referred(transaction, run);
+    return this.#releasing(async (transaction) => {
       await transaction.query('UPDATE helio_checkpoints SET committed = 1, missing = $3 WHERE run = $1 AND id = $2', [
         run,
         id,
@@ -139,8 +145,6 @@ export class SqlRunStore implements RunStore {
           (SELECT MAX(number) FROM helio_sessions WHERE run = $1 AND seq <= $2)`,
         [run, seq],
       );
-      const after = new Set(await referred(transaction, run));
-      return before.filter((blob) => !after.has(blob));
     });
   }
 
@@ -148,13 +152,7 @@ export class SqlRunStore implements RunStore {
     const run = this.#run;
     return this.#transact(async (transaction) => {
       const replaced = await selectPinned(transaction, run, id);
-      await transaction.query('DELETE FROM helio_checkpoints WHERE run = $1 AND id = $2', [run, id]);
-      if (pinned !== undefined)
-        await transaction.query(
-          `INSERT INTO helio_checkpoints (run, id, seq, state, blobs, committed, islands_saved, missing)
-            VALUES ($1, $2, 0, $3, $4, 0, 0, '[]')`,
-          [run, id, JSON.stringify(pinned.model), JSON.stringify(pinned.blobs)],
-        );
+      await replacePinned(transaction, run, id, pinned);
       if (replaced === undefined) return [];
       const after = new Set(await referred(transaction, run));
       return Object.values(replaced.blobs).filter((blob) => !after.has(blob));
@@ -163,6 +161,55 @@ export class SqlRunStore implements RunStore {
 
   pinned<Id extends keyof Pins>(id: Id): Promise<Pins[Id] | undefined> {
     return this.#transact((transaction) => selectPinned(transaction, this.#run, id));
+  }
+
+  saveRestorePoint(id: string, point: RestorePoint): Promise<void> {
+    return this.#transact((transaction) => replacePinned(transaction, this.#run, RESTORE + id, asPinned(point)));
+  }
+
+  restorePoint(id: string): Promise<RestorePoint | undefined> {
+    return this.#transact((transaction) => selectRestorePoint(transaction, this.#run, id));
+  }
+
+  restorePointIds(): Promise<readonly string[]> {
+    return this.#transact(async (transaction) => {
+      const sql = `SELECT id FROM helio_checkpoints WHERE run = $1 AND ${IS_RESTORE_POINT}`;
+      return (await transaction.query(sql, [this.#run])).map(({ id }) => String(id).slice(RESTORE.length));
+    });
+  }
+
+  dropRestorePoint(id: string): Promise<readonly string[]> {
+    return this.#releasing((transaction) => replacePinned(transaction, this.#run, RESTORE + id, undefined));
+  }
+
+  rollBack(id: string, snapshot: Omit<Snapshot, 'seq'>): Promise<readonly string[]> {
+    const run = this.#run;
+    return this.#releasing(async (transaction) => {
+      const point = (await selectRestorePoint(transaction, run, id))!;
+      const rowsWhere = (condition: string) =>
+        transaction.query(`SELECT id, state FROM helio_checkpoints WHERE run = $1 AND ${condition}`, [run]);
+      for (const row of await rowsWhere(NOT_PINNED))
+        if (parse<RunState>(row, 'state').merges > point.progress.merges)
+          await deleteRow(transaction, run, String(row.id));
+      for (const row of await rowsWhere(IS_RESTORE_POINT))
+        if (parse<RestorePoint>(row, 'state').progress.merges > point.progress.merges)
+          await replacePinned(transaction, run, String(row.id), asPinned(point));
+      await deleteRow(transaction, run, RESTORE + id);
+      await deleteRow(transaction, run, 'candidate');
+      await replacePinned(transaction, run, 'best', point.best);
+      await replacePinned(transaction, run, 'optimizer', point.optimizer);
+      await this.#insertSuspended(transaction, snapshot);
+    });
+  }
+
+  /** Runs one transaction. @returns the blobs that it has left unreferenced */
+  #releasing(work: (transaction: Transaction) => Promise<void>): Promise<readonly string[]> {
+    return this.#transact(async (transaction) => {
+      const before = await referred(transaction, this.#run);
+      await work(transaction);
+      const after = new Set(await referred(transaction, this.#run));
+      return before.filter((blob) => !after.has(blob));
+    });
   }
 
   history(): Promise<History> {
@@ -335,7 +382,7 @@ async function insertCheckpoint(
   { id, seq, state, blobs, islandsSaved, missing }: Checkpoint,
   committed: boolean,
 ): Promise<void> {
-  await transaction.query('DELETE FROM helio_checkpoints WHERE run = $1 AND id = $2', [run, id]);
+  await deleteRow(transaction, run, id);
   await transaction.query(
     `INSERT INTO helio_checkpoints (run, id, seq, state, blobs, committed, islands_saved, missing)
       VALUES ($1, $2, $3, $4, $5, $6, $7, $8)`,
@@ -350,6 +397,48 @@ async function insertCheckpoint(
       JSON.stringify(missing),
     ],
   );
+}
+
+async function deleteRow(transaction: Transaction, run: string, id: string): Promise<void> {
+  await transaction.query('DELETE FROM helio_checkpoints WHERE run = $1 AND id = $2', [run, id]);
+}
+
+interface Pinned {
+  readonly model: unknown;
+  readonly blobs: Snapshot['blobs'];
+}
+
+async function replacePinned(
+  transaction: Transaction,
+  run: string,
+  id: string,
+  pinned: Pinned | undefined,
+): Promise<void> {
+  await deleteRow(transaction, run, id);
+  if (pinned === undefined) return;
+  await transaction.query(
+    `INSERT INTO helio_checkpoints (run, id, seq, state, blobs, committed, islands_saved, missing)
+      VALUES ($1, $2, 0, $3, $4, 0, 0, '[]')`,
+    [run, id, JSON.stringify(pinned.model), JSON.stringify(pinned.blobs)],
+  );
+}
+
+/** The row lists the blobs of the point's pins too, so that they outlive their replacement. */
+function asPinned(point: RestorePoint): Pinned {
+  const hashes = [point, point.best, point.optimizer].flatMap((part) => Object.values(part?.blobs ?? {}));
+  return { model: point, blobs: Object.fromEntries(hashes.entries()) };
+}
+
+async function selectRestorePoint(
+  transaction: Transaction,
+  run: string,
+  id: string,
+): Promise<RestorePoint | undefined> {
+  const [row] = await transaction.query('SELECT state FROM helio_checkpoints WHERE run = $1 AND id = $2', [
+    run,
+    RESTORE + id,
+  ]);
+  return row === undefined ? undefined : parse<RestorePoint>(row, 'state');
 }
 
 async function selectPinned<Id extends keyof Pins>(

@@ -4,6 +4,7 @@ import type { Checkpoint } from '../../api-schemas/history.ts';
 import type { IslandDetail, IslandView, Site } from '../../api-schemas/islands.ts';
 import { islandStatusOf } from '../../coordinator/api/island-status.ts';
 import { dataParallelBytes, meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
+import { RUN_VERIFIES, verificationStatusOf } from '../../coordinator/api/verification-status.ts';
 import { totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
 import { type Island, isOver, nextMergeStepOf, type RunState, runStepOf } from '../../coordinator/core/state.ts';
@@ -288,6 +289,8 @@ export class LiveRun implements RunSource {
 
   #status(state: RunState): ExplainedStatus {
     const { phase } = state;
+    const verifying = verificationStatusOf(state);
+    if (verifying?.reason === RUN_VERIFIES) return verifying;
     const rented = state.islands.training.size === 0 && !isOver(phase) ? readRental(this.folder) : undefined;
     if (rented !== undefined && JSON.stringify(rented) === this.#endedRental) {
       const next = { what: 'The order for islands ended when the run or its host stopped.', atS: null };
@@ -298,6 +301,7 @@ export class LiveRun implements RunSource {
     // The market knows when the next provider is expected.
     if (rental?.reason === 'no-lease' && rental.next?.atS != null)
       return { state: phase, reason: `run-${phase}`, next: rental.next, fix: null };
+    if (verifying !== undefined) return verifying;
     // Nobody needs to invite the islands that the host itself starts or rents.
     const placement = phase === 'gathering' ? readPlacement(this.folder) : undefined;
     if (placement !== undefined)

@@ -115,6 +115,11 @@ export function fold(before: View, record: LiveRecord): View {
       const { runStep, loss } = record;
       return { ...view, validation: [...view.validation, { runStep, loss }].slice(-MAX_VALIDATIONS) };
     }
+    case 'rollback': {
+      const validation = view.validation.filter(({ runStep }) => runStep <= record.toStep);
+      // Every island is disconnected.
+      return { ...emptyView(view.totalSteps, { runStep: record.toStep }), atS, validation };
+    }
     case 'evaluation-given-up':
     case 'agreement':
     case 'took-records':

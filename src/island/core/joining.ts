@@ -61,19 +61,27 @@ export function onWelcome(turn: IslandTransition, welcome: Welcome): void {
 
 /** Records a fragment downloaded while joining. If the trainer is not set up yet, all fragments are loaded later. */
 export function takeFull(turn: IslandTransition, content: Global): void {
-  const { fragment, version, round, stepsUntilDue, runStep } = content;
+  const { fragment, version, round, stepsUntilDue } = content;
   const clocks = [...turn.state.clocks];
   clocks[fragment] = withOverlap(received(version, round + 1, stepsUntilDue), content.overlapSteps);
   const newest = [...turn.state.newest];
   newest[fragment] = content;
   const came = [...turn.state.came];
   came[fragment] = version;
-  // Another island has repeated the steps that this one lost, so the run's one data order continues at `runStep`.
-  const place = turn.state.work!.outer.handOver === true ? runStep : Math.max(turn.state.place, runStep);
-  turn.update({ clocks, newest, came, place });
+  turn.update({ clocks, newest, came, place: placeAfter(turn.state, content) });
   if (!turn.state.prepared) return;
   turn.effect({ kind: 'reset', content });
   turn.effect({ kind: 'take', fragment, keep: KEEP_NONE, place: turn.state.place });
+}
+
+/** The position in the schedule and the data after downloading a fragment. */
+function placeAfter({ work, place, newest, awaited }: IslandState, { fragment, runStep }: Global): number {
+  // Another island has repeated the steps that this one lost, so the run's one data order continues at `runStep`.
+  if (work!.outer.handOver === true) return runStep;
+  const isRolledBack = runStep < (newest[fragment]?.runStep ?? 0);
+  if (!isRolledBack) return Math.max(place, runStep);
+  const reloaded = newest.filter((_, other) => other !== fragment && awaited?.fragments.includes(other) !== true);
+  return Math.max(runStep, ...reloaded.map((each) => each.runStep));
 }
 
 /** Once all downloads are complete, a reconnecting island is ready and a new island starts preparing. */

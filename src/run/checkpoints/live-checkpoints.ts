@@ -112,13 +112,17 @@ export async function checkpointsIn(
   history: Pick<RunStore, 'records'>,
   formatsOf: (checkpoint: string) => readonly Checkpoint['formats'][number][],
 ): Promise<readonly Checkpoint[]> {
-  const records = await history.records({ kinds: ['checkpoint', 'evaluation', 'sample'] });
+  const records = await history.records({ kinds: ['checkpoint', 'evaluation', 'sample', 'rollback'] });
   const samples = new Map<string, NonNullable<Checkpoint['sample']>>();
-  const checkpoints: Checkpoint[] = [];
+  let checkpoints: Checkpoint[] = [];
   let validationLoss: number | null = null;
   for (const { atS, record } of records) {
     if (record.kind === 'evaluation') validationLoss = record.loss;
     if (record.kind === 'sample') samples.set(record.checkpoint, { prompt: record.prompt, text: record.text });
+    if (record.kind === 'rollback') {
+      checkpoints = checkpoints.filter(({ runStep }) => runStep <= record.toStep);
+      validationLoss = null;
+    }
     if (record.kind !== 'checkpoint') continue;
     const { checkpoint: id, runStep } = record;
     checkpoints.push({ id, atS, runStep, validationLoss, formats: [...formatsOf(id)], sample: null });

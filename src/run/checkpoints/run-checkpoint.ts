@@ -27,7 +27,8 @@ const FRAGMENTS = 'fragments';
 const fileOf = (part: StatePart): string => (part === 'memory' ? FRAGMENTS : part);
 
 /** The parts of the aggregator that a checkpoint reads. */
-export type Checkpointed = Pick<WorkerAggregation, 'fragments' | 'elements' | 'read' | 'steps'>;
+export type Checkpointed = Pick<WorkerAggregation, 'fragments' | 'elements' | 'read' | 'steps'> &
+  Partial<Pick<WorkerAggregation, 'skipped'>>;
 
 /** A slice of a fragment's array, stored under its tensor's name. */
 interface Slice {
@@ -61,11 +62,12 @@ async function saveParts(
 ): Promise<Readonly<Record<string, string>>> {
   const named: Record<string, string> = {};
   const steps = JSON.stringify(await aggregation.steps());
+  const counts = aggregation.skipped?.length ? { steps, skipped: JSON.stringify(aggregation.skipped) } : { steps };
   for (const part of parts) {
     const files = intoFiles(await slicesOf(aggregation, part), blobBytes / 4);
     if (part === 'memory' && files.length === 0) files.push([]);
     for (const [i, slices] of files.entries()) {
-      const bytes = await encode(aggregation, part, slices, part === 'memory' ? { steps } : undefined);
+      const bytes = await encode(aggregation, part, slices, part === 'memory' ? counts : undefined);
       const hash = await sha256(bytes);
       await blobs.put(hash, bytes);
       freeNow(bytes);
@@ -141,8 +143,12 @@ export async function openCheckpoint(
 ): Promise<StatePieces> {
   const first = named[FRAGMENTS] ?? named[`${FRAGMENTS}.0`];
   const { metadata } = first === undefined ? { metadata: {} } : await read(blobs, first);
-  const { steps = '[]' } = metadata as { readonly steps?: string };
-  return { steps: JSON.parse(steps) as readonly number[], pieces: piecesIn(blobs, named, fragments) };
+  const { steps = '[]', skipped = '[]' } = metadata as Readonly<Record<string, string | undefined>>;
+  return {
+    steps: JSON.parse(steps) as readonly number[],
+    skipped: JSON.parse(skipped) as readonly number[],
+    pieces: piecesIn(blobs, named, fragments),
+  };
 }
 
 /** The trained weights in a checkpoint. @throws HelioError HELIO-3001 if a blob is missing or damaged */

@@ -35,6 +35,7 @@ import { VERSION } from '../../util/package.ts';
 import { BestModel } from '../checkpoints/best-model.ts';
 import { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import { saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
+import { StoredRestorePoints } from '../checkpoints/stored-restore-points.ts';
 import { DeliveredShards } from '../data/delivered-shards.ts';
 import { offerBase } from '../prepare/base-offer.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
@@ -89,6 +90,7 @@ export interface RunHandle {
   readonly costs: CostCounter;
   readonly identity: Identity;
   readonly checkpoints: Checkpoints;
+  readonly restorePoints: StoredRestorePoints;
   readonly served: Served;
   readonly invitation: string;
   /** The federation sites that were connected when the run finished and that will download its result. */
@@ -216,7 +218,18 @@ async function openParts(
       : new DeliveredShards({ job, preparation, dataFolder, folder: path.join(folder, 'delivery') }, say);
   // Islands started by `train` read the data files directly.
   if (!port.isLocal) shards?.prepareAll();
-  const checks = startVerification({ run, prepared, folder, say });
+  const writeLogs = async (): Promise<void> => {
+    await journal.flush();
+    await options.onWritten?.().catch((error: unknown) => say(`Could not replicate the run's logs: ${String(error)}`));
+  };
+  const restorePoints = await StoredRestorePoints.open({
+    ...{ settings, store, blobs, aggregation },
+    record(rollback) {
+      record(rollback);
+      return writeLogs();
+    },
+  });
+  const checks = startVerification({ run, prepared, folder, say, restorePoints });
   const initialTraffic = new InitialTraffic(earlier);
   const base = frozenFile(prepared);
   const hashing = new AbortController();
@@ -257,6 +270,7 @@ async function openParts(
       onNotice: say,
       codes: lan?.server,
       checks: checks?.checks,
+      finishChecks: checks && ((signal) => checks.checks.finish(signal)),
       rl,
       up: options.up,
       onJoinRequest: (request) => options.emit({ kind: 'join-request', ...request }),
@@ -269,16 +283,14 @@ async function openParts(
       },
       onSave: async () => {
         // Recovery starts at this checkpoint, so earlier merges must be in the logs first.
-        await journal.flush();
-        await options
-          .onWritten?.()
-          .catch((error: unknown) => say(`Could not replicate the run's logs: ${String(error)}`));
+        await writeLogs();
         return saveCheckpoint(blobs, aggregation);
       },
     },
     port.listener,
   );
   started = server;
+  restorePoints.attach(server.rollback);
   const costs = new CostCounter(
     {
       folder,
@@ -338,6 +350,7 @@ async function openParts(
     journal,
     aggregation,
     bestModel,
+    restorePoints,
     shards,
     checks,
     hashing,
@@ -397,12 +410,19 @@ async function runUntilEnded(
       if (ending !== 'interrupted') return await store.close().then(() => undefined);
       return await concluded({ kind: 'end', status: 'interrupted', reason: 'its host was stopped' });
     }
-    // Finish verification first, because its findings decide whether rented islands are paid.
-    await checks?.checks.finish();
+    // A run that was stopped or has failed still verifies, because the findings decide who is paid. Ending the session,
+    // or stopping a run that already waits for the checks, leaves them to the resumed run.
+    const leaving = new AbortController();
+    void left.then(() => leaving.abort());
+    if (server.state.verification === 'running') leaving.abort();
+    await checks?.checks.finish(leaving.signal);
+    isOver = !leaving.signal.aborted;
+    if (server.state.phase === 'finished') parts.restorePoints.dropAll();
     await server.awaitFinalReports();
     await server.close();
     await journal.close();
-    return await concluded(ending);
+    const isUndone = ending.status === 'finished' && server.state.phase !== 'finished';
+    return await concluded(isUndone ? { kind: 'end', status: 'interrupted', reason: 'false work was undone' } : ending);
   } catch (error) {
     await server.close();
     await journal.close();

@@ -65,6 +65,9 @@ export function summarize(
     name: job.name,
     status: ending.status,
     reason: ending.reason,
+    ...(state.rollbacks && {
+      rollbacks: state.rollbacks.map(({ fromStep, toStep, reason }) => ({ fromStep, toStep, reason })),
+    }),
     startedAt: costs.startedAt,
     islands: trained.length,
     parameters: parameterCount,

@@ -16,6 +16,7 @@ import { frozenFile } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { findingsIn, writeFindings } from './findings-file.ts';
 import type { Claimed, Judgement } from './judge.ts';
+import type { RestorePoints } from './restore-points.ts';
 import { whyUnverifiable } from './verifiable.ts';
 import { RunChecks } from './verifier.ts';
 
@@ -105,11 +106,13 @@ export function startVerification({
   prepared,
   folder,
   say,
+  restorePoints,
 }: {
   readonly run: string;
   readonly prepared: PreparedRun;
   readonly folder: string;
   readonly say: (sentence: string) => void;
+  readonly restorePoints?: RestorePoints | undefined;
 }): Verification | undefined {
   if (whyUnverifiable(prepared.job, prepared.trainedCount) !== undefined) return undefined;
   const findings = findingsIn(folder);
@@ -140,6 +143,7 @@ export function startVerification({
     keep: (findings) => writeFindings(folder, findings),
     random: () => randomInt(2 ** 40) / 2 ** 40,
     say,
+    restorePoints,
   });
   return { checks, close: (isOver) => recomputer.rest(isOver) };
 }

@@ -10,6 +10,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Findings } from './findings-file.ts';
 import type { Judgement } from './judge.ts';
+import type { RestorePoints } from './restore-points.ts';
 
 export interface RunChecksOptions {
   readonly job: Pick<Job, 'outer'>;
@@ -26,6 +27,8 @@ export interface RunChecksOptions {
   /** Uniform in [0, 1), and unpredictable to islands. */
   readonly random: () => number;
   readonly say: (sentence: string) => void;
+  /** One point per island key, from before the island's first merge. */
+  readonly restorePoints?: RestorePoints | undefined;
 }
 
 /** Consecutive times that an island may fail to reveal its optimizer state. */
@@ -34,7 +37,6 @@ const MAX_UNREVEALED = 2;
 const MAX_INCONCLUSIVE = 8;
 /** Rounds that an island's data position may be ahead of the run, as happens when its updates were dropped. */
 const MAX_ROUNDS_AHEAD = 4;
-const FINISH_TIMEOUT_MS = 120_000;
 
 /** Verifies rented islands: samples their updates, recomputes them one at a time, and records the verdicts. */
 export class RunChecks implements WorkChecks {
@@ -52,6 +54,8 @@ export class RunChecks implements WorkChecks {
   constructor(options: RunChecksOptions) {
     this.#options = options;
     this.#findings = options.findings;
+    // The previous process may have been killed between a verdict and its rollback.
+    for (const [key, finding] of Object.entries(options.findings.islands)) this.#undoIfRefuted(key, finding);
   }
 
   isChecked(invitation: string | null): invitation is string {
@@ -62,10 +66,12 @@ export class RunChecks implements WorkChecks {
   picks({ key, tokens }: WorkCandidate, invitation: string): boolean {
     const { handedInTokens } = this.#findings;
     this.#findings = { ...this.#findings, handedInTokens: handedInTokens + tokens };
-    if (this.#waiting.size >= this.#options.mostWaiting) return false;
     const known = this.#findings.islands[key];
+    if (known?.refuted != null) return true;
+    this.#options.restorePoints?.save(key);
+    if (this.#waiting.size >= this.#options.mostWaiting) return false;
     const isNew = (known === undefined || known.stood === 0) && !this.#first.has(key);
-    const isRequired = isNew || known?.refuted != null || this.#unrevealed.has(key) || this.#inconclusive.has(key);
+    const isRequired = isNew || this.#unrevealed.has(key) || this.#inconclusive.has(key);
     return isRequired || this.#options.random() < chanceAfter(this.#options.chanceOf(invitation)!, known?.stood ?? 0);
   }
 
@@ -94,17 +100,16 @@ export class RunChecks implements WorkChecks {
     return mine;
   }
 
-  /** Called when the run ends. Waits for pending checks, up to a timeout. */
-  async finish(): Promise<void> {
+  /** Called when training has ended. Waits for pending checks, unless `signal` says that the run stops or trains on. */
+  async finish(signal?: AbortSignal): Promise<void> {
+    if (signal?.aborted) return;
     this.#isOver = true;
     const { size } = this.#waiting;
     if (size > 0) this.#options.say(`verifying the last work of rented islands: ${size} to go`);
-    let timer: NodeJS.Timeout | undefined;
-    const late = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, FINISH_TIMEOUT_MS);
-    });
-    await Promise.race([Promise.all(this.#waiting), late]).finally(() => clearTimeout(timer));
-    this.#refuteNeverVerified();
+    const aborted = new Promise((resolve) => signal?.addEventListener('abort', resolve));
+    await Promise.race([Promise.all(this.#waiting), aborted]);
+    if (!signal?.aborted) this.#refuteNeverVerified();
+    this.#isOver = !signal?.aborted;
     if (Object.keys(this.#findings.islands).length > 0) this.#options.keep(this.#findings);
   }
 
@@ -177,14 +182,19 @@ export class RunChecks implements WorkChecks {
     const { island, key, tokens, refute } = work;
     const reason = `False work: ${what}. ${evidenceOf(work)}`;
     const known = this.#findings.islands[key] ?? { island, stood: 0, tokens: 0 };
-    this.#put(key, { ...known, refuted: reason });
     this.#options.say(`${island} is not paid for ${tokens} tokens or for any other unpaid work. ${reason}`);
     refute(reason.slice(0, 500));
+    this.#put(key, { ...known, refuted: reason });
   }
 
   #put(key: string, finding: Findings['islands'][string]): void {
     this.#findings = { ...this.#findings, islands: { ...this.#findings.islands, [key]: finding } };
     this.#options.keep(this.#findings);
+    this.#undoIfRefuted(key, finding);
+  }
+
+  #undoIfRefuted(key: string, { island, refuted }: Findings['islands'][string]): void {
+    if (refuted !== null) this.#options.restorePoints?.rollBack(key, `the work of ${island} failed verification`);
   }
 }
 

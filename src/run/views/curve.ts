@@ -12,7 +12,8 @@ export async function curveOf(source: RunSource, points: number): Promise<Curve>
   const currency = cost?.currency ?? null;
   const costs = currency === null ? 'cost' : costName(currency);
   const names = ['runStep', 'tokens', 'wallS', 'energyWh', 'attributionalG', 'sentBytes', 'loss', 'validationLoss'];
-  const rows = await runSeries(source, [...names, 'training', 'agreement', 'correlation', 'outerStep', costs], points);
+  const all = await runSeries(source, [...names, 'training', 'agreement', 'correlation', 'outerStep', costs], points);
+  const rows = await withoutUndoneSteps(source, all);
   const means = (name: string): (number | null)[] =>
     rows.map(({ points: { [name]: point } }) => (point === undefined ? null : point[3] / point[0]));
   const loss = rows.map((row) => row.points.loss);
@@ -37,6 +38,15 @@ export async function curveOf(source: RunSource, points: number): Promise<Curve>
     unit: unitOf(source.job),
     currency,
   };
+}
+
+/** Drops the rows of steps that a rollback has discarded, so that the step never decreases along a curve. */
+async function withoutUndoneSteps({ history }: RunSource, rows: readonly SeriesRow[]): Promise<readonly SeriesRow[]> {
+  const rollbacks = await history.records({ kinds: ['rollback'] });
+  const steps = sums(rows, 'runStep', 0);
+  return rows.filter((row, i) =>
+    rollbacks.every(({ atS, record }) => record.kind !== 'rollback' || row.atS > atS || steps[i]! <= record.toStep),
+  );
 }
 
 /**

@@ -134,6 +134,7 @@ function severityOf(record: RunRecord, { run, state, fix }: CurrentRun): Pick<Ev
     case 'doubted':
     case 'left-out':
     case 'took-records':
+    case 'rollback':
       return of('attention');
     case 'schedule':
       return of(record.soonerAlone === undefined ? 'info' : 'attention');

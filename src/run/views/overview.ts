@@ -1,4 +1,5 @@
 import type { Run, RunLine } from '../../api-schemas/runs.ts';
+import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
 import { nameOfModel } from '../../hub/model.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
@@ -120,7 +121,7 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
     case 'paused':
       return `No island is training right now, at ${at}${loss}. ${reason}`.trim();
     case 'concluding':
-      return `Training ended at ${at}. The model is being evaluated and saved.`;
+      return `Training ended at ${at}. ${standing.reason === RUN_VERIFIES ? reason : 'The model is being evaluated and saved.'}`;
     case 'suspended':
       return `The run is ${standing.reason === 'paused-by-operator' ? 'paused' : 'suspended'} at ${at}${loss}. ${reason}`.trim();
     case 'finished':

@@ -105,6 +105,7 @@ export async function replayMetricsLog(options: ReplayOptions): Promise<Replayed
         merges++;
         runStep = Math.max(runStep, record.runStep);
       }
+      if (record.kind === 'rollback') [runStep, validation] = [record.toStep, undefined];
       if (record.kind === 'agreement') downsampler.add('', agreementPoints(record), atS);
       if (record.kind === 'evaluation') {
         validation = record;

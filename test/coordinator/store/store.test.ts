@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { entriesOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { progressOf } from '../../../src/coordinator/core/rollback.ts';
 import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import { recover } from '../../../src/coordinator/recovery.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
@@ -33,6 +34,48 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
   const opened = async (place = newPlace()) => {
     return { place, store: await SqlRunStore.open(await place.open(), place.run) };
   };
+
+  it('returns to a restore point with its pins, and releases what came after it', async () => {
+    const { place, store } = await opened();
+    const at = (merges: number) => ({ ...state, merges });
+    const best = (merges: number) => ({
+      model: { merges, runStep: merges, loss: 1, accuracy: null, medianLoss: 1 },
+      blobs: { parameters: `best-${merges}` },
+    });
+    const point = (merges: number) => ({
+      progress: progressOf(at(merges)),
+      blobs: { parameters: `weights-${merges}` },
+      best: best(merges),
+      optimizer: undefined,
+    });
+    const checkpoint = async (merges: number): Promise<readonly string[]> => {
+      const [id, seq] = [`00000${merges}`, store.append(0, left('a'))];
+      await store.saveCheckpoint({ id, seq, state: at(merges), blobs: { parameters: `weights-${merges}` } });
+      return store.commitCheckpoint(id, 2);
+    };
+    await store.beginSession(settings);
+    await checkpoint(1);
+    await store.saveRestorePoint('cheater', point(1));
+    await store.saveRestorePoint('twin', point(1));
+    await checkpoint(2);
+    await store.saveRestorePoint('later', point(2));
+    expect(await checkpoint(3)).toEqual([]);
+    await store.pin('best', best(3));
+    await store.pin('candidate', { model: { merges: 3 }, blobs: { parameters: 'candidate' } });
+    await store.pin('optimizer', { model: { island: 'a', key: 'k', merges: 3, bytes: 1 }, blobs: { 0: 'moments' } });
+    expect(await store.dropRestorePoint('twin')).toEqual([]);
+
+    const released = await store.rollBack('cheater', { state: at(4), blobs: { parameters: 'weights-1' } });
+    expect(released.toSorted()).toEqual(['best-2', 'best-3', 'candidate', 'moments', 'weights-2', 'weights-3']);
+    await store.close();
+    const { store: again } = await opened(place);
+    expect((await again.history()).checkpoint?.state.merges).toBe(4);
+    expect(await again.checkpoints()).toEqual([]);
+    expect(await again.restorePointIds()).toEqual(['later']);
+    expect(await again.restorePoint('later')).toEqual(point(1));
+    expect(await again.pinned('best')).toEqual(best(1));
+    await again.close();
+  });
 
   it('keeps events in their order, also those not yet flushed, across a reopening', async () => {
     const { place, store } = await opened();

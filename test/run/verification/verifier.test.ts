@@ -10,10 +10,13 @@ const RIGHT: Judgement = { tokens: 100, distance: 0, tolerance: 0.002, likeness:
 const WRONG: Judgement = { tokens: 100, distance: 0.8, tolerance: 0.002, likeness: 0.3, verdict: 'false' };
 
 /** A verifier for one rented island, with randomness controlled by the test. */
-function opened(change: { readonly judgement?: () => Judgement; readonly findings?: Findings } = {}) {
+function opened(
+  change: { readonly judgement?: () => Judgement; readonly findings?: Findings; readonly points?: string[] } = {},
+) {
   const { judgement = () => RIGHT, findings = NOTHING } = change;
   const refuted: string[] = [];
-  const world = { random: 0.99, kept: findings, refuted, repeated: 0, rests: 0 };
+  const world = { random: 0.99, kept: findings, refuted, repeated: 0, rests: 0, rolledBack: [] as string[] };
+  const points = new Set(change.points);
   const checks = new RunChecks({
     job: { outer: { innerSteps: 10 } } as never,
     chanceOf: (invitation) => (invitation === 'rented' ? 0.1 : undefined),
@@ -29,6 +32,11 @@ function opened(change: { readonly judgement?: () => Judgement; readonly finding
     random: () => world.random,
     say: () => {},
     rest: () => void world.rests++,
+    restorePoints: {
+      save: (id) => void points.add(id),
+      drop: (id) => void points.delete(id),
+      rollBack: (id, reason) => void (points.delete(id) && world.rolledBack.push(reason)),
+    },
   });
   const handIn = (work: Partial<SubmittedWork> = {}): boolean => {
     const handedIn = {
@@ -49,6 +57,15 @@ function opened(change: { readonly judgement?: () => Judgement; readonly finding
   return { checks, world, handIn };
 }
 const settled = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 5));
+
+it('rolls a refuted island back once, also if the host was killed right after the verdict', async () => {
+  const { world, handIn } = opened({ judgement: () => WRONG });
+  handIn();
+  await settled();
+  handIn();
+  expect(world.rolledBack).toEqual(['the work of attic failed verification']);
+  expect(opened({ findings: world.kept, points: ['k'] }).world.rolledBack).toEqual(world.rolledBack);
+});
 
 it('verifies only paid islands', () => {
   const { checks } = opened();

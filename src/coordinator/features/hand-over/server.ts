@@ -2,6 +2,7 @@ import { maxStateBytes, STATE_PART_BYTES } from '../../../protocol/hand-over.ts'
 import { contentHash } from '../../../protocol/hash.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { has } from '../../core/persistent-map.ts';
+import { isDiscarded } from '../../core/rollback.ts';
 import { currentPlan } from '../../core/round-state.ts';
 import { isOver } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';
@@ -190,7 +191,8 @@ class HandOvers {
     const obstacle = this.#obstacleOf(peer);
     if (obstacle !== undefined) return reset(obstacle);
     const stored = await this.#store.newest();
-    if (stored === undefined) return reset('the host has none');
+    if (stored === undefined || isDiscarded(this.#context.state(), stored.model.merges))
+      return reset('the host has none');
     if (has(this.#context.state().banned, stored.model.key)) return reset(`${stored.model.island} was banned`);
     const transfer = ++this.#transfers;
     this.#offers.set(peer, { transfer, from: stored.model.island });

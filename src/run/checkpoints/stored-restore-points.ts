@@ -1,0 +1,111 @@
+import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
+import { progressOf, returnedTo } from '../../coordinator/core/rollback.ts';
+import type { RollbackRecord } from '../../coordinator/core/rollback-state.ts';
+import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
+import type { RollbackControl } from '../../coordinator/features/rollback/server.ts';
+import type { BlobStore } from '../../coordinator/store/blobs.ts';
+import type { RunStore } from '../../coordinator/store/run-store.ts';
+import type { RestorePoints } from '../verification/restore-points.ts';
+import { openCheckpoint, saveCheckpoint } from './run-checkpoint.ts';
+
+export interface StoredRestorePointsOptions {
+  readonly settings: RunSettings;
+  readonly store: RunStore;
+  readonly blobs: BlobStore;
+  readonly aggregation: WorkerAggregation;
+  /** Resolves when the record is in the run's logs. */
+  readonly record: (record: RollbackRecord) => Promise<void>;
+}
+
+/** Reasons may quote an island, and are shown in the status. */
+const MAX_REASON_CHARS = 500;
+
+/**
+ * Keeps restore points in the run's stores. Blobs are named by content, so points and checkpoints of one version share
+ * them. The calls take effect in their order, and before the next merge is committed.
+ */
+export class StoredRestorePoints implements RestorePoints {
+  readonly #options: StoredRestorePointsOptions;
+  /** The points that exist once the queued calls are done. */
+  readonly #ids: Set<string>;
+  #control: RollbackControl | undefined;
+  /** Calls from before the coordinator has started. */
+  readonly #early: ((control: RollbackControl) => void)[] = [];
+  /** The latest saved tensors, so that further points at this version need not read and hash them. */
+  #newest: { readonly id: string; readonly merges: number } | undefined;
+
+  private constructor(options: StoredRestorePointsOptions, ids: readonly string[]) {
+    this.#options = options;
+    this.#ids = new Set(ids);
+  }
+
+  static async open(options: StoredRestorePointsOptions): Promise<StoredRestorePoints> {
+    return new StoredRestorePoints(options, await options.store.restorePointIds());
+  }
+
+  /** Call it when the coordinator has started. */
+  attach(control: RollbackControl): void {
+    this.#control = control;
+    for (const call of this.#early.splice(0)) call(control);
+  }
+
+  save(id: string): void {
+    const isNew = !this.#ids.has(id);
+    this.#ids.add(id);
+    this.#call((control) => {
+      if (isNew) control.beforeNextMerge((state) => this.#save(id, state));
+      control.requireVerification();
+    });
+  }
+
+  drop(id: string): void {
+    if (!this.#ids.delete(id)) return;
+    const { store } = this.#options;
+    this.#call((control) => control.beforeNextMerge(async () => this.#delete(await store.dropRestorePoint(id))));
+  }
+
+  dropAll(): void {
+    for (const id of this.#ids) this.drop(id);
+  }
+
+  rollBack(id: string, reason: string): void {
+    if (!this.#ids.delete(id)) return;
+    const clause = reason.slice(0, MAX_REASON_CHARS).replace(/\.$/, '');
+    this.#call((control) => control.restart((state) => this.#restore(id, state, clause)));
+  }
+
+  #call(call: (control: RollbackControl) => void): void {
+    if (this.#control === undefined) this.#early.push(call);
+    else call(this.#control);
+  }
+
+  async #save(id: string, state: RunState): Promise<void> {
+    const { store, blobs, aggregation } = this.#options;
+    const twin = this.#newest?.merges === state.merges ? await store.restorePoint(this.#newest.id) : undefined;
+    await store.saveRestorePoint(id, {
+      progress: progressOf(state),
+      blobs: twin?.blobs ?? (await saveCheckpoint(blobs, aggregation)),
+      best: await store.pinned('best'),
+      optimizer: await store.pinned('optimizer'),
+    });
+    this.#newest = { id, merges: state.merges };
+  }
+
+  /** Until the last transaction commits, the store holds the run as it was, with the restore point. */
+  async #restore(id: string, before: RunState, reason: string): Promise<RunState> {
+    const { settings, store, blobs, aggregation, record } = this.#options;
+    const point = (await store.restorePoint(id))!;
+    const state = returnedTo(settings, before, point.progress, reason);
+    const versions = state.fragments.map(({ version }) => version);
+    await aggregation.restore(await openCheckpoint(blobs, point.blobs, aggregation.fragments), versions);
+    const snapshot = { state, blobs: await saveCheckpoint(blobs, aggregation) };
+    const { fromStep, toStep } = state.rollbacks!.at(-1)!;
+    await record({ kind: 'rollback', fromStep, toStep, reason });
+    await this.#delete(await store.rollBack(id, snapshot));
+    return state;
+  }
+
+  async #delete(unreferenced: readonly string[]): Promise<void> {
+    for (const blob of unreferenced) await this.#options.blobs.delete(blob);
+  }
+}

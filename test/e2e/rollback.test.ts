@@ -1,0 +1,170 @@
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import { hostOptions } from '../../src/api/host-options.ts';
+import { JOIN_DEFAULTS, joinRun } from '../../src/api/join.ts';
+import { runStepOf } from '../../src/coordinator/core/state.ts';
+import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
+import { RunHost } from '../../src/host/host.ts';
+import type { LiveRecord } from '../../src/report/records.ts';
+import { openRun } from '../../src/run/lifecycle/open-run.ts';
+import { RunChecks } from '../../src/run/verification/verifier.ts';
+import { scratch, tinyRun } from './command.ts';
+
+/**
+ * A real host and island in this process, and the test in the role of the verifier. Plain SGD has no inner state, so a
+ * run that repeats its steps must end with the same bits as an undisturbed run. The outer optimizer has momentum, and
+ * the result is a tail average.
+ */
+const RUN = {
+  islands: 1,
+  inner: { optimizer: 'sgd', sgdMomentum: 0, rate: 0.3 },
+  outer: {
+    strategy: 'diloco',
+    schedule: 'fixed',
+    innerSteps: 4,
+    rate: 0.7,
+    momentum: 0.6,
+    tailAverage: 2,
+    upCodec: 'f32',
+  },
+  checkpoints: { everyMerges: 2 },
+  stop: { steps: 32 },
+};
+const REASON = 'the work of attic failed verification';
+
+afterEach(() => void vi.restoreAllMocks());
+
+async function hostedRun(onEnd: (close: () => Promise<void>) => void = onTestFinished) {
+  const folder = scratch();
+  const runs = path.join(folder, 'runs');
+  const environment = { HELIOTROPE_HOME: path.join(folder, 'home') };
+  const opened = await openRun({ kind: 'file', file: tinyRun(folder, 'tiny', RUN), runs });
+  const records: LiveRecord[] = [];
+  const atStep = new Map<number, () => void>();
+  const host = await RunHost.open({
+    ...hostOptions({ lan: false, lease: 60, storePatience: 60 }, { host: '127.0.0.1', port: 0 }, { runs, environment }),
+    ...{ folder: opened.folder, dataRoots: [], isLasting: false },
+    emit(_, line) {
+      if (line.kind !== 'record') return;
+      records.push(line.record);
+      if (line.record.kind !== 'merge') return;
+      const act = atStep.get(line.record.runStep);
+      atStep.delete(line.record.runStep);
+      act?.();
+    },
+  });
+  const run = await host.begin(opened);
+  const live = () => {
+    if (run.stage.kind !== 'live') throw new Error(`the run is ${run.stage.kind}`);
+    return run.stage;
+  };
+  const join = () => {
+    const leave = new AbortController();
+    const options = { ...JOIN_DEFAULTS, name: 'honest', threads: 1, engine: 'embedded', device: 'cpu' } as const;
+    const left = joinRun(live().life.invitation, options, { environment, signal: leave.signal, notify: () => {} });
+    onEnd(async () => leave.abort());
+    return async () => {
+      leave.abort();
+      await left;
+    };
+  };
+  onEnd(() => host.close());
+  const until = (stage: typeof run.stage.kind) => vi.waitFor(() => expect(run.stage.kind).toBe(stage), WAIT);
+  return {
+    ...{ run, records, atStep, live, join, until },
+    points: () => live().life.restorePoints,
+    resume: () => run.begin(() => openRun({ kind: 'resume', folder: opened.folder })),
+    read: (file: string) => readFileSync(path.join(opened.folder, file)),
+  };
+}
+const WAIT = { timeout: 200_000 };
+
+let undisturbed: Buffer;
+beforeAll(async () => {
+  const closing: (() => Promise<void>)[] = [];
+  const { join, until, read } = await hostedRun((close) => closing.push(close));
+  join();
+  await until('over');
+  undisturbed = read('model.safetensors');
+  for (const close of closing) await close();
+}, WAIT.timeout);
+
+it(
+  'repeats the steps since a restore point, across a crash before and after the rollback is stored',
+  async () => {
+    const { run, records, atStep, live, join, until, points, resume, read } = await hostedRun();
+    atStep.set(8, () => points().save('attic'));
+    atStep.set(16, () => points().save('later'));
+    atStep.set(24, () => points().rollBack('attic', REASON));
+    vi.spyOn(SqlRunStore.prototype, 'rollBack').mockRejectedValueOnce(new Error('crashed'));
+    join();
+    await until('failed');
+
+    await resume();
+    expect(runStepOf(live().life.server.state)).toBe(24);
+    points().rollBack('attic', REASON);
+    // An interrupted rollback is repeated, so a second call must have no effect.
+    points().rollBack('attic', REASON);
+    atStep.set(12, () => live().life.server.fail(new Error('crashed')));
+    await until('failed');
+
+    await resume();
+    expect(live().source.now().standing.next?.what).toContain(`returned from step 24 to step 8: ${REASON}.`);
+    // This point held the cheater's work, and has moved back.
+    atStep.set(20, () => points().rollBack('later', 'another cheat'));
+    await until('over');
+    expect(run.stage).toMatchObject({
+      summary: {
+        ...{ status: 'finished', steps: 32, merges: 6 + 3 + 6 },
+        rollbacks: [
+          { fromStep: 24, toStep: 8, reason: REASON },
+          { fromStep: 20, toStep: 8 },
+        ],
+      },
+    });
+    expect(read('model.safetensors').equals(undisturbed)).toBe(true);
+    const versions = records.flatMap((record) => (record.kind === 'merge' ? [record.version] : []));
+    expect(versions).toEqual([...new Set(versions)].toSorted((a, b) => a - b));
+    expect(String(read('events.log'))).toContain(`the run returns from step 24 to step 8: ${REASON}`);
+  },
+  WAIT.timeout,
+);
+
+it(
+  'finishes only after its checks, through a stop and a restart, and trains again after a late verdict',
+  async () => {
+    const { run, records, live, join, until, points, resume, read } = await hostedRun();
+    const endless = vi.spyOn(RunChecks.prototype, 'finish').mockImplementation(async (signal) => {
+      if (!signal!.aborted) await new Promise((resolve) => signal!.addEventListener('abort', resolve));
+    });
+    const verifies = () =>
+      vi.waitFor(() => expect(live().source.now()).toMatchObject({ standing: { reason: 'run-verifies' } }), WAIT);
+    points().save('attic');
+    join();
+    await verifies();
+    run.stop();
+    await until('over');
+    expect(run.stage).toMatchObject({ summary: { status: 'interrupted' } });
+    await resume();
+    await verifies();
+    await run.handOver();
+    await resume();
+    await verifies();
+    expect(records).not.toContainEqual(expect.objectContaining({ phase: 'finished' }));
+
+    const { blobs, store } = live().life;
+    endless.mockRestore();
+    points().rollBack('attic', REASON);
+    await vi.waitFor(() => expect(live().source.now()).toMatchObject({ state: 'gathering', runStep: 0 }), WAIT);
+    await expect.poll(() => live().source.checkpoints(), WAIT).toEqual([]);
+    expect(await store.checkpoints()).toEqual([]);
+    expect([await store.pinned('best'), await store.restorePointIds()]).toEqual([undefined, []]);
+    expect((await blobs.list()).toSorted()).toEqual((await store.blobs()).toSorted());
+    join();
+    await until('over');
+    expect(run.stage).toMatchObject({ summary: { status: 'finished', rollbacks: [{ fromStep: 32, toStep: 0 }] } });
+    expect(read('model.safetensors').equals(undisturbed)).toBe(true);
+  },
+  WAIT.timeout,
+);

@@ -11,9 +11,11 @@ import { EngineChannel } from './engine-channel.ts';
 import type { PyTorchChoice } from './engine-choice.ts';
 import type { Frame } from './frames.ts';
 import { hostBuffersOf } from './host-buffers.ts';
+import { newWeightsBuffer, readStepRecord } from './recorded-step.ts';
 import { requestsOf, sendTensors, sourcesIn } from './tensor-transfer.ts';
 
-export interface PyTorchTrainerOptions extends Pick<TrainerOptions, 'model' | 'optimizer' | 'threads' | 'seed'> {
+export interface PyTorchTrainerOptions
+  extends Pick<TrainerOptions, 'model' | 'optimizer' | 'threads' | 'seed' | 'recording'> {
   /** The resolved run file, from which Python builds the same model and optimizer. */
   readonly job: object;
   /** The tokenizer's vocabulary size, or the shape of an example and the number of outputs. */
@@ -22,6 +24,8 @@ export interface PyTorchTrainerOptions extends Pick<TrainerOptions, 'model' | 'o
   readonly baseFile?: string | undefined;
   /** Forbids Python to choose a lower precision than the run's. */
   readonly exact?: boolean | undefined;
+  /** Computes in float32 on the base of `model.quantization`. On a CPU, a large base is read layer by layer. */
+  readonly verifies?: boolean | undefined;
   /** Receives what Python decides by itself, such as a smaller micro-batch after running out of memory. */
   readonly say?: ((sentence: string) => void) | undefined;
   /** Polled while the model loads. If true, Python is ended, and `create` throws `StepInterrupted`. */
@@ -47,6 +51,7 @@ export class PyTorchTrainer implements TrainingEngine {
   readonly buffers: HostBuffers;
   readonly queuesSteps = true;
   readonly #channel: EngineChannel;
+  readonly #recording: TrainerOptions['recording'];
   readonly #say: (sentence: string) => void;
   readonly #parameters: ReadonlyMap<string, readonly number[]>;
   readonly #moments: ReadonlyMap<string, readonly number[]>;
@@ -63,6 +68,7 @@ export class PyTorchTrainer implements TrainingEngine {
   private constructor(channel: EngineChannel, options: PyTorchTrainerOptions, facts: PyTorchFacts) {
     this.facts = facts;
     this.#channel = channel;
+    this.#recording = options.recording;
     this.#say = options.say ?? (() => {});
     this.#seed = options.seed ?? 0;
     ({ parameters: this.#parameters, moments: this.#moments } = stateShapesOf(options));
@@ -97,6 +103,8 @@ export class PyTorchTrainer implements TrainingEngine {
         data,
         baseFile,
         exact,
+        verifies: options.verifies,
+        recording: options.recording,
         threads,
         seed,
         device,
@@ -128,8 +136,9 @@ export class PyTorchTrainer implements TrainingEngine {
   step(...batches: readonly Batch[]): Promise<StepResult> {
     const result = this.#beforeSteps.then(async () => {
       if (this.#moved.size < this.#parameters.size) for (const name of this.#parameters.keys()) this.#moved.add(name);
+      const buffer = this.#recording && newWeightsBuffer();
       const { header, payload } = await this.#withBatches(
-        { op: 'step', step: this.#step++, seed: this.#seed },
+        { op: 'step', step: this.#step++, seed: this.#seed, buffer },
         batches,
       );
       this.#sayNotices(header);
@@ -138,10 +147,14 @@ export class PyTorchTrainer implements TrainingEngine {
         throw new StepInterrupted();
       }
       // These numbers may be NaN or infinite, which JSON cannot hold.
-      const [loss, gradNorm] = new Float64Array(payload.buffer);
+      const [loss, gradNorm] = new Float64Array(payload.buffer, 0, 2);
       const skipped = header.skipped === true;
       const tokens = skipped ? 0 : batches.reduce((sum, { count }) => sum + count, 0);
-      return { loss: loss!, gradNorm: gradNorm!, tokens, skipped };
+      const result = { loss: loss!, gradNorm: gradNorm!, tokens, skipped };
+      if (buffer === undefined) return result;
+      const length = this.#recording!.names.reduce((sum, name) => sum + this.#elementsOf(name), 0);
+      const samples = new Float32Array(payload.buffer, 16);
+      return { ...result, record: readStepRecord(this.#recording!, header, samples, { buffer, length }) };
     });
     // Python answers steps in order.
     this.#tail = result.catch(() => {});

@@ -142,6 +142,10 @@ export class ParameterStore {
     return Object.fromEntries(this.#gradients);
   }
 
+  gradientOf(name: string): Promise<Float32Array> {
+    return fetchFloats(this.#gradients.get(gradientName(name))!);
+  }
+
   clearGradients(): void {
     for (const [name, tensor] of this.#gradients) {
       if (this.#shared) (tensor.data as Float32Array).fill(0);

@@ -7,6 +7,7 @@ import type { ParameterArrays } from '../tensor/parameters.ts';
 import type { InnerOptimizer } from './optimizer.ts';
 import type { Objective } from './passes.ts';
 import type { Schedule } from './schedule.ts';
+import type { Recording, StepRecord } from './step-record.ts';
 
 export interface TrainerOptions {
   readonly runtime: Runtime;
@@ -37,6 +38,8 @@ export interface TrainerOptions {
   readonly profile?: string;
   /** Enables DP-SGD: per-example clipping and noise. */
   readonly privacy?: NoisyGradients;
+  /** Adds a `record` to the result of each step, for verification. */
+  readonly recording?: Recording | undefined;
   /** Replaces cross-entropy. Use `forward`, `backward` and `update` instead of `step` and `evaluate`. */
   readonly objective?: Objective;
 }
@@ -62,6 +65,7 @@ export interface StepResult {
   readonly tokens: number;
   /** The gradient was not finite, so parameters and optimizer state are unchanged. */
   readonly skipped: boolean;
+  readonly record?: StepRecord;
 }
 
 export interface Evaluation {

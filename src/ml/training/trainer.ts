@@ -11,7 +11,7 @@ import type { Floats } from '../../util/floats.ts';
 import { type Feeds, fetchFloats, floatsOf, scalarTensor } from '../engine/session.ts';
 import { isLanguage, parametersOf } from '../models/model.ts';
 import { isQuantized, quantizedFeeds } from '../models/quantization.ts';
-import { type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
+import { countParameters, type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
 import { sourcesOf } from '../tensor/tensor-source.ts';
 import { skipsPadding } from './fit-step.ts';
 import { GlobalParameters } from './global-parameters.ts';
@@ -21,6 +21,7 @@ import { type FixedPasses, fixedPasses } from './passes.ts';
 import { RecordEngine } from './record-engine.ts';
 import { scheduleFactor } from './schedule.ts';
 import { StepInterrupted } from './step-interrupted.ts';
+import { gather, type Recording, type StepRecord, sampleGradient } from './step-record.ts';
 import type {
   Evaluation,
   KeptParameters,
@@ -102,7 +103,7 @@ export class Trainer {
    * @throws HelioError HELIO-2002 after too many consecutive skipped steps
    */
   step(...batches: readonly Batch[]): Promise<StepResult> {
-    const { privacy } = this.#options;
+    const { privacy, recording } = this.#options;
     return this.#serialized(async () => {
       this.#global.invalidateLocal();
       this.#global.invalidateStaged();
@@ -111,8 +112,23 @@ export class Trainer {
       const { scale } = this.#scaler;
       const { lossSum, squares } = await this.#accumulate(batches, scale / Math.max(1, tokens));
       const measured = { loss: lossSum / Math.max(1, tokens), gradNorm: Math.sqrt(squares) / scale, tokens };
-      return this.#optimizerStep(measured, this.#clipFactor(measured.gradNorm));
+      const record = recording && { record: await this.#record(recording) };
+      return { ...(await this.#optimizerStep(measured, this.#clipFactor(measured.gradNorm))), ...record };
     });
+  }
+
+  /** Records the step whose gradient is in the store. The whole batch counts as one micro-batch. */
+  async #record(recording: Recording): Promise<StepRecord> {
+    const { precision = 'float32', quantization = 'none' } = this.#options;
+    const weights = new Float32Array(countParameters(this.specs));
+    await this.#store.copyTo(recording.names, weights);
+    const scaled = await sampleGradient(recording, this.specs, (name) => this.#store.gradientOf(name));
+    return {
+      numerics: { engine: 'embedded', precision, base: quantization },
+      weights,
+      weightSample: gather(weights, recording.weightIndices),
+      microBatches: [{ rows: [], gradient: scaled.map((value) => value / this.#scaler.scale) }],
+    };
   }
 
   /**

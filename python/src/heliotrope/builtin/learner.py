@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import gc
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import torch
 import torch.distributed as dist
@@ -45,6 +45,8 @@ _MAX_SKIPPED = 10
 _FIRST_LOSS_SCALE, _MAX_LOSS_SCALE = 2.0**15, 2.0**24
 # The loss scale doubles after this many steps without overflow.
 _GROWTH_STEPS = 200
+# A verifier on a CPU leaves a larger base on disk.
+_MAX_VERIFIER_BASE_BYTES = 2**30
 # PyTorch optimizer state keys → the names in a full island's checkpoint.
 _STATE_NAMES = {"exp_avg": "mean", "exp_avg_sq": "square", "momentum": "momentum", "slow": "slow"}
 
@@ -73,6 +75,18 @@ class DataShape:
     outputs: int = 0
 
 
+class StepObserver(Protocol):
+    """Sees a step's flat gradient, which is multiplied by the loss scale."""
+
+    def start_passes(self) -> None:
+        """The gradient starts from zero. This recurs if the passes are repeated."""
+
+    def after_micro_batch(self, rows: Sequence[int], gradients: Tensor) -> None:
+        """Not called with several ranks, or for preference pairs."""
+
+    def before_update(self, gradients: Tensor, loss_scale: float) -> None: ...
+
+
 class Learner:
     """One island's model and optimizers. Not thread-safe; all ranks must make the same calls in order.
 
@@ -82,6 +96,7 @@ class Learner:
     :param compile: use `torch.compile`, which needs a warm-up; None uses it for long runs on a GPU
     :param ranks: the island's process group; each of n ranks computes every n-th row of the batch
     :param exact: use the run's precision and the original base, so that other devices can repeat the steps
+    :param verifies: compute in float32 on the base of `model.quantization`, in bounded memory
     :param memory_bytes: device memory to plan for, instead of all that is free
     :param report: receives a sentence whenever `plan` changes, or cannot be compiled
     :raises HelioError: HELIO-4006 for an unsupported model, HELIO-2003 if it does not fit in memory
@@ -98,6 +113,7 @@ class Learner:
         compile: bool | None = None,
         ranks: dist.ProcessGroup | None = None,
         exact: bool = False,
+        verifies: bool = False,
         memory_bytes: int | None = None,
         report: Callable[[str], None] = lambda _: None,
     ) -> None:
@@ -112,6 +128,14 @@ class Learner:
         self._layers = workload.activations.layers
         free_bytes = devices.free_bytes(device) if memory_bytes is None else memory_bytes
         own = choose_plan(job, workload, device, free_bytes, exact=exact, compile=compile)
+        self._streams_base = (
+            verifies and device.type == "cpu" and workload.base_bytes > _MAX_VERIFIER_BASE_BYTES
+        )
+        if verifies:
+            own = replace(own, precision="float32", compiled=False)
+        if self._streams_base:
+            own = replace(own, micro_rows=1, checkpointed_layers=self._layers)
+            workload = replace(workload, base_bytes=0, quantized_base_bytes=0, four_bit_base_bytes=0)
         if own.compiled and device.type != "cpu" and (missing := _toolchain.missing_for_triton()):
             report(f"training without torch.compile, which needs {missing}")
             own = replace(own, compiled=False)
@@ -128,6 +152,7 @@ class Learner:
         self._loss_scale = _FIRST_LOSS_SCALE if self.plan.precision == "float16" else 1.0
         self._good_steps = 0
         self._skipped_in_a_row = 0
+        self._observer: StepObserver | None = None
 
         inner = job["inner"]
         # The masks follow the run's micro-batches, whatever the plan.
@@ -136,6 +161,11 @@ class Learner:
         self._masks = DropoutMasks(
             seed, inner["dropout"], inner["microBatches"], shape, self.model.dropout_widths
         )
+
+    def observe(self, observer: StepObserver) -> None:
+        self._observer = observer
+        if self.ranks.count == 1:
+            self._passes.after_micro_batch = lambda rows: observer.after_micro_batch(rows, self._gradients)
 
     def step(self, batch: Batch) -> StepResult:
         """Take one optimizer step. Every rank passes the whole batch.
@@ -186,6 +216,8 @@ class Learner:
 
         def from_zero(plan: Plan) -> Tensor:
             self._gradients.zero_()
+            if self._observer is not None:
+                self._observer.start_passes()
             return work(plan)
 
         result = self.sum_over_ranks(from_zero, shape)
@@ -195,6 +227,8 @@ class Learner:
     def update(self, loss: float, grad_norm: float, tokens: int) -> StepResult:
         """Clip the gradients and update the model, or skip the step if they are not finite."""
         self.steps += 1
+        if self._observer is not None:
+            self._observer.before_update(self._gradients, self._loss_scale)
         if not (math.isfinite(loss) and math.isfinite(grad_norm)):
             return self._skip(loss, grad_norm)
         with self._explaining_memory():
@@ -260,7 +294,14 @@ class Learner:
                 # Memory matters more than speed here, and heap fragmentation would undo the saving.
                 _platform.return_freed_memory()
         with self._explaining_memory():
-            materialize(self.model, device, base, quantized=self.plan.quantized, four_bit=self.plan.four_bit)
+            materialize(
+                self.model,
+                device,
+                base,
+                quantized=self.plan.quantized,
+                four_bit=self.plan.four_bit,
+                streamed=self._streams_base,
+            )
             if device.type == "cpu" and self.plan.four_bit:
                 # Dequantized blocks would fragment the heap. This follows the load, which it would slow.
                 _platform.return_freed_memory()

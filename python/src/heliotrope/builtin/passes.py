@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
 import numpy as np
@@ -37,6 +38,8 @@ class Passes:
             model if isinstance(model, LanguageModel) and (records or model.chunks_logits) else None
         )
         self._compiled_model: nn.Module | None = None
+        # Called with the rows of each micro-batch, once its gradient has been added.
+        self.after_micro_batch: Callable[[Sequence[int]], None] | None = None
 
     def count(self, batch: Batch) -> int:
         """The number of terms in the batch's summed loss."""
@@ -79,6 +82,8 @@ class Passes:
                 else:
                     continue
                 loss_sum += loss.detach()
+                if self.after_micro_batch is not None:
+                    self.after_micro_batch(np.arange(len(batch.inputs))[rows].tolist())
         return loss_sum
 
     @torch.no_grad()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import math
+import weakref
 from collections.abc import Iterator
 from contextlib import ExitStack
 from io import BufferedReader
@@ -20,6 +21,7 @@ from heliotrope.builtin.models.experts import FrozenExperts, holds_experts
 from heliotrope.builtin.models.frozen import FrozenMatrix, quantize
 from heliotrope.builtin.models.layers import Dense, Embedding
 from heliotrope.builtin.models.nf4 import NF4_BYTES_PER_WEIGHT, Nf4Matrix, quantize_nf4
+from heliotrope.builtin.models.streamed import StreamedMatrix
 from heliotrope.errors import HelioError, explain_os_error
 
 _TYPES = {"F32": torch.float32, "F16": torch.float16, "BF16": torch.bfloat16}
@@ -52,12 +54,14 @@ def materialize(
     quantized: bool,
     four_bit: bool = False,
     shared_with: nn.Module | None = None,
+    streamed: bool = False,
 ) -> None:
     """Give trainable parameters zeros and frozen ones the values in `base`.
 
     :param quantized: hold the frozen matrices in int8
     :param four_bit: with `quantized`, use NF4 for all but the embeddings and the head
     :param shared_with: a materialized model of the same base, whose frozen matrices are used, not copied
+    :param streamed: leave the frozen matrices in `base`, which stays open, and read them at each use
     :raises HelioError: HELIO-4004 if `base` lacks a frozen tensor or is damaged
     """
     frozen = {name for name, p in model.named_parameters() if not p.requires_grad}
@@ -75,24 +79,32 @@ def materialize(
                         setattr(module, attribute, nn.Parameter(torch.zeros(meta.shape, device=device)))
                     elif isinstance(module, Dense | Embedding) and attribute == "weight":
                         del module.weight
-                        module.frozen = getattr(shared.get(path), "frozen", None) or _matrix(
-                            file.pieces(name, meta.shape),
-                            meta.shape,
-                            module.kind.inputs_first,
-                            device,
-                            8 if quantized and isinstance(module, Embedding) else bits,
+                        own_bits = 8 if quantized and isinstance(module, Embedding) else bits
+                        inputs_first = module.kind.inputs_first
+                        module.frozen = getattr(shared.get(path), "frozen", None) or (
+                            _streamed(file, name, meta.shape, 0, own_bits)
+                            if streamed and not inputs_first
+                            else _matrix(
+                                file.pieces(name, meta.shape), meta.shape, inputs_first, device, own_bits
+                            )
                         )
                     elif holds_experts(name, meta):
                         delattr(module, attribute)
                         matrices = (
-                            _matrix(iter([expert]), expert.shape, False, device, bits)
-                            for piece in file.pieces(name, meta.shape)
-                            for expert in piece
+                            (_streamed(file, name, meta.shape, i, bits) for i in range(len(meta)))
+                            if streamed
+                            else (
+                                _matrix(iter([expert]), expert.shape, False, device, bits)
+                                for piece in file.pieces(name, meta.shape)
+                                for expert in piece
+                            )
                         )
                         setattr(module, attribute, shared.get(name) or FrozenExperts(matrices))
                     else:
                         values = torch.cat(list(file.pieces(name, meta.shape))).to(device, torch.float32)
                         setattr(module, attribute, nn.Parameter(values, requires_grad=False))
+            if streamed:
+                weakref.finalize(model, files.pop_all().close)
     except OSError as error:
         raise explain_os_error(error, f"read the base weights in {base}") from error
     # Buffers are computed on the CPU.
@@ -118,6 +130,17 @@ def _matrix(
     return Nf4Matrix(held[0], held[1], shape[1]) if bits == 4 else FrozenMatrix(*held)
 
 
+def _streamed(file: _BaseFile, name: str, shape: torch.Size, index: int, bits: int | None) -> FrozenMatrix:
+    """:param index: of the matrix among stacked ones"""
+    outputs, inputs = shape[-2:]
+
+    def load(begin: int, end: int) -> FrozenMatrix:
+        rows = file.rows(name, shape, index * outputs + begin, (end - begin, inputs))
+        return _matrix(iter([rows]), rows.shape, False, rows.device, bits)
+
+    return StreamedMatrix(outputs, inputs, load)
+
+
 class _BaseFile:
     def __init__(self, file: BufferedReader) -> None:
         self._file = file
@@ -131,6 +154,12 @@ class _BaseFile:
 
     def pieces(self, name: str, shape: torch.Size) -> Iterator[Tensor]:
         """Consecutive ranges of a tensor's rows, in its stored type."""
+        rows = max(1, _PIECE_WEIGHTS // math.prod(shape[1:]))
+        for first in range(0, shape[0], rows):
+            yield self.rows(name, shape, first, (min(rows, shape[0] - first), *shape[1:]))
+
+    def rows(self, name: str, shape: torch.Size, first: int, wanted: tuple[int, ...]) -> Tensor:
+        """A part of a tensor with the shape `wanted`, which follows `first` rows of that shape."""
         match self._header[name]:
             case {"dtype": str(kind), "shape": stored, "data_offsets": [int(begin), int(end)]} if (
                 kind in _TYPES and stored == list(shape) and begin >= 0
@@ -138,13 +167,11 @@ class _BaseFile:
                 dtype = _TYPES[kind]
             case _:
                 raise _invalid(f"sent {name}, but not as floats of shape {list(shape)}")
-        self._file.seek(self._data_offset + begin)
-        rows = max(1, _PIECE_WEIGHTS // math.prod(shape[1:]))
-        for first in range(0, shape[0], rows):
-            piece = torch.empty((min(rows, shape[0] - first), *shape[1:]), dtype=dtype)
-            if self._file.readinto(piece.view(-1).view(torch.uint8).numpy().data) != piece.nbytes:
-                raise _invalid(f"sent base weights that end within {name}")
-            yield piece
+        self._file.seek(self._data_offset + begin + first * math.prod(wanted[1:]) * dtype.itemsize)
+        piece = torch.empty(wanted, dtype=dtype)
+        if self._file.readinto(piece.view(-1).view(torch.uint8).numpy().data) != piece.nbytes:
+            raise _invalid(f"sent base weights that end within {name}")
+        return piece
 
 
 def _invalid(what: str) -> HelioError:

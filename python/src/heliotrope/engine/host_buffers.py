@@ -19,11 +19,26 @@ class HostBuffers:
 
     def __init__(self) -> None:
         self._buffers: dict[str, Tensor] = {}
+        # Fresh memory costs a page fault per 4 kB, so the buffers of `recycled` are used again.
+        self._recycled: set[str] = set()
+        self._spare: list[Tensor] = []
 
     def capture(self, name: str, tensors: Sequence[Tensor]) -> None:
         sizes = [tensor.numel() for tensor in tensors]
         for part, tensor in zip(torch.split(self._sized(name, sum(sizes)), sizes), tensors, strict=True):
             part.copy_(tensor)
+
+    def recycled(self, name: str, length: int) -> Tensor:
+        """A new buffer, in the memory of an earlier one. All such buffers must have the same length."""
+        self._recycled.add(name)
+        self._buffers[name] = self._spare.pop() if self._spare else torch.empty(length, dtype=torch.float32)
+        return self._buffers[name]
+
+    def free(self, name: str) -> None:
+        buffer = self._buffers.pop(name, None)
+        if buffer is not None and name in self._recycled:
+            self._recycled.remove(name)
+            self._spare.append(buffer)
 
     def view(self, name: str, begin: int, end: int) -> Tensor:
         return self._buffers[name][begin:end]
@@ -40,7 +55,7 @@ class HostBuffers:
                 # NumPy copies in this thread, and leaves PyTorch's threads to the step.
                 self._sized(name, request["length"]).numpy()[begin : begin + len(values)] = values
             case "free":
-                self._buffers.pop(name, None)
+                self.free(name)
         return b""
 
     def _sized(self, name: str, length: int) -> Tensor:

@@ -19,6 +19,7 @@ from heliotrope.builtin.learner import DataShape, Learner
 from heliotrope.engine import policy
 from heliotrope.engine.channel import Header
 from heliotrope.engine.host_buffers import HostBuffers
+from heliotrope.engine.step_recorder import StepRecorder
 from heliotrope.engine.tensors import flat, require_same, slices
 from heliotrope.engine.torchrun import STORE_VARIABLE
 
@@ -52,6 +53,7 @@ class Engine:
             if is_distributed
             else None,
             exact=request["exact"],
+            verifies=request.get("verifies", False),
             report=self._notices.append,
         )
         self._notices.append(f"PyTorch uses {self._learner.plan.describe()}")
@@ -60,6 +62,10 @@ class Engine:
         # Local parameters, while global ones take their place for an evaluation.
         self._stashed: dict[str, Tensor] = {}
         self.buffers = HostBuffers()
+        self._recorder: StepRecorder | None = None
+        if "recording" in request and self._learner.ranks.index == 0:
+            self._recorder = StepRecorder(request["recording"], self._learner.parameters)
+            self._learner.observe(self._recorder)
 
     def run(self, request: Header, payload: bytearray) -> Reply:
         reply: Reply | None = getattr(self, f"_on_{request['op']}")(request, payload)
@@ -86,12 +92,22 @@ class Engine:
     def _on_step(self, request: Header, payload: bytearray) -> Reply:
         self._learner.steps = request["step"]
         self._learner.reseed(request["seed"])
+        recorder = self._recorder
+        if recorder is not None:
+            recorder.begin(self.buffers.recycled(request["buffer"], recorder.elements))
         try:
             result = self._learner.step(_batch_of(request["batch"], payload))
         except StepInterruptedError:
+            if recorder is not None:
+                recorder.await_copy()
+                self.buffers.free(request["buffer"])
             return {"interrupted": True}, b""
         self._finish_update()
-        return {"skipped": result.skipped}, struct.pack("dd", result.loss, result.grad_norm)
+        numbers = struct.pack("dd", result.loss, result.grad_norm)
+        if recorder is None:
+            return {"skipped": result.skipped}, numbers
+        record, samples = recorder.finish(self._learner.plan)
+        return {"skipped": result.skipped, "record": record}, numbers + samples
 
     def _on_score(self, request: Header, payload: bytearray) -> Reply:
         return {}, policy.score(self._learner, request, self._floats(payload)).cpu().numpy().tobytes()

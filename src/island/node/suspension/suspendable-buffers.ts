@@ -47,6 +47,11 @@ export class SuspendableBuffers implements HostBuffers {
     });
   }
 
+  /** Registers a buffer that the engine made by itself. */
+  adopt(buffer: string, length: number): void {
+    this.#inEngine.set(buffer, length);
+  }
+
   capture(buffer: string, names: readonly string[], isOnlyRead?: boolean): Promise<void> {
     return this.#serialized(async () => {
       this.#freeHere(buffer);

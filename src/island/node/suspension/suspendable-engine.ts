@@ -107,7 +107,11 @@ export class SuspendableEngine implements TrainingEngine {
       engine.interrupt?.();
     }, POLL_MS);
     try {
-      return await engine.step(...batches);
+      const result = await engine.step(...batches);
+      const weights = result.record?.weights;
+      if (weights !== undefined && !(weights instanceof Float32Array))
+        this.#buffers.adopt(weights.buffer, weights.length);
+      return result;
     } finally {
       clearInterval(timer);
       // An interrupted engine takes no further step.

@@ -397,7 +397,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   int8: [
     refuses('nf4', 'a base has one format', CHOOSE_ONE, IN_MODEL_SCHEMA),
     offWith('rl', 'learners check rollouts against the unrounded base', 'Use nf4.', IN_IGNORED_KEYS),
-    offWith('verification', 'the host cannot recompute rounded activations', NONE, IN_EMBEDDED_ENGINE),
+    offWith('round-verification', 'the host cannot recompute rounded activations', NONE, IN_EMBEDDED_ENGINE),
     offWith('webgpu', 'WebGPU has no integer matrix products', NONE, IN_EMBEDDED_ENGINE),
   ],
   dropout: [
@@ -456,7 +456,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   'adaptive-overlap': [
     NOT_IN_PLAIN_ROUNDS,
     offWith('rl', 'in reinforcement learning, all islands must hold the same whole policy version', NONE),
-    offWith('verification', 'a verified island must start each round from exactly the merged parameters', NONE),
+    offWith('round-verification', 'a verified island must start each round from exactly the merged parameters', NONE),
     offWith('relay', 'the host cannot measure the link of an island behind a relay', JOIN_DIRECTLY),
   ],
   'adaptive-rates': [NOT_IN_PLAIN_ROUNDS],
@@ -476,7 +476,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     offWith(['sampling', 'asynchronous'], 'with {setting}, no merge waits for a download', NONE),
   ],
   'automatic-precision': [
-    offWith('verification', 'the host recomputes a verified round in float32', NONE, IN_PYTORCH_ENGINE),
+    offWith('round-verification', 'the host recomputes a verified round in float32', NONE, IN_PYTORCH_ENGINE),
   ],
   'batch-splitting': [
     offWith(
@@ -529,25 +529,20 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
 
   verification: [
     offWith('rl', 'rollouts are not stored (learners check them, but nobody checks a learner)', NONE),
-    offWith(NEEDS_PYTORCH, "the run uses {setting}, which the host's embedded engine cannot recompute", NONE),
-    offWith('large-base', 'the base has more than 2 billion parameters', NONE),
     offWith(
       'large-model',
-      'the run trains more than 150 million parameters, whose optimizer state is too large to upload',
+      'the run trains more than 150 million parameters, which are too many to hash at every step and to upload for each check',
       NONE,
     ),
     offWith('external', "only the islands have the model's code", NONE),
     offWith('private-data', 'the data are private', NONE),
-    offWith('streaming', 'the text is streamed', 'Set maxGB in the data set name.'),
     offWith('secure-aggregation', 'secure aggregation masks the updates', NONE),
     offWith('scaffold', 'islands use private SCAFFOLD control variates', NONE),
-    offWith('low-precision', '{setting is}, whose rounding could hide skipped steps', REMOVE),
     offWith('dp-sgd', 'islands add private noise ({key})', NONE),
     offWith('shared-momentum', 'islands average their momentum', REMOVE),
     offWith(
-      // Without overlap steps, an exact overlap applies each merge at once.
-      NO_COMMON_START.filter((id) => id !== 'exact-overlap'),
-      '{setting is}, so a round does not start from exactly the merged parameters',
+      NO_COMMON_START.filter((id) => id !== 'overlap' && id !== 'exact-overlap'),
+      '{setting is}, so the host cannot follow the weights from one round to the next',
       REMOVE_OR_STRATEGY,
     ),
     refuses(
@@ -555,6 +550,14 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       "the host verifies this island's work by recomputation, but a Python island does not record what the host needs for that",
       'Join with `heliotrope join`, which can also train with PyTorch.',
     ),
+  ],
+
+  'round-verification': [
+    offWith(NEEDS_PYTORCH, "the run uses {setting}, which the host's embedded engine cannot recompute", NONE),
+    offWith('large-base', 'the base has more than 2 billion parameters', NONE),
+    offWith('streaming', 'the text is streamed', NONE),
+    offWith('low-precision', '{setting is}, whose rounding could hide skipped steps in a whole round', NONE),
+    offWith('overlap', '{setting is}, so a round does not start from exactly the merged parameters', NONE),
   ],
 
   market: [

@@ -202,6 +202,10 @@ export const CIRCUMSTANCES = {
   streaming: { name: 'streamed data', when: 'Automatic for a large Hub data set without `maxGB`' },
   market: { name: 'rented islands', when: '`train --on market`, `market order`, or the market in the app' },
   verification: { name: 'verification', when: 'Automatic for rented islands' },
+  'round-verification': {
+    name: 'verification of whole rounds',
+    when: 'Instead of sampled steps, for a rented island or host without the capability `step-checks`',
+  },
   'large-model': { name: 'large model', when: 'More than 150 million trained parameters' },
   'large-base': { name: 'large base', when: 'A frozen base of more than 2 billion parameters' },
   'adaptive-compression': { name: 'adaptive compression', when: 'Automatic for an island with a slow uplink' },

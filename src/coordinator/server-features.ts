@@ -9,6 +9,7 @@ import { type RestartableMachine, type RollbackControl, rollbackFeature } from '
 import { secaggFeature } from './features/secagg/server.ts';
 import { slowLinksFeature } from './features/slow-links/server.ts';
 import { verificationFeature } from './features/verification/server.ts';
+import { stepChecksFeature } from './features/verification/server-steps.ts';
 import type { FeatureContext } from './server/context.ts';
 import type { ServerFeature } from './server/feature.ts';
 
@@ -36,6 +37,7 @@ export function createServerFeatures(context: FeatureContext, machine: () => Res
     // Sees every update only if it precedes `verificationFeature`, which returns a verdict.
     handOver,
     verificationFeature(context),
+    stepChecksFeature(context),
     energy,
     rlFeature(context),
     combinationsFeature(context),

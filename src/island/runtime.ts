@@ -148,14 +148,14 @@ export class IslandSession {
       await this.#sync.applyDecoded();
       for (const feature of this.#features) await feature.afterMerges?.();
       context.throwIfFailed();
-      if (this.#ending !== undefined) return this.#ending;
+      if (this.#ending !== undefined && !this.#features.some((feature) => feature.delaysEnd?.())) return this.#ending;
       const delayMs = this.#stepDelayMs;
       const waitMs = this.#waitMs(delayMs);
       const [seconds, item] = await context.timed('wait', () => this.#inbox.next(waitMs));
       // Pauses and delays that the owner imposes do not count as waiting for the run.
       if (context.state.training && context.state.rest === null && waitMs !== delayMs)
         context.counters.took('waitS', seconds);
-      if (item === null) return 'interrupted';
+      if (item === null) return this.#ending ?? 'interrupted';
       if (item !== 'timeout') await this.#handle(item);
       else if (waitMs === 0) await this.#step();
     }
@@ -198,7 +198,7 @@ export class IslandSession {
       const stepMs = endMs - startMs;
       if (result === null) return counters.took('waitS', stepMs / 1000);
       counters.stepped(stepMs / 1000, result);
-      for (const feature of this.#features) feature.onStep?.(result.tokens, stepMs);
+      for (const feature of this.#features) feature.onStep?.(result.tokens, stepMs, result);
       this.#isThrottled = this.#stepDelayMs > 0;
       if (source?.countsTowardRound !== false) await this.#dispatch({ kind: 'stepped', tokens: result.tokens, stepMs });
       if (counters.isReportDue) this.#context.reportProgress();

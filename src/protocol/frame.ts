@@ -6,6 +6,7 @@ import { statePartSchema } from './hand-over.ts';
 import { HASH_PATTERN, PIECE_BYTES, PieceHasher } from './hash.ts';
 import { SIGNATURE_PATTERN } from './identity.ts';
 import { sumSessionSchema } from './relay.ts';
+import { answerPartSchema } from './step-checks.ts';
 import { workSchema } from './work.ts';
 
 /**
@@ -73,6 +74,7 @@ export const contentSchema = z.discriminatedUnion('kind', [
   /** Island → coordinator: the optimizer state requested by `show-moments`. */
   z.object({ kind: z.literal('moments') }),
   statePartSchema,
+  answerPartSchema,
   /** Island → coordinator: one reduced chunk of a merge. `missing` lists the indices of parts that did not arrive. */
   z.object({
     kind: z.literal('reduced'),

@@ -46,6 +46,7 @@ import {
 import { siteMetricsSchema } from './site-metrics.ts';
 import { slowLinkSettingsSchema } from './slow-link.ts';
 import { explainedStatusSchema } from './status.ts';
+import { challengesSchema, stepChecksIslandSchemas } from './step-checks.ts';
 
 /**
  * Control messages. For forward compatibility, unknown fields and unknown kinds are ignored. A message that must not be
@@ -218,6 +219,7 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
   rlRolloutsSchema,
   rlVerdictsSchema,
   ...handOverIslandSchemas,
+  ...stepChecksIslandSchemas,
   /** Requests a payload by hash (capability `fetch`). */
   z.object({ kind: z.literal('fetch'), hash }),
   /**
@@ -316,6 +318,8 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     fragments: z.array(fragment).max(1_000),
     /** The island's work is spot-checked, so each update must describe its starting state (`work.ts`). */
     checked: z.literal(true).optional(),
+    /** Instead of `checked`: the island commits to each step (`step-checks.ts`). */
+    commits: z.literal(true).optional(),
     /** The island's role in a reinforcement learning run. */
     role: roleSchema.optional(),
     /** The checkpoint to restore, if the run was resumed from one. */
@@ -379,6 +383,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
   rlPromptsSchema,
   rlBatchSchema,
   ...handOverCoordinatorSchemas,
+  challengesSchema,
   /** To all sites of a secure sum with a committee: the contributor list, signed by the host (`unmaskText`). */
   z.object({
     kind: z.literal('witness'),

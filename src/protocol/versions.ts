@@ -54,6 +54,7 @@ export const CAPABILITIES = [
   'content-split',
   'piecewise',
   'hand-over',
+  'step-checks',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

@@ -130,13 +130,15 @@ describe('an island that joins', () => {
   };
   const browser: JoiningIsland = { ...full, host: 'tab' };
   const verified = { ...full, isVerified: true };
+  const byRounds = { ...verified, capabilities: CAPABILITIES.filter((name) => name !== 'step-checks') };
   const relayed = { ...full, isRelayed: true };
   const withoutPort = { ...full, capabilities: CAPABILITIES.filter((name) => name !== 'gather') };
   const SLOW_LINKS = /^Adaptive compression is off for some islands/;
 
   it.each<readonly [readonly ExampleId[], JoiningIsland, readonly RegExp[]]>([
     [['adaptive-overlap', 'butterfly', 'energy-plan'], full, []],
-    [['adaptive-overlap'], verified, [/^Adaptive overlap is off for some islands: a verified/, SLOW_LINKS]],
+    [['adaptive-overlap'], verified, [SLOW_LINKS]],
+    [['adaptive-overlap'], byRounds, [/^Adaptive overlap is off for some islands: a verified/, SLOW_LINKS]],
     [['adaptive-overlap'], relayed, [/^Adaptive overlap is off for some islands: .* behind a relay/]],
     [['dropout'], verified, [SLOW_LINKS, /^Batch splitting is off/]],
     [['butterfly'], verified, [/^Butterfly all-reduce is not used .*: verified islands upload/, SLOW_LINKS]],

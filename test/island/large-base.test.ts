@@ -15,7 +15,7 @@ import { type Conditions, wantsFor } from '../../src/market/agents/tenant/requir
 import { screen } from '../../src/market/core/matching/screen.ts';
 import type { Offer } from '../../src/market/core/model/state.ts';
 import { capabilityAttributes, type OfferTerms, orderRequirementsSchema } from '../../src/market/core/model/terms.ts';
-import { whyUnverifiable } from '../../src/run/verification/verifiable.ts';
+import { canRepeatRounds, whyUnverifiable } from '../../src/run/verification/verifiable.ts';
 import { BEGIN_S, keyOf, OFFER, World } from '../market/world.ts';
 import { largeJob, QWEN3_8B, QWEN3_8B_PARAMETERS } from './large-job.ts';
 
@@ -69,9 +69,9 @@ describe('the market, for Qwen3-8B,', () => {
     expect(states).toEqual([undefined, undefined, 'not-connected']);
   });
 
-  it('says why work is not verified', () => {
-    expect(whyUnverifiable(NF4, 0)).toMatch(/nf4.*cannot recompute/);
-    expect(whyUnverifiable(largeJob(), 0)).toBe('the base has more than 2 billion parameters');
+  it('is verified by steps, but not by whole rounds', () => {
+    for (const job of [NF4, largeJob()])
+      expect([whyUnverifiable(job, 0), canRepeatRounds(job, 0)]).toEqual([undefined, false]);
   });
 });
 

@@ -6,7 +6,7 @@ import type { OuterRates } from '../../outer/strategies.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
 import { FloatFile } from '../../util/float-files.ts';
-import { type Floats, floatBytes, freeNow, readInto, transferable } from '../../util/floats.ts';
+import { type Floats, floatBytes, freeNow, loadFloats, readInto, transferable } from '../../util/floats.ts';
 import { loadPlugins } from '../../util/plugins.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
@@ -93,6 +93,10 @@ const calls = {
     return digest;
   },
   whole: (fragment: number): EncodedFragment => aggregation!.whole(fragment),
+  sample(fragment: number, indices: readonly number[]): Float32Array {
+    const parameters = aggregation!.part('parameters', fragment);
+    return Float32Array.from(indices, (index) => loadFloats(parameters, index, index + 1)[0]!);
+  },
   snapshot(fragment: number, onDisk: boolean): Floats {
     const parameters = aggregation!.array('parameters', fragment);
     if (!allFinite(parameters)) throw notFinite();

@@ -174,6 +174,10 @@ export class WorkerAggregation {
     return this.#thread.call('whole', [fragment]);
   }
 
+  sample(fragment: number, indices: readonly number[]): Promise<Float32Array> {
+    return this.#thread.call('sample', [fragment, indices]);
+  }
+
   /** A copy of a fragment's parameters, on disk if it is large. The caller releases it. */
   snapshot(fragment: number): Promise<Floats> {
     return this.#thread.call('snapshot', [fragment, !this.#isButterfly]);

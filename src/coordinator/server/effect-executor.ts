@@ -20,6 +20,7 @@ import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
 import type { Receipts } from './receipts.ts';
 import { WholeFragments } from './whole-fragments.ts';
+import { checkMethodOf } from './work-checks.ts';
 
 /** A FIFO queue with amortized O(1) operations. In a large run, one event can produce a million effects. */
 export class Queue<T> {
@@ -241,7 +242,8 @@ export class EffectExecutor {
     for (const feature of features) feature.onMerged?.(packed, result);
     for (const island of receivers) {
       const peer = this.#peerOf(island, decision);
-      if (peer !== undefined) this.#sendPlace(peer, decision.state, fragment, island);
+      const placed = peer && this.#sendPlace(peer, decision.state, fragment, island);
+      if (placed !== undefined) await placed;
       if (peer !== undefined && route?.(peer) !== true) this.#transfer(peer, packed);
       const turn = this.#yieldTurn();
       if (turn !== undefined) await turn;
@@ -281,6 +283,8 @@ export class EffectExecutor {
       beginnings: peer.channel.beginnings.map(({ hash, received }) => ({ hash, bytes: received })),
     };
     for (const feature of this.#context.features()) welcome = feature.welcome?.(welcome, peer, known) ?? welcome;
+    const kept = fragments.includes(0) ? undefined : this.#onPlace(peer, state, 0, island);
+    if (kept !== undefined) await kept;
     peer.channel.send(welcome);
     if (fresh) {
       const { current, older } = await this.#prepared();
@@ -302,21 +306,30 @@ export class EffectExecutor {
       const route = await firstFeatureResult(this.#context.features(), (feature) =>
         feature.routeFragment?.(peer, whole, fragment, version),
       );
-      this.#sendPlace(peer, state, fragment, island);
+      const placed = this.#sendPlace(peer, state, fragment, island);
+      if (placed !== undefined) await placed;
       if (route?.(peer) !== true) this.#transfer(peer, whole);
     }
   }
 
   /** Announces the island's next round, before the fragment that it starts from. */
-  #sendPlace(peer: Peer, state: RunState, fragment: number, island: string): void {
+  #sendPlace(peer: Peer, state: RunState, fragment: number, island: string): Promise<void> | undefined {
     const { settings, checks, aggregation } = this.#options;
     const { link, relay, isLocal } = peer;
-    // A verified round must start from exactly the merged parameters. Behind a relay, the island's own link is unknown.
-    const isVerified = checks?.isChecked(islandOf(state.islands, island)!.invitation) === true;
+    // A recomputed round must start from exactly the merged parameters. Behind a relay, the island's own link is unknown.
+    const isRecomputed = checkMethodOf(checks, peer, islandOf(state.islands, island)!.invitation) === 'rounds';
     const byLink = () =>
       link === undefined || isLocal ? {} : overlapOf(settings, state, island, link, aggregation.fragments);
-    const overlap = relay !== undefined || isVerified ? {} : (plannedOverlapOf(settings, state, island) ?? byLink());
+    const overlap = relay !== undefined || isRecomputed ? {} : (plannedOverlapOf(settings, state, island) ?? byLink());
     peer.channel.send({ kind: 'place', ...fragmentCursorOf(settings, state, fragment, island), ...overlap });
+    return this.#onPlace(peer, state, fragment, island);
+  }
+
+  #onPlace(peer: Peer, state: RunState, fragment: number, island: string): Promise<void> | undefined {
+    if (this.#options.checks === undefined) return undefined;
+    const { runStep } = state.fragments[fragment]!;
+    const place = { ...fragmentCursorOf(this.#options.settings, state, fragment, island), runStep };
+    return firstFeatureResult(this.#context.features(), (feature) => feature.onPlace?.(peer, island, place));
   }
 
   /** The preprocessing settings and frozen base weights that a new island needs, with and without `piecewise`. */

@@ -44,6 +44,13 @@ export interface ServerFeature {
     island: Island,
   ): Kind<CoordinatorMessage, 'welcome'>;
 
+  /** In a verified run: an island gets, or has kept, a fragment's current version. A returned promise is awaited. */
+  onPlace?(
+    peer: Peer,
+    island: string,
+    place: { readonly version: number; readonly runStep: number; readonly dataLead?: number },
+  ): Promise<void> | undefined;
+
   /** Sees an update before it is stored. @returns a reason to reject it, or a function to call once it is accepted */
   inspectUpdate?(
     peer: Peer,

@@ -19,6 +19,7 @@ import type { Hello, Peer, Resume } from './peer.ts';
 import { requireSplitRule } from './split-readers.ts';
 import { requireTableReader } from './table-readers.ts';
 import { requireTextReader } from './text-readers.ts';
+import { checkMethodOf } from './work-checks.ts';
 
 export const OWN_VERSIONS = { protocol: PROTOCOL_VERSION, oldest: OLDEST_PROTOCOL };
 
@@ -238,7 +239,7 @@ export class Handshake {
   #admit(peer: Peer, hello: Hello, invitation: Peer['invitation']): void {
     const { run, settings, version, data, job, checks } = this.#options;
     const invitationId = invitation?.id ?? islandOf(this.#context.state().islands, hello.island)?.invitation ?? null;
-    const isVerified = checks?.isChecked(invitationId) === true;
+    const isVerified = checkMethodOf(checks, hello, invitationId) !== 'none';
     if (peer.relay !== undefined && isVerified)
       throw new HelioError(
         'HELIO-4013',

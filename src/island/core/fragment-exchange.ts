@@ -116,6 +116,12 @@ export class FragmentExchange<F extends Floats = Float32Array> {
     }
   }
 
+  /** The base and the codec's states of the update in flight. The arrays are valid until the next change. */
+  encodingOf(fragment: number): { base: F; before: CodecState<F>; after: CodecState<F> } {
+    const { base, settled, pending } = this.#fragments[fragment]!;
+    return { base, before: settled, after: pending! };
+  }
+
   /** Encodes the delta from the base for regional averaging. At one byte per value, no error feedback is needed. */
   meet(fragment: number, own: Float32Array): EncodedFragment {
     const { layout, base } = this.#fragments[fragment]!;

@@ -26,6 +26,7 @@ export type HelloFields = Pick<
   | 'exchangesDirectly'
   | 'fetchesResult'
   | 'upBitsPerS'
+  | 'answers'
 >;
 
 const NOT_IN_BROWSERS = ['rl', ...REQUIREMENTS.filter((each) => each.needsPyTorch).map((each) => each.capability)];
@@ -57,6 +58,7 @@ export async function helloOf(
         (name !== 'files' || platform.data.kind === 'shared') &&
         (kind !== 'tab' || !NOT_IN_BROWSERS.includes(name)) &&
         (name !== 'hand-over' || platform.data.kind !== 'own') &&
+        (name !== 'step-checks' || platform.answers !== undefined) &&
         (name !== 'gather' || platform.exchangesDirectly === true) &&
         (name !== 'result' || platform.fetchesResult === true),
     ),

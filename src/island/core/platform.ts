@@ -47,6 +47,8 @@ export interface IslandPlatform {
   readonly contract?: Terms | undefined;
   /** The privacy ledger of a site that trains on its own data. */
   readonly privacy?: SitePrivacy | undefined;
+  /** Without this store, the host can verify only whole rounds. */
+  answers?(run: string): AnswerStore;
   readonly openedSums?: OpenedSumsStore | undefined;
   /** The owner's rules for when to train; undefined to train at all times. */
   readonly rules?: OwnerRules | undefined;
@@ -72,6 +74,15 @@ export interface IslandPlatform {
   peakMemoryBytes(): number;
   trace(span: Span): void;
   say(sentence: string): void;
+}
+
+/** Answers to the host's challenges, by their id. They survive a restart of the island. */
+export interface AnswerStore {
+  write(id: string, pieces: readonly Uint8Array[]): Promise<void>;
+  sizes(): Promise<Map<string, number>>;
+  /** @returns undefined if the answer is missing or truncated */
+  read(id: string, begin: number, end: number): Promise<Uint8Array<ArrayBuffer> | undefined>;
+  remove(id: string): Promise<void>;
 }
 
 /** A site's durable privacy budget. Each method throws HELIO-4012 rather than exceed the run's budget or a cap. */

@@ -9,6 +9,7 @@ import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Completion, RlBatch, RlPrompts, RlVerdicts, Role } from '../../protocol/rl.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
+import type { CommittedUpdate, StepCommitment } from '../../protocol/step-checks.ts';
 import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
 import type { FragmentClock } from './fragment-clock.ts';
@@ -79,6 +80,9 @@ export interface IslandTrainer extends Partial<StagingTrainer> {
   account?(): Promise<Work | null>;
   /** The optimizer state at the start of one of the last two rounds, looked up by hash. */
   moments?(hash: string): Promise<Uint8Array | StoredFloats | null>;
+  /** The weights and gradient samples of a {@link RetainedStep}. This and `freeSteps` may be called during a step. */
+  stepInputs?(handle: number): Promise<Float32Array<ArrayBuffer>>;
+  freeSteps?(handles: readonly number[]): Promise<void>;
   /** For a hand-over: the serialized optimizer state; null if the run must not reveal it. */
   optimizerState?(): Promise<Uint8Array<ArrayBuffer> | null>;
   /** Loads another island's optimizer state, as `adoptOptimizerState` does. The buffer is transferred. */
@@ -115,7 +119,14 @@ export interface IslandStep extends StepResult {
   readonly isNextQueued?: boolean;
   /** With DP-SGD, the ε spent so far. */
   readonly epsilon?: number;
+  /** Set if the island commits to its steps. */
+  readonly retained?: RetainedStep;
 }
+
+/** The trainer's part of a step's commitment. The trainer keeps the step's inputs under `handle` until they are freed. */
+export type RetainedStep = Omit<StepCommitment, 'kind' | 'version' | 'roundSteps' | 'dataLead' | 'tokens'> & {
+  readonly handle: number;
+};
 
 export interface GeneratedGroups {
   /** The groups that this call completed, each with its prompt's id. */
@@ -141,6 +152,12 @@ export interface IslandExchange {
   prepare(fragments: readonly Fragment[], settings: ExchangeSettings, parameters: readonly Floats[]): Promise<void>;
   /** Encodes an update. The buffer of `own` is transferred. On a slow link, `fallback` replaces the run's codec. */
   contribute(fragment: number, own: Floats, round: number, fallback?: CodecName): Promise<EncodedFragment>;
+  /** Like `contribute`, for verification. An update that holds the parameters themselves needs no commitment. */
+  contributeCommitted?(
+    fragment: number,
+    own: Floats,
+    round: number,
+  ): Promise<EncodedFragment & { readonly committed?: CommittedUpdate }>;
   /** Encodes parameters for regional averaging. @param own ownership is transferred */
   meet(fragment: number, own: Float32Array): Promise<EncodedFragment>;
   /** Decodes a regional average. @throws HelioError HELIO-4004 if it is malformed */
@@ -183,6 +200,8 @@ export interface Assignment {
   readonly stateFolder: string;
   /** Whether the host verifies this island's work by recomputing some rounds. */
   readonly checked?: boolean;
+  /** Whether the host verifies it by recomputing sampled steps instead. */
+  readonly commits?: boolean;
   /** Set in a reinforcement learning run. The island then opens no data, because the host sends all work. */
   readonly role?: Role | undefined;
 }

@@ -38,6 +38,7 @@ import { ReconnectingConnection } from '../transport/reconnecting-connection.ts'
 import type { Route } from '../transport/route-search.ts';
 import { deletePieceCache } from './data/piece-files.ts';
 import { PrivacyLedger } from './ledger/privacy-ledger.ts';
+import { answerFiles } from './storage/answer-files.ts';
 import type { BaseCache } from './storage/base-cache.ts';
 import { BaseFiles } from './storage/base-file.ts';
 import { fetchBase } from './storage/fetch-base.ts';
@@ -233,6 +234,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     data: options.data.kind === 'own' ? { ...options.data, holdsOut: options.evaluates } : options.data,
     evaluates: options.evaluates && !isCapped,
     privacy,
+    answers: (run) => answerFiles(options.stateFolder(run)),
     openedSums: options.openedSums,
     role: options.role,
     exchangesDirectly,

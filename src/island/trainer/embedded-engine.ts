@@ -60,10 +60,10 @@ export async function createEmbeddedEngine(
   else if (job.model.quantization === 'int8')
     platform.say(`not quantizing the base: ${checked === true ? 'the host verifies this work' : 'WebGPU has no int8'}`);
   const memoryBytes = platform.memoryBytes?.(assignment) ?? Number.POSITIVE_INFINITY;
-  // Dropout masks depend on the micro-batches, and the host recomputes a verified round with the run's.
-  const maySplit = assignment.checked !== true || (options.dropout ?? 0) === 0;
+  // Dropout masks depend on the micro-batches, and the host recomputes verified work with the run's.
+  const maySplit = (checked !== true && options.recording === undefined) || (options.dropout ?? 0) === 0;
   const asked = { ...options, records: 'packing' in job.data && !job.data.packing };
-  const fastest = quantization === 'int8' ? withFewRows(asked) : asked;
+  const fastest = quantization === 'int8' && maySplit ? withFewRows(asked) : asked;
   const freeBytes = freeActivationBytes(job, { trained, frozen }, quantization, memoryBytes);
   const step = fitStep(fastest, freeBytes, maySplit);
   if (step !== fastest)

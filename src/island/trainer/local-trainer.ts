@@ -26,6 +26,7 @@ import type { Assignment, IslandTrainer, KeptProgress, StagedProgress } from '..
 import type { LoadedData } from '../data/delivered-data.ts';
 import { adoptOptimizerState } from '../features/hand-over/adopt-state.ts';
 import { packOptimizerState, unpackOptimizerState } from '../features/verification/optimizer-state.ts';
+import { RetainedSteps, recordingOf } from '../features/verification/retained-steps.ts';
 import { WorkRecord } from '../features/verification/work-record.ts';
 import { openParameters, tensorsOf } from './assigned-parameters.ts';
 import { type IslandCheckpointStore, openIntactCheckpoint, saveIslandCheckpoint } from './checkpoint.ts';
@@ -99,6 +100,7 @@ export class LocalTrainer implements IslandTrainer {
   readonly #globals: Floats[] = [];
   /** Set if the run verifies work. Such runs have a single fragment. */
   #record: WorkRecord | undefined;
+  readonly #retained = new RetainedSteps(() => this.#work?.trainer.buffers);
   /** Set for SCAFFOLD, which also uses a single fragment. */
   #variates: ControlVariates | undefined;
   #newVariates: (() => ControlVariates) | undefined;
@@ -143,13 +145,16 @@ export class LocalTrainer implements IslandTrainer {
       this.#place = trainer.steps + 1;
       running = trainer.step(...batches);
     }
+    const place = this.#place - 1;
     if (mayQueueNext && trainer.queuesSteps === true) await this.#queueAfter(running, dataLead);
-    const result = await running.catch(async (error: unknown) => {
+    const { record, ...measured } = await running.catch(async (error: unknown) => {
       // Whatever stopped this step also stops the next.
       await this.#queued?.catch(() => {});
       this.#queued = undefined;
       throw error;
     });
+    const result =
+      record === undefined ? measured : { ...measured, retained: await this.#retained.retain(record, place) };
     if (this.#queued !== undefined) return { ...result, isNextQueued: true };
     return examples === undefined ? result : { ...result, epsilon: examples.epsilon };
   }
@@ -277,6 +282,14 @@ export class LocalTrainer implements IslandTrainer {
     return this.#record?.moments(hash) ?? null;
   }
 
+  stepInputs(handle: number): Promise<Float32Array<ArrayBuffer>> {
+    return this.#retained.inputsOf(handle);
+  }
+
+  freeSteps(handles: readonly number[]): Promise<void> {
+    return this.#retained.free(handles);
+  }
+
   async optimizerState(): Promise<Uint8Array<ArrayBuffer> | null> {
     const { trainer, assignment, examples } = this.#ready();
     const { job } = assignment;
@@ -393,6 +406,7 @@ export class LocalTrainer implements IslandTrainer {
       // A verified round must start from the global parameters, so local progress is not restored.
       const unmoved =
         this.#record === undefined &&
+        assignment.commits !== true &&
         saved.clocks.length === versions.length &&
         saved.clocks.every((c, i) => c.version === versions[i]);
       const own = new Map(personal.map((name) => [name, saved.trainer.parameters.get(name)!]));
@@ -400,7 +414,9 @@ export class LocalTrainer implements IslandTrainer {
       const shared = assignment.fragments[assignment.job.outer.fragments];
       const sent = shared === undefined ? new Map() : unpack(shared, await this.snapshot(shared.index));
       const moments = joinArrays(saved.trainer.moments, sent);
-      await trainer.load(unmoved ? saved.trainer : { ...saved.trainer, parameters: own, moments });
+      // The host expects committed steps to begin at the run's step, to which the island then skips.
+      const step = assignment.commits === true ? 0 : saved.trainer.step;
+      await trainer.load(unmoved ? saved.trainer : { ...saved.trainer, step, parameters: own, moments });
       this.#variates?.begin(saved.trainer.step - (unmoved ? saved.clocks[0]!.steps : 0), saved.variates);
       return { clocks: unmoved ? saved.clocks : null, exchange: saved.exchange };
     } finally {
@@ -461,6 +477,7 @@ async function prepareWork(assignment: Assignment, packed: readonly Floats[], pl
       // With DP, use a secret seed: a row's dropout mask would otherwise reveal the rest of its batch to the host.
       ...(examples === undefined ? { seed } : { seed: secretSeed(), privacy: examples.gradients }),
       threads,
+      recording: assignment.commits === true ? recordingOf(assignment.fragments[0]!) : undefined,
     },
   }).finally(() => base?.close());
   // Evaluation uses the coordinator's parameters until the next merge.

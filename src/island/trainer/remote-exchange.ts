@@ -6,6 +6,9 @@ import { type Floats, freeNow, isStored, transferable } from '../../util/floats.
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 import { buffersOf, type ExchangeSettings, type ExchangeState, FragmentExchange } from '../core/fragment-exchange.ts';
 import type { IslandExchange } from '../core/trainer-interface.ts';
+import { commitUpdate } from '../features/verification/update-commitment.ts';
+
+type Committed = Awaited<ReturnType<Required<IslandExchange>['contributeCommitted']>>;
 
 /** Runs the codecs in a separate thread, so that training never waits for them. */
 export class RemoteExchange implements IslandExchange {
@@ -20,6 +23,9 @@ export class RemoteExchange implements IslandExchange {
   }
   contribute(fragment: number, own: Floats, round: number, fallback?: CodecName): Promise<EncodedFragment> {
     return this.#thread.call('contribute', [fragment, own, round, fallback], transferable(own));
+  }
+  contributeCommitted(fragment: number, own: Floats, round: number): Promise<Committed> {
+    return this.#thread.call('contributeCommitted', [fragment, own, round], transferable(own));
   }
   meet(fragment: number, own: Float32Array): Promise<EncodedFragment> {
     return this.#thread.call('meet', [fragment, own], [own.buffer as ArrayBuffer]);
@@ -66,6 +72,11 @@ export function answerAsExchange(port: ThreadPort): void {
     },
     contribute: (fragment: number, own: Floats, round: number, fallback?: CodecName): EncodedFragment =>
       exchange!.contribute(fragment, own, round, fallback),
+    async contributeCommitted(fragment: number, own: Floats, round: number): Promise<Committed> {
+      const encoded = exchange!.contribute(fragment, own, round);
+      if (encoded.form === 'parameters') return encoded;
+      return { ...encoded, committed: await commitUpdate(own, exchange!.encodingOf(fragment), encoded.payload) };
+    },
     meet: (fragment: number, own: Float32Array): EncodedFragment => exchange!.meet(fragment, own),
     met: (fragment: number, encoded: EncodedFragment): Float32Array => exchange!.met(fragment, encoded),
     contributeMasked: (fragment: number, own: Floats, hiding: MaskingOptions): MaskedUpdate =>
@@ -88,6 +99,10 @@ export function answerAsExchange(port: ThreadPort): void {
 
   answerCalls(port, calls, (method, result) => {
     if (method === 'contribute' || method === 'meet') return [(result as EncodedFragment).payload.buffer];
+    if (method === 'contributeCommitted') {
+      const { payload, committed } = result as Committed;
+      return committed === undefined ? [payload.buffer] : [payload.buffer, committed.inputs.buffer];
+    }
     if (method === 'receive') return transferable(result as Floats);
     if (method === 'save') return buffersOf(result as ExchangeState);
     return method === 'contributeMasked' ? [(result as MaskedUpdate).encoded.payload.buffer] : [];

@@ -93,6 +93,12 @@ export class RemoteTrainer implements IslandTrainer {
   moments(hash: string): Promise<Uint8Array | StoredFloats | null> {
     return this.#thread.call('moments', [hash]);
   }
+  stepInputs(handle: number): Promise<Float32Array<ArrayBuffer>> {
+    return this.#thread.call('stepInputs', [handle]);
+  }
+  freeSteps(handles: readonly number[]): Promise<void> {
+    return this.#thread.call('freeSteps', [handles]);
+  }
   optimizerState(): Promise<Uint8Array<ArrayBuffer> | null> {
     return this.#thread.call('optimizerState', []);
   }
@@ -118,10 +124,11 @@ export class RemoteTrainer implements IslandTrainer {
 /** Serves {@link RemoteTrainer} calls in the worker thread. Snapshots and restored arrays are moved, not copied. */
 export function answerAsTrainer(port: ThreadPort, trainer: IslandTrainer): void {
   const handOver = (method: string, result: unknown): readonly ArrayBuffer[] => {
-    if (method === 'snapshot' || method === 'readCaptured') return [(result as Float32Array<ArrayBuffer>).buffer];
+    if (['snapshot', 'readCaptured', 'stepInputs'].includes(method))
+      return [(result as Float32Array<ArrayBuffer>).buffer];
     if (method === 'optimizerState' && result !== null) return [(result as Uint8Array<ArrayBuffer>).buffer];
     const restored = method === 'restore' ? (result as Awaited<ReturnType<IslandTrainer['restore']>>) : null;
     return restored === null ? [] : buffersOf(restored.exchange);
   };
-  answerCalls(port, trainer, handOver, ['readCaptured', 'stage', 'saved']);
+  answerCalls(port, trainer, handOver, ['readCaptured', 'stage', 'saved', 'stepInputs', 'freeSteps']);
 }

@@ -36,6 +36,7 @@ export function maxDownloadBytes({ kind, ...content }: Content, manifest: Manife
     case 'contribution':
     case 'reduced':
     case 'moments':
+    case 'answer':
     case 'sum':
       return 0;
   }

@@ -5,7 +5,7 @@ import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import type { RollbackControl } from '../../coordinator/features/rollback/server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
-import type { RestorePoints } from '../verification/restore-points.ts';
+import type { RestorePoints } from './restore-points.ts';
 import { openCheckpoint, saveCheckpoint } from './run-checkpoint.ts';
 
 export interface StoredRestorePointsOptions {

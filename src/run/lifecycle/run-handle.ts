@@ -229,7 +229,7 @@ async function openParts(
       return writeLogs();
     },
   });
-  const checks = startVerification({ run, prepared, folder, say, restorePoints });
+  const checks = startVerification({ run, prepared, folder, say, data: shards, restorePoints });
   const initialTraffic = new InitialTraffic(earlier);
   const base = frozenFile(prepared);
   const hashing = new AbortController();

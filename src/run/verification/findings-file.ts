@@ -2,26 +2,11 @@ import path from 'node:path';
 import { z } from 'zod';
 import { KEY_PATTERN } from '../../protocol/identity.ts';
 import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { type Finding, findingSchema, type StepFindings } from './steps/finding.ts';
 
-/** Verification results for one island. They decide its payment and are kept after the run ends. */
+/** The run's verification results, in `checks.json`. */
 
-const findingSchema = z.object({
-  island: z.string(),
-  /** The number of checks that passed, and their tokens. */
-  stood: z.int().min(0),
-  tokens: z.int().min(0),
-  /** Evidence of incorrect work that a third party can check, or null if none was found. */
-  refuted: z.string().nullable(),
-  /** `steps`: sampled microbatches are recomputed. `none`: this island cannot be verified. Absent: whole rounds are. */
-  method: z.enum(['steps', 'none']).exactOptional(),
-  /** With `steps`: the merged tokens that have passed verification and may be paid. Never decreases. */
-  payableTokens: z.int().min(0).exactOptional(),
-  /** With `steps`: merged tokens that will never be paid, because challenges were not answered. Not a proven cheat. */
-  forfeitedTokens: z.int().min(0).exactOptional(),
-  /** With `steps`: challenges that await the island's answer, or the recomputation. */
-  pending: z.int().min(0).exactOptional(),
-});
-export type Finding = z.output<typeof findingSchema>;
+export type { Finding };
 
 const findingsSchema = z.object({
   /** Hash of the recomputation inputs ({@link basisOf}). Empty before the first check. */
@@ -46,3 +31,49 @@ export function findingsIn(folder: string): Findings {
 /** @throws HelioError if the file cannot be written */
 export const writeFindings = (folder: string, findings: Findings): void =>
   writeFileAtomic(path.join(folder, FILE), `${JSON.stringify(findings, null, 2)}\n`);
+
+/** The checks of rounds and of steps each keep their own islands' findings, in one file. */
+export class SharedFindings {
+  readonly #folder: string;
+  rounds: Findings;
+  steps: StepFindings;
+
+  constructor(folder: string, findings: Findings) {
+    const islandsWith = (hasMethod: boolean): Findings['islands'] =>
+      Object.fromEntries(Object.entries(findings.islands).filter(([, finding]) => 'method' in finding === hasMethod));
+    this.#folder = folder;
+    this.rounds = { ...findings, islands: islandsWith(false) };
+    this.steps = { islands: islandsWith(true), mergedTokens: 0, recomputedTokens: 0 };
+  }
+
+  keepRounds(findings: Findings): void {
+    this.rounds = findings;
+    this.#write();
+  }
+
+  keepSteps(findings: StepFindings): void {
+    this.steps = findings;
+    this.#write();
+  }
+
+  #write(): void {
+    const { rounds, steps } = this;
+    writeFindings(this.#folder, {
+      basis: rounds.basis,
+      handedInTokens: rounds.handedInTokens + steps.mergedTokens,
+      repeatedTokens: rounds.repeatedTokens + steps.recomputedTokens,
+      islands: { ...rounds.islands, ...steps.islands },
+    });
+  }
+}
+
+/** Marks the islands that were verified by steps as unverified from now on, so that their payment is not held. */
+export function endStepChecks(folder: string, findings: Findings): void {
+  const held = Object.entries(findings.islands).filter(([, { method, refuted }]) => method === 'steps' && !refuted);
+  const ended = held.map(([key, { island, stood, tokens }]) => [
+    key,
+    { island, stood, tokens, refuted: null, method: 'none' },
+  ]);
+  if (ended.length > 0)
+    writeFindings(folder, { ...findings, islands: { ...findings.islands, ...Object.fromEntries(ended) } });
+}

@@ -1,23 +1,23 @@
 import { createHash, randomInt } from 'node:crypto';
 import { existsSync, rmSync, statSync } from 'node:fs';
-import { open } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
+import type { DataSource } from '../../coordinator/server/data-source.ts';
 import type { SubmittedWork } from '../../coordinator/server/work-checks.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import type { Assignment } from '../../island/core/trainer-interface.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
 import { issuedIn } from '../../run-folder/invitations-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { makeFolder } from '../../util/files.ts';
-import { renamePathAsync } from '../../util/platform/files.ts';
+import { streamPiecesAtomic } from '../../util/files.ts';
 import { ThreadClient } from '../../util/threads.ts';
+import type { RestorePoints } from '../checkpoints/restore-points.ts';
 import { frozenFile } from '../prepare/parameters.ts';
-import type { PreparedRun } from '../prepare/prepare-run.ts';
-import { findingsIn, writeFindings } from './findings-file.ts';
+import type { BuiltinRun, PreparedRun } from '../prepare/prepare-run.ts';
+import { endStepChecks, findingsIn, SharedFindings } from './findings-file.ts';
 import type { Claimed, Judgement } from './judge.ts';
-import type { RestorePoints } from './restore-points.ts';
-import { whyUnverifiable } from './verifiable.ts';
+import { startStepChecks } from './steps/start-step-checks.ts';
+import { canRepeatRounds, whyUnverifiable } from './verifiable.ts';
 import { RunChecks } from './verifier.ts';
 
 export interface RecomputedRun {
@@ -77,20 +77,18 @@ export class RoundRecomputer {
   }
 }
 
+const WRITING = new Map<string, Promise<void>>();
+
 /** Writes the frozen base weights to one file, once and in chunks, so that the run is not blocked. */
 async function baseOf(prepared: PreparedRun, folder: string): Promise<Assignment['base']> {
   const frozen = frozenFile(prepared);
   if (frozen === null) return null;
   const file = path.join(folder, 'base.safetensors');
   if (existsSync(file)) return { file };
-  makeFolder(folder);
-  const target = await open(`${file}.tmp`, 'w');
-  try {
-    for (const piece of frozen.pieces()) await target.writeFile(piece);
-  } finally {
-    await target.close();
-  }
-  await renamePathAsync(`${file}.tmp`, file);
+  // The checks of rounds and of steps may both need the file.
+  const writing = WRITING.get(file) ?? streamPiecesAtomic(file, frozen.pieces()).finally(() => WRITING.delete(file));
+  WRITING.set(file, writing);
+  await writing;
   return { file };
 }
 
@@ -100,52 +98,77 @@ export interface Verification {
   readonly close: (isOver: boolean) => Promise<void>;
 }
 
-/** Starts verifying the work of paid islands. Undefined if the run's rounds cannot be recomputed. */
-export function startVerification({
-  run,
-  prepared,
-  folder,
-  say,
-  restorePoints,
-}: {
+export interface VerificationOptions {
   readonly run: string;
   readonly prepared: PreparedRun;
   readonly folder: string;
   readonly say: (sentence: string) => void;
+  /** The data that islands are sent. Without them, only whole rounds are verified. */
+  readonly data?: DataSource | undefined;
   readonly restorePoints?: RestorePoints | undefined;
-}): Verification | undefined {
-  if (whyUnverifiable(prepared.job, prepared.trainedCount) !== undefined) return undefined;
-  const findings = findingsIn(folder);
+}
+
+/** Starts verifying the work of paid islands. Undefined if the run cannot be verified. */
+export function startVerification(options: VerificationOptions): Verification | undefined {
+  const { run, prepared, folder, say, data, restorePoints } = options;
+  const { job, trainedCount } = prepared;
+  const earlier = findingsIn(folder);
+  if (whyUnverifiable(job, trainedCount) !== undefined) return void endStepChecks(folder, earlier);
+  const repeatsRounds = canRepeatRounds(job, trainedCount);
+  if (data === undefined && !repeatsRounds) return undefined;
   const basis = basisOf(prepared);
-  if (findings.basis !== '' && findings.basis !== basis) {
+  if (earlier.basis !== '' && earlier.basis !== basis) {
     say('the work of rented islands is no longer verified: the run file or its data has changed');
-    return undefined;
+    return void endStepChecks(folder, earlier);
   }
-  const chances = new Map<string, number | undefined>();
-  const threads = availableParallelism();
-  const recomputer = new RoundRecomputer({ run, prepared, folder: path.join(folder, 'checks'), threads });
+
+  const findings = new SharedFindings(folder, { ...earlier, basis });
+  const checksFolder = path.join(folder, 'checks');
+  const recomputer = new RoundRecomputer({ run, prepared, folder: checksFolder, threads: availableParallelism() });
+  const requireSameData = (): void => {
+    if (basisOf(prepared) !== basis) throw changed();
+  };
+  const common = { chanceOf: chancesIn(folder), random: () => randomInt(2 ** 40) / 2 ** 40, say, restorePoints };
+  const steps =
+    data &&
+    startStepChecks({
+      ...{ ...common, run, folder, data, requireSameData },
+      prepared: prepared as BuiltinRun,
+      base: () => baseOf(prepared, checksFolder),
+      findings: findings.steps.islands,
+      keep: (found) => findings.keepSteps(found),
+    });
   const checks = new RunChecks({
-    job: prepared.job,
-    chanceOf(invitation) {
-      if (chances.has(invitation)) return chances.get(invitation);
-      // Another host's invitation is unknown here. Local ones are recorded before they are handed out.
-      chances.set(invitation, undefined);
-      for (const { id, checked } of issuedIn(folder).values()) chances.set(id, checked);
-      return chances.get(invitation);
-    },
+    ...{ ...common, job, steps, canRepeatRounds: repeatsRounds },
     async repeat(work, moments) {
-      if (basisOf(prepared) !== basis) throw changed();
+      requireSameData();
       return recomputer.repeat(work, moments);
     },
     rest: () => void recomputer.rest(),
-    mostWaiting: Math.max(1, Math.min(4, Math.floor(MAX_QUEUED_PARAMETERS / prepared.trainedCount))),
-    findings: { ...findings, basis },
-    keep: (findings) => writeFindings(folder, findings),
-    random: () => randomInt(2 ** 40) / 2 ** 40,
-    say,
-    restorePoints,
+    mostWaiting: Math.max(1, Math.min(4, Math.floor(MAX_QUEUED_PARAMETERS / trainedCount))),
+    findings: findings.rounds,
+    keep: (found) => findings.keepRounds(found),
   });
-  return { checks, close: (isOver) => recomputer.rest(isOver) };
+  return {
+    checks,
+    async close(isOver) {
+      await steps?.close();
+      // A stopped run resumes its pending checks.
+      await recomputer.rest(isOver && !Object.values(findings.steps.islands).some(({ pending }) => pending));
+    },
+  };
+}
+
+/** The verification probability of each invitation that this run issued to a provider. */
+function chancesIn(folder: string): (invitation: string) => number | undefined {
+  const chances = new Map<string, number | undefined>();
+  return (invitation) => {
+    if (chances.has(invitation)) return chances.get(invitation);
+    // Another host's invitation is unknown here. Local ones are recorded before they are handed out.
+    chances.set(invitation, undefined);
+    for (const { id, checked } of issuedIn(folder).values()) chances.set(id, checked);
+    return chances.get(invitation);
+  };
 }
 
 /** Total parameters of the rounds queued for recomputation. Each takes 12 to 16 bytes. */

@@ -1,4 +1,5 @@
 import type {
+  CheckMethod,
   OptimizerStateAnswer,
   SubmittedWork,
   WorkCandidate,
@@ -8,9 +9,10 @@ import { chanceAfter } from '../../market/core/verification-rate.ts';
 import { maxInnerSteps } from '../../outer/settings.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { RestorePoints } from '../checkpoints/restore-points.ts';
 import type { Findings } from './findings-file.ts';
 import type { Judgement } from './judge.ts';
-import type { RestorePoints } from './restore-points.ts';
+import type { StepVerifier } from './steps/step-verifier.ts';
 
 export interface RunChecksOptions {
   readonly job: Pick<Job, 'outer'>;
@@ -29,6 +31,9 @@ export interface RunChecksOptions {
   readonly say: (sentence: string) => void;
   /** One point per island key, from before the island's first merge. */
   readonly restorePoints?: RestorePoints | undefined;
+  /** Verifies the islands that commit to their steps. It keeps its own findings. */
+  readonly steps?: StepVerifier | undefined;
+  readonly canRepeatRounds?: boolean;
 }
 
 /** Consecutive times that an island may fail to reveal its optimizer state. */
@@ -38,8 +43,10 @@ const MAX_INCONCLUSIVE = 8;
 /** Rounds that an island's data position may be ahead of the run, as happens when its updates were dropped. */
 const MAX_ROUNDS_AHEAD = 4;
 
-/** Verifies rented islands: samples their updates, recomputes them one at a time, and records the verdicts. */
+/** Verifies rented islands by whole rounds: samples their updates, recomputes them one at a time, and records the verdicts. */
 export class RunChecks implements WorkChecks {
+  readonly steps: StepVerifier | undefined;
+  readonly canRepeatRounds: boolean | undefined;
   readonly #options: RunChecksOptions;
   readonly #unrevealed = new Map<string, number>();
   readonly #inconclusive = new Map<string, { readonly island: string; readonly times: number }>();
@@ -53,6 +60,8 @@ export class RunChecks implements WorkChecks {
 
   constructor(options: RunChecksOptions) {
     this.#options = options;
+    this.steps = options.steps;
+    this.canRepeatRounds = options.canRepeatRounds;
     this.#findings = options.findings;
     // The previous process may have been killed between a verdict and its rollback.
     for (const [key, finding] of Object.entries(options.findings.islands)) this.#undoIfRefuted(key, finding);
@@ -60,6 +69,10 @@ export class RunChecks implements WorkChecks {
 
   isChecked(invitation: string | null): invitation is string {
     return invitation !== null && this.#options.chanceOf(invitation) !== undefined;
+  }
+
+  methodOf(key: string): CheckMethod | undefined {
+    return this.steps?.methodOf(key) ?? (Object.hasOwn(this.#findings.islands, key) ? 'rounds' : undefined);
   }
 
   /** Whether to verify an update. An island's updates are always verified until one has passed. */
@@ -108,6 +121,7 @@ export class RunChecks implements WorkChecks {
     if (size > 0) this.#options.say(`verifying the last work of rented islands: ${size} to go`);
     const aborted = new Promise((resolve) => signal?.addEventListener('abort', resolve));
     await Promise.race([Promise.all(this.#waiting), aborted]);
+    await this.steps?.finish(signal);
     if (!signal?.aborted) this.#refuteNeverVerified();
     this.#isOver = !signal?.aborted;
     if (Object.keys(this.#findings.islands).length > 0) this.#options.keep(this.#findings);

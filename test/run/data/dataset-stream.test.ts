@@ -14,7 +14,7 @@ import { fetchHubDatasets, forRentedIslands } from '../../../src/hub/dataset.ts'
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { type Cursor, type Window, WindowReader } from '../../../src/run/data/stream-windows.ts';
 import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
-import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
+import { canRepeatRounds, whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
 import { type DatasetHub, parquetOf, startDatasetHub, textsOf } from '../../hub/dataset-hub.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-stream-'));
@@ -178,10 +178,10 @@ describe('which runs stream', () => {
     expect(rented.market).toEqual({});
     expect(whyUnverifiable((await prepareRun(rented, home)).job, 1_000)).toBeUndefined();
     const streamed = await prepareRun(forRentedIslands(jobOf()), home);
-    expect(whyUnverifiable(streamed.job, 1_000)).toContain('the text is streamed');
+    expect(canRepeatRounds(streamed.job, 1_000)).toBe(false);
   });
 
-  it('refuses older islands, work verification, and a block far ahead of the run', async () => {
+  it('refuses older islands, verification of whole rounds, and a block far ahead of the run', async () => {
     const { job, preparation } = await prepare();
     const data = new DeliveredShards(
       { job, preparation, dataFolder: home, folder: path.join(home, 'run/d') },
@@ -190,7 +190,7 @@ describe('which runs stream', () => {
     const run = { job, preparation: JSON.stringify(preparation), data };
     expect(() => requireTextReader(run, ['text'])).toThrow('The run streams its text');
     expect(() => requireTextReader(run, ['stream'])).not.toThrow();
-    expect(whyUnverifiable(job, 1_000)).toContain('the text is streamed');
+    expect([whyUnverifiable(job, 1_000), canRepeatRounds(job, 1_000)]).toEqual([undefined, false]);
     expect(await data.stream!.block(0, 1e9, 0)).toBe('this island is too far ahead of the run');
     await data.close(true);
   });

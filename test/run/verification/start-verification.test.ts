@@ -6,7 +6,7 @@ import { resolveRunFile } from '../../../src/config/run-file.ts';
 import type { PreparedRun } from '../../../src/run/prepare/prepare-run.ts';
 import { findingsIn, writeFindings } from '../../../src/run/verification/findings-file.ts';
 import { basisOf, startVerification } from '../../../src/run/verification/start-verification.ts';
-import { whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
+import { canRepeatRounds, whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
 import { recordInvitation } from '../../../src/run-folder/invitations-file.ts';
 
 let folder: string;
@@ -46,11 +46,18 @@ it('stops verifying after the run file or the data has changed', () => {
 it.each([
   [{ outer: { strategy: 'streaming' } }, 'outer.fragments is 4'],
   [{ outer: { strategy: 'async' } }, 'outer.pull is due'],
-  [{ inner: { precision: 'float16' } }, 'inner.precision is float16'],
   [{ data: { paths: ['text.txt'], private: true } }, 'the data are private'],
 ])('explains why a run cannot be verified: %j', (more, why) => {
   expect(whyUnverifiable(jobOf(more), 1_000)).toContain(why);
 });
+
+it.each([{ inner: { precision: 'float16' } }, { outer: { overlapSteps: 2 } }])(
+  'verifies only steps with %j',
+  (more) => {
+    expect([whyUnverifiable(jobOf(more), 1_000), canRepeatRounds(jobOf(more), 1_000)]).toEqual([undefined, false]);
+    expect(canRepeatRounds(jobOf(), 1_000)).toBe(true);
+  },
+);
 
 it('can verify the common strategies, up to a size limit', () => {
   for (const strategy of ['auto', 'fedavg', 'diloco', 'muloco', 'sparseloco'])

@@ -4,7 +4,7 @@ import { islandOf } from '../../core/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';
-import type { OptimizerStateAnswer } from '../../server/work-checks.ts';
+import { checkMethodOf, type OptimizerStateAnswer } from '../../server/work-checks.ts';
 
 /** Maximum size of a verified round, as a multiple of the inner steps. Matches the maximum speedup in `claims.ts`. */
 export const MAX_VERIFIED_ROUNDS = 64;
@@ -21,12 +21,13 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
         receive: (_peer, island, _header, transfer) => requests.take(island, transfer),
       },
     },
-    welcome: (message, _, { invitation }) => (checks?.isChecked(invitation) ? { ...message, checked: true } : message),
+    welcome: (message, peer, { invitation }) =>
+      checkMethodOf(checks, peer, invitation) === 'rounds' ? { ...message, checked: true } : message,
     inspectUpdate(peer, island, { fragment, version, round, steps, tokens, form, codec, work }, { payload, hash }) {
       // A newly joined island is asked for an update with the others, but has no steps to verify.
       if (checks === undefined || steps === 0) return undefined;
       const { invitation, shard } = islandOf(state().islands, island)!;
-      if (!checks.isChecked(invitation)) return undefined;
+      if (!checks.isChecked(invitation) || checkMethodOf(checks, peer, invitation) !== 'rounds') return undefined;
       // An honest island on another version may compute different values.
       if (work === undefined || peer.isOtherVersion)
         return "its work is verified by recomputation, which requires the host's version of Heliotrope";

@@ -25,7 +25,8 @@ export interface SessionHooks {
   /** Replaces the trainer's own steps. The first feature that returns a source is used. */
   stepSource?(): StepSource | undefined;
   stepDelayMs?(): number;
-  onStep?(tokens: number, computeMs: number): void;
+  /** Called before the state machine counts the step. */
+  onStep?(tokens: number, computeMs: number, step: IslandStep): void;
   /** Called around each message that the state machine sends. */
   beforeSend?(message: IslandMessage): void;
   afterSend?(message: IslandMessage): void;
@@ -35,6 +36,10 @@ export interface SessionHooks {
   onSnapshot?(): Promise<void>;
   /** Customizes the upload of `own`. The first feature that returns a plan is used. */
   planUpload?(effect: IslandEffect & { readonly kind: 'contribute' }, own: Floats): Promise<UploadPlan | undefined>;
+  /** Replaces `IslandExchange.contribute`. The first feature that returns a promise is used. */
+  encode?(effect: IslandEffect & { readonly kind: 'contribute' }, own: Floats): Promise<EncodedFragment> | undefined;
+  /** Asked repeatedly once the run has ended. The session handles messages until it returns false. */
+  delaysEnd?(): boolean;
   onLeave?(): void;
 }
 

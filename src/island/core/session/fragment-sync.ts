@@ -109,7 +109,11 @@ export class FragmentSync {
     const { content, stepsSinceRead, thrifty } = effect;
     const { fragment, round } = content;
     const encode = (own: Floats): Promise<EncodedFragment> =>
-      context.traced('exchange', 'pack', () => context.exchange.contribute(fragment, own, round, thrifty));
+      context.traced('exchange', 'pack', () => {
+        let encoded: Promise<EncodedFragment> | undefined;
+        for (const feature of this.#features) encoded ??= feature.encode?.(effect, own);
+        return encoded ?? context.exchange.contribute(fragment, own, round, thrifty);
+      });
     if (this.#staged !== undefined) {
       if (stepsSinceRead === null) await this.read(fragment);
       return { encoded: this.#staged.withSnapshot(fragment, context.newest[fragment]!.length, encode) };

@@ -24,6 +24,8 @@ export class SessionStartup {
   /** The review of the run, from its first preview on. */
   #review: Promise<void> | undefined;
   #connections = 0;
+  /** Whether the trainer was prepared to commit to its steps. */
+  #commits: boolean | undefined;
   #examples: number | undefined;
   #otherKeyRounds: number | undefined;
 
@@ -36,7 +38,8 @@ export class SessionStartup {
     this.#context.run = effect.run;
     let hello = await helloOf(this.#context.platform, effect.nonce, effect.run);
     for (const feature of this.#features) hello = { ...hello, ...(await feature.helloFields?.(effect)) };
-    this.#context.connection.send(hello);
+    const capabilities = hello.capabilities.filter((name) => name !== 'step-checks' || this.#commits !== false);
+    this.#context.connection.send({ ...hello, capabilities });
   }
 
   /** Starts to check that this island can build and fit the model, if the host describes it. */
@@ -106,7 +109,7 @@ export class SessionStartup {
 
   /** @returns the global parameters that training starts from */
   async prepare(welcome: Welcome): Promise<readonly Floats[]> {
-    const { run, job, manifest, data: offer, shard, checked } = welcome;
+    const { run, job, manifest, data: offer, shard, checked, commits } = welcome;
     const { platform, trainer, exchange, counters, given, newest } = this.#context;
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { preparation: given.preparation });
     platform.privacy?.admit(run, job);
@@ -117,6 +120,7 @@ export class SessionStartup {
     for (const feature of this.#features) feature.onPrepare?.(welcome);
     const parameters = Array.from({ length: countFragments(job.outer) }, (_, i) => newest[i]!);
     const fragments = fragmentsIn(manifest);
+    this.#commits = commits === true;
     const preparing = trainer.prepare(
       {
         run,
@@ -130,6 +134,7 @@ export class SessionStartup {
         device: platform.engine.device,
         stateFolder: platform.stateFolder(run),
         checked: checked === true,
+        commits: commits === true,
         role: welcome.role,
       },
       parameters,
@@ -148,7 +153,12 @@ export class SessionStartup {
     const { trainer, exchange, state, dispatch } = this.#context;
     const versions = state.clocks.map((clock) => clock.version);
     const saved = await trainer.restore(checkpoint, versions);
-    if (saved !== null) await exchange.load(saved.exchange).finally(() => saved.exchange.residuals.forEach(release));
+    try {
+      // The host accepts only a codec state that follows from the island's last updates.
+      if (saved !== null && this.#commits !== true) await exchange.load(saved.exchange);
+    } finally {
+      saved?.exchange.residuals.forEach(release);
+    }
     const place = await trainer.skipTo(this.#context.state.place);
     const clocks = saved?.clocks ?? null;
     await dispatch({

@@ -4,9 +4,32 @@ import { receiptText } from '../../../protocol/receipts.ts';
 import type { IslandPlatform } from '../../core/platform.ts';
 
 import type { IslandFeature } from '../../core/session/feature.ts';
+import { CommitmentLog } from './commitment-log.ts';
+
+/** Verification of sampled steps, if the host asks for it in its first welcome. */
+export const stepChecksFeature: IslandFeature = {
+  messages: { challenges: (turn, message) => turn.effect(message) },
+  session(context) {
+    let log: CommitmentLog | undefined;
+    return {
+      effects: { challenges: (message) => log?.onChallenges(message) },
+      onWelcome(welcome) {
+        const { run, commits } = welcome;
+        const store = commits === true ? context.platform.answers?.(run) : undefined;
+        if (!context.state.prepared) log = store && new CommitmentLog(context, store);
+        log?.hooks.onWelcome(welcome);
+      },
+      onStep: (...step) => log?.hooks.onStep(...step),
+      beforeMerges: async () => log?.hooks.beforeMerges(),
+      stepDelayMs: () => log?.hooks.stepDelayMs() ?? 0,
+      encode: (...update) => log?.hooks.encode(...update),
+      delaysEnd: () => log?.hooks.delaysEnd() ?? false,
+    };
+  },
+};
 
 /**
- * Verification of work. The island commits to each round, reveals its optimizer state when the host recomputes one
+ * Verification of rounds, by hosts without `step-checks`. The island commits to each round, reveals its optimizer state when the host recomputes one
  * (the trainer retains it in `work-record.ts`), and stores the host's receipts.
  */
 export const verificationFeature: IslandFeature = {

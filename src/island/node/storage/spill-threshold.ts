@@ -11,7 +11,7 @@ import type { Route } from '../../transport/route-search.ts';
  * @param pyTorchDevice undefined for the embedded engine
  */
 export function spillThreshold(
-  { job, manifest, checked }: Pick<Welcome, 'job' | 'manifest' | 'checked'>,
+  { job, manifest, checked, commits }: Pick<Welcome, 'job' | 'manifest' | 'checked' | 'commits'>,
   routes: readonly Pick<Route, 'url'>[],
   pyTorchDevice: string | undefined,
   environment: NodeJS.ProcessEnv = process.env,
@@ -25,7 +25,7 @@ export function spillThreshold(
     // Apple's GPU uses the machine's RAM.
     onGpu: !['cpu', 'mps'].includes(pyTorchDevice ?? 'cpu'),
     hasHostBuffers: pyTorchDevice !== undefined,
-    isVerified: checked === true,
+    isVerified: checked === true || commits === true,
   };
   const elements = fragmentsIn(manifest).reduce((sum, fragment) => sum + fragment.elements, 0);
   return spillBytes(environment, exchangeFitsInMemory(job, elements, local, spareBytes));

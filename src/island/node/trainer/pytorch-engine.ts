@@ -19,7 +19,10 @@ export function embeddedEngineReason(job: Job): string | undefined {
 }
 
 export interface PyTorchJob
-  extends Pick<PyTorchTrainerOptions, 'threads' | 'seed' | 'baseFile' | 'exact' | 'say' | 'mustYield'> {
+  extends Pick<
+    PyTorchTrainerOptions,
+    'threads' | 'seed' | 'baseFile' | 'exact' | 'verifies' | 'recording' | 'say' | 'mustYield'
+  > {
   readonly job: Job;
   readonly sizes: DataSizes;
 }
@@ -49,13 +52,18 @@ export async function createPyTorchEngine(
 /** {@link createPyTorchEngine} for an island's assignment. */
 export async function pyTorchEngineFor(
   choice: PyTorchChoice,
-  { assignment: { job, base, checked }, sizes, options: { threads, seed = job.seed }, parameters }: EngineRequest,
+  {
+    assignment: { job, base, checked },
+    sizes,
+    options: { threads, seed = job.seed, recording },
+    parameters,
+  }: EngineRequest,
   say: (sentence: string) => void,
   mustYield?: () => boolean,
 ): Promise<PyTorchTrainer> {
   // The host recomputes verified rounds in float32, and its tolerance does not cover a lower precision.
   const exact = checked === true;
-  const options = { job, sizes, threads, seed, baseFile: fileOf(base), exact, say, mustYield };
+  const options = { job, sizes, threads, seed, baseFile: fileOf(base), exact, recording, say, mustYield };
   return createPyTorchEngine(choice, options, parameters);
 }
 

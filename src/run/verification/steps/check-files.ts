@@ -1,0 +1,76 @@
+import { constants, existsSync, rmSync } from 'node:fs';
+import { open, readFile } from 'node:fs/promises';
+import path from 'node:path';
+import type { Commitment } from '../../../protocol/step-checks.ts';
+import { makeFolder, readJson, writeFileAtomic } from '../../../util/files.ts';
+import { renamePathAsync } from '../../../util/platform/files.ts';
+
+/** Everything that a check needs besides the island's answer. */
+export interface Challenge {
+  readonly id: string;
+  readonly key: string;
+  readonly island: string;
+  readonly shard: number;
+  readonly commitment: Commitment;
+  /** The version that a step's round started from, at the sampled indices and at those of `secretSeed`. */
+  readonly start?: {
+    readonly sample: readonly number[];
+    readonly secret: readonly number[];
+    readonly secretSeed: number;
+  };
+}
+
+type Name = Pick<Challenge, 'key' | 'id'>;
+
+/** Challenges and their answers on disk, so that a long queue needs no memory and survives a restart. */
+export class CheckFiles {
+  readonly #folder: string;
+
+  /** @param folder the run's */
+  constructor(folder: string) {
+    this.#folder = folder;
+  }
+
+  write(challenge: Challenge): void {
+    writeFileAtomic(this.#fileOf(challenge, 'json'), JSON.stringify(challenge));
+  }
+
+  read(name: Name): Challenge | undefined {
+    return readJson<Challenge>(this.#fileOf(name, 'json'));
+  }
+
+  /** @param totalBytes set for the part that completes the answer, which is then synced */
+  async writePart(name: Name, offset: number, part: Uint8Array, totalBytes?: number): Promise<void> {
+    const file = await open(this.#fileOf(name, 'answer'), constants.O_WRONLY | constants.O_CREAT);
+    try {
+      for (let at = 0; at < part.length; )
+        at += (await file.write(part, at, part.length - at, offset + at)).bytesWritten;
+      if (totalBytes === undefined) return;
+      await file.truncate(totalBytes);
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+  }
+
+  readAnswer(name: Name): Promise<Uint8Array> {
+    return readFile(this.#fileOf(name, 'answer'));
+  }
+
+  remove(name: Name): void {
+    for (const suffix of ['json', 'answer']) rmSync(this.#fileOf(name, suffix), { force: true });
+  }
+
+  /** Keeps a failed check beyond the end of the run. @returns its files, relative to the run's folder */
+  async keepAsEvidence(name: Name): Promise<string> {
+    makeFolder(path.join(this.#folder, 'evidence'));
+    for (const suffix of ['json', 'answer'])
+      if (existsSync(this.#fileOf(name, suffix)))
+        await renamePathAsync(this.#fileOf(name, suffix), path.join(this.#folder, 'evidence', `${name.id}.${suffix}`));
+    return `evidence/${name.id}.*`;
+  }
+
+  #fileOf({ key, id }: Name, suffix: string): string {
+    return path.join(this.#folder, 'checks', `${id}-${Buffer.from(key).toString('hex', 0, 12)}.${suffix}`);
+  }
+}

@@ -1,0 +1,84 @@
+import type { Verdict } from './check-answer.ts';
+
+export interface QueuedCheck {
+  readonly key: string;
+  readonly id: string;
+}
+
+export interface CheckQueueOptions {
+  /** Resolves to undefined if the check is obsolete. Rejects if the host cannot run it. */
+  readonly check: (queued: QueuedCheck) => Promise<Verdict | undefined>;
+  readonly onVerdict: (queued: QueuedCheck, verdict: Verdict | 'skipped') => Promise<void>;
+  /** Frees the engine, after an error or when the queue has been empty for a while. */
+  readonly rest: () => Promise<void>;
+  readonly say: (sentence: string) => void;
+}
+
+const MAX_ATTEMPTS = 2;
+/** Starting an engine can take longer than a check. */
+const REST_AFTER_MS = 60_000;
+
+/** Runs answered checks one at a time, apart from the merges. */
+export class CheckQueue {
+  readonly #options: CheckQueueOptions;
+  readonly #waiting: QueuedCheck[] = [];
+  #working: Promise<void> | undefined;
+  #restTimer: NodeJS.Timeout | undefined;
+  #lastError = '';
+  #isClosed = false;
+
+  constructor(options: CheckQueueOptions) {
+    this.#options = options;
+  }
+
+  get length(): number {
+    return this.#waiting.length;
+  }
+
+  add(queued: QueuedCheck): void {
+    if (this.#isClosed) return;
+    this.#waiting.push(queued);
+    clearTimeout(this.#restTimer);
+    this.#working ??= this.#work();
+  }
+
+  /** Abandons the check in progress. Its files stay for the next session. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    clearTimeout(this.#restTimer);
+    await this.#options.rest();
+  }
+
+  async #work(): Promise<void> {
+    const { onVerdict, rest, say } = this.#options;
+    for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+      const verdict = await this.#attempt(next);
+      if (this.#isClosed) return void rest();
+      if (verdict !== undefined)
+        await onVerdict(next, verdict).catch((error: unknown) =>
+          say(`could not record a verification result: ${error}`),
+        );
+      this.#waiting.shift();
+    }
+    this.#working = undefined;
+    this.#restTimer = setTimeout(() => void rest(), REST_AFTER_MS).unref();
+  }
+
+  async #attempt(queued: QueuedCheck): Promise<Verdict | 'skipped' | undefined> {
+    const { check, rest, say } = this.#options;
+    for (let attempt = 1; !this.#isClosed; attempt++) {
+      try {
+        return await check(queued);
+      } catch (error) {
+        await rest();
+        if (attempt < MAX_ATTEMPTS || this.#isClosed) continue;
+        const message = error instanceof Error ? error.message : String(error);
+        if (message !== this.#lastError)
+          say(`the host cannot verify some rented work, which is paid unchecked: ${message}`);
+        this.#lastError = message;
+        return 'skipped';
+      }
+    }
+    return undefined;
+  }
+}

@@ -1,0 +1,71 @@
+import { z } from 'zod';
+
+/** Verification results for one island. They decide its payment and are kept after the run ends. */
+
+const counter = z.int().min(0);
+
+/** `step-account.ts` keeps this record. */
+const stepAccountSchema = z.object({
+  /** The names under which this key has joined. */
+  islands: z.array(z.string()),
+  /** The island's steps and compressed updates, from which its next challenge's probability follows. */
+  steps: counter,
+  updates: counter,
+  /** Step checks that passed, and checks that were unanswered or inconclusive. */
+  passed: counter,
+  unverified: counter,
+  seenAtS: z.number(),
+  mergedTokens: counter,
+  /** The tokens of the released periods, before forfeits. */
+  releasedTokens: counter,
+  forfeitedTokens: counter,
+  payableTokens: counter,
+  periodCount: counter,
+  /** The periods that are not released. `endTokens` is `mergedTokens` at a period's end. */
+  periods: z.array(
+    z.object({
+      number: counter,
+      drawn: counter,
+      passed: counter,
+      inconclusive: counter,
+      endTokens: counter.optional(),
+    }),
+  ),
+  open: z.array(
+    z.object({
+      id: z.string().regex(/^[0-9a-f-]+$/),
+      island: z.string(),
+      period: counter,
+      forfeitTokens: counter,
+      isStep: z.boolean(),
+      isAnswered: z.boolean(),
+    }),
+  ),
+});
+export type StepAccount = z.output<typeof stepAccountSchema>;
+
+export const findingSchema = z.object({
+  island: z.string(),
+  /** The number of checks that passed, and their tokens. */
+  stood: z.int().min(0),
+  tokens: z.int().min(0),
+  /** Evidence of incorrect work that a third party can check, or null if none was found. */
+  refuted: z.string().nullable(),
+  /** `steps`: sampled microbatches are recomputed. `none`: this island cannot be verified. Absent: whole rounds are. */
+  method: z.enum(['steps', 'none']).exactOptional(),
+  /** With `steps`: the merged tokens that have passed verification and may be paid. Never decreases. */
+  payableTokens: z.int().min(0).exactOptional(),
+  /** With `steps`: merged tokens that will never be paid, because challenges were not answered. Not a proven cheat. */
+  forfeitedTokens: z.int().min(0).exactOptional(),
+  /** With `steps`: challenges that await the island's answer, or the recomputation. */
+  pending: z.int().min(0).exactOptional(),
+  account: stepAccountSchema.exactOptional(),
+});
+export type Finding = z.output<typeof findingSchema>;
+
+export interface StepFindings {
+  readonly islands: Readonly<Record<string, Finding>>;
+  /** Tokens merged and recomputed in this session. */
+  readonly mergedTokens: number;
+  readonly recomputedTokens: number;
+}

@@ -1,0 +1,43 @@
+import type { DataSource } from '../../../coordinator/server/data-source.ts';
+import type { Batch } from '../../../data/batches.ts';
+import type { DataPlatform } from '../../../island/data/data-port.ts';
+import { openDelivered } from '../../../island/data/delivered-data.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
+
+/** A check is queued for long, but need not wait for data forever. */
+const DATA_TIMEOUT_MS = 600_000;
+
+/**
+ * The batches of an island's step, built by the island's own code from the data that the host delivers to it.
+ * @param position the step's place plus its data lead
+ */
+export async function batchesOfStep(
+  source: DataSource,
+  job: Job,
+  { shard, seed, position }: { readonly shard: number; readonly seed: number; readonly position: number },
+  signal?: AbortSignal,
+): Promise<readonly Batch[]> {
+  const deadlineMs = performance.now() + DATA_TIMEOUT_MS;
+  const mayWait = (): boolean => signal?.aborted !== true && performance.now() < deadlineMs;
+  const read = async (path: string): Promise<Uint8Array | string> => {
+    const [, route, name] = path.split('/');
+    if (route === 'blocks') return source.stream!.block(shard, Number(name), Math.max(position, job.stop.steps));
+    const index = await source.index(shard);
+    if (!('json' in index)) return 'the data are being prepared';
+    return route === 'training' ? index.json : ((await index.read(name!)) ?? 'the piece is missing');
+  };
+  const platform: DataPlatform = {
+    async get(path) {
+      const body = await read(path);
+      if (typeof body !== 'string') return new Response(body as Uint8Array<ArrayBuffer>);
+      return Response.json({ error: body }, { status: mayWait() ? 503 : 404 });
+    },
+    store: { get: async () => undefined, put: async () => {} },
+    say: () => {},
+    patienceMs: DATA_TIMEOUT_MS,
+  };
+  const { data } = await openDelivered({ kind: 'delivered', path: '', token: '' }, job, seed, false, platform);
+  const { microBatches } = job.inner;
+  const first = Math.max(0, position) * microBatches;
+  return Promise.all(Array.from({ length: microBatches }, (_, i) => data.batches(first + i)));
+}

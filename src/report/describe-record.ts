@@ -119,7 +119,7 @@ function describeSchedule(record: ScheduleRecord): string {
   const { runStep, innerSteps, minSteps, maxSteps, roundS, exchangeS, isOverlapped, soonerAlone } = record;
   const steps =
     minSteps === maxSteps ? count(maxSteps, 'step') : `${integer(minSteps)} to ${integer(maxSteps)} steps, by speed`;
-  const overlap = isOverlapped ? ', while islands keep training unless verified or behind a relay' : '';
+  const overlap = isOverlapped ? ', while islands keep training unless behind a relay' : '';
   const merge = `a merge takes ${duration(exchangeS)}${overlap}`;
   const coverage =
     minSteps < UNEVEN_DATA_SHARE * innerSteps && minSteps < UNEVEN_DATA_SHARE * maxSteps

@@ -4,6 +4,7 @@ import { afterEach, expect, it, vi } from 'vitest';
 import { AnswerUploads } from '../../src/island/features/verification/answer-uploads.ts';
 import { RemoteExchange } from '../../src/island/trainer/remote-exchange.ts';
 import { RemoteTrainer } from '../../src/island/trainer/remote-trainer.ts';
+import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { expectVerified, verifiedRun, WAIT } from './verified-run.ts';
 
 afterEach(() => void vi.restoreAllMocks());
@@ -90,4 +91,23 @@ it('holds the payment of an island that leaves during a challenge, and pays it i
   verified.join('attic');
   await verified.until('over');
   expectVerified(verified, 'attic');
+});
+
+it.each([
+  { how: 'by whole rounds', outer: {}, finding: { stood: expect.toSatisfy((passed: number) => passed > 0) } },
+  { how: 'not at all if its rounds overlap', outer: { overlapSteps: 2 }, finding: { method: 'none', stood: 0 } },
+])('verifies an island without step-checks $how', async ({ outer, finding }) => {
+  const { send } = ReconnectingConnection.prototype;
+  vi.spyOn(ReconnectingConnection.prototype, 'send').mockImplementation(function (
+    this: ReconnectingConnection,
+    message,
+  ) {
+    if (message.kind !== 'hello') return send.call(this, message);
+    send.call(this, { ...message, capabilities: message.capabilities.filter((name) => name !== 'step-checks') });
+  });
+  const verified = await verifiedRun({ ...rounds(outer), stop: { steps: 16 } });
+  verified.join('attic');
+  await verified.until('over');
+  expect(verified.leftOut()).toEqual([]);
+  expect(verified.finding('attic')).toEqual({ island: 'attic', refuted: null, tokens: expect.any(Number), ...finding });
 });

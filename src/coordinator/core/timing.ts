@@ -109,7 +109,7 @@ function sampleOf(
   const hasSaved = tx.state.checkpointMerges === tx.state.merges;
   const isThrottled = !hasSaved && unexplainedMs > Math.max(MIN_THROTTLED_MS, MIN_THROTTLED_SHARE * computeMs);
   const { slackMs } = known.ended;
-  // Verified islands, those behind a relay and those of early releases wait although they were offered overlap.
+  // Islands behind a relay, of early releases or with recomputed rounds wait although they were offered overlap.
   const cannotOverlap = slackMs === 0 && ended.slackMs === 0 && (schedule.plan?.overlapMs ?? 0) > 0;
   return {
     timing: withBusy(computeMs + (isThrottled ? unexplainedMs : 0)),

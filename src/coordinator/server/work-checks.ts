@@ -16,6 +16,8 @@ export interface WorkChecks {
   readonly steps?: StepChecks | undefined;
   /** False if this run's rounds cannot be recomputed, so that islands without that capability are not verified. */
   readonly canRepeatRounds?: boolean | undefined;
+  /** True if only versions with `step-checks` can train this run. An island that omits it is evading the checks. */
+  readonly requiresSteps?: boolean | undefined;
 }
 
 export type CheckMethod = 'steps' | 'rounds' | 'none';
@@ -29,7 +31,8 @@ export function checkMethodOf(
   if (checks?.isChecked(invitation) !== true) return 'none';
   const known = checks.methodOf?.(key);
   if (known !== undefined) return known;
-  if (checks.steps !== undefined && capabilities.includes('step-checks')) return 'steps';
+  if (checks.steps !== undefined && (checks.requiresSteps === true || capabilities.includes('step-checks')))
+    return 'steps';
   return checks.canRepeatRounds === false ? 'none' : 'rounds';
 }
 

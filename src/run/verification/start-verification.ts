@@ -7,6 +7,7 @@ import type { SubmittedWork } from '../../coordinator/server/work-checks.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import type { Assignment } from '../../island/core/trainer-interface.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
+import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import { issuedIn } from '../../run-folder/invitations-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { streamPiecesAtomic } from '../../util/files.ts';
@@ -139,7 +140,7 @@ export function startVerification(options: VerificationOptions): Verification | 
       keep: (found) => findings.keepSteps(found),
     });
   const checks = new RunChecks({
-    ...{ ...common, job, steps, canRepeatRounds: repeatsRounds },
+    ...{ ...common, job, steps, canRepeatRounds: repeatsRounds, requiresSteps: pyTorchReason(job) !== undefined },
     async repeat(work, moments) {
       requireSameData();
       return recomputer.repeat(work, moments);

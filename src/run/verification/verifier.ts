@@ -34,6 +34,7 @@ export interface RunChecksOptions {
   /** Verifies the islands that commit to their steps. It keeps its own findings. */
   readonly steps?: StepVerifier | undefined;
   readonly canRepeatRounds?: boolean;
+  readonly requiresSteps?: boolean;
 }
 
 /** Consecutive times that an island may fail to reveal its optimizer state. */
@@ -47,6 +48,7 @@ const MAX_ROUNDS_AHEAD = 4;
 export class RunChecks implements WorkChecks {
   readonly steps: StepVerifier | undefined;
   readonly canRepeatRounds: boolean | undefined;
+  readonly requiresSteps: boolean | undefined;
   readonly #options: RunChecksOptions;
   readonly #unrevealed = new Map<string, number>();
   readonly #inconclusive = new Map<string, { readonly island: string; readonly times: number }>();
@@ -62,6 +64,7 @@ export class RunChecks implements WorkChecks {
     this.#options = options;
     this.steps = options.steps;
     this.canRepeatRounds = options.canRepeatRounds;
+    this.requiresSteps = options.requiresSteps;
     this.#findings = options.findings;
     // The previous process may have been killed between a verdict and its rollback.
     for (const [key, finding] of Object.entries(options.findings.islands)) this.#undoIfRefuted(key, finding);

@@ -15,6 +15,8 @@ export interface CheckQueueOptions {
 }
 
 const MAX_ATTEMPTS = 2;
+/** Checks of one island that may overtake those of others. */
+const MAX_IN_A_ROW = 16;
 /** Starting an engine can take longer than a check. */
 const REST_AFTER_MS = 60_000;
 
@@ -51,7 +53,8 @@ export class CheckQueue {
 
   async #work(): Promise<void> {
     const { onVerdict, rest, say } = this.#options;
-    for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+    for (let inARow = 0; this.#waiting.length > 0; ) {
+      const next = this.#waiting[0]!;
       const verdict = await this.#attempt(next);
       if (this.#isClosed) return void rest();
       if (verdict !== undefined)
@@ -59,6 +62,10 @@ export class CheckQueue {
           say(`could not record a verification result: ${error}`),
         );
       this.#waiting.shift();
+      // Islands may have different bases, and the engine holds one at a time.
+      const same = ++inARow < MAX_IN_A_ROW ? this.#waiting.findIndex(({ key }) => key === next.key) : -1;
+      if (same < 0) inARow = 0;
+      else this.#waiting.unshift(...this.#waiting.splice(same, 1));
     }
     this.#working = undefined;
     this.#restTimer = setTimeout(() => void rest(), REST_AFTER_MS).unref();

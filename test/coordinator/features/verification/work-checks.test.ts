@@ -1,5 +1,5 @@
 import { afterEach, expect, it } from 'vitest';
-import type { SubmittedWork, WorkChecks } from '../../../../src/coordinator/server/work-checks.ts';
+import { checkMethodOf, type SubmittedWork, type WorkChecks } from '../../../../src/coordinator/server/work-checks.ts';
 import { sketchOf } from '../../../../src/outer/sketch.ts';
 import { decodeFloats } from '../../../../src/protocol/frame.ts';
 import { contentHash } from '../../../../src/protocol/hash.ts';
@@ -107,4 +107,16 @@ it('a request to a disconnected island fails, and unrequested optimizer state is
   attic.close();
   expect(await shown).toBe('cut-off');
   expect(server.state.banned.size).toBe(0);
+});
+
+it.each([
+  { run: {}, capabilities: ['step-checks'], method: 'steps' },
+  { run: {}, capabilities: [], method: 'rounds' },
+  { run: { canRepeatRounds: false }, capabilities: [], method: 'none' },
+  { run: { canRepeatRounds: false, requiresSteps: true }, capabilities: [], method: 'steps' },
+  { run: { canRepeatRounds: false, methodOf: () => 'steps' }, capabilities: [], method: 'steps' },
+])('an island with $capabilities in a run with $run is verified by $method', ({ run, capabilities, method }) => {
+  const checks = { isChecked: (invitation: string) => invitation === 'i', steps: {}, ...run } as unknown as WorkChecks;
+  expect(checkMethodOf(checks, { key: 'k', capabilities }, 'i')).toBe(method);
+  expect(checkMethodOf(checks, { key: 'k', capabilities }, 'unpaid')).toBe('none');
 });

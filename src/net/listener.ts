@@ -24,6 +24,9 @@ import {
 import type { TrustedProxies } from './reverse-proxy.ts';
 import { StreamBundle } from './stream-bundle.ts';
 
+/** Browsers, proxies and our own clients send the next request only after a response. */
+const MAX_PIPELINED_REQUESTS = 4;
+
 /** Measures event loop utilization, including time in which other processes kept this one from running. */
 export class EventLoopLoad {
   #before: EventLoopUtilization = performance.eventLoopUtilization();
@@ -95,6 +98,7 @@ export class Listener {
   readonly guard: ConnectionGuard;
   readonly #http: HttpServer;
   readonly #sockets: WebSocketServer;
+  readonly #unanswered = new WeakMap<object, number>();
   readonly #options: ListenerOptions;
   readonly #bundling: Bundling;
   readonly #busy = new EventLoopLoad();
@@ -234,6 +238,7 @@ export class Listener {
   }
 
   #request(request: IncomingMessage, response: ServerResponse): void {
+    if (!this.#mayPipeline(request, response)) return;
     this.#noteClient(request);
     // Limits apply per connection, so a proxy must not reuse one for another client.
     if (isForwarded(request)) response.shouldKeepAlive = false;
@@ -253,6 +258,18 @@ export class Listener {
     const { status } = REFUSALS[why];
     response.writeHead(status, { 'content-type': 'application/problem+json', connection: 'close' });
     response.end(`${JSON.stringify({ type: 'about:blank', ...REFUSALS[why] })}\n`);
+  }
+
+  /** Closes a connection with too many unanswered requests, because each response would wait in memory. */
+  #mayPipeline({ socket }: IncomingMessage, response: ServerResponse): boolean {
+    if (socket.destroyed) return false;
+    const count = (by: number): void => void this.#unanswered.set(socket, (this.#unanswered.get(socket) ?? 0) + by);
+    count(1);
+    response.once('finish', () => count(-1));
+    if (this.#unanswered.get(socket)! <= MAX_PIPELINED_REQUESTS) return true;
+    this.#count('too-much');
+    socket.destroy();
+    return false;
   }
 
   /** Routes a request to a coordinator or to the host's `front`. Without a `front`, a single run handles everything. */

@@ -249,18 +249,18 @@ describe('requests', () => {
     `GET ${target} HTTP/1.1\r\nHost: localhost\r\n\r\n`.repeat(count);
   const answers = (text: string, status: number): number => text.split(`HTTP/1.1 ${status} `).length - 1;
 
-  it('are not all answered when 1,000 are pipelined', async () => {
+  it('close their connection when more than four are pipelined', async () => {
     await serve({ requests: { burst: 1_000, perS: 0.001 } });
     const { socket, text, closed } = await stranger();
-    socket.write(pipelined('/v1/openapi.json', 1_000));
+    socket.write(pipelined('/v1/openapi.json', 5));
     await expect.poll(closed, { timeout: 15_000 }).toBe(true);
-    expect(answers(text(), 200)).toBeLessThanOrEqual(100);
+    expect(answers(text(), 200)).toBeLessThanOrEqual(4);
   });
 
   it('are limited per address across connections, without affecting other addresses', async () => {
     await serve({ requests: { burst: 30, perS: 0.001 } });
-    const all = await Promise.all(Array.from({ length: 5 }, () => stranger()));
-    for (const { socket } of all) socket.write(pipelined('/healthz', 10));
+    const all = await Promise.all(Array.from({ length: 10 }, () => stranger()));
+    for (const { socket } of all) socket.write(pipelined('/healthz', 4));
     const count = (status: number) => all.reduce((sum, { text }) => sum + answers(text(), status), 0);
     await expect.poll(() => count(429), { timeout: 10_000 }).toBeGreaterThan(0);
     expect(count(200)).toBe(30);

@@ -12,6 +12,7 @@ let attic: Puppet | undefined;
 afterEach(async () => {
   attic?.close();
   await run?.close();
+  run = undefined;
 });
 
 const MOMENTS = Uint8Array.of(1, 2, 3, 4);

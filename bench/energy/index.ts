@@ -3,6 +3,7 @@ import { type BenchOptions, runSections, type Section } from '../common/sections
 import { curtail } from './curtail.ts';
 import { fedzero } from './fedzero/index.ts';
 import { homes } from './homes.ts';
+import { loraEfficiency } from './lora-efficiency.ts';
 import { marginal } from './marginal/index.ts';
 import { scalingEfficiency } from './scaling-efficiency.ts';
 import { schedule } from './schedule.ts';
@@ -20,6 +21,7 @@ const SECTIONS: readonly Section[] = [
   signals,
   waste,
   scalingEfficiency,
+  loraEfficiency,
 ];
 
 /** Energy benchmarks: emissions in simulated homes, accuracy against published results, and run time. */

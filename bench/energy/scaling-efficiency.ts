@@ -66,7 +66,7 @@ const alone = (times: number): Omit<Trial, 'seed'> =>
 const keyOf = ({ who, islands, seed }: Pick<Trial, 'who' | 'islands' | 'seed'>): string => `${who} ${islands} ${seed}`;
 
 /** Interpolates the loss linearly in log training length. Does not extrapolate beyond the longest run. */
-function timesFor(loss: number, alone: readonly (readonly [times: number, loss: number])[]): number {
+export function timesFor(loss: number, alone: readonly (readonly [times: number, loss: number])[]): number {
   for (let i = 1; i < alone.length; i++) {
     const [[before, higher], [after, lower]] = [alone[i - 1]!, alone[i]!];
     if (loss < lower) continue;

@@ -16,6 +16,7 @@ const EVALUATION_TOKENS = 16_384;
 
 export interface Material {
   readonly model: LanguageConfig;
+  readonly tokenizer: ReturnType<typeof loadTokenizer>;
   readonly everything: TokenStream;
   readonly documents: readonly TokenStream[];
   readonly validation: readonly Batch[];
@@ -58,6 +59,7 @@ function prepare(corpus: CorpusName, size: SizeName): Material {
       ropeTheta: 10_000,
       normEpsilon: 1e-5,
     },
+    tokenizer,
     everything: tokenize(tokenizer, text.training.documents()).tokens,
     documents: Array.from(text.training.documents(), (document) => tokenize(tokenizer, [document]).tokens),
     validation: batches.filter((_, i) => i % 2 === 0),

@@ -88,6 +88,8 @@ export const runSchema = runLineSchema.extend({
   energy: runEnergySchema.nullable(),
   /** Emissions if the run's actual energy use had all come from the grid. Null without energy logs. */
   alwaysOnG: known,
+  /** Of a scheduled job that has ended: a sentence that compares its emissions with one machine's that starts at once. */
+  comparison: z.string().optional(),
   joinRequests: z.array(z.object({ island: z.string(), key: z.string(), address: z.string() })),
   /** The invitation link. Null if the visitor may not invite or the run has ended. */
   invitation: z.string().nullable(),

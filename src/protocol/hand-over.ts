@@ -15,6 +15,15 @@ export const STATE_PART_BYTES = 4 * 2 ** 20;
 /** Two float32 moments per trained parameter, plus counters. */
 export const maxStateBytes = (trainedParameters: number): number => 8 * trainedParameters + 4_096;
 
+/** A state up to this size costs too little to save on. */
+export const SMALL_STATE_BYTES = 2 ** 22;
+
+/**
+ * The optimizer forgets an error in its state within some twenty steps, which matters only in a short run. A long run
+ * therefore sends its moments in bfloat16, and is backed up rarely.
+ */
+export const isLongRun = (steps: number): boolean => steps > 500;
+
 export const countStateParts = (bytes: number): number => Math.ceil(bytes / STATE_PART_BYTES);
 
 export const statePartBytes = (bytes: number, index: number): number =>

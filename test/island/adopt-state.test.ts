@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import { adoptOptimizerState } from '../../src/island/features/hand-over/adopt-state.ts';
+import { packHandedState, unpackHandedState } from '../../src/island/features/hand-over/handed-state.ts';
 import { packOptimizerState } from '../../src/island/features/verification/optimizer-state.ts';
 import type { TrainerState } from '../../src/ml/training/trainer.ts';
 
@@ -46,6 +47,19 @@ describe("another island's optimizer state", () => {
     ['a fraction of an update', stateOf(0.1, 0.01, { age: 1e-9 })],
     ["another model's size", { ...stateOf(0, 0), moments: new Map() }],
   ])('is rejected with %s', (_, state) => expect(adopted(state)).rejects.toMatchObject({ code: 'HELIO-4004' }));
+
+  it.each([
+    [500, 4, 1e-4 / 3],
+    // bfloat16 has eight significant bits, and the value is 139.8 / 2²².
+    [501, 2, 140 / 2 ** 22],
+  ])('of a run of %i steps has %i bytes per value', (steps, bytesPerValue, restored) => {
+    const values = 2_200_000;
+    const moments = new Map([['w:momentum', new Float32Array(values).fill(1e-4 / 3)]]);
+    const bytes = packHandedState({ ...stateOf(0, 0), moments }, steps);
+    const state = unpackHandedState(bytes, moments, inner);
+    expect([bytes.length, state.age]).toEqual([32 + bytesPerValue * values, 50]);
+    expect(state.moments.get('w:momentum')!.at(-1)).toBe(Math.fround(restored));
+  });
 
   it("does not replace a restarted island's newer checkpoint", async () => {
     expect(await adopted(stateOf(0.1, 0.01, { age: 10 }), true)).toMatchObject({ age: 20 });

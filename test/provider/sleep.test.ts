@@ -213,7 +213,7 @@ it('wakes ten minutes before the next window, and polls inside one only if the o
   expect(marketWakeMs(undefined, 'between-windows', EVENING)).toBe(EVENING + 12 * HOUR);
   for (const open of [offer, { windows: [] }]) {
     expect(marketWakeMs(open, 'between-windows', MORNING + MINUTE)).toBeUndefined();
-    expect(marketWakeMs(open, 'between-jobs', MORNING + MINUTE)).toBe(MORNING + 15 * MINUTE);
+    expect(marketWakeMs(open, 'between-jobs', MORNING + MINUTE)).toBe(MORNING + 46 * MINUTE);
   }
   const paused = (reason: string, atS: number | null): ExplainedStatus => ({
     state: 'away',

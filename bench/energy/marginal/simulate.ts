@@ -1,13 +1,14 @@
 /**
- * A fleet that the production scheduler places jobs on, in steps of 15 minutes. In each step the scheduler is told the
- * rates of the step before, and nothing else: no forecast, no future job and no coming failure.
+ * A fleet that the production scheduler places jobs on, in steps of 15 minutes. In each step the machines that are
+ * awake tell it their rates of the step before, and nothing else: no forecast, no future job and no coming failure.
  */
 
 import { diskIntervalMs } from '../../../src/coordinator/core/intervals.ts';
 import { loneRoundMs } from '../../../src/coordinator/core/round-plan.ts';
+import { MIN_EXCHANGE_UPLOADS } from '../../../src/coordinator/core/timing.ts';
 import { backupIntervalMs } from '../../../src/coordinator/features/hand-over/server-uploads.ts';
 import { SUSTAINABLE_WEB_DESIGN } from '../../../src/energy/accounting/index.ts';
-import { EmissionsHistory, HOUR_S } from '../../../src/energy/queue/outlook.ts';
+import { EmissionsHistory, HOUR_S, type Outlook } from '../../../src/energy/queue/outlook.ts';
 import {
   jointSpeed,
   placeJobs,
@@ -17,7 +18,7 @@ import {
   uncertaintyOf,
 } from '../../../src/energy/queue/place-jobs.ts';
 import { RecentLoad } from '../../../src/energy/queue/recent-load.ts';
-import type { Fit } from '../../../src/energy/queue/supply.ts';
+import { type Fit, SLEEP_POLL_S } from '../../../src/energy/queue/supply.ts';
 import { criticalIslands } from '../../../src/energy/schedule/returns.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { DAY_STEPS, meanAt, type Rates, STEP_S } from './series.ts';
@@ -28,18 +29,17 @@ export const ASSUMED = {
   trainW: 350,
   idleW: 60,
   sleepW: 3,
-  /** With `machine.sleep: between-jobs`, a machine wakes for this long at each quarter hour, to ask for work. */
+  /** With `machine.sleep: between-jobs`, a machine wakes for this long to ask for work. */
   pollS: 120,
   serverW: 15,
   workS: 24 * HOUR_S,
   tokensPerS: 1_000,
   tokensPerStep: 16_384,
   maxIslands: 4,
-  /** The adapter in float32, which a round moves each way, and AdamW's state, which a backup uploads. */
+  /** The adapter in float32, which a round uploads and several islands also download, and AdamW's state in bfloat16, which a backup uploads. */
   weightsGB: 0.168,
-  stateGB: 0.336,
+  stateGB: 0.168,
   upGBPerS: 0.0025,
-  downGBPerS: 0.0125,
   /** The round of several islands: a 200th of the job, as the measured schedule plans it for this model. */
   sharedRoundS: 432,
   /** A machine loads the base and the job's state at training power. The previous one uploads at idle power. */
@@ -62,6 +62,8 @@ export interface Scenario {
   /** The jobs' work as a share of the machines' time. */
   readonly load: number;
   readonly sleeps: boolean;
+  /** The time from one wake-up to the next, if not the product's. */
+  readonly pollEveryS?: number;
   readonly tuning?: Tuning;
   readonly persistence?: number;
 }
@@ -102,14 +104,20 @@ interface Home {
   /** The time trained since the last merge. */
   roundS: number;
   downUntilS: number;
+  /** Without a job, the machine sleeps until then. */
+  wakeS: number;
+  /** What the server knows: the rates that the machine has reported, the last of them, and the outlook of an hour. */
+  readonly history: EmissionsHistory;
+  reportedGPerKWh: number;
+  outlook: { readonly hour: number; readonly value: Outlook } | undefined;
 }
 
-const { weightsGB, stateGB, upGBPerS, downGBPerS } = ASSUMED;
+const { weightsGB, stateGB, upGBPerS } = ASSUMED;
 /** The weights and the state go up from one machine, and down to the next. */
 const HAND_OVER_GB = 2 * (weightsGB + stateGB);
 const LONE_ROUND_S =
   loneRoundMs(
-    1_000 * (weightsGB / upGBPerS + weightsGB / downGBPerS),
+    (1_000 * MIN_EXCHANGE_UPLOADS * weightsGB) / upGBPerS,
     diskIntervalMs(1e9 * (weightsGB + stateGB)),
     1_000 * ASSUMED.workS,
   ) / 1_000;
@@ -138,7 +146,6 @@ export function simulate(rates: Rates, scenario: Scenario, first: number, last: 
 class Fleet {
   readonly #rates: Rates;
   readonly #scenario: Scenario;
-  readonly #histories: readonly EmissionsHistory[];
   readonly #homes: readonly Home[];
   readonly #cached = Array.from({ length: ASSUMED.bases }, () => new Set<string>());
   readonly #grams: Outcome['grams'];
@@ -151,10 +158,10 @@ class Fleet {
     const { zones } = rates;
     this.#rates = rates;
     this.#scenario = scenario;
-    this.#histories = zones.map(() => new EmissionsHistory());
     this.#homes = Array.from({ length: ASSUMED.machines }, (_, i) => ({
       ...{ id: `home-${i}`, zone: i % zones.length, job: undefined },
       ...{ sinceS: 0, downloadS: 0, loadS: 0, roundS: 0, downUntilS: 0 },
+      ...{ wakeS: rates.startS + i * STEP_S, history: new EmissionsHistory(), reportedGPerKWh: 0, outlook: undefined },
     }));
     const series = PARTS.map((part) => [part, new Float64Array(zones[0]!.length)]);
     this.#grams = Object.fromEntries(series);
@@ -175,30 +182,45 @@ class Fleet {
     );
     let next = 0;
     for (this.#step = Math.max(1, first - 15 * DAY_STEPS); this.#step < last; this.#step++) {
-      for (const [zone, history] of this.#histories.entries()) history.record(this.#nowS - STEP_S, this.#known(zone));
-      if (this.#step < first) continue;
-      while (jobs[next] !== undefined && jobs[next]!.arrivalStep <= this.#step) this.#active.push(jobs[next++]!);
-      this.#place();
-      this.#advance();
+      const awake = this.#homes.filter((home) => this.#isAwake(home));
+      for (const home of awake) this.#report(home);
+      if (this.#step >= first) {
+        while (jobs[next] !== undefined && jobs[next]!.arrivalStep <= this.#step) this.#active.push(jobs[next++]!);
+        this.#place();
+        this.#advance(awake);
+      }
+      for (const home of awake) home.wakeS = this.#nowS + (this.#scenario.pollEveryS ?? SLEEP_POLL_S);
     }
     return { jobs, grams: this.#grams };
   }
 
-  #known(zone: number): number {
-    return this.#rates.zones[zone]![this.#step - 1]!;
+  #isAwake({ job, wakeS }: Home): boolean {
+    return job !== undefined || !this.#scenario.sleeps || wakeS <= this.#nowS;
+  }
+
+  #report(home: Home): void {
+    home.reportedGPerKWh = this.#rates.zones[home.zone]![this.#step - 1]!;
+    home.history.record(this.#nowS - STEP_S, home.reportedGPerKWh);
+    home.outlook = undefined;
+  }
+
+  #outlookOf(home: Home): Outlook {
+    const hour = Math.floor(this.#nowS / HOUR_S);
+    if (home.outlook?.hour !== hour) {
+      const signal = { nowGPerKWh: home.reportedGPerKWh };
+      home.outlook = { hour, value: home.history.outlook(this.#nowS, signal, this.#scenario.persistence) };
+    }
+    return home.outlook.value;
   }
 
   #place(): void {
     const nowS = this.#nowS;
-    const outlooks = this.#histories.map((history, zone) =>
-      history.outlook(nowS, { nowGPerKWh: this.#known(zone) }, this.#scenario.persistence),
-    );
     const fits = this.#homes.map(
-      ({ id, zone, downUntilS }): Fit => ({
-        machine: { id, islands: 1, watts: ASSUMED.trainW, outlook: outlooks[zone]! },
+      (home): Fit => ({
+        machine: { id: home.id, islands: 1, watts: ASSUMED.trainW, outlook: this.#outlookOf(home) },
         tokensPerS: ASSUMED.tokensPerS,
         microPerToken: 0,
-        isOpen: downUntilS <= nowS,
+        isOpen: home.downUntilS <= nowS && this.#isAwake(home),
       }),
     );
     const jobs = this.#active.map((job) => this.#queued(job, fits));
@@ -236,7 +258,11 @@ class Fleet {
   }
 
   #move(home: Home, job: Job | undefined): void {
-    if (home.job !== undefined) this.#use('hand-overs', ASSUMED.idleW * ASSUMED.unloadS, home.zone);
+    if (home.job !== undefined) {
+      this.#use('hand-overs', ASSUMED.idleW * ASSUMED.unloadS, home.zone);
+      // The state that it uploads is also a backup.
+      home.job.backedUpS = this.#nowS;
+    }
     Object.assign(home, { job, sinceS: this.#nowS, roundS: 0, loadS: ASSUMED.loadS, downloadS: 0 });
     if (job === undefined) return;
     job.handOvers++;
@@ -244,11 +270,12 @@ class Fleet {
     if (!this.#cached[job.base]!.has(home.id)) home.downloadS = ASSUMED.downloadS;
   }
 
-  #advance(): void {
+  #advance(awake: readonly Home[]): void {
     const { sleepW, idleW, pollS, serverW, betweenFailuresS, failureS } = ASSUMED;
-    const waitingW = this.#scenario.sleeps ? sleepW + ((idleW - sleepW) * pollS) / STEP_S : idleW;
+    const awakeS = this.#scenario.sleeps ? pollS : STEP_S;
     this.#use('server', serverW * STEP_S);
-    for (const home of this.#homes) if (home.job === undefined) this.#use('waiting', waitingW * STEP_S, home.zone);
+    for (const home of this.#homes.filter(({ job }) => job === undefined))
+      this.#use('waiting', sleepW * STEP_S + (awake.includes(home) ? (idleW - sleepW) * awakeS : 0), home.zone);
     for (const job of this.#active) this.#train(job);
     this.#active = this.#active.filter(({ tokensLeft }) => tokensLeft > 0);
     for (const home of this.#homes)
@@ -270,7 +297,7 @@ class Fleet {
     if (job.tokensLeft === 0) job.endS = this.#nowS + STEP_S - (1 - share) * Math.min(...readyS);
     for (const [i, home] of homes.entries()) {
       const seconds = share * readyS[i]!;
-      this.#merge(home, job, seconds, homes.length > 1 ? ASSUMED.sharedRoundS : LONE_ROUND_S);
+      this.#merge(home, job, seconds, homes.length === 1);
       this.#use('training', trainW * seconds, home.zone);
       this.#use('waiting', idleW * (readyS[i]! - seconds), home.zone);
       this.#use('verification', verifiedShare * trainW * seconds);
@@ -278,12 +305,13 @@ class Fleet {
   }
 
   /** Counts the traffic of the rounds that end within `seconds` of training, and of a backup if one is due. */
-  #merge(home: Home, job: Job, seconds: number, roundS: number): void {
+  #merge(home: Home, job: Job, seconds: number, isAlone: boolean): void {
+    const roundS = isAlone ? LONE_ROUND_S : ASSUMED.sharedRoundS;
     const merges = Math.floor((Math.min(home.roundS, roundS) + seconds) / roundS);
     home.roundS = (Math.min(home.roundS, roundS) + seconds) % roundS;
     const backsUp = merges > 0 && this.#nowS - job.backedUpS >= BACKUP_S;
     if (backsUp) job.backedUpS = this.#nowS;
-    this.#use('network', HOUR_S * networkWh(2 * weightsGB * merges + (backsUp ? stateGB : 0)));
+    this.#use('network', HOUR_S * networkWh((isAlone ? 1 : 2) * weightsGB * merges + (backsUp ? stateGB : 0)));
   }
 
   /** @returns the seconds of this step that remain for training */
@@ -316,4 +344,4 @@ class Fleet {
   }
 }
 
-const criticalOf = ({ tokensLeft }: Job): number => criticalIslands(TOKENS - tokensLeft, ASSUMED.tokensPerStep);
+const criticalOf = ({ tokensLeft }: Job): number => criticalIslands(TOKENS - tokensLeft, ASSUMED.tokensPerStep, true);

@@ -23,7 +23,7 @@ const NO_COUNTERS: Counters = { tokens: 0, computeS: 0, waitS: 0, exchangeS: 0, 
 
 /** Until a whole exchange is seen: its time relative to the upload, which the merge and the download follow. */
 const FIRST_EXCHANGE_UPLOADS = 2.5;
-const MIN_EXCHANGE_UPLOADS = 1.5;
+export const MIN_EXCHANGE_UPLOADS = 1.5;
 /** While overlap hides the exchange, its time is unknown. The estimate then decays until an island waits again. */
 const HIDDEN_DECAY = 0.9;
 /** Limits the effect of one outage. */

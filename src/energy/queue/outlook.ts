@@ -49,6 +49,23 @@ export class EmissionsHistory {
     this.#means[at]! += (gPerKWh - this.#means[at]!) / ++this.#counts[at]!;
   }
 
+  /** The hourly means that are still of use, up to the hour of `nowS`; null where none was recorded. */
+  save(nowS: number): (number | null)[] {
+    const first = Math.floor(nowS / HOUR_S) - KEPT_HOURS + 1;
+    return Array.from({ length: KEPT_HOURS }, (_, i) => {
+      const at = (first + i) % KEPT_HOURS;
+      return this.#hours[at] === first + i ? Math.round(this.#means[at]!) : null;
+    });
+  }
+
+  /** @param hourly from {@link save} at `savedS` */
+  static restore(hourly: readonly (number | null)[], savedS: number): EmissionsHistory {
+    const history = new EmissionsHistory();
+    for (const [i, gPerKWh] of hourly.entries())
+      if (gPerKWh !== null) history.record(savedS - HOUR_S * (hourly.length - 1 - i), gPerKWh);
+    return history;
+  }
+
   /** Uses the provider's forecast where it has one, then the past days, and without either the current rate. */
   outlook(nowS: number, signal: GridSignal, persistence = PERSISTENCE): Outlook {
     const { nowGPerKWh, forecastGPerKWh = [], curtailedShare = [] } = signal;

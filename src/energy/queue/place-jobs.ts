@@ -8,7 +8,8 @@
  * 2. jobs that cannot wait any longer, which may take those of jobs that can;
  * 3. their further islands;
  * 4. jobs without a deadline, which take only free machines;
- * 5. the other jobs, those with the least time per token first.
+ * 5. the other jobs, those with the least time per token first;
+ * 6. the rollout islands of reinforcement learning, which move to cleaner machines that are still free.
  */
 
 import { speedupOf } from '../schedule/returns.ts';
@@ -36,7 +37,7 @@ export interface QueuedJob {
   /** The job trains only if it has this many islands, such as a learner and a rollout island. */
   readonly minIslands: number;
   readonly maxIslands: number;
-  /** False if a move would lose the job's optimizer state. It then keeps its islands once it has them. */
+  /** False if a move would lose the job's optimizer state. It then keeps its islands, except stateless ones. */
   readonly mayMove: boolean;
   /** The critical batch size, in islands (`schedule/returns.ts`). */
   readonly criticalIslands: number;
@@ -44,8 +45,8 @@ export interface QueuedJob {
   readonly maxMicroPerToken: number;
   /** Jobs with equal requirements should share one array, which saves computation. */
   readonly fits: readonly Fit[];
-  /** The islands that the job has now. */
-  readonly holds: readonly { readonly machine: string; readonly sinceS: number }[];
+  /** The islands that the job has now. A stateless one, such as a rollout island, can be replaced without a hand-over. */
+  readonly holds: readonly { readonly machine: string; readonly sinceS: number; readonly isStateless?: boolean }[];
   /** The machines that have the job's base model. */
   readonly cached: ReadonlySet<string>;
   /** The energy to download the base model, and to move the job to a machine that has it. */
@@ -82,7 +83,7 @@ export interface Decision {
 /** Chosen on the first year of `npm run bench energy -- --only marginal`. */
 export const TUNING = {
   /** A move must pay for its hand-over within this time. */
-  stayS: 1.5 * HOUR_S,
+  stayS: 40 * 60,
   /** The shortest time on one machine. */
   minStayS: HOUR_S / 2,
   /** A job stops waiting when its remaining time is `margin` × its work + `reserveS`. */
@@ -190,6 +191,8 @@ class Round {
     for (const claim of others.sort((a, b) => b.pace - a.pace))
       if (claim.job.deadlineS === null) this.#serve(claim);
       else decisions.set(claim, this.#placeOrWait(claim));
+    for (const claim of this.#claims)
+      if (this.#moveStateless(claim) && !claim.isUrgent) decisions.set(claim, { reason: 'cleanest' });
     return new Map(
       this.#claims.map((claim) => {
         const { job, islands, fits, isUrgent, isOverdue } = claim;
@@ -238,8 +241,8 @@ class Round {
     const wantedPerS = this.#tuning.margin * neededPerS;
     claim.islands.sort((a, b) => b.tokensPerS - a.tokensPerS);
     while (
-      job.mayMove &&
       claim.islands.length > job.minIslands &&
+      (job.mayMove || isStateless(job, claim.islands.at(-1)!)) &&
       speedOf(claim.islands.slice(0, -1)) >= RELEASE_MARGIN * wantedPerS
     )
       this.#give(claim, claim.islands.at(-1)!);
@@ -278,6 +281,22 @@ class Round {
     const likely = Math.max(...ahead) / 2;
     const hour = 1 + ahead.findIndex((each) => each >= likely);
     return { reason: 'cleaner-later', declinedGPerKWh, nextS: (Math.floor(this.#nowS / HOUR_S) + hour) * HOUR_S };
+  }
+
+  /** Replaces the stateless islands of a job that cannot move as a whole. @returns whether one was replaced */
+  #moveStateless(claim: Claim): boolean {
+    const { job, isUrgent } = claim;
+    if (job.mayMove || this.#isNew(job)) return false;
+    const moves = claim.islands
+      .filter((fit) => isStateless(job, fit))
+      .map((held) => {
+        if (job.tokensLeft <= held.tokensPerS * this.#tuning.stayS) return false;
+        this.#give(claim, held);
+        const ranked = this.#ranked(claim).filter(({ tokensPerS }) => !isUrgent || tokensPerS >= held.tokensPerS);
+        this.#fill(claim, ranked, claim.islands.length + 1, false);
+        return claim.islands.at(-1) !== held;
+      });
+    return moves.includes(true);
   }
 
   #cleanerThan(claim: Claim, gPerToken: number): readonly number[] {
@@ -359,8 +378,11 @@ class Round {
   }
 
   #isSettling({ job, islands }: Claim): boolean {
-    const isNew = job.holds.some(({ sinceS }) => this.#nowS - sinceS < this.#tuning.minStayS);
-    return islands.length >= job.minIslands && (isNew || !job.mayMove);
+    return islands.length >= job.minIslands && (this.#isNew(job) || !job.mayMove);
+  }
+
+  #isNew({ holds }: QueuedJob): boolean {
+    return holds.some(({ sinceS }) => this.#nowS - sinceS < this.#tuning.minStayS);
   }
 
   #usersOf({ machine }: Fit): Claim[] {
@@ -400,6 +422,9 @@ function congestedUntilS(claims: readonly Claim[], nowS: number, maxShare: numbe
   }
   return untilS;
 }
+
+const isStateless = ({ holds }: QueuedJob, { machine }: Fit): boolean =>
+  holds.some((hold) => hold.machine === machine.id && hold.isStateless === true);
 
 /** Overheads are mostly the network's and the server's, so a machine's clean hour does not make them free. */
 const gramsOf = (wh: number, { outlook }: Machine): number => (wh / 1000) * (outlook.meanGPerKWh + BASE_G_PER_KWH);

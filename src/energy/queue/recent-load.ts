@@ -5,8 +5,12 @@ const TIME_CONSTANT_S = 3 * DAY_HOURS * HOUR_S;
 
 /** The share of a fleet's islands that has been in use, as an exponential average. It predicts the jobs to come. */
 export class RecentLoad {
-  #share = 0;
+  #share: number;
   #atS: number | undefined;
+
+  constructor(share = 0) {
+    this.#share = share;
+  }
 
   get share(): number {
     return this.#share;

@@ -23,6 +23,12 @@ export interface Fit {
   readonly chances?: ArrayLike<number> | undefined;
 }
 
+/**
+ * A machine that sleeps between jobs wakes after this long to ask for work. Each wake-up costs as much energy as 40
+ * minutes of sleep. Chosen on the first year of `npm run bench energy -- --only marginal`.
+ */
+export const SLEEP_POLL_S = 0.75 * HOUR_S;
+
 /** Added to every kWh, as in a run's own plan, so that the efficient machine is chosen when power emits nothing. */
 export const BASE_G_PER_KWH = LIFECYCLE_G_PER_KWH['solar-rooftop'];
 

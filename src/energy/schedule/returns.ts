@@ -9,6 +9,8 @@
  * (`npm run bench quality`). It predicts their steps to equal loss within 16 %.
  */
 const CRITICAL_SHARE = 0.0135;
+/** The same for LoRA on that model, with 2 and 4 islands (`npm run bench energy -- --only lora-efficiency`). */
+const LORA_CRITICAL_SHARE = 0.0135;
 /**
  * The measured runs end here. Beyond, growth with the square root is assumed: the critical batch size depends on the
  * amount of data, and hardly on the model's size (Zhang et al., arXiv 2410.21676).
@@ -16,9 +18,9 @@ const CRITICAL_SHARE = 0.0135;
 const MEASURED_TOKENS = 5e6;
 
 /** The critical batch size after `progressTokens`, as a number of islands. */
-export function criticalIslands(progressTokens: number, tokensPerStep: number): number {
+export function criticalIslands(progressTokens: number, tokensPerStep: number, isLora = false): number {
   const tokens = Math.min(progressTokens, Math.sqrt(progressTokens * MEASURED_TOKENS));
-  return (CRITICAL_SHARE * tokens) / tokensPerStep;
+  return ((isLora ? LORA_CRITICAL_SHARE : CRITICAL_SHARE) * tokens) / tokensPerStep;
 }
 
 /** Progress per time relative to one island. `islands` may be fractional, for islands at reduced power. */

@@ -94,6 +94,7 @@ export class Community {
     this.#services = {
       tenants: this.tenants,
       store,
+      ask: database.ask,
       files: new TenantFiles({ folder: path.join(folder, 'uploads'), runs, shared, jobs: store, cluster }),
       cluster,
       host: cluster?.host ?? 'single',
@@ -102,6 +103,7 @@ export class Community {
         this.#primary?.scheduler.wake();
         this.#runner?.wake();
       },
+      updateReport: async (job) => this.#runner?.updateReport(job),
       onFault: options.market.onFault,
     };
     this.#restoreEnvironment = dropHubCredentials(process.env, folder);

@@ -1,16 +1,17 @@
 import { DAY_HOURS, EmissionsHistory, HOUR_S, OUTLOOK_HOURS } from '../../energy/queue/outlook.ts';
 import { RecentLoad } from '../../energy/queue/recent-load.ts';
-import type { Fit, Machine } from '../../energy/queue/supply.ts';
+import { type Fit, type Machine, SLEEP_POLL_S } from '../../energy/queue/supply.ts';
 import { MIN_LEASE_S } from '../../market/core/matching/bidding.ts';
 import { fittingIn, screen, workPriceMicro } from '../../market/core/matching/screen.ts';
 import type { Market, Offer } from '../../market/core/model/state.ts';
 import type { OrderRequirements, Window } from '../../market/core/model/terms.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
+import type { SavedFleet } from './placer-memory.ts';
 
 /** The market's offers as the scheduler's machines. It remembers each provider's recent emission rates. */
 
 /** A provider without windows that has gone silent may be asleep between two polls. It counts as supply for this long. */
-const ASLEEP_S = HOUR_S;
+const ASLEEP_S = 2 * SLEEP_POLL_S;
 const FORGET_S = 15 * DAY_HOURS * HOUR_S;
 /** Providers renew their offers at least every 15 minutes. An older rate is replaced by the offer's forecast. */
 const FRESH_S = 1_200;
@@ -43,8 +44,28 @@ const isInWindow = (windows: readonly Window[], nowS: number): boolean =>
   windows.length === 0 || windows.some(({ fromS, untilS }) => fromS <= nowS && nowS < untilS);
 
 export class Fleet {
-  readonly load = new RecentLoad();
-  readonly #providers = new Map<string, { offer: Offer; seenS: number; readonly history: EmissionsHistory }>();
+  #load = new RecentLoad();
+  /** `offer` is absent until the provider is seen after a restart. */
+  readonly #providers = new Map<string, { offer?: Offer; seenS: number; readonly history: EmissionsHistory }>();
+
+  get load(): RecentLoad {
+    return this.#load;
+  }
+
+  save(nowS: number): SavedFleet {
+    const providers = [...this.#providers].map(([id, { seenS, history }]) => ({
+      id,
+      seenS,
+      rates: history.save(nowS),
+    }));
+    return { savedS: nowS, load: this.#load.share, providers };
+  }
+
+  restore({ savedS, load, providers }: SavedFleet): void {
+    this.#load = new RecentLoad(load);
+    for (const { id, seenS, rates } of providers)
+      this.#providers.set(id, { seenS, history: EmissionsHistory.restore(rates, savedS) });
+  }
 
   /** Records the current rates and load. Called about once a minute, also while no job waits. */
   observe(market: Market, nowS: number): void {
@@ -53,11 +74,13 @@ export class Fleet {
       history.record(nowS, signalOf(offer, nowS).nowGPerKWh);
       this.#providers.set(provider, { offer, seenS: nowS, history });
     }
-    const present = [...this.#providers.values()].filter(({ seenS }) => nowS - seenS <= ASLEEP_S);
+    const present = [...this.#providers.values()].flatMap(({ offer, seenS }) =>
+      offer !== undefined && nowS - seenS <= ASLEEP_S ? [offer] : [],
+    );
     this.load.record(
       nowS,
       market.leases.of('active').reduce((sum, { islands, beganS }) => sum + (beganS <= nowS ? islands : 0), 0),
-      present.reduce((sum, { offer: { terms } }) => sum + (isInWindow(terms.windows, nowS) ? terms.islands : 0), 0),
+      present.reduce((sum, { terms }) => sum + (isInWindow(terms.windows, nowS) ? terms.islands : 0), 0),
     );
     for (const [provider, { seenS }] of this.#providers) if (nowS - seenS > FORGET_S) this.#providers.delete(provider);
   }
@@ -65,7 +88,7 @@ export class Fleet {
   /** @param takenOf the islands of a provider that the scheduler cannot assign */
   supply(market: Market, nowS: number, takenOf: (provider: string) => number = () => 0): Supply {
     const asleep = [...this.#providers].flatMap(([provider, { offer, seenS }]) =>
-      nowS - seenS <= ASLEEP_S && offer.terms.windows.length === 0 ? [[provider, offer] as const] : [],
+      nowS - seenS <= ASLEEP_S && offer?.terms.windows.length === 0 ? [[provider, offer] as const] : [],
     );
     const offers = new Map([...asleep, ...market.absentOffers.entries(), ...market.offers.entries()]);
     const machines = [...offers].map(([id, offer]): Provided => {

@@ -14,7 +14,7 @@ export const openLeasesOf = (market: Market, key: string, nowS: number): readonl
 /** The mean over the rest of the job, during which the critical batch size grows. */
 export function criticalIslandsOf(job: JobRecord): number {
   const { tokens, steps } = job.plan!;
-  return criticalIslands(tokens - tokensLeftOf(job) / 2, tokens / Math.max(1, steps));
+  return criticalIslands(tokens - tokensLeftOf(job) / 2, tokens / Math.max(1, steps), job.placeable?.isLora);
 }
 
 const mean = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0) / Math.max(1, values.length);

@@ -4,12 +4,14 @@ import type { LeaseView, ParticipantView } from '../../market/server/schema.ts';
 import { HelioError } from '../../util/errors.ts';
 import { LEAVE_S } from './fleet.ts';
 
-/** What the mover uses of a run that hands over. */
+/** What the mover uses of a run. */
 export interface HandOverRun {
   limit(maxIslands: number): void;
   /** Resolves once the work and the optimizer state of a lease's islands are stored. */
   relieve(lease: LeaseView): Promise<void>;
   recall(lease: LeaseView): void;
+  /** Whether the lease's islands may work on while their successors load. */
+  mayOverlap(lease: LeaseView): boolean;
 }
 
 const POLL_MS = 1_000;
@@ -31,7 +33,7 @@ export class JobMover {
   /** Whether an island that stays may have been relieved, by a move that failed or by an earlier process. */
   #mayBeRelieved = true;
 
-  /** @param run undefined if the run does not hand over */
+  /** @param run undefined if the run has nothing to hand over */
   constructor(providers: readonly string[], run: HandOverRun | undefined, signal: AbortSignal) {
     this.#providers = providers;
     this.#run = run;
@@ -70,7 +72,7 @@ export class JobMover {
     this.#mayBeRelieved = false;
     if (isChanged && run !== undefined && leaving.length > 0) {
       const coming = providers.filter((provider) => !staying.some((lease) => lease.provider === provider));
-      if (coming.length > 0 && leaving.every((lease) => hasTime(lease, client))) {
+      if (coming.length > 0 && leaving.every((lease) => hasTime(lease, client) && run.mayOverlap(lease))) {
         const both = [...providers, ...leaving.flatMap(({ provider, islands }) => Array(islands).fill(provider))];
         await client.send({ kind: 'assign', group, providers: both });
         await this.#untilLoaded(providers, coming, leaving, client);

@@ -40,7 +40,16 @@ const activeIn = ({ deployments }: ParticipantView) => deployments.find(({ stand
 const remainingMicro = (mine: ParticipantView): number =>
   mine.funds.availableMicro + (activeIn(mine)?.availableMicro ?? 0);
 
+/** Whether a lease has islands in the run, and all of them generate rollouts. */
+function isForRollouts(source: RunSource, lease: LeaseView): boolean {
+  const islands = islandsOfLease(source.islands(), lease);
+  return islands.length > 0 && islands.every(({ machine }) => machine?.role === 'rollout');
+}
+
 function handOverOf(source: RunSource): HandOverRun | undefined {
+  // A rollout island has no state. A learner's successor gets its role only if it joins after the learner has left.
+  if (source.job.rl !== undefined)
+    return { limit() {}, async relieve() {}, recall() {}, mayOverlap: (lease) => isForRollouts(source, lease) };
   const control = source.live?.handOver;
   const namesOf = (lease: LeaseView): string[] => islandsOfLease(source.islands(), lease).map(({ island }) => island);
   return (
@@ -48,6 +57,7 @@ function handOverOf(source: RunSource): HandOverRun | undefined {
       limit: control.limit,
       relieve: async (lease) => void (await Promise.all(namesOf(lease).map(control.relieve))),
       recall: (lease) => namesOf(lease).forEach(control.recall),
+      mayOverlap: () => true,
     }
   );
 }
@@ -65,6 +75,7 @@ export class JobOrder {
   /** Undefined unless the scheduler chooses the job's providers. */
   readonly #mover: JobMover | undefined;
   #leftMicro = 0;
+  #leases: readonly LeaseView[] = [];
   /** Since when every bid has been too expensive for the remaining budget. */
   #unaffordableMs: number | undefined;
 
@@ -72,6 +83,14 @@ export class JobOrder {
     this.#source = source;
     this.#mover = job.placeable && new JobMover(providersOf(job), handOverOf(source), this.#stop.signal);
     this.ended = this.#keepOrdering(job, source, options).catch(options.onError);
+  }
+
+  /** As of the last budget check. Undefined unless the run is reinforcement learning. */
+  get rolloutProviders(): readonly string[] | undefined {
+    if (this.#source.job.rl === undefined) return undefined;
+    return [...Map.groupBy(this.#leases, ({ provider }) => provider)]
+      .filter(([, leases]) => leases.every((lease) => isForRollouts(this.#source, lease)))
+      .map(([provider]) => provider);
   }
 
   /** Follows the scheduler's latest decision. */
@@ -103,14 +122,12 @@ export class JobOrder {
     if (deployment !== undefined && amountMicro > 0)
       await client.send({ kind: 'deposit', deployment, amountMicro }).catch(() => {});
     const leftMicro = remainingMicro(mine);
-    const hasLease = mine.leases.some(({ standing }) => standing.state !== 'closed');
-    if (hasLease || leftMicro > this.#leftMicro || this.#mover?.providers.length === 0)
+    this.#leases = mine.leases.filter(({ standing }) => standing.state !== 'closed');
+    if (this.#leases.length > 0 || leftMicro > this.#leftMicro || this.#mover?.providers.length === 0)
       this.#unaffordableMs = undefined;
     this.#leftMicro = leftMicro;
     if (performance.now() - (this.#unaffordableMs ?? Number.POSITIVE_INFINITY) > CHEAPER_BID_MS) return true;
-    const lastPayments = mine.leases
-      .filter(({ standing }) => standing.state !== 'closed')
-      .map(({ id }) => mine.payments.find(({ lease }) => lease === id));
+    const lastPayments = this.#leases.map(({ id }) => mine.payments.find(({ lease }) => lease === id));
     const nextMicro = lastPayments.reduce((sum, payment) => sum + (payment?.coveredMicro ?? 0), 0);
     const restMicro = ((fundedMicro - leftMicro) * leftShare) / Math.max(1e-9, 1 - leftShare);
     return leftShare > 0 && (leftMicro === 0 || leftMicro < Math.min(nextMicro, restMicro));

@@ -16,10 +16,11 @@ import { criticalIslandsOf, FootprintMeter, openLeasesOf } from './footprint-met
 import type { JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 import { explain, type Placement, providersOf } from './placement.ts';
+import type { PlacerMemory } from './placer-memory.ts';
 import { isRenting, queueOf, requirementsOf, tokensLeftOf } from './queue.ts';
 import { type Jobs, MAX_QUEUED, RunningLimits } from './running-limits.ts';
 
-/** Connects `placeJobs` to the market and the jobs' records. A restart loses the history of rates. */
+/** Connects `placeJobs` to the market and the jobs' records. */
 
 /** Decisions are made again after this long, and whenever a job, an offer or a lease changes. */
 const REPLAN_S = 30;
@@ -61,6 +62,15 @@ export class JobPlacer {
     const placements = state.jobs.some(({ placeable }) => placeable) ? this.#decide(market, state, nowS) : new Map();
     this.#last = { key, atS: nowS, placements };
     return placements;
+  }
+
+  save(nowS: number): PlacerMemory {
+    return { ...this.fleet.save(nowS), bases: [...this.#bases].map(([base, providers]) => [base, [...providers]]) };
+  }
+
+  restore(memory: PlacerMemory): void {
+    this.fleet.restore(memory);
+    for (const [base, providers] of memory.bases) this.#bases.set(base, new Set(providers));
   }
 
   /** Writes the last decisions to the records of the jobs that run or start. @returns whether a job is to move */
@@ -153,7 +163,10 @@ export class JobPlacer {
       maxMicroPerToken: job.budgetMicro === null ? Number.POSITIVE_INFINITY : budgetLeftMicro(market, job) / tokensLeft,
       holds:
         job.stage === 'running'
-          ? (job.placement?.islands.map(({ provider, sinceS }) => ({ machine: provider, sinceS })) ?? [])
+          ? (job.placement?.islands ?? []).map(({ provider, sinceS }) => ({
+              ...{ machine: provider, sinceS },
+              isStateless: job.rolloutProviders?.includes(provider) === true,
+            }))
           : [],
       cached: this.#bases.get(baseOf(job)) ?? new Set(),
       downloadWh: networkWh(placeable?.baseBytes ?? 0),

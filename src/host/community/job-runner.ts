@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import type { Submission } from '../../config/submitted-run.ts';
@@ -6,13 +7,17 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ServeLine } from '../../report/records.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
+import { writeReport } from '../../run/views/write-report.ts';
+import { writeComparison } from '../../run-folder/comparison-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
+import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import { Ticker } from './background.ts';
 import { JobOrder, type OrderOptions } from './job-order.ts';
 import { failure, type JobRecord, MAX_ATTEMPTS, type Outcome, type Progress } from './job-record.ts';
+import { comparisonFor } from './placement.ts';
 import type { Services } from './services.ts';
 import { judgeTrial } from './sweep-trials.ts';
 
@@ -91,6 +96,20 @@ export class JobRunner {
       .log(run, 'info', message, { step, validationLoss })
       .then(() => judgeTrial(store, run, step, validationLoss))
       .catch(() => {});
+  }
+
+  /** The report of a run is written before the job's emissions are final, and so is written again. */
+  async updateReport(job: JobRecord): Promise<void> {
+    const folder = path.join(this.#options.folder, job.id);
+    if (job.placeable === undefined || !existsSync(folder)) return;
+    await tryOptionalOutput(
+      'the report',
+      (sentence) => this.#log(job.id, sentence),
+      async () => {
+        writeComparison(folder, comparisonFor(job)?.text);
+        if (existsSync(path.join(folder, 'report.html'))) await writeReport(folder);
+      },
+    );
   }
 
   /** Settles the orders. The runs remain, and get new orders when a host resumes them. */
@@ -253,6 +272,7 @@ export class JobRunner {
     const { coordinatorWh = 0, networkWh = 0 } = source.now().energy?.parts ?? {};
     await this.#services.store.update(id, ({ progress, overheadWh = 0 }) => ({
       progress: progressOf(source, progress),
+      rolloutProviders: this.#orders.get(id)?.rolloutProviders,
       overheadWh: Math.max(overheadWh, coordinatorWh + networkWh),
     }));
   }
@@ -266,7 +286,10 @@ export class JobRunner {
     await this.#services.store.update(job.id, () => ({ needsStart: true, attempts: 0 }));
   }
 
-  async #finish({ id }: JobRecord, outcome: Outcome, source: RunSource | undefined): Promise<void> {
+  async #finish(job: JobRecord, outcome: Outcome, source: RunSource | undefined): Promise<void> {
+    const { id } = job;
+    // The primary, which has the last minute's emissions, may not have the run's folder.
+    if (this.#services.cluster !== undefined) await this.updateReport(job);
     this.#reportedMs.delete(id);
     const hasModel = (await source?.checkpoints().catch(() => []))?.some((each) => each.id === 'final') ?? false;
     await this.#services.store.update(id, ({ progress }) => ({

@@ -22,6 +22,8 @@ export interface Scheduling {
   readonly placeable?: Placeable;
   readonly placement?: Placement | undefined;
   readonly footprint?: Footprint;
+  /** In reinforcement learning: the providers that have only rollout islands, and so can be replaced at any time. */
+  readonly rolloutProviders?: readonly string[] | undefined;
   /** The energy of the job's coordinator and traffic. */
   readonly overheadWh?: number;
   /** Whether the job had ended before. One machine that starts at once is then no fair comparison. */
@@ -54,7 +56,7 @@ export function forDeadline<Plan extends { readonly steps: number; readonly plac
   const total = all === steps ? '' : ` Its ${maxIslands} × ${integer(steps)} steps become ${integer(all)}.`;
   const when = handsOver
     ? 'trains in the cleanest hours before its deadline,'
-    : 'waits for a clean hour, and then trains';
+    : 'waits for a clean hour, then moves its rollouts to the cleanest machines, and trains';
   const notice = `The job ${when} on ${count(minIslands, 'island')}${more}.${total}`;
   return { plan: { ...plan, steps: all }, placeable, notice };
 }

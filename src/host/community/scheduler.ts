@@ -19,6 +19,7 @@ import {
   statusOf,
 } from './job-record.ts';
 import { comparisonFor, type ForDeadline, forDeadline } from './placement.ts';
+import { loadPlacerMemory, savePlacerMemory } from './placer-memory.ts';
 import { admit } from './queue.ts';
 import type { Services } from './services.ts';
 import { passOnBudget } from './sweep-trials.ts';
@@ -29,6 +30,8 @@ const IDLE_AFTER_S = 3;
 /** The queue is read at most this share of the time, however long it is. */
 const QUEUE_TIME_SHARE = 0.05;
 const SETTLE_INTERVAL_S = 3_600;
+/** A crash loses this much of the history of rates, which is kept by the hour. */
+const REMEMBER_MS = 1_800_000;
 
 const nowS = (): number => Date.now() / 1000;
 
@@ -48,6 +51,8 @@ export class Scheduler {
   #freeSinceS = new Map<string, number>();
   #waiting: ReadonlyMap<string, ExplainedStatus> = new Map();
   #nextQueueMs = 0;
+  /** When the placer's memory was last loaded or saved. */
+  #rememberedMs: number | undefined;
 
   constructor(services: Services, market: MarketHost) {
     this.#services = services;
@@ -76,10 +81,24 @@ export class Scheduler {
     this.#closed.abort();
     await this.#ticker.stop();
     await this.byTenant.drained();
+    // A primary that steps down may have lost the database.
+    if (this.#rememberedMs !== undefined) await this.#remember().catch(() => {});
+  }
+
+  /** Loads what the placer had learned before a restart or failover, and from then on saves it. */
+  async #remember(): Promise<void> {
+    const { ask } = this.#services;
+    if (this.#rememberedMs !== undefined) await savePlacerMemory(ask, this.placer.save(nowS()));
+    else {
+      const memory = await loadPlacerMemory(ask);
+      if (memory !== undefined) this.placer.restore(memory);
+    }
+    this.#rememberedMs = performance.now();
   }
 
   async #tick(): Promise<void> {
     const { store } = this.#services;
+    if (performance.now() >= (this.#rememberedMs ?? -REMEMBER_MS) + REMEMBER_MS) await this.#remember();
     const jobs = [
       ...(await store.inStages(['validating', 'running', 'ending', 'deleting'])),
       ...(await store.due(nowS())),
@@ -182,7 +201,9 @@ export class Scheduler {
     const settleAtS = isFinal ? null : atS + SETTLE_INTERVAL_S;
     if (stage !== 'ending') return void (await store.update(id, () => ({ settleAtS })));
     await passOnBudget(store, this.budgets, job);
-    const comparison = comparisonFor(await this.placer.end(store, job, nowS()));
+    const measured = await this.placer.end(store, job, nowS());
+    await this.#services.updateReport(measured);
+    const comparison = comparisonFor(measured);
     if (comparison !== null) await store.log(id, 'info', comparison.text);
     const cost = budgetMicro === null ? '' : ` It cost ${formatCredits(spentMicro)} credits.`;
     await store.log(id, outcome!.state === 'failed' ? 'error' : 'info', describeOutcome(outcome!) + cost);

@@ -1,4 +1,6 @@
 import type { Cluster } from '../failover/cluster.ts';
+import type { SqlQuery } from '../failover/tables.ts';
+import type { JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 import type { TenantFiles } from './tenant-files.ts';
 import type { Tenants } from './tenants.ts';
@@ -7,6 +9,7 @@ import type { Tenants } from './tenants.ts';
 export interface Services {
   readonly tenants: Tenants;
   readonly store: JobStore;
+  readonly ask: SqlQuery;
   readonly files: TenantFiles;
   readonly cluster: Cluster | undefined;
   /** This process in a cluster. A single host keeps its ID across restarts. */
@@ -15,5 +18,7 @@ export interface Services {
   readonly maxJobs: number;
   /** Makes the scheduler and the runner look at the jobs now. */
   readonly wake: () => void;
+  /** Puts a job's comparison with one machine into its run's report, if this host has the run. */
+  readonly updateReport: (job: JobRecord) => Promise<void>;
   readonly onFault: (error: unknown, place: string) => void;
 }

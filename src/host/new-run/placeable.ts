@@ -1,4 +1,5 @@
 import { type Submission, submittedJob } from '../../config/submitted-run.ts';
+import { isLongRun } from '../../protocol/hand-over.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -12,13 +13,15 @@ export interface Placeable {
   readonly maxIslands: number;
   /** Whether the job runs as one island's, and passes from machine to machine. RL keeps its learners instead. */
   readonly handsOver: boolean;
+  /** LoRA has a scaling efficiency of its own. */
+  readonly isLora?: boolean;
   /** Traffic to move the job to another machine, and to download its base model. */
   readonly handOverBytes: number;
   readonly baseBytes: number;
 }
 
-/** The weights and AdamW's two moments in float32, uploaded once and downloaded once. */
-const HAND_OVER_BYTES_PER_PARAMETER = 24;
+/** The weights and AdamW's two moments, uploaded once and downloaded once. */
+const handOverBytesPerParameter = (steps: number): number => 2 * (4 + 2 * (isLongRun(steps) ? 2 : 4));
 
 function obstacleIn({ market, energy, stop }: Job, steps: number): string | undefined {
   if (market?.hours !== undefined) return 'market.hours sets its hours';
@@ -39,7 +42,8 @@ export async function placeableOf(
   if (obstacle !== undefined) return obstacle;
   const sizes = {
     maxIslands: islands,
-    handOverBytes: HAND_OVER_BYTES_PER_PARAMETER * trainedParameters,
+    isLora: job.model.lora !== undefined,
+    handOverBytes: handOverBytesPerParameter(steps * islands) * trainedParameters,
     baseBytes: 2 * (parameters - trainedParameters),
   };
   if (job.rl !== undefined) return { ...sizes, minIslands: Math.min(islands, job.rl.learners + 1), handsOver: false };

@@ -25,7 +25,8 @@ import { type DataSizes, learningRateSum, modelOf, trainingOf } from '../core/la
 import type { Assignment, IslandTrainer, KeptProgress, StagedProgress } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
 import { adoptOptimizerState } from '../features/hand-over/adopt-state.ts';
-import { packOptimizerState, unpackOptimizerState } from '../features/verification/optimizer-state.ts';
+import { packHandedState } from '../features/hand-over/handed-state.ts';
+import { unpackOptimizerState } from '../features/verification/optimizer-state.ts';
 import { RetainedSteps, recordingOf } from '../features/verification/retained-steps.ts';
 import { WorkRecord } from '../features/verification/work-record.ts';
 import { openParameters, tensorsOf } from './assigned-parameters.ts';
@@ -294,7 +295,7 @@ export class LocalTrainer implements IslandTrainer {
     const { trainer, assignment, examples } = this.#ready();
     const { job } = assignment;
     const isPrivate = job.data.private || examples !== undefined || job.outer.secureAggregation !== undefined;
-    return handsOver(job) && !isPrivate ? packOptimizerState(await trainer.save()) : null;
+    return handsOver(job) && !isPrivate ? packHandedState(await trainer.save(), job.stop.steps) : null;
   }
 
   adoptOptimizer(state: Uint8Array, ifNewer: boolean): Promise<boolean> {

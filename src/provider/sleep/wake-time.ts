@@ -1,4 +1,5 @@
 /** When a waiting provider must be awake again. Each function returns undefined if it must stay awake now. Pure. */
+import { SLEEP_POLL_S } from '../../energy/queue/supply.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
 
@@ -6,7 +7,6 @@ import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
 const LEAD_MS = 10 * 60_000;
 /** Forecasts age, and some hardware clocks cannot set an alarm a day ahead. */
 const MAX_SLEEP_MS = 12 * 3_600_000;
-const POLL_MS = 15 * 60_000;
 
 /** Pauses whose end follows from the clock or a forecast. The end of the others is noticed only while awake. */
 const PREDICTABLE: ReadonlySet<string> = new Set<Reason>([
@@ -44,6 +44,7 @@ export function marketWakeMs(
   if (offer === undefined) return nowMs + MAX_SLEEP_MS;
   const ahead = offer.windows.filter(({ untilS }) => 1000 * untilS > nowMs).map(({ fromS }) => 1000 * fromS);
   const windowMs = offer.windows.length === 0 ? nowMs : Math.min(...ahead);
-  const pollMs = mode === 'between-jobs' ? (Math.floor(nowMs / POLL_MS) + 1) * POLL_MS : undefined;
+  // Machines then wake at different times, so that a waiting job finds one sooner.
+  const pollMs = mode === 'between-jobs' ? nowMs + 1000 * SLEEP_POLL_S : undefined;
   return windowMs <= nowMs ? pollMs : wakeBefore(windowMs, nowMs);
 }

@@ -6,6 +6,7 @@ import { unitOf } from '../../protocol/run-file/job.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { questionSentence } from '../../report/question-text.ts';
 import { heldOutRewardOf } from '../../rl/view.ts';
+import { readComparison } from '../../run-folder/comparison-file.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { count, duration, roughly, watthours } from '../../util/format.ts';
 import { lastKnown } from './memoize.ts';
@@ -53,12 +54,14 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
   const { bestStep: _, ...now } = source.now();
   const { energy, joinRequests, invitation } = now;
   const heldOutReward = await heldOutRewardOf(source);
+  const comparison = readComparison(source.folder);
   const hasPerplexity = line.unit === 'tokens' && runKindOf(job).name !== 'external' && job.dpo === undefined;
   return {
     ...now,
     ...line,
     sentence: sentenceOf(source, line, now.endsAtS, heldOutReward),
     ...(heldOutReward === undefined ? {} : { heldOutReward }),
+    ...(comparison === undefined ? {} : { comparison }),
     hasPerplexity,
     parameters: source.parameters,
     model: modelOf(job),

@@ -130,6 +130,22 @@ describe('one job', () => {
     ]);
   });
 
+  it('moves a rollout island to a cleaner machine, and keeps the learner', () => {
+    const holds = (hours: number) => [
+      { machine: 'learner', sinceS: at(-9) },
+      { machine: 'rollout', sinceS: at(-hours), isStateless: true },
+    ];
+    const after = (other: Fit, hours = 1, deadline = 48): string => {
+      const rl = { minIslands: 2, maxIslands: 2, mayMove: false, holds: holds(hours), handOverWh: 300 };
+      return placed(jobOf([flat('learner', 500), flat('rollout'), other], 8, deadline, rl))[0]!;
+    };
+    expect(after(flat('clean', 100))).toBe('learner clean: cleanest');
+    expect([after(flat('similar', 390)), after(flat('clean', 100), 0.1)]).toEqual(
+      Array(2).fill('learner rollout: stays'),
+    );
+    expect(after(flat('slow', 0, { tokensPerS: 0.5 }), 1, 5)).toBe('learner rollout: deadline');
+  });
+
   it('needs a learner and a rollout island together for reinforcement learning', () => {
     const rl = { minIslands: 2, mayMove: false };
     expect(placed(jobOf([flat('a')], 4, 48, rl))).toEqual([': closed']);

@@ -1,9 +1,14 @@
-import { describe, expect, it } from 'vitest';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { NO_FOOTPRINT } from '../../../src/energy/queue/footprint.ts';
 import { seriesOf } from '../../../src/energy/series.ts';
 import { parseSite } from '../../../src/energy/site/site-file.ts';
+import { openDatabase } from '../../../src/host/community/database.ts';
 import { JobPlacer } from '../../../src/host/community/job-placer.ts';
 import { type JobRecord, NO_PROGRESS } from '../../../src/host/community/job-record.ts';
+import { loadPlacerMemory, savePlacerMemory } from '../../../src/host/community/placer-memory.ts';
 import { admit } from '../../../src/host/community/queue.ts';
 import { DEFAULT_QUOTAS, type Tenant } from '../../../src/host/community/tenants.ts';
 import { emissionsSchema, type OfferTerms } from '../../../src/market/core/model/terms.ts';
@@ -50,7 +55,7 @@ function serverWith(offers: Readonly<Record<string, OfferTerms>>, running = DEFA
       return waiting.get(job.id)?.reason ?? (providers?.join('') || (starting.includes(job) ? 'starts' : 'waits'));
     });
   };
-  return { world, decide };
+  return { world, placer, decide };
 }
 const runningOn = (name: string) =>
   ({
@@ -91,6 +96,41 @@ describe('the queue', () => {
 
   it('does not move a job off a provider of an earlier version, whose island would lose its round', () => {
     expect(serverWith({ P: OFFER, Q: offerOf(0) }).decide(jobOf('J', runningOn('P')))).toEqual(['P']);
+  });
+
+  it('moves the rollouts of reinforcement learning once it knows which provider has them', () => {
+    const placeable = { ...PLACEABLE, minIslands: 2, handsOver: false };
+    const placement = { islands: [...'PQ'].map((name) => ({ provider: keyOf(name), sinceS: BEGIN_S - HOUR_S })) };
+    const after = (rolloutProviders: string[]): string[] =>
+      serverWith({ P: offerOf(400), Q: offerOf(400), R: offerOf(0) }).decide(
+        jobOf('J', { ...runningOn('P'), placement, placeable, rolloutProviders } as Partial<JobRecord>),
+      );
+    expect([after([]), after([keyOf('Q')])]).toEqual([['PQ'], ['PR']]);
+  });
+
+  it('remembers the clean hours of past days through a restart', async () => {
+    const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-placer-'));
+    const { ask, close } = await openDatabase(folder, undefined);
+    onTestFinished(() => close().then(() => rmSync(folder, { recursive: true })));
+    const unforecast = (gPerKWh: number): OfferTerms => {
+      const offer = offerOf(gPerKWh);
+      return { ...offer, emissions: { ...offer.emissions!, gPerKWh: [null] } };
+    };
+    const before = serverWith({});
+    for (let hour = 0; hour < 48; hour++) {
+      before.world.do('P', { kind: 'offer', offer: unforecast(hour % 24 < 12 ? 400 : 0) });
+      before.decide();
+      before.world.pass(HOUR_S);
+    }
+    for (let saves = 0; saves < 2; saves++) await savePlacerMemory(ask, before.placer.save(before.world.nowS));
+    const restarted = (memory: Awaited<ReturnType<typeof loadPlacerMemory>>): string[] => {
+      const { world, placer, decide } = serverWith({});
+      world.pass(48 * HOUR_S);
+      world.do('P', { kind: 'offer', offer: unforecast(400) });
+      if (memory !== undefined) placer.restore(memory);
+      return decide(jobOf('J', { deadlineS: world.nowS + 96 * HOUR_S }));
+    };
+    expect([restarted(undefined), restarted(await loadPlacerMemory(ask))]).toEqual([['P'], ['cleaner-later']]);
   });
 
   it('replaces a provider that does not train', () => {

@@ -1,3 +1,5 @@
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import type { JobEvents, JobQuote } from '../../../src/api-schemas/community.ts';
 import { quoteLines } from '../../../src/cli/tenant/job-text.ts';
@@ -87,5 +89,7 @@ it('waits for a clean hour, hands over to another provider, and compares itself'
   expect(log).toEqual(
     expect.arrayContaining([ended.comparison!.text, expect.stringMatching(/^The job trains on 1 island at 10 gCO2e/)]),
   );
+  const report = readFileSync(path.join(server.folder, 'runs', id, 'report.html'), 'utf8');
+  expect(report.includes(`"comparison":${JSON.stringify(ended.comparison!.text)}`)).toBe(true);
   expect(server.faults).toEqual([]);
 });

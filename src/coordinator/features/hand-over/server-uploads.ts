@@ -1,4 +1,10 @@
-import { countStateParts, type StatePart, statePartBytes } from '../../../protocol/hand-over.ts';
+import {
+  countStateParts,
+  isLongRun,
+  SMALL_STATE_BYTES,
+  type StatePart,
+  statePartBytes,
+} from '../../../protocol/hand-over.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { diskIntervalMs } from '../../core/intervals.ts';
 import type { Peer } from '../../server/peer.ts';
@@ -7,21 +13,15 @@ import type { OptimizerStateStore } from './server-state-store.ts';
 /** How long the host waits for an upload of `bytes`: a fixed time for the island's current step, plus 1 Mbit/s. */
 export const uploadTimeoutMs = (bytes: number): number => 300_000 + bytes / 125;
 
-/**
- * After a crash, an outdated state misdirects the steps until the optimizer has forgotten it, which takes some twenty.
- * That matters only in a short run.
- */
-const MAX_SHORT_RUN_STEPS = 500;
 /** Backups may occupy the island's uplink for this share of the time. */
 const MAX_BACKUP_SHARE = { shortRun: 0.05, longRun: 0.005 };
-/** A smaller state is backed up at every merge, and in a short run so is one that uploads faster. */
-const SMALL_STATE_BYTES = 2 ** 22;
+/** In a short run, a state that uploads faster is backed up at every merge. */
 const QUICK_UPLOAD_MS = 10_000;
 
 /** The time from the start of one backup to the next. */
 export function backupIntervalMs(bytes: number, uploadMs: number, runSteps: number): number {
   if (bytes <= SMALL_STATE_BYTES) return 0;
-  if (runSteps > MAX_SHORT_RUN_STEPS) return Math.max(uploadMs / MAX_BACKUP_SHARE.longRun, diskIntervalMs(bytes));
+  if (isLongRun(runSteps)) return Math.max(uploadMs / MAX_BACKUP_SHARE.longRun, diskIntervalMs(bytes));
   return uploadMs <= QUICK_UPLOAD_MS ? 0 : uploadMs / MAX_BACKUP_SHARE.shortRun;
 }
 

@@ -2,7 +2,8 @@ import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { MAX_LOSS_SCALE } from '../../../ml/training/loss-scaler.ts';
 import type { TrainingEngine } from '../../../ml/training/training-engine.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { impossibleState, unpackOptimizerState } from '../verification/optimizer-state.ts';
+import { impossibleState } from '../verification/optimizer-state.ts';
+import { unpackHandedState } from './handed-state.ts';
 
 /**
  * Loads another island's optimizer state. The parameters and the position in the schedule stay as the host set them.
@@ -18,7 +19,7 @@ export async function adoptOptimizerState(
   ifNewer: boolean,
 ): Promise<boolean> {
   const own = await engine.save();
-  const { age, lossScale, goodSteps, moments } = unpackOptimizerState(bytes, own.moments, inner);
+  const { age, lossScale, goodSteps, moments } = unpackHandedState(bytes, own.moments, inner);
   if (!Number.isInteger(age) || !Number.isInteger(goodSteps)) throw impossibleState('its step counts are not whole');
   requireBoundedSteps(moments, inner);
   if (ifNewer && age <= own.age) return false;
@@ -28,6 +29,7 @@ export async function adoptOptimizerState(
   return true;
 }
 
+/** Includes that of both moments to bfloat16, which is up to 0.6 %. */
 const ROUNDING = 1.01;
 
 /**

@@ -81,7 +81,7 @@ it('an island of an earlier version takes over without the state, and the host i
 it.each([
   ['a 135 M model in a short run, on a LAN', 10e6, 1_000, 24, 0],
   ['an 8 B model in a short run, at 20 Mbit/s', 336e6, 134_400, 300, 44.8],
-  ['an 8 B model in a long run, at 20 Mbit/s', 336e6, 134_400, 5_000, 448],
+  ['an 8 B model in a long run, at 20 Mbit/s', 168e6, 67_200, 5_000, 224],
 ])('the minutes between two backups of the LoRA state of %s', (_, bytes, uploadMs, steps, minutes) => {
   expect(backupIntervalMs(bytes, uploadMs, steps) / 60_000).toBeCloseTo(minutes);
 });

@@ -34,6 +34,7 @@
     {#if run.state === 'finished' && next !== undefined}<span class="muted small"><Message text={next} /></span>{/if}
   </div>
   <Headline text={headline} />
+  {#if over && run.comparison !== undefined}<p>{run.comparison}</p>{/if}
   {#if !over}
     {#if !isEndless(run.steps)}
       <div class="progress" role="progressbar" aria-label="Steps" aria-valuemin="0" aria-valuemax={run.steps} aria-valuenow={step}>

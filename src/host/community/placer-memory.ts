@@ -1,0 +1,30 @@
+import { z } from 'zod';
+import { orUndefined } from '../../util/attempt.ts';
+import type { SqlQuery } from '../failover/tables.ts';
+
+/** What the scheduler has learned about the fleet. It takes two weeks to learn again, so it is kept in the database. */
+
+const memorySchema = z.object({
+  savedS: z.number(),
+  /** The recent share of the islands in use. */
+  load: z.number().min(0).max(1),
+  /** `rates`: hourly, in g/kWh, up to the hour of `savedS`. */
+  providers: z.array(z.object({ id: z.string(), seenS: z.number(), rates: z.array(z.number().nullable()) })),
+  /** The providers that have each base model. */
+  bases: z.array(z.tuple([z.string(), z.array(z.string())])),
+});
+export type PlacerMemory = z.output<typeof memorySchema>;
+export type SavedFleet = Omit<PlacerMemory, 'bases'>;
+
+const NAME = 'scheduler';
+
+export async function savePlacerMemory(ask: SqlQuery, memory: PlacerMemory): Promise<void> {
+  const upsert = 'ON CONFLICT (name) DO UPDATE SET value = excluded.value';
+  await ask(`INSERT INTO helio_community (name, value) VALUES ($1, $2) ${upsert}`, [NAME, JSON.stringify(memory)]);
+}
+
+/** @returns undefined if none is stored in this format; the scheduler then starts to learn anew */
+export async function loadPlacerMemory(ask: SqlQuery): Promise<PlacerMemory | undefined> {
+  const [row] = await ask('SELECT value FROM helio_community WHERE name = $1', [NAME]);
+  return row && orUndefined(() => memorySchema.parse(JSON.parse(String(row.value))));
+}

@@ -1,0 +1,34 @@
+/** The optimizer state of a hand-over: the format of verified work, in a long run with its moments in bfloat16. */
+
+import { bfloat16ToFloat32, float32ToBfloat16 } from '../../../ml/tensor/half.ts';
+import { elementsOf, type ParameterArrays } from '../../../ml/tensor/parameters.ts';
+import { sourcesOf } from '../../../ml/tensor/tensor-source.ts';
+import type { TrainerState } from '../../../ml/training/trainer.ts';
+import { isLongRun, SMALL_STATE_BYTES } from '../../../protocol/hand-over.ts';
+import type { Job } from '../../../protocol/run-file/run-file.ts';
+import { packOptimizerState, unpackOptimizerState } from '../verification/optimizer-state.ts';
+
+/** Four float64 counters. */
+const HEAD_BYTES = 32;
+
+export function packHandedState(state: TrainerState, runSteps: number): Uint8Array<ArrayBuffer> {
+  const exact = packOptimizerState(state);
+  if (!isLongRun(runSteps) || exact.length <= 2 * SMALL_STATE_BYTES) return exact;
+  const moments = float32ToBfloat16(new Float32Array(exact.buffer, HEAD_BYTES));
+  return withHeadOf(exact, moments);
+}
+
+/** The size tells the two formats apart. @throws HelioError HELIO-4004 as {@link unpackOptimizerState} does */
+export function unpackHandedState(bytes: Uint8Array, like: ParameterArrays, inner: Job['inner']) {
+  const elements = [...sourcesOf(like)].reduce((sum, [, source]) => sum + elementsOf(source), 0);
+  if (bytes.length !== HEAD_BYTES + 2 * elements) return unpackOptimizerState(bytes, like, inner);
+  const moments = bfloat16ToFloat32(new Uint16Array(bytes.slice(HEAD_BYTES).buffer));
+  return unpackOptimizerState(withHeadOf(bytes, moments), like, inner);
+}
+
+function withHeadOf(state: Uint8Array, moments: Uint16Array | Float32Array): Uint8Array<ArrayBuffer> {
+  const bytes = new Uint8Array(HEAD_BYTES + moments.byteLength);
+  bytes.set(state.subarray(0, HEAD_BYTES));
+  bytes.set(new Uint8Array(moments.buffer, moments.byteOffset, moments.byteLength), HEAD_BYTES);
+  return bytes;
+}

@@ -48,6 +48,8 @@ export interface Verdict {
   readonly why?: string;
   /** The tokens that were recomputed. */
   readonly tokens?: number;
+  /** Of the island's gradient from the recomputed one, at most 1. */
+  readonly distance?: number;
 }
 
 const DAMAGED: Verdict = { outcome: 'lost', why: 'its answer does not match its commitment' };
@@ -106,7 +108,7 @@ async function checkStep(
   const costOf = (own: readonly number[]): number => own.reduce((sum, each) => sum + each, 0);
   const share = rows.length === 0 ? 1 : costOf(rows.map((row) => lengths[row]!)) / costOf(lengths);
   const why = `in step ${place}, its gradient differs from the recomputed one by ${percent(distance)}, and ${percent(tolerance)} is allowed for ${precision}`;
-  return { outcome: verdict, why, tokens: Math.round(share * tokens) };
+  return { outcome: verdict, why, tokens: Math.round(share * tokens), distance: Math.min(1, distance) };
 }
 
 const percent = (share: number): string => (share > 10 ? 'over 1,000 %' : `${Number((100 * share).toPrecision(2))} %`);

@@ -6,37 +6,55 @@ import type { Numerics } from '../../../ml/training/step-record.ts';
 const PARTS = 8;
 /** A part with a small gradient is compared as if it had this share of the mean part's norm. */
 const MIN_PART_SHARE = 0.25;
+/** Rounding a logit scales the gradient of a well-predicted token, and a cheat can scale its gradient for free. */
+const MAX_RESCALING = 4;
 
-/** The largest relative L2 error of a part of the sample: 0 if equal, 1 if omitted, and about 1.4 if unrelated. */
+const normOf = (values: Float32Array): number => Math.sqrt(values.reduce((sum, value) => sum + value ** 2, 0));
+
+/**
+ * The largest relative L2 error of a part of the sample, once both samples have the same norm: 0 if equal, 1 if
+ * omitted, and 1.4 or more if unrelated. Leaving out a share s of the tokens gives about √s.
+ */
 export function gradientDistance(claimed: Float32Array, recomputed: Float32Array): number {
+  const scale = Math.min(MAX_RESCALING, Math.max(1 / MAX_RESCALING, normOf(recomputed) / normOf(claimed) || 1));
   const [errors, norms] = [new Float64Array(PARTS), new Float64Array(PARTS)];
   for (const [i, value] of recomputed.entries()) {
     const part = Math.floor((i * PARTS) / recomputed.length);
-    errors[part]! += (claimed[i]! - value) ** 2;
+    errors[part]! += (scale * claimed[i]! - value) ** 2;
     norms[part]! += value ** 2;
   }
   const floor = (MIN_PART_SHARE ** 2 * norms.reduce((sum, each) => sum + each)) / PARTS;
-  const distance = Math.sqrt(Math.max(...errors.map((error, i) => error && error / Math.max(norms[i]!, floor))));
+  const shares = errors.map((error, i) => (error === 0 ? 0 : error / Math.max(norms[i]!, floor)));
+  const distance = Math.sqrt(Math.max(...shares));
   return Number.isNaN(distance) ? Number.POSITIVE_INFINITY : distance;
 }
 
-const TOLERANCE: Readonly<Record<Numerics['precision'], number>> = {
-  float32: 0.01,
-  tf32: 0.05,
-  float16: 0.05,
-  bfloat16: 0.2,
-};
-/** The embedded engine also rounds the activations of an int8 base. */
-const EMBEDDED_INT8_TOLERANCE = 0.2;
-/** At this tolerance, a mismatch proves nothing. */
-const MAX_TOLERANCE = 0.5;
-/** A mismatch is a proof only beyond this multiple of the tolerance. */
-const PROOF_MARGIN = 1.5;
-/** Rounding can send a token to another expert, which changes its gradient entirely. */
-const MIN_PROOF_WITH_EXPERTS = 0.9;
+/**
+ * A check passes up to `tolerance`, and proves a cheat beyond `proof`. In between it is inconclusive, which costs the
+ * island more than a shortcut of that size saves (`step-account.ts`). So `tolerance` is close to the honest distances,
+ * and `proof`, which bans, is far from them.
+ */
+interface Limits {
+  readonly tolerance: number;
+  readonly proof: number;
+}
 
-export const toleranceFor = ({ engine, precision, base }: Numerics): number =>
-  Math.max(TOLERANCE[precision], engine === 'embedded' && base === 'int8' ? EMBEDDED_INT8_TOLERANCE : 0);
+/** Only a gradient that is missing or unrelated is this far off. */
+const UNRELATED = 0.9;
+const LIMITS: Readonly<Record<Numerics['precision'], Limits>> = {
+  // One rounding can switch a ReLU or a maximum, so the proof leaves room for more than rounding.
+  float32: { tolerance: 0.01, proof: 0.1 },
+  tf32: { tolerance: 0.05, proof: 0.5 },
+  float16: { tolerance: 0.05, proof: 0.5 },
+  bfloat16: { tolerance: 0.12, proof: 0.5 },
+};
+/** The embedded engine also rounds the activations of an int8 base, which amplifies a difference in the last bit. */
+const EMBEDDED_INT8_LIMITS: Limits = { tolerance: 0.25, proof: UNRELATED };
+/** Below this summed loss, a few tokens make up the gradient, so their errors do not average out. */
+const LOW_LOSS_NATS = 5;
+const LOW_LOSS_FACTOR = 1.5;
+/** Below this, the gradient is a tiny difference of probabilities, and a mismatch proves nothing. */
+const MIN_PROOF_LOSS_NATS = 0.01;
 
 export interface GradientJudgement {
   readonly distance: number;
@@ -45,20 +63,22 @@ export interface GradientJudgement {
 }
 
 /**
- * @param lossSum the micro-batch's summed loss. Below 1 nat, the gradient is a small difference of probabilities, and
- * its relative error grows.
+ * @param recomputed with the micro-batch's summed loss
+ * @param hasExperts rounding can send a token to another expert, which changes its gradient entirely
  */
 export function judgeGradient(
   claimed: Float32Array,
   recomputed: { readonly gradient: Float32Array; readonly lossSum: number },
-  numerics: Numerics,
+  { engine, precision, base }: Numerics,
   hasExperts = false,
 ): GradientJudgement {
   const distance = gradientDistance(claimed, recomputed.gradient);
-  const tolerance = Math.min(MAX_TOLERANCE, toleranceFor(numerics) * Math.max(1, 1 / Math.abs(recomputed.lossSum)));
+  const limits = engine === 'embedded' && base === 'int8' ? EMBEDDED_INT8_LIMITS : LIMITS[precision];
+  const loss = Math.abs(recomputed.lossSum);
+  const tolerance = limits.tolerance * (loss < LOW_LOSS_NATS ? LOW_LOSS_FACTOR : 1);
   if (distance <= tolerance) return { distance, tolerance, verdict: 'passed' };
-  const minProof = Math.max(PROOF_MARGIN * tolerance, hasExperts ? MIN_PROOF_WITH_EXPERTS : 0);
-  const isProven = tolerance < MAX_TOLERANCE && distance > minProof && recomputed.gradient.every(Number.isFinite);
+  const proof = hasExperts || loss < LOW_LOSS_NATS ? UNRELATED : limits.proof;
+  const isProven = distance > proof && loss >= MIN_PROOF_LOSS_NATS && recomputed.gradient.every(Number.isFinite);
   return { distance, tolerance, verdict: isProven ? 'false' : 'inconclusive' };
 }
 

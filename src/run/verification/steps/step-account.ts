@@ -39,13 +39,18 @@ export function addMerged(account: StepAccount, tokens: number): void {
   if (period !== undefined && period.drawn >= PERIOD_CHALLENGES) period.endTokens ??= account.mergedTokens;
 }
 
-export function settle(account: StepAccount, id: string, outcome: Outcome): void {
+/** @param distance of an inconclusive gradient from the recomputed one (`judge-gradient.ts`) */
+export function settle(account: StepAccount, id: string, outcome: Outcome, distance = 0): void {
   const challenge = account.open.find((each) => each.id === id);
   if (challenge === undefined) return;
   account.open = account.open.filter((each) => each !== challenge);
   const period = account.periods.find(({ number }) => number === challenge.period)!;
   if (outcome === 'lost') account.forfeitedTokens += challenge.forfeitTokens;
-  if (outcome === 'inconclusive') period.inconclusive++;
+  if (outcome === 'inconclusive') {
+    period.inconclusive++;
+    // Leaving out a share s of each step gives a distance of about √s, and this takes back that share of the pay.
+    account.forfeitedTokens += Math.round((challenge.forfeitTokens / 2) * Math.min(1, distance ** 2));
+  }
   if (outcome === 'lost' || outcome === 'inconclusive') {
     account.unverified++;
     // The next steps are challenged more often.
@@ -75,7 +80,11 @@ export function release(account: StepAccount, isFinal: boolean): readonly number
     account.periods.shift();
     released.push(number);
   }
-  if (isFinal && account.periods.length === 0) account.releasedTokens = account.mergedTokens;
+  if (isFinal && account.periods.length === 0) {
+    account.releasedTokens = account.mergedTokens;
+    // An island that returns has no payment at stake, so it is challenged as often as a new one.
+    account.steps = 0;
+  }
   account.payableTokens = Math.max(account.payableTokens, account.releasedTokens - account.forfeitedTokens);
   return released;
 }

@@ -307,7 +307,7 @@ export class StepVerifier implements StepChecks {
     if (outcome === 'passed') Object.assign(finding, { stood: finding.stood + 1, tokens: finding.tokens + tokens });
     if (outcome === 'inconclusive') this.#options.say(`a check of ${finding.island} is inconclusive: ${why}`);
     if (outcome === 'lost') this.#lose(key, id, why!);
-    else this.#settle(key, id, outcome);
+    else this.#settle(key, id, outcome, verdict === 'skipped' ? undefined : verdict.distance);
     this.#release();
     this.#save();
   }
@@ -343,8 +343,8 @@ export class StepVerifier implements StepChecks {
     this.#settle(key, id, 'lost');
   }
 
-  #settle(key: string, id: string, outcome: Outcome): void {
-    settle(this.#accountOf(key)!, id, outcome);
+  #settle(key: string, id: string, outcome: Outcome, distance?: number): void {
+    settle(this.#accountOf(key)!, id, outcome, distance);
     this.#options.files.remove({ key, id });
   }
 

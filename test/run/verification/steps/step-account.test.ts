@@ -64,6 +64,28 @@ it.each([
   },
 );
 
+it.each([
+  { distance: 0.2, forfeited: 40 },
+  { distance: Number.POSITIVE_INFINITY, forfeited: 1_000 },
+])('takes back the work that a gradient at a distance of $distance may have skipped', ({ distance, forfeited }) => {
+  const { account, work } = island();
+  work(5, 'passed');
+  work(1);
+  settle(account, '5', 'inconclusive', distance);
+  release(account, true);
+  expect(account.payableTokens).toBe(6_000 - forfeited);
+});
+
+it('challenges an island like a new one when it returns after its last work was paid', () => {
+  const { account, work } = island();
+  work(40, 'passed');
+  account.steps = 10_000;
+  release(account, false);
+  expect(account.steps).toBe(10_000);
+  release(account, true);
+  expect(account.steps).toBe(0);
+});
+
 it('stops merging an island that never answers, until it has passed checks again', () => {
   const { account, work } = island();
   work(8, 'lost');

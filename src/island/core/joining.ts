@@ -78,6 +78,8 @@ export function takeFull(turn: IslandTransition, content: Global): void {
 function placeAfter({ work, place, newest, awaited }: IslandState, { fragment, runStep }: Global): number {
   // Another island has repeated the steps that this one lost, so the run's one data order continues at `runStep`.
   if (work!.outer.handOver === true) return runStep;
+  // The host accepts committed steps only on the data that it assigned.
+  if (awaited?.welcome.commits === true) return runStep;
   const isRolledBack = runStep < (newest[fragment]?.runStep ?? 0);
   if (!isRolledBack) return Math.max(place, runStep);
   const reloaded = newest.filter((_, other) => other !== fragment && awaited?.fragments.includes(other) !== true);

@@ -30,6 +30,8 @@ export class SessionContext implements SessionResources {
   /** The run file as received, and the hashes of the preprocessing and the base model. */
   readonly given = { job: '', preparation: '', base: '' };
   hostKey = '';
+  /** Whether the host still awaits commitments or answers, on which the island's payment depends. */
+  owesAnswers = false;
   /** The id of the run, from the coordinator's challenge on. */
   run: string | undefined;
   #fault: { readonly error: unknown } | undefined;

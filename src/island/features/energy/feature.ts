@@ -96,7 +96,7 @@ function energySession(context: SessionContext): SessionHooks {
         if (pause !== null) reporter?.rests(pause);
         await context.dispatch({ kind: 'ruled', rest: pause });
       }
-      rules.keepTo(context.state);
+      rules.keepTo(context.state, context.owesAnswers);
       const forecast = sharesForecast ? rules.forecast(context.state, counters.tokensPerS) : undefined;
       if (forecast !== undefined) context.send({ kind: 'forecast', forecast });
     },

@@ -45,7 +45,7 @@ export class OwnerRulesEnforcer {
   }
 
   /** Disconnects a paused island once its work is merged, and reconnects when it may train again. */
-  keepTo(state: IslandState): void {
+  keepTo(state: IslandState, owesAnswers = false): void {
     if (state.rest === null) {
       this.#pausedSinceMs = null;
       if (!this.#isAsleep) return;
@@ -55,7 +55,7 @@ export class OwnerRulesEnforcer {
     this.#pausedSinceMs ??= this.#nowMs();
     // An island paused by the run's energy plan stays connected, so that the run can resume it.
     if (state.rest.reason === 'planned-later') return;
-    if (this.#isAsleep || !maySleep(state, this.#nowMs() - this.#pausedSinceMs)) return;
+    if (this.#isAsleep || !maySleep(state, this.#nowMs() - this.#pausedSinceMs, owesAnswers)) return;
     this.#isAsleep = true;
     this.#connection.sleep();
   }

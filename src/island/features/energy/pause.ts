@@ -39,9 +39,12 @@ const SHORT_PAUSE_MS = 5_000;
 /** How long a paused island stays connected for work that no merge would overwrite, or that a merge has passed over. */
 const MERGE_TIMEOUT_MS = 10 * 60_000;
 
-/** Whether an island that has been paused for `pausedMs` may disconnect. */
-export const maySleep = (state: IslandState, pausedMs: number): boolean =>
-  pausedMs >= SHORT_PAUSE_MS &&
+/**
+ * Whether an island that has been paused for `pausedMs` may disconnect.
+ * @param owesAnswers to the host's challenges. They would cost pay if the lease or the run ended before its return.
+ */
+export const maySleep = (state: IslandState, pausedMs: number, owesAnswers = false): boolean =>
+  pausedMs >= (owesAnswers && state.rest?.reason !== 'data-budget' ? MERGE_TIMEOUT_MS : SHORT_PAUSE_MS) &&
   // The host ends a hand-over, at the latest when its upload times out.
   state.relief === undefined &&
   (isAllMerged(state) || (state.link === 'joined' && pausedMs > MERGE_TIMEOUT_MS && !awaitsFirstMerge(state)));

@@ -70,6 +70,7 @@ export class CommitmentLog {
       const isDue = this.#context.platform.nowMs() - this.#sentAtMs >= SEND_INTERVAL_MS;
       if (isDue || this.#mustReport || 4 * (this.#entries.length - this.#sent) >= this.#capacity) this.#send();
       this.#uploads.continue();
+      this.#context.owesAnswers = this.#isBusy;
     },
     stepDelayMs: () =>
       this.#endedAtMs !== undefined || this.#entries.length + this.#storing >= this.#capacity ? HOLD_MS : 0,
@@ -84,11 +85,14 @@ export class CommitmentLog {
       const { platform, state } = this.#context;
       this.#endedAtMs ??= platform.nowMs();
       this.#send();
-      const isBusy = this.#entries.length + this.#storing > 0 || (this.#isAsked && this.#uploads.isBusy);
       const idleMs = platform.nowMs() - Math.max(this.#endedAtMs, this.#uploads.progressAtMs);
-      return isBusy && state.link === 'joined' && idleMs < END_TIMEOUT_MS;
+      return this.#isBusy && state.link === 'joined' && idleMs < END_TIMEOUT_MS;
     },
   } satisfies SessionHooks;
+
+  get #isBusy(): boolean {
+    return this.#entries.length + this.#storing > 0 || (this.#isAsked && this.#uploads.isBusy);
+  }
 
   get #capacity(): number {
     const fitting = Math.floor(MAX_RETAINED.bytes / (4 * (this.#context.newest[0]?.length ?? 1)));

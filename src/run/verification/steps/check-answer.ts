@@ -19,7 +19,7 @@ import { floatBytes } from '../../../util/floats.ts';
 import type { Challenge } from './check-files.ts';
 import type { GradientRequest, RecomputedGradient } from './gradient-engine.ts';
 import { judgeGradient, pickMicroBatch, rowLengthsOf } from './judge-gradient.ts';
-import { changedAlike, difference, SECRET_SAMPLES } from './weight-bounds.ts';
+import { changedAlike, difference, hasOutlier, SECRET_SAMPLES } from './weight-bounds.ts';
 
 /** The expensive parts of a check. */
 export interface Recomputer {
@@ -92,10 +92,13 @@ async function checkStep(
     if (!changedAlike(difference(sample, sampleBefore), difference(secret, secretBefore)))
       return proven('its other weights have changed unlike the sampled ones');
   }
+  if (hasOutlier(weights, sample)) return { outcome: 'lost', why: `in step ${place}, a weight is too large to check` };
   const seed = await seedOf(job, island);
   const batches = await recomputer.batches({ shard, seed, position: place + dataLead });
   const tokens = batches.reduce((sum, { count }) => sum + count, 0);
   if (step.tokens > tokens) return proven(`it claims ${step.tokens} tokens, but the step has ${tokens}`);
+  if (tokens === 0) return { outcome: 'passed' };
+  if (step.tokens === 0) return { outcome: 'lost', why: `it has skipped step ${place}, and too many others` };
   const lengths = rowLengthsOf(batches);
   const microBatches = unpackGradients(gradients, Math.min(elements, GRADIENT_SAMPLES)) ?? [];
   const picked = pickMicroBatch(microBatches, lengths, random());

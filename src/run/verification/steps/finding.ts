@@ -15,6 +15,8 @@ const stepAccountSchema = z.object({
   passed: counter,
   unverified: counter,
   seenAtS: z.number(),
+  /** By island: the committed steps of its round when the host last shut down. It may claim no more after the restart. */
+  roundSteps: z.record(z.string(), counter).exactOptional(),
   mergedTokens: counter,
   /** The tokens of the released periods, before forfeits. */
   releasedTokens: counter,

@@ -3,8 +3,8 @@ import { parametersOf } from '../../../ml/models/model.ts';
 import { codecFor } from '../../../outer/codecs/index.ts';
 import { readNumbers } from '../../../outer/codecs/numbers.ts';
 import type { Fragment } from '../../../outer/fragments/fragments.ts';
-import { maxInnerSteps } from '../../../outer/settings.ts';
 import type { EncodedFragment } from '../../../protocol/frame.ts';
+import { pyTorchReason } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import {
   ANSWER_SIGNATURE_BYTES,
@@ -18,7 +18,6 @@ import type { Challenge } from './check-files.ts';
 import { type SampledUpdate, type SampledVersion, StepTrail } from './step-trail.ts';
 import { SECRET_SAMPLES, type StepBound, stepBoundOf } from './weight-bounds.ts';
 
-const MAX_ROUNDS_AHEAD = 4;
 /** Finer formats come first. */
 const BASES = ['none', 'int8', 'nf4'];
 /** Islands quantize no smaller base unless the run file asks for it. */
@@ -56,16 +55,15 @@ export class SampledModel {
     this.maxAnswerBytes = ANSWER_SIGNATURE_BYTES + 4 * (elements + Math.max(codecState, rows * (GRADIENT_SAMPLES + 2)));
   }
 
-  newTrail(mayInherit: boolean): StepTrail {
-    const maxStepsAhead = MAX_ROUNDS_AHEAD * maxInnerSteps(this.#job.outer);
-    return new StepTrail(
-      { isOneStep: this.#isOneStep, maxTokensPerStep: this.tokensPerStep, maxStepsAhead },
-      mayInherit,
-    );
+  newTrail(mayInherit: boolean, roundSteps?: number): StepTrail {
+    return new StepTrail({ isOneStep: this.#isOneStep, maxTokensPerStep: this.tokensPerStep }, mayInherit, roundSteps);
   }
 
   /** Why the run does not accept a step's declared arithmetic; undefined if it does. */
   objectionTo({ engine, base }: StepCommitment): string | undefined {
+    // The host could not recompute such a step, and would pay for it unchecked.
+    if (engine === 'embedded' && pyTorchReason(this.#job) !== undefined)
+      return 'it declares the embedded engine, which cannot train this run';
     const { quantization = this.#frozen >= MIN_QUANTIZED_PARAMETERS ? 'nf4' : 'none' } = this.#job.model;
     const isAllowed = BASES.indexOf(base) <= BASES.indexOf(quantization) && (engine === 'pytorch' || base !== 'nf4');
     return isAllowed ? undefined : `it trains on an ${base} base, which this run does not allow`;

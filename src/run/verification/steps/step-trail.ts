@@ -1,3 +1,4 @@
+import { MAX_UPLOAD_MERGES } from '../../../protocol/slow-link.ts';
 import { decodeSample, type StepCommitment, type UpdateCommitment } from '../../../protocol/step-checks.ts';
 import { changedAlike, difference, type StepBound } from './weight-bounds.ts';
 
@@ -23,8 +24,6 @@ export interface SampledUpdate {
 export interface TrailLimits {
   readonly isOneStep: StepBound;
   readonly maxTokensPerStep: number;
-  /** The steps by which an island may be ahead of the run when it joins. */
-  readonly maxStepsAhead: number;
 }
 
 interface Round {
@@ -41,6 +40,8 @@ interface Round {
   uploaded?: { readonly steps: number; readonly sample: Float32Array };
   /** Set if an earlier process of the host saw the round begin. */
   readonly isInherited: boolean;
+  /** The data lead that an earlier process of the host assigned. */
+  inheritedLead?: number;
   fault: string | undefined;
 }
 
@@ -56,21 +57,31 @@ const INITIAL_CODEC_STATE = 'e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca49
  */
 export class StepTrail {
   readonly #limits: TrailLimits;
-  readonly #versions = new Map<number, SampledVersion>();
-  readonly #dataLeads = new Set<number>();
+  readonly #versions = new Map<number, SampledVersion & { readonly dataLeads: ReadonlySet<number> }>();
+  /** Ended rounds whose update may still arrive late, by their version. */
+  readonly #unmerged = new Map<number, Round>();
   readonly #codecStates = new Set<string>();
   readonly #updates = new Map<string, UpdateCommitment>();
   #round: Round | undefined;
   #accepted: Round | undefined;
   #highestPlace = -1;
-  #mayInherit: boolean;
+  /** The steps that a round may have had before this process saw it. Negative from the first committed step on. */
+  #maxInheritedSteps: number;
   #mayInheritCodecState: boolean;
 
-  /** @param mayInherit whether the island took part before the host restarted, which forgets the chain */
-  constructor(limits: TrailLimits, mayInherit: boolean) {
+  /**
+   * @param mayInherit whether the island took part before the host restarted, which forgets the chain
+   * @param roundSteps its {@link roundSteps} at that time; unknown after a crash
+   */
+  constructor(limits: TrailLimits, mayInherit: boolean, roundSteps = Number.POSITIVE_INFINITY) {
     this.#limits = limits;
-    this.#mayInherit = mayInherit;
+    this.#maxInheritedSteps = mayInherit ? roundSteps : -1;
     this.#mayInheritCodecState = mayInherit;
+  }
+
+  /** The most steps that the island can have committed to in its current round. */
+  get roundSteps(): number {
+    return Math.max(this.#maxInheritedSteps, this.#round?.fault === undefined ? (this.#round?.steps ?? 0) : 0);
   }
 
   versionOf(version: number): SampledVersion | undefined {
@@ -78,9 +89,9 @@ export class StepTrail {
   }
 
   onPlace(version: number, sampled: SampledVersion, dataLead: number): void {
-    this.#versions.set(version, sampled);
+    const dataLeads = new Set(this.#versions.get(version)?.dataLeads).add(dataLead);
+    this.#versions.set(version, { ...sampled, dataLeads });
     keepLatest(this.#versions);
-    remember(this.#dataLeads, dataLead);
   }
 
   /** @returns false if the step's round will not be merged @param objection a reason for that, if the caller has one */
@@ -89,13 +100,19 @@ export class StepTrail {
     const sample = decodeSample(step.sample);
     const last = this.#round;
     const continues = last?.version === version && last.steps === roundSteps && roundSteps > 0;
-    const round = continues ? last : this.#begin(version, roundSteps, sample);
-    if (round.isInherited && round.samples.size === 0) remember(this.#dataLeads, dataLead);
+    const round = continues ? last : this.#begin(version, roundSteps, sample, roundSteps <= this.#maxInheritedSteps);
+    this.#maxInheritedSteps = -1;
+    if (round.isInherited) round.inheritedLead ??= dataLead;
     if (!this.#limits.isOneStep(lastSampleOf(round), sample))
       round.fault ??= `the weights before step ${place} are too far from those of the previous step`;
     const expected = (this.#versions.get(version)?.runStep ?? place) + roundSteps;
-    const isAhead = place > Math.max(expected + this.#limits.maxStepsAhead, this.#highestPlace + 1);
-    if (place <= round.place || (isAhead && !round.isInherited) || !this.#dataLeads.has(dataLead))
+    const isFirstInherited = round.isInherited && round.samples.size === 0;
+    // An island that could jump ahead, or choose its lead, could use the same data and gradients in several rounds.
+    const isAhead = place > Math.max(expected, this.#highestPlace + 1) && !isFirstInherited;
+    const isAssigned =
+      dataLead === round.inheritedLead ||
+      [...this.#versions].some(([each, { dataLeads }]) => each >= version && dataLeads.has(dataLead));
+    if (place <= round.place || isAhead || !isAssigned)
       round.fault ??= `step ${place} does not use the data that the host assigned`;
     round.samples.set(round.steps++, sample);
     keepLatest(round.samples, MAX_KEPT_STEPS);
@@ -126,7 +143,8 @@ export class StepTrail {
         ? decodeSample(committed.sample)
         : undefined;
     if (sample === undefined) return 'it is not the update that the island committed to';
-    const round = this.#round?.version === version ? this.#round : this.#begin(version, steps, sample);
+    const round = this.#roundOf(version, steps, sample);
+    if (round === undefined) return 'its round has no committed steps that are not yet merged';
     if (round.fault !== undefined) return round.fault;
     if (steps > round.steps || tokens > round.tokens)
       return `it claims ${steps} steps with ${tokens} tokens, but the island committed to ${round.steps} with ${round.tokens}`;
@@ -145,13 +163,24 @@ export class StepTrail {
 
   /** The last accepted update was merged, so the next round cannot claim its work again. */
   onMerged(steps: number, tokens: number): void {
-    if (this.#accepted !== undefined) this.#accepted.merged = { steps, tokens };
+    if (this.#accepted === undefined) return;
+    this.#accepted.merged = { steps, tokens };
+    this.#unmerged.delete(this.#accepted.version);
   }
 
-  #begin(version: number, carried: number, sample: Float32Array): Round {
-    const [last, base, isInherited] = [this.#round, this.#versions.get(version), this.#mayInherit];
+  /** On a slow link, an update can arrive after the first steps of the next round. */
+  #roundOf(version: number, steps: number, sample: Float32Array): Round | undefined {
+    const last = this.#round;
+    if (last === undefined) return this.#begin(version, steps, sample, steps <= this.#maxInheritedSteps);
+    if (version > last.version) return this.#begin(version, steps, sample, false);
+    return version === last.version ? last : this.#unmerged.get(version);
+  }
+
+  #begin(version: number, carried: number, sample: Float32Array, isInherited: boolean): Round {
+    const [last, base] = [this.#round, this.#versions.get(version)];
     const maxTokens = carried * this.#limits.maxTokensPerStep;
-    this.#mayInherit = false;
+    if (last?.merged.steps === 0 && carried === 0) this.#unmerged.set(last.version, last);
+    keepLatest(this.#unmerged, MAX_UPLOAD_MERGES);
     this.#round = {
       ...{ version, steps: carried, merged: { steps: 0, tokens: 0 }, isInherited },
       tokens: isInherited ? maxTokens : Math.min(maxTokens, last === undefined ? 0 : last.tokens - last.merged.tokens),

@@ -17,6 +17,7 @@ import {
   challengeIdOf,
   MAX_OPEN_CHALLENGES,
 } from '../../../protocol/step-checks.ts';
+import { orUndefined } from '../../../util/attempt.ts';
 import { count } from '../../../util/format.ts';
 import type { RestorePoints } from '../../checkpoints/restore-points.ts';
 import { forfeitOf, stepChallengeChance, updateChallengeChance } from './challenge-rate.ts';
@@ -61,6 +62,8 @@ interface Member extends VerifiedIsland {
   /** The next commitment that is expected. */
   log: string;
   next: number;
+  /** Its steps without tokens. */
+  emptySteps: number;
   readonly pace: { steps: number; seconds: number; atS: number };
   /** The answers that are arriving on this connection, by their id. */
   readonly uploads: Map<string, { readonly bytes: number; readonly parts: Set<number>; written: Promise<void> }>;
@@ -70,6 +73,8 @@ interface Member extends VerifiedIsland {
 const MAX_QUEUED = { bytes: 10e9, checks: 256 };
 /** A longer gap between commitments is a pause, not a step. */
 const MAX_STEP_S = 600;
+/** Steps that claim no tokens, as after an overflow in float16, are challenged only beyond this number and share. */
+const FREE_EMPTY_STEPS = { count: 16, share: 0.02 };
 /** An island's last, incomplete period is paid once the island has taken no step for this long. */
 const ABSENCE_S = 86_400;
 /** At the end of the run, answers are awaited until none has made progress for this long. */
@@ -121,13 +126,13 @@ export class StepVerifier implements StepChecks {
     if (finding.refuted !== null) void this.#host!.ban(island, finding.refuted.slice(0, 500));
     const isKnown = finding.account.islands.includes(island);
     const earlier = this.#members.get(island);
-    const member =
-      earlier?.key === key
-        ? earlier
-        : { trail: model.newTrail(isKnown), log: '', next: 0, pace: { steps: 0, seconds: 0, atS: nowS() } };
+    const { [island]: roundSteps, ...others } = finding.account.roundSteps ?? {};
+    const fresh = { log: '', next: 0, emptySteps: 0, pace: { steps: 0, seconds: 0, atS: nowS() } };
+    const member = earlier?.key === key ? earlier : { ...fresh, trail: model.newTrail(isKnown, roundSteps) };
     this.#members.set(island, { ...member, ...joined, isConnected: true, uploads: new Map() });
-    if (isKnown) return;
-    finding.account.islands.push(island);
+    if (isKnown && roundSteps === undefined) return;
+    if (!isKnown) finding.account.islands.push(island);
+    finding.account.roundSteps = others;
     this.#save();
   }
 
@@ -146,11 +151,13 @@ export class StepVerifier implements StepChecks {
     if (member === undefined || account === undefined) return;
     if (member.log !== log) Object.assign(member, { log, next: first });
     const fresh = entries.slice(Math.max(0, member.next - first));
-    this.#measurePace(member, account, fresh.filter(({ kind }) => kind === 'step').length);
+    const stepsBefore = account.steps;
     let hasChanged = fresh.length > 0 && this.#beginPeriod(member.key, account);
     member.next = Math.max(member.next, first);
     for (const commitment of fresh)
       hasChanged = this.#commit(member, account, commitment, challengeIdOf(log, member.next++)) || hasChanged;
+    // Steps that cannot be challenged do not count, or an island could lower its rate by sending many.
+    this.#measurePace(member, account, Math.max(0, account.steps - stepsBefore));
     // A challenge is on disk before the island learns of it.
     if (hasChanged) this.#save();
     this.#sendChallenges(island);
@@ -162,7 +169,9 @@ export class StepVerifier implements StepChecks {
     const { key, island, shard, invitation, trail, pace } = member;
     const isStep = commitment.kind === 'step';
     if (!isStep) trail.addUpdate(commitment);
-    else if (!trail.addStep(commitment, model.objectionTo(commitment)) || commitment.tokens === 0) return false;
+    else if (!trail.addStep(commitment, model.objectionTo(commitment))) return false;
+    const isEmpty = isStep && commitment.tokens === 0;
+    if (isEmpty && member.emptySteps++ < FREE_EMPTY_STEPS.count + FREE_EMPTY_STEPS.share * account.steps) return false;
     const stepChance = stepChallengeChance({
       ...model.terms,
       steps: account.steps,
@@ -175,7 +184,7 @@ export class StepVerifier implements StepChecks {
     if (this.#isFinishing || isFull || random() >= chance || account.open.some((each) => each.id === id)) return false;
     const start = model.storedOf(trail.versionOf(commitment.version));
     files.write({ id, key, island, shard, commitment, ...(start && { start }) });
-    const forfeitTokens = forfeitOf(stepChance, isStep ? commitment.tokens : model.tokensPerStep);
+    const forfeitTokens = forfeitOf(stepChance, isStep && !isEmpty ? commitment.tokens : model.tokensPerStep);
     addChallenge(account, { id, island, forfeitTokens, isStep });
     const unanswered = this.#unansweredOf(island);
     if (unanswered.length > MAX_OPEN_CHALLENGES)
@@ -287,8 +296,16 @@ export class StepVerifier implements StepChecks {
     this.#save();
   }
 
-  close(): Promise<void> {
-    return this.#queue.close();
+  /** Call once no more commitments can arrive. */
+  async close(): Promise<void> {
+    for (const { island, key, trail } of this.#members.values()) {
+      const account = this.#accountOf(key);
+      if (account !== undefined && Number.isFinite(trail.roundSteps))
+        account.roundSteps = { ...account.roundSteps, [island]: trail.roundSteps };
+    }
+    // Without this record, the next session continues as after a crash.
+    if (this.#members.size > 0) orUndefined(() => this.#save());
+    await this.#queue.close();
   }
 
   async #check(queued: QueuedCheck): Promise<Verdict | undefined> {

@@ -72,4 +72,16 @@ export function changedAlike(sampled: Float32Array, secret: Float32Array): boole
   return true;
 }
 
+const MAX_OUTLIER_MULTIPLE = 1e4;
+const MIN_WEIGHT_SCALE = 0.01;
+
+/**
+ * Whether a weight is NaN, or far beyond all sampled ones. One such weight makes the recomputation overflow, so an
+ * island could make the check of any step inconclusive.
+ */
+export function hasOutlier(weights: Float32Array, sample: Float32Array): boolean {
+  const limit = MAX_OUTLIER_MULTIPLE * Math.max(MIN_WEIGHT_SCALE, ...sample.map(Math.abs));
+  return !weights.every((weight) => Math.abs(weight) < limit);
+}
+
 export const difference = (a: Float32Array, b: Float32Array): Float32Array => a.map((value, i) => value - b[i]!);

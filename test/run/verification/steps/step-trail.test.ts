@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { contentHash } from '../../../../src/protocol/hash.ts';
 import { encodeSample } from '../../../../src/protocol/step-checks.ts';
 import { type SampledUpdate, StepTrail } from '../../../../src/run/verification/steps/step-trail.ts';
-import { changedAlike, stepBoundOf } from '../../../../src/run/verification/steps/weight-bounds.ts';
+import { changedAlike, hasOutlier, stepBoundOf } from '../../../../src/run/verification/steps/weight-bounds.ts';
 import { seededRandom } from '../../../../src/util/random.ts';
 
 const TOKENS = 100;
@@ -11,14 +11,13 @@ const at = (value: number, length = 128): Float32Array => new Float32Array(lengt
 const limits = {
   isOneStep: (from: Float32Array, to: Float32Array) => Math.abs(from[0]! - to[0]!) <= 1.001,
   maxTokensPerStep: TOKENS,
-  maxStepsAhead: 40,
 };
 
-function island(mayInherit = false) {
-  const trail = new StepTrail(limits, mayInherit);
+function island(mayInherit = false, roundSteps?: number) {
+  const trail = new StepTrail(limits, mayInherit, roundSteps);
   const state = { version: 0, roundSteps: 0, place: 0, dataLead: 0, weight: 0 };
-  const send = (version: number, runStep: number, weight: number) =>
-    trail.onPlace(version, { runStep, sample: at(weight), secret: at(weight, 2_048) }, 0);
+  const send = (version: number, runStep: number, weight: number, dataLead = 0) =>
+    trail.onPlace(version, { runStep, sample: at(weight), secret: at(weight, 2_048) }, dataLead);
   send(0, 0, 0);
   return {
     ...{ trail, state, send },
@@ -85,12 +84,50 @@ describe('an update', () => {
     expect(atEnd.upload(10, 10, { secret: at(13, 2_048) })).toMatch(/other weights/);
   });
 
-  it.each([{ place: 2 }, { place: 500 }, { dataLead: -3 }])('cannot choose its data with %j', (change) => {
+  it.each([{ place: 2 }, { place: 6 }, { dataLead: -3 }])('cannot choose its data with %j', (change) => {
     const one = island();
     one.train(5);
     Object.assign(one.state, change);
     one.train(5);
     expect(one.upload(10, 10)).toMatch(/data that the host assigned/);
+  });
+
+  it('cannot return to the data lead of an earlier round', () => {
+    const one = island();
+    one.send(1, 0, 0, 50);
+    one.state.version = 1;
+    one.train(10);
+    expect(one.upload(10, 10)).toMatch(/data that the host assigned/);
+  });
+
+  it('may arrive after the next round has begun, once, and leaves that round intact', () => {
+    const one = island();
+    one.train(10);
+    one.send(1, 10, 7);
+    Object.assign(one.state, { version: 1, roundSteps: 0, weight: 7 });
+    one.train(2);
+    expect(one.upload(10, 10, { version: 0 })).toBeUndefined();
+    one.trail.onMerged(10, 10 * TOKENS);
+    expect(one.upload(10, 10, { version: 0 })).toMatch(/not yet merged/);
+    one.train(3);
+    expect(one.upload(5, 12)).toBeUndefined();
+  });
+
+  it('keeps the overlapped steps of an island that waited for its merge while the host restarted', () => {
+    const one = island(true, 20);
+    expect(one.upload(10, 10)).toBeUndefined();
+    one.trail.onMerged(10, 10 * TOKENS);
+    one.send(1, 10, 7);
+    Object.assign(one.state, { version: 1, roundSteps: 10, place: 20, weight: 13 });
+    one.train(5);
+    expect(one.upload(15, 18)).toBeUndefined();
+  });
+
+  it('claims no more steps after a clean restart of the host than were committed before it', () => {
+    const before = island();
+    before.train(10);
+    expect(island(true, before.trail.roundSteps).upload(10, 10)).toBeUndefined();
+    expect(island(true, before.trail.roundSteps).upload(11, 10)).toMatch(/did not commit to/);
   });
 
   it('gains nothing by committing to the same steps twice', () => {
@@ -137,6 +174,16 @@ it('samples of one heavy-tailed distribution are alike, and a frozen or shifted 
   expect(changedAlike(at(0), at(0, 2_048))).toBe(true);
   for (const rest of [at(0, 2_048), cauchy(2_048).map((x) => x + 5), at(Number.NaN, 2_048)])
     expect(changedAlike(cauchy(128), rest)).toBe(false);
+});
+
+it('one weight that would make a check overflow is found, and the outliers of trained models are not', () => {
+  const withOne = (value: number) => at(0.02, 1_000).with(777, value);
+  expect([Number.NaN, Number.POSITIVE_INFINITY, -1e6, 50].map((each) => hasOutlier(withOne(each), at(0.02)))).toEqual([
+    true,
+    true,
+    true,
+    false,
+  ]);
 });
 
 it('a step of Muon is bounded by the root mean square of a semi-orthogonal matrix', () => {

@@ -10,6 +10,7 @@ import { RunHost } from '../../src/host/host.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
 import { RunChecks } from '../../src/run/verification/verifier.ts';
+import { IS_SOAK } from '../soak.ts';
 import { scratch, tinyRun } from './command.ts';
 
 /**
@@ -36,11 +37,14 @@ const REASON = 'the work of attic failed verification';
 
 afterEach(() => void vi.restoreAllMocks());
 
-async function hostedRun(onEnd: (close: () => Promise<void>) => void = onTestFinished) {
+async function hostedRun(
+  runFile: Record<string, unknown> = RUN,
+  onEnd: (close: () => Promise<void>) => void = onTestFinished,
+) {
   const folder = scratch();
   const runs = path.join(folder, 'runs');
   const environment = { HELIOTROPE_HOME: path.join(folder, 'home') };
-  const opened = await openRun({ kind: 'file', file: tinyRun(folder, 'tiny', RUN), runs });
+  const opened = await openRun({ kind: 'file', file: tinyRun(folder, 'tiny', runFile), runs });
   const records: LiveRecord[] = [];
   const atStep = new Map<number, () => void>();
   const host = await RunHost.open({
@@ -50,9 +54,7 @@ async function hostedRun(onEnd: (close: () => Promise<void>) => void = onTestFin
       if (line.kind !== 'record') return;
       records.push(line.record);
       if (line.record.kind !== 'merge') return;
-      const act = atStep.get(line.record.runStep);
-      atStep.delete(line.record.runStep);
-      act?.();
+      for (const [step, act] of atStep) if (step <= line.record.runStep && atStep.delete(step)) act();
     },
   });
   const run = await host.begin(opened);
@@ -79,12 +81,12 @@ async function hostedRun(onEnd: (close: () => Promise<void>) => void = onTestFin
     read: (file: string) => readFileSync(path.join(opened.folder, file)),
   };
 }
-const WAIT = { timeout: 200_000 };
+const WAIT = { timeout: 300_000 };
 
 let undisturbed: Buffer;
 beforeAll(async () => {
   const closing: (() => Promise<void>)[] = [];
-  const { join, until, read } = await hostedRun((close) => closing.push(close));
+  const { join, until, read } = await hostedRun(RUN, (close) => closing.push(close));
   join();
   await until('over');
   undisturbed = read('model.safetensors');
@@ -166,6 +168,31 @@ it(
     await until('over');
     expect(run.stage).toMatchObject({ summary: { status: 'finished', rollbacks: [{ fromStep: 32, toStep: 0 }] } });
     expect(read('model.safetensors').equals(undisturbed)).toBe(true);
+  },
+  WAIT.timeout,
+);
+
+it.runIf(IS_SOAK)(
+  '[soak] ends within 1 % of the undisturbed loss with the default optimizers and a hand-over',
+  async () => {
+    const lossOf = async (isDisturbed: boolean): Promise<number> => {
+      const { records, atStep, join, until, points, read } = await hostedRun({
+        islands: 1,
+        outer: {},
+        stop: { steps: 120 },
+      });
+      if (isDisturbed) {
+        atStep.set(40, () => points().save('attic'));
+        atStep.set(80, () => points().rollBack('attic', REASON));
+      }
+      join();
+      await until('over');
+      expect(String(read('run.yaml'))).toContain('handOver: true');
+      expect(records.filter(({ kind }) => kind === 'rollback')).toHaveLength(Number(isDisturbed));
+      return JSON.parse(String(read('summary.json'))).validationLoss.after;
+    };
+    const [disturbed, usual] = [await lossOf(true), await lossOf(false)];
+    expect(Math.abs(disturbed / usual - 1)).toBeLessThan(0.01);
   },
   WAIT.timeout,
 );

@@ -1,5 +1,6 @@
 /** State transitions for joining a run: challenge, admission, welcome, model download, preparation, ready. */
 
+import { isAsynchronous } from '../../outer/round-properties.ts';
 import { countFragments } from '../../outer/shared-momentum.ts';
 import type { CoordinatorMessage } from '../../protocol/messages.ts';
 import { onlyPyTorch } from '../../protocol/run-file/external.ts';
@@ -101,15 +102,18 @@ export function prepared(
   turn: IslandTransition,
   { restored, clocks, place, examples, otherKeyRounds }: IslandEvent & { readonly kind: 'prepared' },
 ): void {
-  const before = turn.state.clocks;
+  const { clocks: before, place: runStep, work } = turn.state;
+  // A checkpoint from before a rollback is ahead of the run. DP-SGD never repeats a step, and asynchronous islands lead.
+  const isRewound = clocks === null && place > runStep && work!.isBudgeted !== true && !isAsynchronous(work!.outer);
   turn.update({
     prepared: true,
     ...(examples === undefined ? {} : { examples }),
     ...(otherKeyRounds ? { otherKeyRounds } : {}),
-    place,
+    place: isRewound ? runStep : place,
     // Restore step and token counts from the checkpoint, but keep the round length that the coordinator set.
     clocks: clocks === null ? before : clocks.map((c, i) => ({ ...before[i]!, steps: c.steps, tokens: c.tokens })),
   });
+  if (isRewound) turn.effect({ kind: 'take', fragment: 0, keep: KEEP_NONE, place: runStep });
   const { awaited } = turn.state;
   // If the island reconnected meanwhile, the new welcome's downloads may still be incomplete.
   if (awaited !== null && !isIncomplete(awaited)) becomeReady(turn, restored);

@@ -416,12 +416,23 @@ def _take_whole(turn: Transition, content: Global) -> None:
         clocks=_placed(state.clocks, fragment, clock),
         newest=_placed(state.newest, fragment, content),
         came=_placed(state.came, fragment, content.version),
-        place=max(state.place, content.run_step),
+        place=_place_after(state, content),
     )
     if not turn.state.prepared:
         return
     turn.effect(Reset(content))
     turn.effect(ApplyGlobal(fragment, KEEP_NOTHING, turn.state.place))
+
+
+def _place_after(state: IslandState, content: Global) -> int:
+    """The position in the schedule and the data after a download. It moves back only after a rollback."""
+    known = dict(enumerate(state.newest))
+    before = known.pop(content.fragment, None)
+    if before is None or content.run_step >= before.run_step:
+        return max(state.place, content.run_step)
+    awaited = () if state.awaited is None else state.awaited.fragments
+    reloaded = [each.run_step for index, each in known.items() if index not in awaited]
+    return max([content.run_step, *reloaded])
 
 
 def _placed(items: tuple[T, ...], at: int, item: T) -> tuple[T, ...]:

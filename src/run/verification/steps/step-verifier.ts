@@ -98,6 +98,10 @@ export class StepVerifier implements StepChecks {
     const onVerdict = this.#onVerdict.bind(this);
     this.#queue = new CheckQueue({ check: (queued) => this.#check(queued), onVerdict, rest, say });
     for (const [key, finding] of this.#findings) this.#undoIfRefuted(key, finding);
+    // The previous process may have been killed while it saved the restore point of a new period.
+    for (const key of this.#findings.keys())
+      for (const { number } of this.#accountOf(key)?.periods ?? [])
+        options.restorePoints?.save(restorePointOf(key, number));
   }
 
   attach(host: StepChecksHost): void {

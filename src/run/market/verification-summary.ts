@@ -14,7 +14,7 @@ import { whyUnverifiable } from '../verification/verifiable.ts';
 
 /** The results of verification as the tenant's agent, the command line and the app need them. */
 
-const TOO_OLD = 'its version of Heliotrope has no step checks';
+const WHY_NONE = 'its version of Heliotrope has no step checks, or the run file has changed';
 
 /** With LoRA, `whyUnverifiable` counts the trained parameters itself. */
 const whyNot = (job: Job, parameters: number): string | undefined =>
@@ -43,7 +43,7 @@ const verificationOf = ({ method, stood, pending, payableTokens, forfeitedTokens
   pending: pending ?? 0,
   payableTokens: payableTokens ?? 0,
   forfeitedTokens: forfeitedTokens ?? 0,
-  ...(method === 'none' && { reason: TOO_OLD }),
+  ...(method === 'none' && { reason: WHY_NONE }),
 });
 
 /** `TenantOptions.verification` for the run in `folder`. */

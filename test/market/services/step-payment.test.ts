@@ -81,6 +81,13 @@ it('a stop and a restart release nothing, even without results, and the next ord
   expect(await paidAfter({ payableTokens: 300_000 })).toBe(3_000);
 });
 
+it('pays held work by the fixed rule once the host has stopped verifying it', async () => {
+  const { market, paidAfter, end } = await rented();
+  expect(await paidAfter({ method: 'none' })).toBe(0);
+  await end();
+  expect(market.world.funds('P')).toBe(0.003);
+});
+
 it('rejects the held work of a deployment that closed before its island was refuted', async () => {
   const { market, key, refuted, paidAfter } = await rented();
   const deployment = market.mine('T').deployments[0]!.id;

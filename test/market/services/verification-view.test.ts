@@ -30,7 +30,7 @@ it('gives the result of each rented island, and nothing for a run that rents non
     'verified by recomputation: 1.2 % of the uploaded work',
     '  attic  verified by steps: 40 checks passed, 3 pending, 2,000 tokens forfeited for unanswered challenges',
     '  barn  verified by rounds: 1 check passed',
-    '  cellar  not verified: its version of Heliotrope has no step checks',
+    '  cellar  not verified: its version of Heliotrope has no step checks, or the run file has changed',
     '  den  failed verification; its held work is not paid. False work.',
   ]);
   expect(await ask()).toMatchObject({

@@ -9,7 +9,7 @@ import { isNamedAfter } from '../island-names.ts';
 import { sumOfEnergy } from '../lease-energy.ts';
 import { MAX_RECEIPTS_PER_MESSAGE } from '../market-client.ts';
 import type { IslandVerification, TenantOptions } from './options.ts';
-import { VerificationReporter } from './verification-reporter.ts';
+import { hasLostResults, VerificationReporter } from './verification-reporter.ts';
 
 /** The time that a provider has for submitting the last receipts of a closed lease itself, with its idle time. */
 const OWN_RECEIPTS_S = 120;
@@ -152,8 +152,7 @@ export class Settlement {
     isOver: boolean,
   ): number {
     const stepChecked = lease.keys.filter((key) => verificationOf(key)?.method === 'steps');
-    // If the lease had step checks, their results are unreadable, and nothing is known to have passed.
-    if (stepChecked.length === 0) return lease.verification?.method === 'steps' ? 0 : this.#afterHold(lease, isOver);
+    if (stepChecked.length === 0) return hasLostResults(lease, verificationOf) ? 0 : this.#afterHold(lease, isOver);
     const otherTokens = this.#merged.of(lease.keys.filter((key) => !stepChecked.includes(key)));
     let [released, held] = [otherTokens, 0];
     for (const key of stepChecked) {

@@ -35,7 +35,7 @@ export class VerificationReporter {
         continue;
       }
       const { id, verification: known } = lease;
-      if (known?.method === 'steps' && found.method !== 'steps') continue;
+      if (found.method !== 'steps' && hasLostResults(lease, verificationOf)) continue;
       const isUrgent = known?.method !== found.method || known.forfeitedTokens !== found.forfeitedTokens;
       const isChanged = known?.passed !== found.passed || known.pending !== found.pending;
       const isDue = isOver || performance.now() >= (this.#reportedMs.get(id) ?? 0) + REPORT_INTERVAL_MS;
@@ -55,6 +55,12 @@ export class VerificationReporter {
     this.#hasWarned = true;
   }
 }
+
+/** Whether a lease had step checks, and an island of it now has no result. Nothing is then known to have passed. */
+export const hasLostResults = (
+  { keys, verification }: LeaseView,
+  verificationOf: (key: string) => IslandVerification | undefined,
+): boolean => verification?.method === 'steps' && keys.some((key) => verificationOf(key) === undefined);
 
 /** The sum over a lease's islands, under the strictest of their methods; undefined while none has a result. */
 function verificationOfLease(

@@ -7,10 +7,10 @@ import type { Summary } from '../../src/report/summary.ts';
 import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { run, SOURCE_CLI, scratch, start, tinyRun } from './command.ts';
 
-const LAZY = pathToFileURL(path.join(import.meta.dirname, 'lazy-trainer.ts')).href;
+const CHEAT = pathToFileURL(path.join(import.meta.dirname, 'cheating-trainer.ts')).href;
 
 /** Each participant is a separate process. One provider runs a modified program. */
-it('an island that skips three of four steps is detected and not paid, and the ledger balances', async () => {
+it('an island that trains on other data is detected and not paid, and the ledger balances', async () => {
   const folder = scratch();
   const at = (who: string) => ({ HELIOTROPE_HOME: path.join(folder, who) });
   const books = ['--runs', path.join(folder, 'market')];
@@ -28,7 +28,7 @@ it('an island that skips three of four steps is detected and not paid, and the l
     onTestFinished(() => void provider.child.kill('SIGKILL'));
     return provider.said('offered as');
   };
-  await Promise.all([provide('honest'), provide('lazy', { NODE_OPTIONS: `--import ${LAZY}`, TEST_CLI: SOURCE_CLI })]);
+  await Promise.all([provide('honest'), provide('cheat', { NODE_OPTIONS: `--import ${CHEAT}`, TEST_CLI: SOURCE_CLI })]);
 
   const tenant = (await mineOf('tenant')).key;
   expect((await run(['ledger', 'top-up', `funds:${tenant}`, '5', ...books], folder)).status).toBe(0);
@@ -41,23 +41,27 @@ it('an island that skips three of four steps is detected and not paid, and the l
     readonly checks: Findings;
   };
 
-  expect(summary).toMatchObject({ steps: 200, rollbacks: [{ reason: expect.stringContaining('the work of lazy') }] });
+  expect(summary).toMatchObject({ steps: 200, rollbacks: [{ reason: expect.stringContaining('the work of cheat') }] });
   expect(trained.stderr).toContain('the run returns from step');
 
-  // Work that was merged before the detection is billed but not paid out.
-  await expect.poll(async () => (await mineOf('lazy')).payments.length).toBeGreaterThan(0);
-  const [honest, lazy] = [await mineOf('honest'), await mineOf('lazy')];
+  // Work that was merged before the detection is withheld.
+  await expect.poll(async () => (await mineOf('cheat')).payments.length).toBeGreaterThan(0);
+  const [honest, cheat] = [await mineOf('honest'), await mineOf('cheat')];
   const findings = Object.values(checks.islands);
   expect(findings.find(({ island }) => island.startsWith('honest'))).toMatchObject({ refuted: null });
-  expect(findings.find(({ island }) => island.startsWith('lazy'))?.refuted).toMatch(/steps gives a different result/);
+  expect(findings.find(({ island }) => island.startsWith('cheat'))?.refuted).toMatch(/gradient differs/);
   // The lease was closed with the evidence attached. Its payments are held until the dispute is resolved.
-  expect(lazy.leases[0]!.standing.reason).toBe('false-work');
-  expect(lazy.funds.availableMicro).toBe(0);
-  for (const { objection } of lazy.payments)
-    expect(objection).toMatchObject({ check: 'computed-again', evidence: expect.stringContaining('signature') });
+  expect(cheat.leases[0]!.standing.reason).toBe('false-work');
+  expect(cheat.funds.availableMicro).toBe(0);
+  for (const { objection } of cheat.payments)
+    expect(objection).toMatchObject({
+      check: 'computed-again',
+      evidence: expect.stringContaining('signed commitment'),
+    });
   expect(honest.funds.availableMicro).toBe(honest.leases[0]!.billedMicro);
   expect(honest.funds.availableMicro).toBeGreaterThan(0);
-  const heldMicro = lazy.payments.reduce((sum, { coveredMicro }) => sum + coveredMicro, 0);
+  expect(honest.leases[0]).toMatchObject({ verification: { method: 'steps', pending: 0 }, pendingMicro: 0 });
+  const heldMicro = cheat.payments.reduce((sum, { coveredMicro }) => sum + coveredMicro, 0);
   expect((await mineOf('tenant')).funds.availableMicro).toBe(5e6 - honest.funds.availableMicro - heldMicro);
   expect(rented.leases.length).toBe(2);
   const verified = await run(['ledger', 'verify', '--operator', ...books], folder);

@@ -523,7 +523,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     fallsBackWith('several-sources', 'data.paths has several entries, so each gives a fixed sample', NONE),
     fallsBackWith('private-data', '{setting is}, so the host serves no text and reads a fixed sample', NONE),
     fallsBackWith('dp-sgd', 'differential privacy samples from all examples of a fixed set', NONE),
-    fallsBackWith('market', 'verifying the work of rented islands needs a fixed sample on disk', NONE),
     fallsBackWith('simulation', 'a simulation reads a fixed sample from disk', NONE),
   ],
 

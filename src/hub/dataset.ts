@@ -87,7 +87,7 @@ export async function fetchHubDatasets(
   const need: Need = Number.isFinite(tokens)
     ? { bytes: Math.max(MIN_BYTES, tokens * BYTES_PER_TOKEN), rows: packing ? 0 : tokens / job.context }
     : { bytes: ENDLESS_BYTES / datasets.length, rows: 0 };
-  const cannotStream = options.cannotStream ?? whyNotStreamed(job);
+  const cannotStream = options.cannotStream ?? whyOff('streaming', job, ['streaming'])?.reason;
   const [paths, notices]: [string[], string[]] = [[], []];
   for (const named of job.data.paths) {
     const fetched = isHubDataset(named) ? await fetchDataset(named, job.data, need, cannotStream, options) : undefined;
@@ -95,19 +95,6 @@ export async function fetchHubDatasets(
     notices.push(...(fetched?.notices ?? []));
   }
   return { job: withData(job, paths), notices };
-}
-
-const whyNotStreamed = (job: Job): string | undefined =>
-  whyOff('streaming', job, job.market === undefined ? ['streaming'] : ['streaming', 'market'])?.reason;
-
-/**
- * The job of a new run whose islands are rented. If it reads a Hub data set, it gets a `market` section, with which it
- * trains on a fixed sample, so that the work can be verified. A name with streaming options is still streamed.
- */
-export function forRentedIslands(job: Job): Job {
-  const names = namedData(job).filter(isHubDataset).map(parseDatasetName);
-  const isLeftOpen = names.length > 0 && names.every((name) => (name.cacheGB ?? name.shuffleTokens) === undefined);
-  return isLeftOpen && job.market === undefined ? { ...job, market: {} } : job;
 }
 
 /** How much text a run needs to avoid repeating any. Without packing, each training sequence takes one row. */

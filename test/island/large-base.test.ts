@@ -63,6 +63,15 @@ describe('the market, for Qwen3-8B,', () => {
     expect(fails({ attributes: { tier: 'a' } }, NF4, { attribute: { tier: 'a' } })).toEqual(['attributes']);
   });
 
+  it('does not ask for float32 memory for a base of three of its layers either', () => {
+    const job = largeJob();
+    const config = { ...QWEN3_8B, num_hidden_layers: 3 };
+    // 1.8 billion parameters take 7.3 GB in float32.
+    const { memoryGB } = wantsFor({ ...job, model: { ...job.model, config } }, 1, 1.83e9, {});
+    expect(memoryGB).toBeGreaterThan(1.83);
+    expect(memoryGB).toBeLessThan(4);
+  });
+
   it('gives an island time to start PyTorch before it joins', () => {
     const monitor = new LeaseMonitor(16e9, true);
     const states = [0, 100, 300].map((atS) => monitor.observe({ id: 'l', provider: 'p' }, [], atS, atS)?.state);

@@ -109,10 +109,7 @@ export async function trainOnMarket(
   };
   const summary = await hostRun({
     ...hostOptions({ ...options, lan: false, lease: LEASE_S, storePatience: STORE_TIMEOUT_S }, at, context),
-    source:
-      folder === undefined
-        ? { kind: 'file', file: file!, runs: context.runs, rentsIslands: true }
-        : { kind: 'resume', folder },
+    source: folder === undefined ? { kind: 'file', file: file!, runs: context.runs } : { kind: 'resume', folder },
     islands: options.islands,
     rentsIslands: true,
     emit: (line) => {

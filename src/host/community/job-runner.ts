@@ -2,7 +2,6 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import type { Submission } from '../../config/submitted-run.ts';
-import { forRentedIslands } from '../../hub/dataset.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ServeLine } from '../../report/records.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
@@ -212,7 +211,7 @@ export class JobRunner {
             ...workspace.submissionOf(await store.fileOf(id), job.from),
             oneIslandSteps: job.placeable?.handsOver ? steps : undefined,
           },
-          async (read) => ({ ...forRentedIslands(read), name: id, ...(isLengthened && { stop: { steps } }) }),
+          async (read) => ({ ...read, name: id, ...(isLengthened && { stop: { steps } }) }),
           undefined,
           workspace.data.roots,
         );

@@ -4,7 +4,6 @@ import path from 'node:path';
 import { movePaths } from '../../config/job-paths.ts';
 import { writeRunFile } from '../../config/run-file.ts';
 import { type Submission, submittedJob } from '../../config/submitted-run.ts';
-import { forRentedIslands } from '../../hub/dataset.ts';
 import { nameOfModel } from '../../hub/model.ts';
 import { requireRentable } from '../../market/agents/tenant/requirements.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -41,7 +40,7 @@ const calls = {
       requireRentable(job);
       movePaths(job, (file) => paths[paths.push(file) - 1]!);
       if ('path' in job.tokenizer) paths.push(job.tokenizer.path);
-      const read = await previewOf(forRentedIslands(job), submission.file);
+      const read = await previewOf(job, submission.file);
       return { ...read, base: job.model.base, placeable: await placeableOf(job, read, submission, roots) };
     });
     return { preview, paths, placeable, base: base === undefined ? null : nameOfModel(base) };

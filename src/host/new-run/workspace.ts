@@ -6,7 +6,6 @@ import { movePaths } from '../../config/job-paths.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { Submission } from '../../config/submitted-run.ts';
 import { requireLocalMemory, withLocalIslands } from '../../engine-choice/local-islands.ts';
-import { forRentedIslands } from '../../hub/dataset.ts';
 import { MarketClient } from '../../market/agents/market-client.ts';
 import { requireRentable } from '../../market/agents/tenant/requirements.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
@@ -145,7 +144,7 @@ export class Workspace {
         `This host has ${formatCredits(availableMicro)} credits on the market, less than the budget of ${placement.budget}.`,
         "Lower the budget, or ask the market's operator to add credits.",
       );
-    return forRentedIslands(job);
+    return job;
   }
 
   async close(): Promise<void> {

@@ -163,7 +163,7 @@ export function trainingOf(job: Job, model: ModelConfig): Omit<TrainerOptions, '
 }
 
 /** Smaller bases gain little speed or memory from eight bits. */
-const MIN_QUANTIZED_PARAMETERS = 1e8;
+export const MIN_QUANTIZED_PARAMETERS = 1e8;
 
 /**
  * How the embedded engine holds a base of `frozen` parameters. WebGPU has no integer products, and the host can

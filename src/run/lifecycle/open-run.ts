@@ -5,7 +5,6 @@ import { checkRl } from '../../config/checks/rl-checks.ts';
 import { movePaths } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
-import { forRentedIslands } from '../../hub/dataset.ts';
 import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
@@ -35,8 +34,6 @@ export type RunOrigin =
       readonly kind: 'file';
       readonly file: string;
       readonly runs: string;
-      /** Whether the run's islands are rented, so that their work must be verifiable. */
-      readonly rentsIslands?: boolean;
     }
   /** A parsed run file, whose relative paths start at `dataFolder`. */
   | {
@@ -75,8 +72,7 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
     origin.kind === 'file'
       ? await readRunFileAndBase(origin.file, islands)
       : { job: origin.job, folder: origin.dataFolder };
-  const placed = origin.kind === 'file' && origin.rentsIslands === true ? forRentedIslands(job) : job;
-  const chosen = { ...placed, islands: islands ?? job.islands };
+  const chosen = { ...job, islands: islands ?? job.islands };
   checkCoordinatorMemory(chosen, dataFolder);
   const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');
   checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);

@@ -9,8 +9,9 @@ import { requireTextReader } from '../../../src/coordinator/server/text-readers.
 import { TEXT_READER_VERSION } from '../../../src/data/text/corpus.ts';
 import { decodeTokens, idOf, isMasked, MASKED } from '../../../src/data/token-stream.ts';
 import { namedData } from '../../../src/data-loading/data-access.ts';
+import { streamedDatasetOf } from '../../../src/data-loading/hub-dataset-files.ts';
 import { openValidationText } from '../../../src/data-loading/job-data.ts';
-import { fetchHubDatasets, forRentedIslands } from '../../../src/hub/dataset.ts';
+import { fetchHubDatasets } from '../../../src/hub/dataset.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { type Cursor, type Window, WindowReader } from '../../../src/run/data/stream-windows.ts';
 import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
@@ -172,13 +173,9 @@ describe('which runs stream', () => {
     await expect(pinnedOf(data)).rejects.toThrow(reason);
   });
 
-  it('is left to a name with streaming options if islands are rented', async () => {
-    const rented = forRentedIslands(jobOf('paths: "hf://datasets/sun/text"'));
-    // The section is what keeps a large data set from being streamed.
-    expect(rented.market).toEqual({});
-    expect(whyUnverifiable((await prepareRun(rented, home)).job, 1_000)).toBeUndefined();
-    const streamed = await prepareRun(forRentedIslands(jobOf()), home);
-    expect(canRepeatRounds(streamed.job, 1_000)).toBe(false);
+  it('is also used if islands are rented', async () => {
+    const { job } = await prepareRun({ ...jobOf(), market: {} }, home);
+    expect(streamedDatasetOf(job)).toBeDefined();
   });
 
   it('refuses older islands, verification of whole rounds, and a block far ahead of the run', async () => {

@@ -1,4 +1,4 @@
-import { modelOf } from '../../../island/core/layout.ts';
+import { MIN_QUANTIZED_PARAMETERS, modelOf } from '../../../island/core/layout.ts';
 import { trainingBytes } from '../../../island/core/model-cost.ts';
 import type { LanguageConfig } from '../../../ml/models/model.ts';
 import type { Preference } from '../../../protocol/run-file/market.ts';
@@ -11,7 +11,6 @@ import { parseCredits } from '../../core/ledger/money.ts';
 import { ANY_ACCELERATOR, capabilityAttributes, type Hours, type OrderRequirements } from '../../core/model/terms.ts';
 import { flopPerTokenOf } from '../../core/model/throughput.ts';
 import type { SdlGroup } from '../../core/sdl.ts';
-import { MAX_VERIFIED_BASE_PARAMETERS } from '../../core/verification-rate.ts';
 
 export interface Conditions {
   /** Maximum carbon intensity in gCO2e/kWh. */
@@ -74,11 +73,11 @@ export const BEGINNING: Progress = { done: 0, others: 0 };
 
 const gigabytes = (bytes: number): number => Math.ceil(bytes / 1e8) / 10;
 
-/** `acceleratorMemory` binds only offers with a GPU. A base that may be verified must fit without quantization. */
+/** `acceleratorMemory` binds only offers with a GPU. */
 function memoryOf(job: Job, parameters: number): { memoryGB: number } & Pick<OrderRequirements, 'acceleratorMemory'> {
   const { lora, config, quantization } = job.model;
   const memoryGB = gigabytes((lora === undefined ? FULL_TRAINING_BYTES : ADAPTER_BYTES) * parameters);
-  const isLargeBase = lora !== undefined && parameters > MAX_VERIFIED_BASE_PARAMETERS;
+  const isLargeBase = lora !== undefined && parameters >= MIN_QUANTIZED_PARAMETERS;
   if (config === undefined || (!isLargeBase && pyTorchReason(job) === undefined)) return { memoryGB };
   const model = modelOf(job, { kind: 'text', vocabularySize: 0 }) as LanguageConfig;
   // Unless the run names a format, a CPU holds the base in int8, and a GPU in as little as nf4. RL learners do neither.

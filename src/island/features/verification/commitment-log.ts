@@ -147,15 +147,14 @@ export class CommitmentLog {
 
   async #storeAnswer(id: string, { commitment, inputs }: Entry): Promise<void> {
     const { platform, trainer, run } = this.#context;
-    try {
-      const signature = await platform.identity.sign(commitmentText(run!, id, commitment));
-      const { buffer } = typeof inputs === 'number' ? await trainer.stepInputs!(inputs) : inputs;
-      await this.#store.write(id, [
-        new TextEncoder().encode(signature.padEnd(ANSWER_SIGNATURE_BYTES)),
-        new Uint8Array(buffer),
-      ]);
-    } catch (error) {
-      platform.say(`could not store the answer to a challenge of the host, so some work will not be paid: ${error}`);
-    }
+    const signature = await platform.identity.sign(commitmentText(run!, id, commitment));
+    // An engine that ends during a queued step takes that step's weights with it.
+    const values = typeof inputs === 'number' ? await trainer.stepInputs!(inputs).catch(() => undefined) : inputs;
+    if (values === undefined) return platform.say("lost the answer to a challenge, which costs some steps' pay");
+    // A full disk ends the island, whose further work would not be paid.
+    await this.#store.write(id, [
+      new TextEncoder().encode(signature.padEnd(ANSWER_SIGNATURE_BYTES)),
+      new Uint8Array(values.buffer),
+    ]);
   }
 }

@@ -44,6 +44,14 @@ export class CheckQueue {
     this.#working ??= this.#work();
   }
 
+  /** Removes a waiting check of the key that has the most. @param random uniform in [0, 1) */
+  dropOne(random: number): QueuedCheck | undefined {
+    // The first check is running.
+    const byKey = [...Map.groupBy(this.#waiting.slice(1), ({ key }) => key).values()];
+    const [most] = byKey.sort((a, b) => b.length - a.length);
+    return most && this.#waiting.splice(this.#waiting.indexOf(most[Math.floor(random * most.length)]!), 1)[0];
+  }
+
   /** Abandons the check in progress. Its files stay for the next session. */
   async close(): Promise<void> {
     this.#isClosed = true;

@@ -20,6 +20,7 @@ import {
 import { orUndefined } from '../../../util/attempt.ts';
 import { count } from '../../../util/format.ts';
 import type { RestorePoints } from '../../checkpoints/restore-points.ts';
+import { AnswerParts } from './answer-parts.ts';
 import { forfeitOf, stepChallengeChance, updateChallengeChance } from './challenge-rate.ts';
 import type { Verdict } from './check-answer.ts';
 import type { Challenge, CheckFiles } from './check-files.ts';
@@ -65,11 +66,11 @@ interface Member extends VerifiedIsland {
   /** Its steps without tokens. */
   emptySteps: number;
   readonly pace: { steps: number; seconds: number; atS: number };
-  /** The answers that are arriving on this connection, by their id. */
-  readonly uploads: Map<string, { readonly bytes: number; readonly parts: Set<number>; written: Promise<void> }>;
+  /** The answers that are arriving on this connection. */
+  readonly uploads: AnswerParts;
 }
 
-/** The answers that may wait for the host. Beyond this, it draws no challenge, which islands cannot see. */
+/** The answers that may wait for the host. Beyond this, it skips checks at random, which islands cannot predict. */
 const MAX_QUEUED = { bytes: 10e9, checks: 256 };
 /** A longer gap between commitments is a pause, not a step. */
 const MAX_STEP_S = 600;
@@ -133,7 +134,12 @@ export class StepVerifier implements StepChecks {
     const { [island]: roundSteps, ...others } = finding.account.roundSteps ?? {};
     const fresh = { log: '', next: 0, emptySteps: 0, pace: { steps: 0, seconds: 0, atS: nowS() } };
     const member = earlier?.key === key ? earlier : { ...fresh, trail: model.newTrail(isKnown, roundSteps) };
-    this.#members.set(island, { ...member, ...joined, isConnected: true, uploads: new Map() });
+    this.#members.set(island, {
+      ...member,
+      ...joined,
+      isConnected: true,
+      uploads: new AnswerParts(this.#options.files, key),
+    });
     if (isKnown && roundSteps === undefined) return;
     if (!isKnown) finding.account.islands.push(island);
     finding.account.roundSteps = others;
@@ -184,8 +190,7 @@ export class StepVerifier implements StepChecks {
     });
     const chance = isStep ? stepChance : updateChallengeChance(account.updates);
     account[isStep ? 'steps' : 'updates']++;
-    const isFull = this.#queue.length >= Math.min(MAX_QUEUED.checks, MAX_QUEUED.bytes / model.terms.answerBytes);
-    if (this.#isFinishing || isFull || random() >= chance || account.open.some((each) => each.id === id)) return false;
+    if (this.#isFinishing || random() >= chance || account.open.some((each) => each.id === id)) return false;
     const start = model.storedOf(trail.versionOf(commitment.version));
     files.write({ id, key, island, shard, commitment, ...(start && { start }) });
     const forfeitTokens = forfeitOf(stepChance, isStep && !isEmpty ? commitment.tokens : model.tokensPerStep);
@@ -218,29 +223,16 @@ export class StepVerifier implements StepChecks {
 
   async onAnswerPart(island: string, part: AnswerPart, payload: Uint8Array): Promise<void> {
     if (!this.acceptsAnswer(island, part)) return;
-    const { id, index, bytes } = part;
-    const member = this.#members.get(island)!;
+    const [{ id }, member] = [part, this.#members.get(island)!];
     const { key } = member;
-    const offset = index * ANSWER_PART_BYTES;
-    if (payload.length !== Math.min(ANSWER_PART_BYTES, bytes - offset)) return;
-    const upload = member.uploads.get(id) ?? { bytes, parts: new Set<number>(), written: Promise.resolve() };
-    member.uploads.set(id, upload);
-    if (upload.bytes !== bytes || upload.parts.has(index)) return;
-    const isLast = upload.parts.add(index).size === Math.ceil(bytes / ANSWER_PART_BYTES);
     this.#progressAtS = this.#options.nowS();
-    upload.written = upload.written.then(() =>
-      this.#options.files.writePart({ key, id }, offset, payload, isLast ? bytes : undefined),
-    );
-    const isWritten = await upload.written.then(
-      () => true,
-      () => false,
-    );
-    if (!isLast) return;
-    member.uploads.delete(id);
+    const isWritten = await member.uploads.add(part, payload);
+    if (isWritten === undefined) return;
     if (!this.#unansweredOf(island).includes(id)) return;
     if (isWritten) {
       this.#accountOf(key)!.open.find((each) => each.id === id)!.isAnswered = true;
       this.#queue.add({ key, id });
+      this.#limitQueue();
     } else {
       this.#options.say(`the host could not store an answer of ${member.island}, so that check is skipped`);
       this.#settle(key, id, 'skipped');
@@ -310,6 +302,14 @@ export class StepVerifier implements StepChecks {
     // Without this record, the next session continues as after a crash.
     if (this.#members.size > 0) orUndefined(() => this.#save());
     await this.#queue.close();
+  }
+
+  #limitQueue(): void {
+    const { model, random } = this.#options;
+    if (this.#queue.length <= Math.min(MAX_QUEUED.checks, MAX_QUEUED.bytes / model.terms.answerBytes)) return;
+    const dropped = this.#queue.dropOne(random());
+    if (dropped !== undefined && this.#accountOf(dropped.key) !== undefined)
+      this.#settle(dropped.key, dropped.id, 'skipped');
   }
 
   async #check(queued: QueuedCheck): Promise<Verdict | undefined> {

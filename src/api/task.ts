@@ -8,7 +8,7 @@ import { execFile, fork } from 'node:child_process';
 import { statSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { findNode, findOnnxRuntime, ROOT } from '../../bin/runtime.mjs';
+import { CACHE_FOLDER, findNode, findOnnxRuntime, ROOT } from '../../bin/runtime.mjs';
 import { HelioError } from '../util/errors.ts';
 import type { Task, TaskOptions } from './types.ts';
 
@@ -80,7 +80,12 @@ async function runInChild(
     input: plainData(input, 'input'),
     options: plainData(options, 'options'),
   };
-  const environment = { ...process.env, ...env };
+  // As in bin/heliotrope.mjs: a run starts several processes, which would otherwise each compile the same files.
+  const environment: NodeJS.ProcessEnv = {
+    NODE_COMPILE_CACHE: path.join(CACHE_FOLDER, 'node'),
+    ...process.env,
+    ...env,
+  };
   const folder = path.resolve(cwd);
   const pluginFiles = plugins.map((file) =>
     typeof file === 'string' ? path.resolve(folder, file) : fileURLToPath(file),

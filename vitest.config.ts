@@ -2,7 +2,7 @@ import { devNull } from 'node:os';
 import path from 'node:path';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { REAL, startRank, UNIT } from './scripts/test/test-files.ts';
+import { COLLECTS_GARBAGE, REAL, startRank, UNIT } from './scripts/test/test-files.ts';
 
 // Tests that use ONNX Runtime without our engine collect no telemetry either.
 process.env.ORT_DISABLE_TELEMETRY ??= '1';
@@ -34,9 +34,8 @@ class SlowFirst extends BaseSequencer {
 export default defineConfig({
   test: {
     pool: 'forks',
-    setupFiles: ['test/own-state.ts'],
-    // For tests that measure what is held in memory: set later than the start, V8 now and then crashes.
-    execArgv: ['--expose-gc', '--disable-warning=ExperimentalWarning'],
+    setupFiles: ['test/setup.ts'],
+    execArgv: ['--disable-warning=ExperimentalWarning'],
     // Node runs the TypeScript itself, as it does for users, and keeps the compiled code between workers.
     experimental: { viteModuleRunner: false, nodeLoader: false },
     // Twice the cores of a small machine: many tests wait for timers or for other processes.
@@ -47,8 +46,14 @@ export default defineConfig({
     expect: { poll: { timeout: 120_000 } },
     hookTimeout: 600_000,
     projects: [
-      { extends: true, test: { name: 'unit', include: [...UNIT], isolate: false } },
-      { extends: true, test: { name: 'system', include: ['test/**/*.test.ts'], exclude: [...UNIT, REAL] } },
+      // Set later than the start, --expose-gc now and then crashes V8. It also makes each process and thread recompile
+      // Node's own modules, so the files that start their own worker go without it.
+      { extends: true, test: { name: 'unit', include: [...UNIT], isolate: false, execArgv: ['--expose-gc'] } },
+      { extends: true, test: { name: 'gc', include: [COLLECTS_GARBAGE], execArgv: ['--expose-gc'] } },
+      {
+        extends: true,
+        test: { name: 'system', include: ['test/**/*.test.ts'], exclude: [...UNIT, COLLECTS_GARBAGE, REAL] },
+      },
       { extends: true, test: { name: 'real', include: [REAL], fileParallelism: false } },
     ],
   },

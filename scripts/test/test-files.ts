@@ -5,8 +5,12 @@ import path from 'node:path';
 /** Tests that leave no process, timer or global behind. They share workers, so that each module is loaded once. */
 export const UNIT: readonly string[] = [
   'test/{accelerator,coordinator,data,energy,island,meters,ml,outer,plan,privacy,protocol,provider,simulate}/**/*.test.ts',
-  'test/market/*.test.ts',
+  'test/{config,formats,market,report}/*.test.ts',
+  'test/{host/failover,host/live,run/lifecycle,run/views}/*.test.ts',
 ];
+
+/** Collects garbage all the time, which would take too long with the heap of a shared worker. */
+export const COLLECTS_GARBAGE = 'test/timeouts-after-gc.test.ts';
 
 /** Tests against third-party programs that take long to install: `npm run test:real`. */
 export const REAL = 'test/real/**/*.test.ts';
@@ -22,6 +26,7 @@ const SLOW: readonly string[] = [
   'test/market/{adversaries,histories}.test.ts',
   'test/ml/{engine,training,inference,rl,gguf,models}/**',
   'test/{outer/research,privacy/large-sum,energy/sun/package}.test.ts',
+  'test/{config,formats,report,run/lifecycle,run/views}/**',
 ];
 
 /** The position of a file in the order of starting; Infinity for a file that is not slow. */

@@ -1,0 +1,18 @@
+/** Runs before each test file. The modules that it imports run once in each worker. */
+import { randomUUID } from 'node:crypto';
+import { rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { afterAll, vi } from 'vitest';
+import './bundled-entries.ts';
+import './equal-bytes.ts';
+
+// Each file gets a default state folder of its own. No test may write to the privacy ledger of the person who runs it,
+// or spend the budget of another test that uses the same data.
+const folder = path.join(tmpdir(), `heliotrope-state-${randomUUID()}`);
+delete process.env.HELIOTROPE_HOME;
+process.env[process.platform === 'win32' ? 'HELIOTROPE_HOME' : 'XDG_STATE_HOME'] = folder;
+afterAll(() => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }));
+
+// The next file may run in the same worker.
+afterAll(() => void vi.useRealTimers().restoreAllMocks().unstubAllEnvs());

@@ -22,6 +22,7 @@ import { childPids, totalCpuS, totalPeakMemoryBytes } from '../../src/util/proce
 import { newFlag, suspendableTrainer } from '../island/suspendable-trainer.ts';
 import { dataOf, jobOf, RUNS, specsOf } from '../island/training-reference.ts';
 import { IS_SOAK } from '../soak.ts';
+import { forkedEngine } from './forked-engine.ts';
 import { cpuSecondsOf, engineProcesses, isRunning, listeningAddressesOf, PYTHON, peakBytesOf } from './python.ts';
 
 /** The embedded engine is the reference: its results are checked against PyTorch and transformers elsewhere. */
@@ -52,7 +53,7 @@ const CASES = [
     run: { ...MLP, model: { architecture: 'mlp', hidden: [1100, 1000] }, inner: { optimizer: 'sgd' } },
   },
 ];
-/** Each case starts PyTorch. These cover every architecture of our own, every optimizer and the transformers path. */
+/** These cover every architecture of our own, every optimizer and the transformers path. */
 const CORE_CASES = /^(llama, adamw|gpt2, muon|qwen3 with adapters|cnn|mlp, SCAFFOLD|mlp, a tensor)/;
 
 function scratch(): string {
@@ -167,9 +168,12 @@ async function expectParity(run: object, choice: Partial<PyTorchChoice> = {}): P
 }
 
 describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
+  const forked = forkedEngine();
+  const withRanks = (gpus: number): Partial<PyTorchChoice> => (gpus === 1 ? forked : { gpus });
+
   it.each(CASES.filter(({ name }) => IS_SOAK || CORE_CASES.test(name)))(
     'matches the embedded engine: $name',
-    ({ run }) => expectParity(run),
+    ({ run }) => expectParity(run, forked),
   );
 
   it('matches the embedded engine with two ranks under torchrun', () =>
@@ -182,7 +186,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
     for (let i = 0; i < 6; i++) await step(reference);
     let engine: TrainingEngine = await embedded();
     for (const [checkpoint, next] of [
-      ['a', pytorch],
+      ['a', () => pytorch(forked)],
       ['b', embedded],
     ] as const) {
       for (let i = 0; i < 2; i++) await step(engine);
@@ -199,7 +203,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
 
   it.each(IS_SOAK ? [1, 2] : [1])('gives the same bits with queued steps and host buffers (%i ranks)', async (gpus) => {
     const { pytorch, step, batchesAt, heldOut, initial } = setUp(CASES.at(-1)!.run);
-    const engine = await pytorch({ gpus });
+    const engine = await pytorch(withRanks(gpus));
     const [names, { buffers }] = [[...initial.keys()], engine];
     const flat = (arrays: ParameterArrays): Buffer =>
       Buffer.concat(names.map((name) => Buffer.from(arrays.get(name)!.slice().buffer)));
@@ -309,7 +313,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
 
   it('skips a step whose gradient is not finite, and keeps its state when training diverges', async () => {
     const { pytorch, batchesAt, initial } = setUp(MLP);
-    const engine = await pytorch();
+    const engine = await pytorch(forked);
     const [batch] = batchesAt(0);
     const broken = { ...batch!, input: new Float32Array(batch!.input.length).fill(Number.NaN) };
     for (let i = 0; i < 9; i++)
@@ -339,7 +343,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
 
   it.each(IS_SOAK ? [1, 2] : [1])('abandons an interrupted step without changing its state: %i ranks', async (gpus) => {
     const { pytorch, step } = setUp(MLP);
-    const engine = await pytorch({ gpus });
+    const engine = await pytorch(withRanks(gpus));
     const state = async () => {
       const { parameters, moments, ...counters } = await engine.save();
       return { ...counters, parameters: [...parameters], moments: [...moments] };
@@ -383,7 +387,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
   });
 
   it('says what is lacking: the device, or memory', async () => {
-    await expect(setUp(MLP).pytorch({ device: 'cuda:99' })).rejects.toMatchObject({
+    await expect(setUp(MLP).pytorch({ ...forked, device: 'cuda:99' })).rejects.toMatchObject({
       code: 'HELIO-2003',
       what: expect.stringMatching(/no cuda device|no device cuda:99/),
     });

@@ -12,25 +12,28 @@ import type { ParameterArrays } from '../../src/ml/tensor/parameters.ts';
 import { folderOf, openBase, withAdapters } from '../ml/models/bases.ts';
 import { decoderContract, errorAgainstTransformers, REQUEST } from '../ml/rl/decoder-contract.ts';
 import { firstVariants } from '../soak.ts';
+import { forkedEngine } from './forked-engine.ts';
 import { PYTHON } from './python.ts';
 
-async function open(model: LanguageConfig, parameters: ParameterArrays, base: string, quantization?: 'int8') {
-  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-decoder-'));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
-  saveWeights(folder, { model, parameters });
-  const config: unknown = JSON.parse(readFileSync(path.join(folderOf(base), 'config.json'), 'utf8'));
-  const job = {
-    model: { architecture: 'base', config, lora: model.lora, quantization },
-    context: model.contextLength,
-    inner: { recompute: false },
-  };
-  const options = { job, model, baseFile: path.join(folder, 'model.safetensors'), threads: 1 };
-  const decoder = await PyTorchDecoder.create({ kind: 'pytorch', python: PYTHON!, device: 'cpu' }, options, parameters);
-  onTestFinished(() => decoder.release());
-  return decoder;
-}
-
 describe.skipIf(PYTHON === undefined)('the PyTorch decoder', () => {
+  const forked = forkedEngine();
+
+  async function open(model: LanguageConfig, parameters: ParameterArrays, base: string, quantization?: 'int8') {
+    const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-decoder-'));
+    onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+    saveWeights(folder, { model, parameters });
+    const config: unknown = JSON.parse(readFileSync(path.join(folderOf(base), 'config.json'), 'utf8'));
+    const job = {
+      model: { architecture: 'base', config, lora: model.lora, quantization },
+      context: model.contextLength,
+      inner: { recompute: false },
+    };
+    const options = { job, model, baseFile: path.join(folder, 'model.safetensors'), threads: 1 };
+    const decoder = await PyTorchDecoder.create(forked, options, parameters);
+    onTestFinished(() => decoder.release());
+    return decoder;
+  }
+
   decoderContract(open, firstVariants(1, ['qwen3', 'gpt2-by-layer']));
 
   it('samples the same tokens as the embedded engine from the same seeds', async () => {

@@ -1,16 +1,15 @@
 import { execFileSync } from 'node:child_process';
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import * as tar from 'tar';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 
 /**
- * `heliotrope/sun` as another project would use it: built, packed and unpacked where npm would put it, without any
- * dependencies installed.
+ * `heliotrope/sun` as another project would use it: built where npm would put it, without any dependencies installed.
+ * test/install/ imports it from the packed package.
  */
-describe('the packed package', () => {
+describe('heliotrope/sun', () => {
   const root = path.resolve(import.meta.dirname, '../../..');
   const folder = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-sun-')));
   const consumer = path.join(folder, 'consumer');
@@ -18,21 +17,19 @@ describe('the packed package', () => {
   const tsc = path.join(root, 'node_modules/typescript/bin/tsc');
 
   beforeAll(async () => {
-    const copy = path.join(folder, 'copy');
-    for (const part of ['package.json', 'bin', 'src', 'schema', 'LICENSE'])
-      cpSync(path.join(root, part), path.join(copy, part), { recursive: true });
-    execFileSync(process.execPath, [
-      tsc,
-      '--project',
-      path.join(root, 'tsconfig.build.json'),
-      '--noCheck',
-      '--outDir',
-      path.join(copy, 'dist'),
-    ]);
-    execFileSync('npm', ['pack', '--ignore-scripts', '--silent', '--pack-destination', folder], { cwd: copy });
-    mkdirSync(installed, { recursive: true });
-    const tarball = readdirSync(folder).find((file) => file.endsWith('.tgz'))!;
-    await tar.extract({ file: path.join(folder, tarball), cwd: installed, strip: 1 });
+    // The package's own build settings, for this entry point and what it imports.
+    const project = path.join(folder, 'build.json');
+    const compilerOptions = {
+      outDir: path.join(installed, 'dist'),
+      typeRoots: [path.join(root, 'node_modules/@types')],
+    };
+    const include = ['src/energy/sun/index.ts', 'src/package.json'].map((file) => path.join(root, file));
+    writeFileSync(
+      project,
+      JSON.stringify({ extends: path.join(root, 'tsconfig.build.json'), compilerOptions, include }),
+    );
+    execFileSync(process.execPath, [tsc, '--project', project, '--noCheck']);
+    cpSync(path.join(root, 'package.json'), path.join(installed, 'package.json'));
     writeFileSync(path.join(consumer, 'package.json'), '{ "name": "consumer", "type": "module" }');
     writeFileSync(
       path.join(consumer, 'index.ts'),
@@ -93,22 +90,5 @@ console.log(JSON.stringify({ acW }));
     expect(files.filter((file) => !/^dist\/(energy\/sun\/[\w-]+|util\/errors)\.js$/.test(file))).toEqual([
       '../../index.ts',
     ]);
-  });
-
-  it('still exposes its command and its files', () => {
-    const found = execFileSync(
-      process.execPath,
-      [
-        '--print',
-        "const r = require('node:module').createRequire(process.cwd() + '/x.js'); [r.resolve('heliotrope/package.json'), r.resolve('heliotrope/dist/util/errors.js'), r.resolve('heliotrope/bin/heliotrope.mjs')].join('\\n')",
-      ],
-      { cwd: consumer, encoding: 'utf8' },
-    );
-    expect(
-      found
-        .trim()
-        .split('\n')
-        .map((file) => path.relative(installed, file)),
-    ).toEqual(['package.json', 'dist/util/errors.js', 'bin/heliotrope.mjs']);
   });
 });

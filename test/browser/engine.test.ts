@@ -6,7 +6,7 @@ import { trainBpe } from '../../src/data/bpe-training.ts';
 import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { nodeRuntime } from '../../src/ml/engine/node-runtime.ts';
-import { IS_SOAK } from '../soak.ts';
+import { firstVariants, IS_SOAK } from '../soak.ts';
 import { type BrowserPage, openPage } from './browser.ts';
 import { type Outcome, train, type Work } from './training.ts';
 
@@ -50,17 +50,20 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
   afterAll(() => page?.close());
 
   it.each([
-    ['GPT-2 with AdamW', gpt2],
-    ['Llama with Muon', llama],
-  ])('trains %s in WebAssembly with the same losses as in Node, on one and two threads', async (_, work) => {
-    const here = await train(nodeRuntime(), work, 1);
-    expect(here.losses.at(-1)!).toBeLessThan(here.losses[0]! - 1.2);
-    for (const threads of [1, 2]) {
-      const there = await page.work<Outcome>({ ...work, provider: 'wasm', threads });
-      expect(there.losses).toHaveLength(100);
-      expect(maxDifference(there, here)).toBeLessThan(1e-3);
-    }
-  });
+    ['GPT-2 with AdamW', firstVariants(1, [1, 2]), gpt2],
+    ['Llama with Muon', [1, 2], llama],
+  ])(
+    'trains %s in WebAssembly with the same losses as in Node, with the thread counts %j',
+    async (_, threadCounts, work) => {
+      const here = await train(nodeRuntime(), work, 1);
+      expect(here.losses.at(-1)!).toBeLessThan(here.losses[0]! - 1.2);
+      for (const threads of threadCounts) {
+        const there = await page.work<Outcome>({ ...work, provider: 'wasm', threads });
+        expect(there.losses).toHaveLength(100);
+        expect(maxDifference(there, here)).toBeLessThan(1e-3);
+      }
+    },
+  );
 
   it('trains packed records in WebAssembly with the losses of separate rows in Node', async () => {
     const work = { ...llama, model: { ...llama.model, contextLength: 70 }, steps: 3 };

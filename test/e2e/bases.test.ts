@@ -6,6 +6,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { bytesOf } from '../../src/util/files.ts';
 import { folderOf } from '../ml/models/bases.ts';
 import { truncateToBfloat16, VOCABULARY, writeTinyBase } from '../ml/models/tiny-base.ts';
+import { firstVariants } from '../soak.ts';
 import { ROOT, run, scratch, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
@@ -25,11 +26,13 @@ const config = (run: string) =>
 
 const makeBase = (name: string): void => writeTinyBase(name, path.join(folder, name));
 
-describe.each([
-  ['qwen3-biases', { num_hidden_layers: 2, head_dim: 8, attention_bias: true, num_key_value_heads: 1 }],
-  ['mistral-window', { sliding_window: 5, tie_word_embeddings: true }],
-  ['gpt2-unscaled', { scale_attn_weights: false }],
-])('two islands fine-tune the base model %s', (name, kept) => {
+describe.each(
+  firstVariants<[string, object]>(2, [
+    ['qwen3-biases', { num_hidden_layers: 2, head_dim: 8, attention_bias: true, num_key_value_heads: 1 }],
+    ['gpt2-unscaled', { scale_attn_weights: false }],
+    ['mistral-window', { sliding_window: 5, tie_word_embeddings: true }],
+  ]),
+)('two islands fine-tune the base model %s', (name, kept) => {
   beforeAll(() => makeBase(name));
 
   it("full fine-tuning uses the run's context length and a padded vocabulary, and preserves the architecture", async () => {

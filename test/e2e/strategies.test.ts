@@ -1,16 +1,25 @@
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
+import { IS_SOAK } from '../soak.ts';
 import { run, scratch, tinyRun, trainInOneProcess } from './command.ts';
+
+type Case = [name: string, outer: object];
+
+/** Other tests train with these strategies too, or compare their rules with a reference. */
+const SOAK_CASES: Case[] = [
+  ['fedavgm', { strategy: 'fedavgm', innerSteps: 10, rate: 0.5, momentum: 0.5 }],
+  ['fedyogi', { strategy: 'fedyogi', innerSteps: 10 }],
+  ['decoupled', { strategy: 'decoupled', innerSteps: 12 }],
+  ['async', { strategy: 'async', innerSteps: 10, momentum: 0.5 }],
+  ['multi-krum', { averaging: 'multi-krum', innerSteps: 10 }],
+];
 
 describe('every strategy and rule trains a real model', () => {
   const folder = scratch();
 
-  it.each([
-    ['fedavgm', { strategy: 'fedavgm', innerSteps: 10, rate: 0.5, momentum: 0.5 }],
+  it.each<Case>([
     ['fedadam', { strategy: 'fedadam', innerSteps: 10 }],
-    ['fedyogi', { strategy: 'fedyogi', innerSteps: 10 }],
     ['streaming', { strategy: 'streaming', innerSteps: 12, fragments: 3 }],
-    ['decoupled', { strategy: 'decoupled', innerSteps: 12 }],
     ['fedprox', { strategy: 'fedprox', innerSteps: 10, proximal: 0.1 }],
     ['muloco', { strategy: 'muloco', innerSteps: 12 }],
     ['sparseloco', { strategy: 'sparseloco', innerSteps: 5, upCodec: 'top-1/8+int4' }],
@@ -26,7 +35,6 @@ describe('every strategy and rule trains a real model', () => {
         overlapSteps: 5,
       },
     ],
-    ['async', { strategy: 'async', innerSteps: 10, momentum: 0.5 }],
     ['fedbuff', { strategy: 'fedbuff', innerSteps: 10 }],
     ['one island a round', { strategy: 'fedavg', innerSteps: 10, sampling: { sites: 1 } }],
     [
@@ -34,7 +42,7 @@ describe('every strategy and rule trains a real model', () => {
       { strategy: 'diloco', innerSteps: 12, momentum: 0.5, fragments: 3, fragmentation: 'strided', upCodec: 'bf16' },
     ],
     ['median', { averaging: 'median', innerSteps: 10 }],
-    ['multi-krum', { averaging: 'multi-krum', innerSteps: 10 }],
+    ...(IS_SOAK ? SOAK_CASES : []),
   ])('%s', async (name, outer) => {
     // Robust averaging needs enough islands to leave one out.
     const islands = 'averaging' in outer ? 4 : 2;

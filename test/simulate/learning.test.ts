@@ -5,6 +5,7 @@ import { openWeights } from '../../src/ml/models/hugging-face.ts';
 import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { ROOT, run, scratch, tinyRun, trainInOneProcess } from '../e2e/command.ts';
+import { firstVariants } from '../soak.ts';
 
 const digits = {
   data: { images: path.join(ROOT, 'data/digits/images.idx.gz'), labels: path.join(ROOT, 'data/digits/labels.idx.gz') },
@@ -38,21 +39,23 @@ function exchangedIn(summary: string): number {
 describe('heliotrope simulate with a run file', () => {
   const folder = scratch();
 
-  it.each([
-    [
-      'FedAvg, where two of four train each round',
-      { ...digits, inner: plain, outer: { strategy: 'fedavg', innerSteps: 5, sampling: { sites: 2 } } },
-    ],
-    [
-      'SCAFFOLD, whose islands keep control variates',
-      { ...digits, inner: { rate: 0.1 }, outer: { strategy: 'scaffold', innerSteps: 5, sampling: { sites: 2 } } },
-    ],
-    ['the default rule, with Muon and two bits', { islands: 2 }],
-    [
-      'shared slow momentum',
-      { islands: 2, inner: { slowMomentum: {} }, outer: { innerSteps: 4, shareMomentumEvery: 2 } },
-    ],
-  ])('gives a model bit-identical to a real run: %s', async (name, more) => {
+  it.each(
+    firstVariants<[string, Record<string, unknown>]>(2, [
+      ['the default rule, with Muon and two bits', { islands: 2 }],
+      [
+        'FedAvg, where two of four train each round',
+        { ...digits, inner: plain, outer: { strategy: 'fedavg', innerSteps: 5, sampling: { sites: 2 } } },
+      ],
+      [
+        'SCAFFOLD, whose islands keep control variates',
+        { ...digits, inner: { rate: 0.1 }, outer: { strategy: 'scaffold', innerSteps: 5, sampling: { sites: 2 } } },
+      ],
+      [
+        'shared slow momentum',
+        { islands: 2, inner: { slowMomentum: {} }, outer: { innerSteps: 4, shareMomentumEvery: 2 } },
+      ],
+    ]),
+  )('gives a model bit-identical to a real run: %s', async (name, more) => {
     const file = tinyRun(folder, name.replaceAll(/\W+/g, '-'), { stop: { steps: 20 }, ...more });
     const real = await trainInOneProcess(file, folder);
     expect(real.status, real.stderr).toBe(0);

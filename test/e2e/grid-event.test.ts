@@ -2,9 +2,12 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
 import { adrEvent, localVtn } from '../services/vtn.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
 /** A grid operator's demand-response event, as seen by the island, its owner and the coordinator. */
+
+slowDownSteps();
 
 interface Status {
   readonly mergedTokens: number;

@@ -215,7 +215,7 @@ export class CoordinatorDriver implements Upstream {
       case 'merge':
         this.#parts.learning?.merge({ ...effect, weights: effect.contributions.filter(({ weight }) => weight > 0) });
         this.#mergesUntilMs = Math.max(this.#mergesUntilMs, this.#parts.timeline.nowMs) + this.#parts.mergeMs;
-        return this.#sendMerged(effect.receivers, effect.fragment);
+        return this.#sendMerged(effect);
       case 'settle':
         return this.#parts.learning?.settle();
       case 'disconnect':
@@ -308,8 +308,11 @@ export class CoordinatorDriver implements Upstream {
     this.#send(member, bytes, { kind: 'whole', fragments }, payload, gathering);
   }
 
-  #sendMerged(receivers: readonly string[], fragment: number): void {
-    const { outer } = this.#parts.settings;
+  #sendMerged({ receivers, fragment, contributions }: Effect & { readonly kind: 'merge' }): void {
+    const { outer, handsOver } = this.#parts.settings;
+    // An island does not download a merge that only copies its update.
+    const copies = handsOver === true && outer.upCodec === 'f32' && outer.rate === 1 && outer.momentum === 0;
+    const author = copies && sendsWhole(outer) && contributions.length === 1 ? contributions[0]!.island : undefined;
     const { runStep } = this.#state.fragments[fragment]!;
     const codec = mergedCodec(outer);
     const form = sendsWhole(outer) ? 'parameters' : 'update';
@@ -321,7 +324,7 @@ export class CoordinatorDriver implements Upstream {
       const place = this.#place(this.#state, fragment, member);
       const content: Merged = { ...place, kind: 'merged', runStep, form, codec };
       const payload = `merged-${fragment} ${place.version}`;
-      const bytes = mostBytes + UPDATE_OVERHEAD_BYTES.down;
+      const bytes = (name === author ? 0 : mostBytes) + UPDATE_OVERHEAD_BYTES.down;
       this.#send(member, bytes, { kind: 'merged', place, content, parameters }, payload, gathering);
     }
   }

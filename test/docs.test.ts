@@ -140,7 +140,7 @@ describe('the example checks', () => {
     ['sh', 'A=$(npm run heliotrope -- token mint)', /unknown command mint/],
     ['sh', 'npm run quickstart -- --moon', /unknown option --moon/],
     ['sh', 'heliotrope serve --tls maybe', /cannot be maybe/],
-    ['sh', 'heliotrope invite --uses 1', /argument is missing/],
+    ['sh', 'heliotrope token revoke', /argument is missing/],
     ['sh', 'heliotrope plan 7B\n  --hours 7', /starts with an option/],
     ['sh', "echo 'open", /unexpected EOF/],
     ['yaml', 'outer: { innerStep: 5 }', /innerStep/],

@@ -107,6 +107,11 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
       or: 'give an invitation or a join code',
     },
     { names: ['at'], when: isLink, why: "with an invitation link, which has the host's address" },
+    {
+      names: ['name', 'state', 'dataCache', 'evaluate', 'role', 'trace', 'listen', 'maxUp', 'streams'],
+      when: ({ argument }) => /[#&]verifier=/.test(String(argument)),
+      why: "with a verifier's link",
+    },
     needs('data', ['epsilon', 'fetch', 'compare']),
     {
       names: ['listen'],
@@ -154,6 +159,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
     overriddenBy('list', ['role', 'expires', 'uses', 'revoke', 'andIslands']),
     overriddenBy('revoke', ['role', 'expires', 'uses']),
     needs('revoke', ['andIslands']),
+    { names: ['uses'], when: ({ role }) => role === 'verifier', why: 'with --role verifier' },
   ],
   relay: [TLS],
   dashboard: [NO_JSON],

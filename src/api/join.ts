@@ -7,6 +7,8 @@
  * - `engine.ts`: the choice of engine and device
  * - `home.ts`: the energy policy
  * - `storage.ts`: state folders, the disk quota and cleanup
+ *
+ * With a verifier's link, `join-verifier.ts` runs instead.
  */
 
 import { availableParallelism } from 'node:os';
@@ -19,6 +21,7 @@ import { routesOf } from '../island/node/transport/routes.ts';
 import { openIslandLink } from '../provider/bandwidth-limits.ts';
 import { afterLastUpload, withLastUpload } from '../provider/last-upload.ts';
 import { readSiteFile, withMachineLimits } from '../provider/site-file.ts';
+import { readVerifierLink } from '../run/verification/trusted/wire.ts';
 import { VERSION } from '../util/package.ts';
 import { stateFolder } from '../util/state-folder.ts';
 import { baseFromHub } from './base-from-hub.ts';
@@ -47,6 +50,13 @@ export async function joinRun(
   given: JoinOptions,
   context: Omit<OperationContext, 'runs'> & { readonly signal: AbortSignal; readonly finish?: AbortSignal },
 ): Promise<(JoinResult & { readonly isStopped: boolean }) | undefined> {
+  const verifierLink = readVerifierLink(where);
+  if (verifierLink !== undefined) {
+    // Loaded on demand, because islands need none of it.
+    const { joinAsVerifier } = await import('./join-verifier.ts');
+    await joinAsVerifier(verifierLink, given, context);
+    return { island: islandNameOf(given), ending: 'interrupted', isStopped: true };
+  }
   const site = given.site === undefined ? undefined : readSiteFile(given.site);
   const options = withMachineLimits(given, site);
   const name = islandNameOf(options);

@@ -8,7 +8,7 @@ import { getRequestListener } from '@hono/node-server';
 import type { Placement } from '../api-schemas/commands.ts';
 import type { RunLine } from '../api-schemas/runs.ts';
 import type { Submission } from '../config/submitted-run.ts';
-import { hasSecureLinks } from '../listener/addresses.ts';
+import { hasSecureLinks, writeServed } from '../listener/addresses.ts';
 import { type HostAddress, hostFolder, localAddressOf, writeHostAddress } from '../listener/host-address.ts';
 import { HostPort, namesOf, type PortOptions } from '../listener/port.ts';
 import { originOf, publicAddressOf } from '../listener/public-address.ts';
@@ -22,6 +22,8 @@ import { faultText } from '../report/records.ts';
 import type { AwaitedRun, OpenedRun } from '../run/lifecycle/open-run.ts';
 import { handleModelUpload } from '../run/model-upload/awaited-model.ts';
 import { ResultDownloads } from '../run/result/result-downloads.ts';
+import { Verifiers } from '../run/verification/trusted/verifiers.ts';
+import { VERIFIER_PATH } from '../run/verification/trusted/wire.ts';
 import { pagesFolder } from '../run/views/pages-folder.ts';
 import type { RunSource, Runs } from '../run/views/run-source.ts';
 import { makeFolder } from '../util/files.ts';
@@ -67,6 +69,7 @@ export class RunHost implements Runs {
   readonly #options: RunHostOptions;
   readonly #runs: RunRegistry;
   readonly #grants: Grants;
+  readonly #verifiers: Verifiers;
   readonly #workspace: Workspace;
   readonly #placements: Placements;
   readonly #router: ClusterRouter | undefined;
@@ -80,9 +83,17 @@ export class RunHost implements Runs {
     const data = new DataFolders(options.dataRoots, options.uploads);
     this.#workspace = new Workspace(options.runs, data, () => this.#rentalMarket());
     this.#placements = new Placements(options.runs, (run, sentence) => options.emit(run, { kind: 'notice', sentence }));
+    this.#verifiers = new Verifiers({
+      grantOf: (token) => this.#grants.find(token, 'verifier'),
+      letIn: (socket) => this.#port.listener.guard.letIn(socket),
+      pace: async (bytes) => options.up?.turn(bytes),
+      nowMs: () => performance.now(),
+      say: (sentence) => options.emit(undefined, { kind: 'notice', sentence }),
+    });
     this.#runs = new RunRegistry(
       {
         ...options,
+        verifiers: this.#verifiers,
         dataRoots: data.roots,
         emit: (run, line) => {
           options.emit(run, line);
@@ -162,6 +173,7 @@ export class RunHost implements Runs {
       onFault,
       front: async (request, response) => {
         const path = pathOf(request.url) ?? '';
+        if (path.startsWith(`${VERIFIER_PATH}/`)) return this.#verifiers.answer(request, response);
         try {
           const proxy = await this.#proxyFor(request, COORDINATOR.exec(path)?.[1]);
           if (proxy !== undefined) return await proxy(request, response, null);
@@ -229,6 +241,7 @@ export class RunHost implements Runs {
   /** Writes the host's address for local CLI commands, then resumes the previous process's runs. */
   async resumeAll(): Promise<void> {
     writeHostAddress(hostFolder(this.#options.runs), this.address);
+    writeServed(hostFolder(this.#options.runs), this.#port.served('', ''));
     await this.#runs.resumeAll();
     this.#community?.start({
       runs: this.#runs,
@@ -288,6 +301,7 @@ export class RunHost implements Runs {
     await this.#community?.close();
     await this.#options.cluster?.end();
     this.#api?.close();
+    this.#verifiers.close();
     await this.#port.close();
     if (this.#community === undefined) await this.#market?.close();
     await this.#runs.close();

@@ -34,7 +34,7 @@ export async function verifiedRun(runFile: Record<string, unknown> | ((folder: s
   const invitation = await invitationTo(folder, 8, 2 / 3);
   const merges = () => records.filter((record) => record.kind === 'merge');
   return {
-    ...{ run, folder, records, notices, merges },
+    ...{ run, runs, folder, invitation, records, notices, merges },
     leftOut: () => records.flatMap((record) => (record.kind === 'left-out' ? [record.reason] : [])),
     finding: (name: string) => Object.values(findingsIn(folder).islands).find(({ island }) => island === name),
     mergedTokens: (name: string) =>

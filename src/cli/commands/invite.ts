@@ -1,8 +1,18 @@
 import path from 'node:path';
 import { Option } from 'commander';
-import { inviteTo, isLoopbackOnly, newInvitationId, readServed } from '../../listener/addresses.ts';
+import { Grants } from '../../host/auth/grants.ts';
+import {
+  hasSecureLinks,
+  inviteTo,
+  isLoopbackOnly,
+  lastServed,
+  newInvitationId,
+  readServed,
+} from '../../listener/addresses.ts';
+import { hostFolder } from '../../listener/host-address.ts';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
 import type { Summary } from '../../report/summary.ts';
+import { writeVerifierLink } from '../../run/verification/trusted/wire.ts';
 import { type IssuedInvitation, issuedIn, recordInvitation } from '../../run-folder/invitations-file.ts';
 import { openingCommand } from '../../run-folder/resume-command.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
@@ -16,8 +26,8 @@ import { askCoordinator, askOtherHost } from '../common/host-client.ts';
 import { RenamedOption } from '../common/renamed.ts';
 
 export interface InviteOptions {
-  readonly role: 'island';
-  /** Seconds until the invitation expires; default: one day. */
+  readonly role: 'island' | 'verifier';
+  /** Seconds until the invitation expires; default: one day, or 90 for a verifier. */
   readonly expires?: number;
   readonly uses: number;
   readonly list?: boolean;
@@ -26,6 +36,7 @@ export interface InviteOptions {
 }
 
 const DAY_S = 86_400;
+const VERIFIER_VALID_S = 90 * DAY_S;
 
 interface Invited {
   readonly invitation: string;
@@ -35,21 +46,40 @@ interface Invited {
 
 export function registerInvite({ command, finish, context }: Registrar): void {
   command(
-    'invite <run>',
+    'invite [run]',
     'create an invitation link for a run that is hosted on this machine',
-    '  heliotrope invite my-run --expires 24h --uses 5',
+    '  heliotrope invite my-run --expires 24h --uses 5\n  heliotrope invite --role verifier   # for all runs of this server',
   )
-    .addOption(new Option('--role <role>', 'role that the invitation grants').choices(['island']).default('island'))
-    .option('--expires <time>', 'how long the invitation is valid: 30m, 24h, 7d; default: 24h', duration)
+    .addOption(
+      new Option('--role <role>', 'role to grant: island trains, and verifier recomputes the checks of rented islands')
+        .choices(['island', 'verifier'])
+        .default('island'),
+    )
+    .option(
+      '--expires <time>',
+      'how long the invitation is valid: 30m, 24h, 7d; default: 24h, or 90d for a verifier',
+      duration,
+    )
     .option('--uses <n>', 'maximum number of islands that may use the invitation', whole(1, 1_000_000), 1)
     .option('--list', 'list all invitations and how many islands joined with each')
     .option('--revoke <id>', 'revoke an invitation')
     .addOption(new RenamedOption('andIslands', '--evict', 'with --revoke: also remove the islands that joined with it'))
-    .action(async (run: string, options: InviteOptions) => finish(await invite(run, options, context())));
+    .action(async (run: string | undefined, options: InviteOptions) => finish(await invite(run, options, context())));
 }
 
-export async function invite(run: string, options: InviteOptions, context: CommandContext): Promise<number> {
+export async function invite(
+  run: string | undefined,
+  options: InviteOptions,
+  context: CommandContext,
+): Promise<number> {
   const { expires = DAY_S, uses, role, list, revoke, andIslands } = options;
+  if (role === 'verifier' && list !== true && revoke === undefined) return inviteVerifier(run, options, context);
+  if (run === undefined)
+    throw new HelioError(
+      'HELIO-1006',
+      'The name of the run is missing.',
+      'Use `heliotrope invite RUN`. Verifiers are listed and revoked with `heliotrope token`.',
+    );
   let folder: string;
   try {
     folder = findRun(context.runs, run);
@@ -85,6 +115,36 @@ export async function invite(run: string, options: InviteOptions, context: Comma
     if (isLoopbackOnly(served))
       tell(`only this machine can use the link; for other machines, restart the host with: ${openingCommand(folder)}`);
     tell(`to revoke it: heliotrope invite ${run} --revoke ${id}`);
+  }
+  return 0;
+}
+
+/** Creates a link for a trusted verifier. Without a run, it is valid for all runs of the server in the runs folder. */
+function inviteVerifier(run: string | undefined, options: InviteOptions, context: CommandContext): number {
+  const folder = run === undefined ? undefined : findRun(context.runs, run);
+  const served = folder === undefined ? lastServed(hostFolder(context.runs)) : readServed(folder);
+  if (served === undefined)
+    throw new HelioError(
+      'HELIO-1005',
+      `No server has hosted the runs in ${context.runs}, so there is no address for a verifier.`,
+      'Start the server first, or name a run: `heliotrope invite RUN --role verifier`.',
+    );
+  const { role, expires: forS = VERIFIER_VALID_S } = options;
+  const scope = { run: folder === undefined ? null : path.basename(folder), island: null };
+  const terms = { kind: 'verifier', name: 'a trusted verifier', role: 'viewer', forS } as const;
+  const { secret, grant } = new Grants(context.runs).make({ ...terms, ...scope });
+  const { addresses, fingerprint } = served;
+  const host = { addresses, secure: hasSecureLinks(served), fingerprint: fingerprint ?? undefined };
+  const link = writeVerifierLink(host, secret);
+  const expiresAt = new Date(1000 * grant.expiresS).toISOString();
+  if (context.json) printJson({ run: grant.run, role, id: grant.id, expiresAt, link });
+  else {
+    print(`heliotrope join '${link}'`);
+    tell(
+      'run it only on a machine that you trust: it sees training data, and its results decide who is paid or banned',
+    );
+    if (isLoopbackOnly(served)) tell('only this machine can use the link, because the host listens on no network');
+    tell(`to revoke it: heliotrope token revoke ${grant.id}`);
   }
   return 0;
 }

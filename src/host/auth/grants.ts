@@ -17,8 +17,8 @@ export const MAX_NAME_CHARS = 100;
 
 const grantSchema = z.object({
   id: z.string().regex(/^[a-z0-9]{10}$/),
-  /** A link signs in one browser once and becomes a session. A token is for programs. */
-  kind: z.enum(['link', 'session', 'token']),
+  /** A link signs in one browser once and becomes a session. A token is for programs. A verifier only gets checks. */
+  kind: z.enum(['link', 'session', 'token', 'verifier']),
   name: z.string().max(MAX_NAME_CHARS),
   role: roleSchema,
   /** Limits the access grant to one run and, for the owner role, to one island. Null means no limit. */

@@ -44,6 +44,7 @@ import { frozenFile } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 import { writeRecipients } from '../result/result-downloads.ts';
 import { startVerification, type Verification } from '../verification/start-verification.ts';
+import type { Verifiers } from '../verification/trusted/verifiers.ts';
 import { conclude } from './conclude.ts';
 import { CostCounter, type CostOrigin, earlierCosts, hasCosts, InitialTraffic } from './costs.ts';
 import { Journal } from './journal.ts';
@@ -74,6 +75,8 @@ export interface StartRunOptions {
   readonly given?: (() => AssignedRun | undefined) | undefined;
   /** Called before each checkpoint, once all earlier merges are in the run's log files. */
   readonly onWritten?: (() => Promise<void>) | undefined;
+  /** The host's trusted verifiers, which recompute checks in its place. */
+  readonly verifiers?: Verifiers | undefined;
   /** Whether to advertise the run on the local network, if the host listens there. */
   readonly lan: boolean;
   readonly emit: (line: ServeLine) => void;
@@ -229,10 +232,12 @@ async function openParts(
       return writeLogs();
     },
   });
-  const checks = startVerification({ run, prepared, folder, say, data: shards, restorePoints });
-  const initialTraffic = new InitialTraffic(earlier);
   const base = frozenFile(prepared);
   const hashing = new AbortController();
+  const offered = base && { payload: base, offer: offerBase(prepared, base, hashing.signal) };
+  const trusted = shards && options.verifiers?.offer({ name, prepared, base: offered, say, ended: hashing.signal });
+  const checks = startVerification({ run, prepared, folder, say, data: shards, restorePoints, trusted });
+  const initialTraffic = new InitialTraffic(earlier);
   let resultFetchers: RunServer['resultFetchers'] = [];
   // Undefined while `begin` replays a run that had already finished; no site is connected then.
   let started: RunServer | undefined;
@@ -245,7 +250,7 @@ async function openParts(
       dataFiles: webFiles(job),
       preparation: JSON.stringify(prepared.preparation),
       base,
-      baseOffer: base === null ? undefined : offerBase(prepared, base, hashing.signal),
+      baseOffer: offered?.offer,
       settings,
       state,
       recoveredMs,

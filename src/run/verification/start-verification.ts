@@ -17,6 +17,7 @@ import { frozenFile } from '../prepare/parameters.ts';
 import type { BuiltinRun, PreparedRun } from '../prepare/prepare-run.ts';
 import { endStepChecks, findingsIn, SharedFindings } from './findings-file.ts';
 import type { Claimed, Judgement } from './judge.ts';
+import type { TrustedGradient } from './steps/host-recomputer.ts';
 import { startStepChecks } from './steps/start-step-checks.ts';
 import { canRepeatRounds, whyUnverifiable } from './verifiable.ts';
 import { RunChecks } from './verifier.ts';
@@ -107,11 +108,12 @@ export interface VerificationOptions {
   /** The data that islands are sent. Without them, only whole rounds are verified. */
   readonly data?: DataSource | undefined;
   readonly restorePoints?: RestorePoints | undefined;
+  readonly trusted?: TrustedGradient | undefined;
 }
 
 /** Starts verifying the work of paid islands. Undefined if the run cannot be verified. */
 export function startVerification(options: VerificationOptions): Verification | undefined {
-  const { run, prepared, folder, say, data, restorePoints } = options;
+  const { run, prepared, folder, say, data, restorePoints, trusted } = options;
   const { job, trainedCount } = prepared;
   const earlier = findingsIn(folder);
   if (whyUnverifiable(job, trainedCount) !== undefined) return void endStepChecks(folder, earlier);
@@ -133,7 +135,7 @@ export function startVerification(options: VerificationOptions): Verification | 
   const steps =
     data &&
     startStepChecks({
-      ...{ ...common, run, folder, data, requireSameData },
+      ...{ ...common, run, folder, data, requireSameData, trusted },
       prepared: prepared as BuiltinRun,
       base: () => baseOf(prepared, checksFolder),
       findings: findings.steps.islands,

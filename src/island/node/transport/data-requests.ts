@@ -14,7 +14,7 @@ const CONNECTIONS = 6;
 const IDLE_TIMEOUT_MS = 30_000;
 
 /**
- * Sends GET requests to the coordinator over the same routes as the WebSocket: same certificate, proxy and network
+ * Sends HTTP requests to the coordinator over the same routes as the WebSocket: same certificate, proxy and network
  * interface. After a failure or HTTP 401, the next request uses the next route.
  */
 export class DataRequests {
@@ -29,13 +29,21 @@ export class DataRequests {
     this.#down = down;
   }
 
-  async get(path: string, headers: Readonly<Record<string, string>>): Promise<Response> {
+  get(path: string, headers: Readonly<Record<string, string>>): Promise<Response> {
+    return this.#request(path, headers);
+  }
+
+  post(path: string, headers: Readonly<Record<string, string>>, json: string): Promise<Response> {
+    return this.#request(path, { ...headers, 'content-type': 'application/json' }, json);
+  }
+
+  async #request(path: string, headers: Readonly<Record<string, string>>, body?: string): Promise<Response> {
     const index = this.#index;
     const advance = (): void => {
       if (this.#index === index) this.#index = (index + 1) % this.#routes.length;
     };
     try {
-      const response = await this.#send(this.#routes[index]!, path, headers);
+      const response = await this.#send(this.#routes[index]!, path, headers, body);
       // A relay refuses the token of an island that has connected directly to the host.
       if (response.status === 401) advance();
       return response;
@@ -49,19 +57,20 @@ export class DataRequests {
     for (const agent of this.#agents.values()) agent.destroy();
   }
 
-  #send(route: Route, path: string, headers: Readonly<Record<string, string>>): Promise<Response> {
+  #send(route: Route, path: string, headers: Readonly<Record<string, string>>, body?: string): Promise<Response> {
     const url = new URL(path, route.url.replace(/^ws/, 'http'));
     const { fingerprint } = route;
     const send = url.protocol === 'https:' ? secureRequest : plainRequest;
     // Set on the request, because a proxy agent's TLS options apply only to the connection to the proxy.
     const trust = fingerprint === undefined ? {} : { rejectUnauthorized: false };
     return new Promise((resolve, reject) => {
-      const request = send(url, { ...trust, headers, agent: this.#agentOf(route, url), timeout: IDLE_TIMEOUT_MS });
+      const [method, agent] = [body === undefined ? 'GET' : 'POST', this.#agentOf(route, url)];
+      const request = send(url, { ...trust, method, headers, agent, timeout: IDLE_TIMEOUT_MS });
       request.on('response', (answer) => resolve(responseOf(answer, this.#down)));
       request.on('timeout', () => request.destroy(new Error(`no answer within ${IDLE_TIMEOUT_MS / 1000} s`)));
       request.on('error', reject);
-      if (fingerprint === undefined) request.end();
-      else sendIfPinned(request, fingerprint);
+      if (fingerprint === undefined) request.end(body);
+      else sendIfPinned(request, fingerprint, body);
     });
   }
 
@@ -89,10 +98,10 @@ export class DataRequests {
 }
 
 /** Sends the request, with its token, only after the certificate matches the invitation's fingerprint. */
-function sendIfPinned(request: ClientRequest, fingerprint: string): void {
+function sendIfPinned(request: ClientRequest, fingerprint: string, body?: string): void {
   request.on('socket', (socket: Socket) => {
     const verify = (): void => {
-      if (certificateOf(socket) === fingerprint) request.end();
+      if (certificateOf(socket) === fingerprint) request.end(body);
       else request.destroy(new Error(OTHER_CERTIFICATE.why));
     };
     if (certificateOf(socket) === undefined) socket.once('secureConnect', verify);

@@ -58,6 +58,9 @@ export class GradientEngine {
     engine.reseed(seed);
     const { loss, record } = await engine.step(...own);
     if (!(record!.weights instanceof Float32Array)) await engine.buffers!.free(record!.weights.buffer);
+    // A device with little memory must fail, not refute honest work.
+    if (record!.numerics.base !== numerics.base)
+      throw new Error(`the engine holds the base as ${record!.numerics.base}`);
     const share = termsOf(own) / termsOf(batches);
     const sum = (i: number): number => record!.microBatches.reduce((total, { gradient }) => total + gradient[i]!, 0);
     return { gradient: record!.microBatches[0]!.gradient.map((_, i) => share * sum(i)), lossSum: loss * termsOf(own) };

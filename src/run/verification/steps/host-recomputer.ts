@@ -3,36 +3,41 @@ import type { DataSource } from '../../../coordinator/server/data-source.ts';
 import type { Batch } from '../../../data/batches.ts';
 import { requirePyTorch } from '../../../engine-choice/local-devices.ts';
 import type { Assignment } from '../../../island/core/trainer-interface.ts';
-import type { PyTorchChoice } from '../../../ml/pytorch/engine-choice.ts';
-import type { Numerics } from '../../../ml/training/step-record.ts';
-import { pyTorchReason } from '../../../protocol/run-file/requirements.ts';
 import type { UpdateCommitment } from '../../../protocol/step-checks.ts';
-import { ThreadClient } from '../../../util/threads.ts';
 import type { PreparedRun } from '../../prepare/prepare-run.ts';
 import type { Recomputer } from './check-answer.ts';
 import type { GradientRequest, RecomputedGradient } from './gradient-engine.ts';
+import { GradientThread, recomputedModelOf } from './gradient-thread.ts';
 import { batchesOfStep } from './step-data.ts';
 
-/** The embedded engine holds a base in float32. PyTorch reads a larger one layer by layer. */
-const MAX_EMBEDDED_PARAMETERS = 4e8;
+/** Asks a trusted verifier. Resolves to undefined if none is connected, or if it fails or times out. */
+export type TrustedGradient = (
+  request: GradientRequest,
+  signal: AbortSignal,
+) => Promise<RecomputedGradient | undefined>;
 
 export interface HostRecomputerOptions {
   readonly prepared: PreparedRun;
   readonly data: DataSource;
   /** Writes the frozen base to a file, unless that exists. */
   readonly base: () => Promise<Assignment['base']>;
+  readonly trusted?: TrustedGradient | undefined;
   readonly say: (sentence: string) => void;
 }
 
-/** Runs checks on the host, in a worker thread. */
+/** Runs checks on the host, in a worker thread. A trusted verifier recomputes the gradients, if there is one. */
 export class HostRecomputer implements Recomputer {
   readonly #options: HostRecomputerOptions;
-  #thread: ThreadClient | undefined;
-  #pyTorch: PyTorchChoice | undefined;
+  readonly #thread: GradientThread;
   #resting = new AbortController();
 
   constructor(options: HostRecomputerOptions) {
     this.#options = options;
+    this.#thread = new GradientThread({
+      // One thread stays free for merges.
+      threads: Math.max(1, availableParallelism() - 1),
+      requirePyTorch: (reason) => requirePyTorch(reason, { say: options.say }, {}),
+    });
   }
 
   batches(step: Parameters<Recomputer['batches']>[0]): Promise<readonly Batch[]> {
@@ -41,39 +46,20 @@ export class HostRecomputer implements Recomputer {
 
   /** @throws HelioError HELIO-2003 if the check needs PyTorch, and the host has none */
   async gradient(request: GradientRequest): Promise<RecomputedGradient> {
-    const { prepared, base, say } = this.#options;
-    const { job, fragments, preparation } = prepared;
-    const reason = this.#pyTorchReason(request.numerics);
-    if (reason !== undefined) this.#pyTorch ??= await requirePyTorch(reason, { say }, {});
-    // One thread stays free for merges.
-    const threads = Math.max(1, availableParallelism() - 1);
-    const run = { job, fragments, preparation: JSON.stringify(preparation), base: await base(), threads };
-    return this.#call('recompute', [run, request, reason === undefined ? undefined : this.#pyTorch]);
+    const { prepared, base, trusted } = this.#options;
+    const recomputed = await trusted?.(request, this.#resting.signal);
+    return recomputed ?? this.#thread.gradient(recomputedModelOf(prepared), base, request);
   }
 
   isEncodingOf(update: UpdateCommitment, change: Float32Array, state: Float32Array): Promise<boolean> {
     const { fragments, job } = this.#options.prepared;
-    return this.#call('isEncodingOf', [update, change, state, fragments[0], job.outer]);
+    return this.#thread.call('isEncodingOf', [update, change, state, fragments[0], job.outer]);
   }
 
   /** Ends the thread and its engine, to free their memory. A later check starts them again. */
-  async rest(): Promise<void> {
-    const thread = this.#thread;
-    this.#thread = undefined;
+  rest(): Promise<void> {
     this.#resting.abort();
     this.#resting = new AbortController();
-    await thread?.end();
-  }
-
-  /** The two engines quantize differently, so a quantized base is recomputed by the island's engine. */
-  #pyTorchReason({ engine, base }: Numerics): string | undefined {
-    const { job, parameterCount } = this.#options.prepared;
-    if (base !== 'none') return engine === 'pytorch' ? `an island trains on an ${base} base in PyTorch` : undefined;
-    return pyTorchReason(job) ?? (parameterCount > MAX_EMBEDDED_PARAMETERS ? 'the model is large' : undefined);
-  }
-
-  #call<T>(method: string, given: readonly unknown[]): Promise<T> {
-    this.#thread ??= new ThreadClient(new URL('./check-thread', import.meta.url), 'verification');
-    return this.#thread.call(method, given);
+    return this.#thread.rest();
   }
 }

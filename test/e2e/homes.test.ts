@@ -5,7 +5,10 @@ import type { IslandDetail } from '../../src/api-schemas/islands.ts';
 import { reportOf } from '../../src/energy/accounting/index.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { readHomeIntervals, readHomeRecords } from '../../src/run-folder/stored-homes.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { reportIn, run, scratch, tinyRun } from './command.ts';
+
+slowDownSteps();
 
 /** Two homes on opposite sides of the globe, with real training that follows the sun. */
 const HOMES = `from: 2026-03-20T12:00Z

@@ -3,9 +3,12 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { httpDevice } from '../services/http-device.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
 /** Outages at a home: the grid fails and recovers; the primary uplink fails over to the secondary. */
+
+slowDownSteps();
 
 interface Island {
   readonly island: string;

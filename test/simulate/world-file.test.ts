@@ -53,11 +53,13 @@ describe('heliotrope simulate', () => {
   it('gives up when no home has enough sun', async () => {
     const folder = scratch();
     const file = path.join(folder, 'dark.yaml');
-    const street = readFileSync(world('street'), 'utf8').replace('peakW: 8000', 'peakW: 300');
+    const street = readFileSync(world('street'), 'utf8')
+      .replace('peakW: 8000', 'peakW: 300')
+      .replace('count: 8', 'count: 2');
     writeFileSync(file, street.replace(/battery: .*/, '').replace('sun-and-battery', 'sun'));
     const { status, stdout, stderr } = await run(['simulate', file], folder);
     expect(status, stderr).toBe(1);
-    expect(stdout).toMatch(/^(?:stalled|failed): 8 islands merged 0 tokens.*\n.*: islands may be too slow, or too few/);
+    expect(stdout).toMatch(/^(?:stalled|failed): 2 islands merged 0 tokens.*\n.*: islands may be too slow, or too few/);
   });
 
   it.each(readdirSync(WORLDS))('reads %s', (file) => {

@@ -2,9 +2,12 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
 import type { IslandDetail } from '../../src/api-schemas/islands.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
 /** Commands for a home's owner (`provide --mode`, `status` without a run), and the priority of training threads. */
+
+slowDownSteps();
 
 const ends: (() => unknown)[] = [];
 afterEach(async () => {

@@ -4,6 +4,7 @@ import { hostOptions } from '../../src/api/host-options.ts';
 import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
 import { RunHost } from '../../src/host/host.ts';
+import type { LinkOptions } from '../../src/provider/bandwidth-limits.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
 import { invitationTo } from '../../src/run/market/invitations.ts';
@@ -42,10 +43,11 @@ export async function verifiedRun(runFile: Record<string, unknown> | ((folder: s
         .flatMap(({ contributions }) => contributions)
         .reduce((sum, { island, tokens }) => sum + (island === name ? tokens : 0), 0),
     /** @returns a function that stops the island */
-    join(name: string, engine: 'embedded' | 'pytorch' = 'embedded') {
+    join(name: string, engine: 'embedded' | 'pytorch' = 'embedded', link: LinkOptions = {}) {
       const leave = new AbortController();
       const options = {
         ...JOIN_DEFAULTS,
+        ...link,
         name,
         state: path.join(root, name),
         threads: 1,
@@ -68,9 +70,13 @@ export async function verifiedRun(runFile: Record<string, unknown> | ((folder: s
 }
 
 /** Every merged token of the island is payable, after passed checks and without any objection. */
-export function expectVerified(verified: Awaited<ReturnType<typeof verifiedRun>>, name: string): void {
+export function expectVerified(
+  verified: Awaited<ReturnType<typeof verifiedRun>>,
+  name: string,
+  status = 'finished',
+): void {
   const { run, finding, mergedTokens, leftOut, notices } = verified;
-  expect(run.stage, notices.join('\n')).toMatchObject({ summary: { status: 'finished' } });
+  expect(run.stage, notices.join('\n')).toMatchObject({ summary: { status } });
   expect(leftOut()).toEqual([]);
   expect(notices.filter((notice) => /not paid|inconclusive|cannot verify|ended/.test(notice))).toEqual([]);
   const payableTokens = mergedTokens(name);

@@ -26,6 +26,7 @@ import {
 import { prepareInThread } from '../prepare/prepare-in-thread.ts';
 import { prepareQuestion } from '../prepare/prepare-question.ts';
 import { folderPreparation, type PreparedRun, prepareRun } from '../prepare/prepare-run.ts';
+import { findingsIn } from '../verification/findings-file.ts';
 import { hasCosts } from './costs.ts';
 
 /** The source of a run: a run file, a parsed job, or a folder to resume. */
@@ -129,6 +130,8 @@ async function prepareFromWeights(job: Job, dataFolder: string): Promise<Prepare
 
 async function reopen(folder: string, awaitedIslands: number | undefined): Promise<OpenedRun | AwaitedRun> {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
+  // Refuses damaged verification results before anything is changed.
+  findingsIn(folder);
   const opened = await reopenJob(job, folder);
   try {
     // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.

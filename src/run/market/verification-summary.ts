@@ -8,8 +8,9 @@ import { describeIslandVerification, MAX_REASON_CHARS } from '../../market/core/
 import type { RunVerification } from '../../market/server/schema.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readRental } from '../../run-folder/rental-file.ts';
+import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type Finding, findingsIn } from '../verification/findings-file.ts';
+import { type Finding, type Findings, findingsIn } from '../verification/findings-file.ts';
 import { whyUnverifiable } from '../verification/verifiable.ts';
 
 /** The results of verification as the tenant's agent, the command line and the app need them. */
@@ -62,10 +63,22 @@ export function verificationReader(
 
 /** Whether any island of the run has step checks, whose last results follow the end of training. */
 export const hasStepChecks = (folder: string): boolean =>
-  Object.values(findingsIn(folder).islands).some(({ method }) => method === 'steps');
+  Object.values(shownFindings(folder).islands).some(({ method }) => method === 'steps');
 
-const hasRented = (folder: string): boolean =>
-  readRental(folder) !== null || Object.keys(findingsIn(folder).islands).length > 0;
+/** A view of the run reports a damaged file instead of failing. */
+function shownFindings(folder: string): Omit<Findings, 'basis'> & { readonly damage?: string } {
+  try {
+    return findingsIn(folder);
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    return { handedInTokens: 0, repeatedTokens: 0, islands: {}, damage: 'checks.json is damaged or unreadable' };
+  }
+}
+
+function hasRented(folder: string): boolean {
+  const { islands, damage } = shownFindings(folder);
+  return readRental(folder) !== null || damage !== undefined || Object.keys(islands).length > 0;
+}
 
 /** Null if the run has rented no islands. */
 export function runVerificationOf({
@@ -78,11 +91,12 @@ export function runVerificationOf({
   readonly parameters: number;
 }): RunVerification | null {
   if (!hasRented(folder)) return null;
-  const islands = Object.entries(findingsIn(folder).islands).map(([key, finding]) => {
+  const { islands: findings, damage } = shownFindings(folder);
+  const islands = Object.entries(findings).map(([key, finding]) => {
     const { payableTokens: _, ...verification } = verificationOf(finding);
     return { island: finding.island, key, ...verification, refuted: finding.refuted };
   });
-  return { whyNot: whyNot(job, parameters) ?? null, islands };
+  return { whyNot: damage ?? whyNot(job, parameters) ?? null, islands };
 }
 
 /** {@link runVerificationOf} for a run that may not be hosted. */
@@ -96,7 +110,7 @@ export function* verificationLines(folder: string): Generator<string> {
   const verification = storedVerificationOf(folder);
   if (verification === null) return;
   const { whyNot, islands } = verification;
-  const { handedInTokens, repeatedTokens } = findingsIn(folder);
+  const { handedInTokens, repeatedTokens } = shownFindings(folder);
   if (whyNot !== null) yield `the work of rented islands is not verified: ${whyNot}`;
   else if (islands.length === 0) yield 'no work of rented islands has been verified yet';
   else if (repeatedTokens === 0 || handedInTokens === 0) yield 'verification of rented islands:';

@@ -1,8 +1,12 @@
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { KEY_PATTERN } from '../../protocol/identity.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { orUndefined } from '../../util/attempt.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { type Finding, findingSchema, type StepFindings } from './steps/finding.ts';
+import { type StepInputs, stepInputsSchema } from './steps/step-inputs.ts';
 
 /** The run's verification results, in `checks.json`. */
 
@@ -11,6 +15,7 @@ export type { Finding };
 const findingsSchema = z.object({
   /** Hash of the recomputation inputs ({@link basisOf}). Empty before the first check. */
   basis: z.string().default(''),
+  stepInputs: stepInputsSchema.exactOptional(),
   /** Tokens submitted by verified islands, and tokens recomputed. */
   handedInTokens: z.int().min(0),
   repeatedTokens: z.int().min(0),
@@ -22,10 +27,29 @@ export type Findings = z.output<typeof findingsSchema>;
 const FILE = 'checks.json';
 const NOTHING: Findings = { basis: '', handedInTokens: 0, repeatedTokens: 0, islands: {} };
 
-/** @param folder the run's folder */
+/**
+ * @param folder the run's folder
+ * @throws HelioError HELIO-3001 if the file is damaged. Starting afresh would forget bans and held payments.
+ */
 export function findingsIn(folder: string): Findings {
-  const { success, data } = findingsSchema.safeParse(readJson(path.join(folder, FILE)));
-  return success ? data : NOTHING;
+  const file = path.join(folder, FILE);
+  let text: string;
+  try {
+    text = readFileSync(file, 'utf8');
+  } catch (error) {
+    if (['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code!)) return NOTHING;
+    throw explainSystemError(error, `read ${file}`);
+  }
+  const json: unknown = orUndefined(() => JSON.parse(text));
+  const { success, data, error } = findingsSchema.safeParse(json);
+  if (success) return data;
+  const fault =
+    json === undefined ? 'it is not JSON' : `${error.issues[0]!.path.join('.') || 'its content'} is invalid`;
+  throw new HelioError(
+    'HELIO-3001',
+    `${file}, which holds the verification results of rented islands, is damaged: ${fault}.`,
+    'Restore it from a backup. Deleting it forgets all results, so that held work may be paid even if it was false.',
+  );
 }
 
 /** @throws HelioError if the file cannot be written */
@@ -37,11 +61,13 @@ export class SharedFindings {
   readonly #folder: string;
   rounds: Findings;
   steps: StepFindings;
+  #stepInputs: StepInputs | undefined;
 
   constructor(folder: string, findings: Findings) {
     const islandsWith = (hasMethod: boolean): Findings['islands'] =>
       Object.fromEntries(Object.entries(findings.islands).filter(([, finding]) => 'method' in finding === hasMethod));
     this.#folder = folder;
+    this.#stepInputs = findings.stepInputs;
     this.rounds = { ...findings, islands: islandsWith(false) };
     this.steps = { islands: islandsWith(true), mergedTokens: 0, recomputedTokens: 0 };
   }
@@ -56,10 +82,16 @@ export class SharedFindings {
     this.#write();
   }
 
+  keepStepInputs(inputs: StepInputs): void {
+    this.#stepInputs = inputs;
+    this.#write();
+  }
+
   #write(): void {
     const { rounds, steps } = this;
     writeFindings(this.#folder, {
       basis: rounds.basis,
+      ...(this.#stepInputs && { stepInputs: this.#stepInputs }),
       handedInTokens: rounds.handedInTokens + steps.mergedTokens,
       repeatedTokens: rounds.repeatedTokens + steps.recomputedTokens,
       islands: { ...rounds.islands, ...steps.islands },

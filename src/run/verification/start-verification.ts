@@ -5,6 +5,7 @@ import path from 'node:path';
 import type { DataSource } from '../../coordinator/server/data-source.ts';
 import type { SubmittedWork } from '../../coordinator/server/work-checks.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
+import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import type { Assignment } from '../../island/core/trainer-interface.ts';
 import { decodeFloats } from '../../protocol/frame.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
@@ -19,6 +20,7 @@ import { endStepChecks, findingsIn, SharedFindings } from './findings-file.ts';
 import type { Claimed, Judgement } from './judge.ts';
 import type { TrustedGradient } from './steps/host-recomputer.ts';
 import { startStepChecks } from './steps/start-step-checks.ts';
+import { hashData, hashSettings, hasSameInputs } from './steps/step-inputs.ts';
 import { canRepeatRounds, whyUnverifiable } from './verifiable.ts';
 import { RunChecks } from './verifier.ts';
 
@@ -117,15 +119,33 @@ export function startVerification(options: VerificationOptions): Verification | 
   const { job, trainedCount } = prepared;
   const earlier = findingsIn(folder);
   if (whyUnverifiable(job, trainedCount) !== undefined) return void endStepChecks(folder, earlier);
-  const repeatsRounds = canRepeatRounds(job, trainedCount);
-  if (data === undefined && !repeatsRounds) return undefined;
+  if (data === undefined && !canRepeatRounds(job, trainedCount)) return undefined;
   const basis = basisOf(prepared);
-  if (earlier.basis !== '' && earlier.basis !== basis) {
-    say('the work of rented islands is no longer verified: the run file or its data has changed');
+  const files = streamedDatasetOf(job) === undefined ? filesOf(job, prepared.dataFolder) : [];
+  // Whole rounds also depend on the run's length, through the learning rate schedule.
+  const isSameBasis = earlier.basis === '' || earlier.basis === basis;
+  const repeatsRounds = isSameBasis && canRepeatRounds(job, trainedCount);
+  const isSame = earlier.stepInputs === undefined ? isSameBasis : hasSameInputs(earlier.stepInputs, job, files);
+  if (!isSame || (data === undefined && !repeatsRounds)) {
+    say('rented work is no longer verified, and held work is paid: the run file or its data has changed');
     return void endStepChecks(folder, earlier);
   }
 
-  const findings = new SharedFindings(folder, { ...earlier, basis });
+  const stepInputs = earlier.stepInputs ?? { settings: hashSettings(job, files) };
+  const findings = new SharedFindings(folder, { ...earlier, basis: earlier.basis || basis, stepInputs });
+  const closing = new AbortController();
+  // A run without rented islands never reads its data for this.
+  let isHashed = stepInputs.data !== undefined;
+  const keepDataHash = async (): Promise<void> => {
+    if (isHashed) return;
+    isHashed = true;
+    try {
+      const hashes = await hashData(files, closing.signal);
+      if (!closing.signal.aborted) findings.keepStepInputs({ ...stepInputs, data: hashes });
+    } catch (error) {
+      if (!closing.signal.aborted) say(`could not record a hash of the run's data for verification: ${error}`);
+    }
+  };
   const checksFolder = path.join(folder, 'checks');
   const recomputer = new RoundRecomputer({ run, prepared, folder: checksFolder, threads: availableParallelism() });
   const requireSameData = (): void => {
@@ -139,7 +159,10 @@ export function startVerification(options: VerificationOptions): Verification | 
       prepared: prepared as BuiltinRun,
       base: () => baseOf(prepared, checksFolder),
       findings: findings.steps.islands,
-      keep: (found) => findings.keepSteps(found),
+      keep(found) {
+        findings.keepSteps(found);
+        void keepDataHash();
+      },
     });
   const checks = new RunChecks({
     ...{ ...common, job, steps, canRepeatRounds: repeatsRounds, requiresSteps: pyTorchReason(job) !== undefined },
@@ -155,6 +178,7 @@ export function startVerification(options: VerificationOptions): Verification | 
   return {
     checks,
     async close(isOver) {
+      closing.abort();
       await steps?.close();
       // A stopped run resumes its pending checks.
       await recomputer.rest(isOver && !Object.values(findings.steps.islands).some(({ pending }) => pending));

@@ -75,7 +75,10 @@ export class RunChecks implements WorkChecks {
   }
 
   methodOf(key: string): CheckMethod | undefined {
-    return this.steps?.methodOf(key) ?? (Object.hasOwn(this.#findings.islands, key) ? 'rounds' : undefined);
+    const known = Object.hasOwn(this.#findings.islands, key) ? this.#findings.islands[key] : undefined;
+    // A longer run cannot repeat the rounds of an island that joined before. A refuted island stays refuted.
+    const hasRounds = known !== undefined && (this.canRepeatRounds !== false || known.refuted !== null);
+    return this.steps?.methodOf(key) ?? (hasRounds ? 'rounds' : undefined);
   }
 
   /** Whether to verify an update. An island's updates are always verified until one has passed. */

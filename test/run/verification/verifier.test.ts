@@ -11,7 +11,12 @@ const WRONG: Judgement = { tokens: 100, distance: 0.8, tolerance: 0.002, likenes
 
 /** A verifier for one rented island, with randomness controlled by the test. */
 function opened(
-  change: { readonly judgement?: () => Judgement; readonly findings?: Findings; readonly points?: string[] } = {},
+  change: {
+    readonly judgement?: () => Judgement;
+    readonly findings?: Findings;
+    readonly points?: string[];
+    readonly canRepeatRounds?: boolean;
+  } = {},
 ) {
   const { judgement = () => RIGHT, findings = NOTHING } = change;
   const refuted: string[] = [];
@@ -25,6 +30,7 @@ function opened(
       return judgement();
     },
     mostWaiting: 4,
+    canRepeatRounds: change.canRepeatRounds ?? true,
     findings,
     keep: (kept) => {
       world.kept = kept;
@@ -198,4 +204,15 @@ it('finishes pending checks when the run ends, and then ignores missing replies'
   expect(handIn({ moments: async () => 'not-shown' })).toBe(true);
   await settled();
   expect([world.refuted, world.kept.islands]).toEqual([[], {}]);
+});
+
+it('ends the checks of a known island once its rounds cannot be repeated, unless it is refuted', () => {
+  const honest = { island: 'attic', stood: 1, tokens: 100, refuted: null };
+  const findings = { ...NOTHING, islands: { honest, cheat: { ...honest, refuted: 'False work' } } };
+  const methods = (canRepeatRounds: boolean) =>
+    ['honest', 'cheat'].map((key) => opened({ findings, canRepeatRounds }).checks.methodOf(key));
+  expect([methods(true), methods(false)]).toEqual([
+    ['rounds', 'rounds'],
+    [undefined, 'rounds'],
+  ]);
 });

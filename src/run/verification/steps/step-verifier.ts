@@ -193,7 +193,8 @@ export class StepVerifier implements StepChecks {
     if (this.#isFinishing || random() >= chance || account.open.some((each) => each.id === id)) return false;
     const start = model.storedOf(trail.versionOf(commitment.version));
     files.write({ id, key, island, shard, commitment, ...(start && { start }) });
-    const forfeitTokens = forfeitOf(stepChance, isStep && !isEmpty ? commitment.tokens : model.tokensPerStep);
+    const claimedTokens = isStep && !isEmpty ? commitment.tokens : model.tokensPerStep;
+    const forfeitTokens = forfeitOf(stepChance, Math.min(claimedTokens, model.tokensPerStep));
     addChallenge(account, { id, island, forfeitTokens, isStep });
     const unanswered = this.#unansweredOf(island);
     if (unanswered.length > MAX_OPEN_CHALLENGES)
@@ -296,7 +297,7 @@ export class StepVerifier implements StepChecks {
   async close(): Promise<void> {
     for (const { island, key, trail } of this.#members.values()) {
       const account = this.#accountOf(key);
-      if (account !== undefined && Number.isFinite(trail.roundSteps))
+      if (account !== undefined && Number.isSafeInteger(trail.roundSteps))
         account.roundSteps = { ...account.roundSteps, [island]: trail.roundSteps };
     }
     // Without this record, the next session continues as after a crash.

@@ -344,4 +344,4 @@ class Fleet {
   }
 }
 
-const criticalOf = ({ tokensLeft }: Job): number => criticalIslands(TOKENS - tokensLeft, ASSUMED.tokensPerStep, true);
+const criticalOf = ({ tokensLeft }: Job): number => criticalIslands(TOKENS - tokensLeft, ASSUMED.tokensPerStep);

@@ -10,7 +10,7 @@
  */
 const CRITICAL_SHARE = 0.0135;
 /** The same for LoRA on that model, with 2 and 4 islands (`npm run bench energy -- --only lora-efficiency`). */
-const LORA_CRITICAL_SHARE = 0.0135;
+const LORA_CRITICAL_SHARE = 0.0008;
 /**
  * The measured runs end here. Beyond, growth with the square root is assumed: the critical batch size depends on the
  * amount of data, and hardly on the model's size (Zhang et al., arXiv 2410.21676).

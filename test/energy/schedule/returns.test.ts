@@ -6,10 +6,10 @@ import { HOUR_MS } from '../../../src/energy/series.ts';
 import { gridPlanSchema, type IslandForecast } from '../../../src/protocol/forecast.ts';
 
 /** The progress of the small model of `bench quality`, in the tokens that one island needs for the same loss. */
-function progressAfter(islands: number, steps: number, tokensPerStep = 512): number {
+function progressAfter(islands: number, steps: number, tokensPerStep = 512, isLora = false): number {
   let reached = 0;
   for (let step = 0; step < steps; step++)
-    reached += tokensPerStep * speedupOf(islands, criticalIslands(reached, tokensPerStep));
+    reached += tokensPerStep * speedupOf(islands, criticalIslands(reached, tokensPerStep, isLora));
   return reached;
 }
 
@@ -27,6 +27,14 @@ describe('the model of diminishing returns', () => {
   ])('gives %i islands of %i steps the progress of %i of %i', (islands, steps, others, theirSteps) => {
     expect(Math.abs(progressAfter(islands, steps) / progressAfter(others, theirSteps) - 1)).toBeLessThan(0.16);
   });
+});
+
+// From `bench energy --only lora-efficiency`: the share of 800 steps with which one island reaches the same loss.
+it.each([
+  [2, 0.54],
+  [4, 0.28],
+])('%i islands that share a LoRA run have the measured efficiency of %f', (islands, efficiency) => {
+  expect(Math.abs(progressAfter(islands, 800 / islands, 512, true) / (800 * 512) - efficiency)).toBeLessThan(0.02);
 });
 
 const START_MS = Date.UTC(2027, 0);

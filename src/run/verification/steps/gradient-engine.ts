@@ -1,5 +1,6 @@
 import { type Batch, splitBatch } from '../../../data/batches.ts';
 import { modelOf, trainingOf } from '../../../island/core/layout.ts';
+import { minParameterCounts } from '../../../island/core/memory-need.ts';
 import type { Assignment } from '../../../island/core/trainer-interface.ts';
 import { recordingOf } from '../../../island/features/verification/retained-steps.ts';
 import type { NodeTrainerPlatform } from '../../../island/node/trainer/platform.ts';
@@ -32,10 +33,16 @@ export interface RecomputedGradient {
 /** What a verifier needs of a run. */
 export type VerifiedRun = Pick<Assignment, 'job' | 'fragments' | 'preparation' | 'base' | 'threads'>;
 
-/** Recomputes micro-batches with the islands' own engines. It holds one engine, for the base that was last asked for. */
+/** Up to this size, a base takes less memory than Python itself, and a check less time than Python's start. */
+const MAX_SMALL_BASE_PARAMETERS = 5e7;
+
+/**
+ * Recomputes micro-batches with the islands' own engines. It holds one engine, for the base format that was last asked
+ * for, or one per format if the base is small.
+ */
 export class GradientEngine {
   readonly #platform: NodeTrainerPlatform;
-  #open: { readonly key: string; readonly engine: TrainingEngine } | undefined;
+  readonly #engines = new Map<string, TrainingEngine>();
 
   constructor(platform: NodeTrainerPlatform) {
     this.#platform = platform;
@@ -45,11 +52,12 @@ export class GradientEngine {
   async recompute(run: VerifiedRun, request: GradientRequest, pyTorch?: PyTorchChoice): Promise<RecomputedGradient> {
     const { numerics, weights, batches, rows, place, seed } = request;
     const key = `${numerics.base} ${pyTorch?.device}`;
-    if (this.#open?.key !== key) {
-      await this.release();
-      this.#open = { key, engine: await this.#start(run, request, pyTorch) };
+    if (!this.#engines.has(key)) {
+      const { frozen = Number.POSITIVE_INFINITY } = minParameterCounts(run.job) ?? {};
+      if (frozen === 0 || frozen > MAX_SMALL_BASE_PARAMETERS) await this.release();
+      this.#engines.set(key, await this.#start(run, request, pyTorch));
     }
-    const { engine } = this.#open;
+    const engine = this.#engines.get(key)!;
     // Dropout masks belong to a row's position, and the embedded engine's graphs have fixed shapes.
     const own =
       rows.length === 0 ? batches : selectRows(batches, rows, pyTorch !== undefined && !run.job.inner.dropout);
@@ -67,9 +75,9 @@ export class GradientEngine {
   }
 
   async release(): Promise<void> {
-    const open = this.#open;
-    this.#open = undefined;
-    await open?.engine.release();
+    const engines = [...this.#engines.values()];
+    this.#engines.clear();
+    await Promise.all(engines.map((engine) => engine.release()));
   }
 
   async #start(run: VerifiedRun, { numerics, weights }: GradientRequest, pyTorch: PyTorchChoice | undefined) {

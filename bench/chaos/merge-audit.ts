@@ -14,14 +14,22 @@ export interface MergeAudit {
 
 export async function auditMerges(folder: string, fragments: number): Promise<MergeAudit> {
   const merges: (LiveRecord & { readonly kind: 'merge' })[] = [];
-  for await (const record of streamMetrics(folder, ['merge'])) if (record.kind === 'merge') merges.push(record);
+  /** A rollback skips versions. These are the numbers of merges before each. */
+  const rollbacks: number[] = [];
+  for await (const record of streamMetrics(folder, ['merge', 'rollback']))
+    if (record.kind === 'merge') merges.push(record);
+    else rollbacks.push(merges.length);
   let wrongVersions = 0;
   let doubledRounds = 0;
   let mergedTokens = 0;
   for (let fragment = 0; fragment < fragments; fragment++) {
     const own = merges.filter((merge) => merge.fragment === fragment);
     const versions = own.map((merge) => merge.version).toSorted((a, b) => a - b);
-    wrongVersions += versions.filter((version, i) => version !== i + 1).length;
+    const resumed = rollbacks.map((count) => merges.slice(count).find((merge) => merge.fragment === fragment)?.version);
+    wrongVersions += versions.filter((version, i) => {
+      const previous = versions[i - 1] ?? 0;
+      return version === previous || (version !== previous + 1 && !resumed.includes(version));
+    }).length;
     const rounds = own.flatMap((merge) => merge.contributions.map(({ island, round }) => `${island} ${round}`));
     doubledRounds += rounds.length - new Set(rounds).size;
     for (const merge of own)

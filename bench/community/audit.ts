@@ -1,4 +1,4 @@
-/** Checks the server's records against each other: merges, billed tokens and credits. */
+/** Checks the server's records against each other: merges, billed and forfeited tokens, and credits. */
 import { cpSync, existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
@@ -6,8 +6,9 @@ import type { HostedJob } from '../../src/api-schemas/community.ts';
 import { escrowOf, fundsOf } from '../../src/market/core/ledger/accounts.ts';
 import { JournalCheck, type StoredJournalRecord } from '../../src/market/core/ledger/journal.ts';
 import { accountOf, imbalanceOf } from '../../src/market/core/ledger/ledger.ts';
-import type { Lease } from '../../src/market/core/model/state.ts';
+import type { Lease, Payment } from '../../src/market/core/model/state.ts';
 import { marketFolder } from '../../src/market/server/market-host.ts';
+import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { nameIn } from '../../src/run-folder/run-identity.ts';
 import { auditMerges } from '../chaos/merge-audit.ts';
 import type { Server } from './server.ts';
@@ -17,6 +18,8 @@ export interface Findings {
   readonly faults: readonly string[];
   readonly merges: number;
   readonly mergedTokens: number;
+  /** Merged tokens that were not paid, because a challenge was not answered. */
+  readonly forfeitedTokens: number;
   readonly paidMicro: number;
 }
 
@@ -30,12 +33,7 @@ export class Audit {
 
   /** Call before the clock skips, because the market prunes closed leases after a day. */
   recordLeases(): void {
-    for (const { value } of this.#query<{ value: string }>(
-      "SELECT value FROM helio_market_rows WHERE kind = 'leases'",
-    )) {
-      const lease = JSON.parse(value) as Lease;
-      this.#leases.set(lease.id, lease);
-    }
+    for (const lease of this.#rows<Lease>('leases')) this.#leases.set(lease.id, lease);
   }
 
   /** @param jobs as their tenants see them, after all payments are settled */
@@ -46,8 +44,9 @@ export class Audit {
       if (found !== expected) faults.push(`${what}: ${found} instead of ${expected}`);
     };
     const { ledger } = this.#replayJournal();
+    const open = this.#rows<Payment>('payments').filter(({ life }) => life.state !== 'closed');
     const allLeases = [...this.#leases.values()];
-    let [merges, mergedTokens] = [0, 0];
+    let [merges, mergedTokens, forfeitedTokens] = [0, 0, 0];
     for (const job of jobs) {
       const folder = path.join(this.#server.runsFolder, job.id);
       if (!existsSync(folder)) continue;
@@ -58,20 +57,30 @@ export class Audit {
       compare(`${job.name}, missing or repeated versions`, merged.wrongVersions, 0);
       compare(`${job.name}, rounds merged twice`, merged.doubledRounds, 0);
       compare(`${job.name}, billed tokens`, sumOf(leases, 'tokens'), merged.mergedTokens);
-      compare(`${job.name}, micro-credits shown to the tenant`, job.spentMicro, sumOf(leases, 'billedMicro'));
+      compare(`${job.name}, micro-credits shown to the tenant`, job.spentMicro, netMicro(leases));
       if (job.endedAtS === null) continue;
-      for (const escrow of new Set(leases.map(({ deployment }) => escrowOf(deployment))))
-        compare(`${job.name}, micro-credits left in escrow`, accountOf(ledger, escrow).balanceMicro, 0);
+      const passed = Object.values(findingsIn(folder).islands).filter(({ refuted }) => refuted === null);
+      const accepted = leases.filter(({ rejected }) => rejected === undefined);
+      const [payable, forfeited] = [sumOf(passed, 'payableTokens'), sumOf(passed, 'forfeitedTokens')];
+      compare(`${job.name}, payable and forfeited tokens`, payable + forfeited, sumOf(accepted, 'tokens'));
+      compare(`${job.name}, withheld tokens`, sumOf(accepted, 'withheldTokens'), forfeited);
+      forfeitedTokens += forfeited;
+      for (const id of new Set(leases.map(({ deployment }) => deployment))) {
+        // Withheld credits stay in escrow while their provider may dispute.
+        const withheld = open.filter(({ deployment, objection }) => deployment === id && objection !== null);
+        const { balanceMicro } = accountOf(ledger, escrowOf(id));
+        compare(`${job.name}, micro-credits left in escrow`, balanceMicro, sumOf(withheld, 'coveredMicro'));
+      }
     }
     const imbalance = imbalanceOf(ledger);
     if (imbalance !== undefined) faults.push(imbalance);
     let paidMicro = 0;
     for (const [provider, leases] of Map.groupBy(allLeases, (lease) => lease.provider)) {
       const { balanceMicro } = accountOf(ledger, fundsOf(provider));
-      compare(`micro-credits of provider ${provider}`, balanceMicro, sumOf(leases, 'billedMicro'));
+      compare(`micro-credits of provider ${provider}`, balanceMicro, netMicro(leases));
       paidMicro += balanceMicro;
     }
-    return { faults, merges, mergedTokens, paidMicro };
+    return { faults, merges, mergedTokens, forfeitedTokens, paidMicro };
   }
 
   /** @throws HelioError if the hash chain is broken */
@@ -80,6 +89,11 @@ export class Audit {
     const sql = 'SELECT number, text, content_hash AS contentHash, hash FROM helio_market_journal ORDER BY number';
     for (const record of this.#query<StoredJournalRecord>(sql)) check.take(record);
     return check;
+  }
+
+  #rows<Row>(kind: 'leases' | 'payments'): readonly Row[] {
+    const rows = this.#query<{ value: string }>(`SELECT value FROM helio_market_rows WHERE kind = '${kind}'`);
+    return rows.map(({ value }) => JSON.parse(value) as Row);
   }
 
   /** Reads a copy of the market's database, which the server locks. The server is stopped while it is copied. */
@@ -95,5 +109,7 @@ export class Audit {
   }
 }
 
-const sumOf = (leases: readonly Lease[], key: 'tokens' | 'billedMicro'): number =>
-  leases.reduce((sum, lease) => sum + lease[key], 0);
+const sumOf = <Key extends string>(rows: readonly Partial<Record<Key, number | undefined>>[], key: Key): number =>
+  rows.reduce((sum, row) => sum + (row[key] ?? 0), 0);
+
+const netMicro = (leases: readonly Lease[]): number => sumOf(leases, 'billedMicro') - sumOf(leases, 'withheldMicro');

@@ -6,6 +6,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { BUNDLED_CLI, bundleCli } from '../../scripts/test/bundle-cli.ts';
 import type { Figure } from '../common/figures.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { findLibfaketime } from './clock.ts';
@@ -14,6 +15,7 @@ import type { World } from './machine.ts';
 import { Network } from './network.ts';
 import { measureQueue } from './queue.ts';
 import { createCertificate } from './server.ts';
+import { measureVerification } from './verification.ts';
 import { runWeek } from './week.ts';
 
 const SHORT_WEEK = { days: 2, jobs: 4 } as const;
@@ -52,11 +54,16 @@ export async function community(options: BenchOptions & { readonly seed: number 
   console.error(`The logs of all machines are in ${folder}. It is kept if a target is missed.`);
   let installed: Promise<readonly string[]> | undefined;
   let isMissed = false;
-  const section = (id: string, measure: Parameters<typeof onNewNetwork>[2]): Section => ({
+  const install = (): Promise<readonly string[]> => {
+    installed ??= installPackage(folder);
+    return installed;
+  };
+  // The bundle holds the same code, and needs no installation.
+  const bundle = (): Promise<readonly string[]> => bundleCli().then(() => [process.execPath, BUNDLED_CLI]);
+  const section = (id: string, measure: Parameters<typeof onNewNetwork>[2], command = install): Section => ({
     id,
     figures: async () => {
-      installed ??= installPackage(folder);
-      const figures = await onNewNetwork(path.join(folder, id), await installed, measure);
+      const figures = await onNewNetwork(path.join(folder, id), await command(), measure);
       for (const { id, value, unit, note } of figures) console.error(`${id}: ${value} ${unit} (${note})`);
       isMissed ||= figures.some(({ met }) => met === false);
       return figures;
@@ -66,6 +73,7 @@ export async function community(options: BenchOptions & { readonly seed: number 
   const sections = [
     section('week', (network, world) => runWeek(plan, network, world)),
     section('queue', (network, world) => measureQueue(options.short ? [10, 100] : [100, 1_000], network, world)),
+    section('verification', measureVerification, bundle),
   ];
   const isMeasured = await runSections('community', sections, options);
   if (!isMissed) rmSync(folder, { recursive: true, force: true });

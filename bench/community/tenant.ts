@@ -24,9 +24,13 @@ export class Tenant {
     return new Tenant(machine);
   }
 
-  async submit(job: Job): Promise<void> {
-    const file = writeJob(job, this.machine.folder);
-    await this.machine.heliotrope('runs', 'submit', file, '--name', job.name, '--budget', `${JOB_BUDGET}`, '--yes');
+  submit(job: Job): Promise<HostedJob> {
+    return this.submitFile(writeJob(job, this.machine.folder), job.name);
+  }
+
+  async submitFile(file: string, name: string): Promise<HostedJob> {
+    const options = ['--name', name, '--budget', `${JOB_BUDGET}`, '--yes', '--json'];
+    return JSON.parse(await this.machine.heliotrope('runs', 'submit', file, ...options)) as HostedJob;
   }
 
   async jobs(): Promise<readonly HostedJob[]> {

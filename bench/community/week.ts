@@ -65,7 +65,7 @@ export async function runWeek(plan: WeekPlan, network: Network, base: World): Pr
       await runShift(community, pair, shifts.shift()!, submittedSteps);
     }
   }
-  // A payment that its tenant has not confirmed is released after a day.
+  // Withheld credits are refunded after a day.
   await skipTo(community, clock.nowMs + 25 * HOUR_MS);
   const figures = await figuresOf(plan, community);
   for (const { machine } of [server, ...homes]) machine.cutPower();
@@ -188,7 +188,7 @@ async function figuresOf(
       if (job.state === 'succeeded' && (await tenant.download(job))) finished++;
       else console.error(`${job.name} is ${job.state} at step ${job.step} of ${job.steps}`);
     }
-  const { faults, merges, mergedTokens, paidMicro } = await audit.findings(jobs);
+  const { faults, merges, mergedTokens, forfeitedTokens, paidMicro } = await audit.findings(jobs);
   for (const fault of faults) console.error(fault);
   const trainedTokens = homes.flatMap((home) => home.trainedSteps).reduce((sum, tokens) => sum + tokens, 0);
   const mergedPercent = (100 * mergedTokens) / trainedTokens;
@@ -208,7 +208,7 @@ async function figuresOf(
       unit: 'faults',
       target: '0',
       met: faults.length === 0,
-      note: `${merges} merges, ${paidMicro / 1e6} credits paid`,
+      note: `${merges} merges, ${paidMicro / 1e6} credits paid, ${forfeitedTokens} of ${mergedTokens} tokens forfeited`,
     },
     {
       id: 'community.merged',

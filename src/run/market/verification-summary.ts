@@ -116,7 +116,7 @@ export function* verificationLines(folder: string): Generator<string> {
   else if (repeatedTokens === 0 || handedInTokens === 0) yield 'verification of rented islands:';
   else {
     const share = Number(((100 * repeatedTokens) / handedInTokens).toPrecision(2));
-    yield `verified by recomputation: ${share} % of the uploaded work`;
+    yield `verified by recomputing a random sample, ${share} % of the uploaded work`;
   }
   for (const each of islands) yield `  ${each.island}  ${sanitized(describeIslandVerification(each), 1_000)}`;
 }

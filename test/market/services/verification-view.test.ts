@@ -27,7 +27,7 @@ it('gives the result of each rented island, and nothing for a run that rents non
   } as const;
   writeFindings(folder, { basis: '', handedInTokens: 100_000, repeatedTokens: 1_200, islands });
   expect([...verificationLines(folder)]).toEqual([
-    'verified by recomputation: 1.2 % of the uploaded work',
+    'verified by recomputing a random sample, 1.2 % of the uploaded work',
     '  attic  verified by steps: 40 checks passed, 3 pending, 2,000 tokens forfeited for unanswered challenges',
     '  barn  verified by rounds: 1 check passed',
     '  cellar  not verified: its version of Heliotrope has no step checks, or the run file has changed',

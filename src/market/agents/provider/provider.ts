@@ -161,7 +161,7 @@ export class Provider {
     this.#offeredMs = Number.NEGATIVE_INFINITY;
     if ((await this.#withdraw(await client.mine())) > 0)
       say(
-        `this home's energy policy has paused training; tenants were notified. The offer resumes at ${clockOf(untilS)}`,
+        `this home's energy policy has paused training; tenants were notified. The offer resumes no earlier than ${clockOf(untilS)}`,
       );
   }
 

@@ -15,18 +15,29 @@ const normOf = (values: Float32Array): number => Math.sqrt(values.reduce((sum, v
  * The largest relative L2 error of a part of the sample, once both samples have the same norm: 0 if equal, 1 if
  * omitted, and 1.4 or more if unrelated. Leaving out a share s of the tokens gives about √s.
  */
-export function gradientDistance(claimed: Float32Array, recomputed: Float32Array): number {
+export function gradientDistance(claimed: Float32Array, recomputed: Float32Array, parts = PARTS): number {
   const scale = Math.min(MAX_RESCALING, Math.max(1 / MAX_RESCALING, normOf(recomputed) / normOf(claimed) || 1));
-  const [errors, norms] = [new Float64Array(PARTS), new Float64Array(PARTS)];
+  const [errors, norms] = [new Float64Array(parts), new Float64Array(parts)];
   for (const [i, value] of recomputed.entries()) {
-    const part = Math.floor((i * PARTS) / recomputed.length);
+    const part = Math.floor((i * parts) / recomputed.length);
     errors[part]! += (scale * claimed[i]! - value) ** 2;
     norms[part]! += value ** 2;
   }
-  const floor = (MIN_PART_SHARE ** 2 * norms.reduce((sum, each) => sum + each)) / PARTS;
+  const floor = (MIN_PART_SHARE ** 2 * norms.reduce((sum, each) => sum + each)) / parts;
   const shares = errors.map((error, i) => (error === 0 ? 0 : error / Math.max(norms[i]!, floor)));
   const distance = Math.sqrt(Math.max(...shares));
   return Number.isNaN(distance) ? Number.POSITIVE_INFINITY : distance;
+}
+
+/**
+ * The distance of the part that matches best. In a long row, rounding can reverse a large gradient that arises in one
+ * layer, and with it the gradients of all layers below. The layers above still match.
+ */
+function closestPartDistance(claimed: Float32Array, recomputed: Float32Array): number {
+  const partOf = (values: Float32Array, part: number): Float32Array =>
+    values.subarray(Math.ceil((part * values.length) / PARTS), Math.ceil(((part + 1) * values.length) / PARTS));
+  const nonZero = [...Array(PARTS).keys()].filter((part) => normOf(partOf(recomputed, part)) > 0);
+  return Math.min(...nonZero.map((part) => gradientDistance(partOf(claimed, part), partOf(recomputed, part), 1)));
 }
 
 /**
@@ -78,7 +89,9 @@ export function judgeGradient(
   const tolerance = limits.tolerance * (loss < LOW_LOSS_NATS ? LOW_LOSS_FACTOR : 1);
   if (distance <= tolerance) return { distance, tolerance, verdict: 'passed' };
   const proof = hasExperts || loss < LOW_LOSS_NATS ? UNRELATED : limits.proof;
-  const isProven = distance > proof && loss >= MIN_PROOF_LOSS_NATS && recomputed.gradient.every(Number.isFinite);
+  const isCoarse = limits !== LIMITS.float32;
+  const certain = isCoarse ? closestPartDistance(claimed, recomputed.gradient) : distance;
+  const isProven = certain > proof && loss >= MIN_PROOF_LOSS_NATS && recomputed.gradient.every(Number.isFinite);
   return { distance, tolerance, verdict: isProven ? 'false' : 'inconclusive' };
 }
 

@@ -42,7 +42,7 @@ describe('the verdict', () => {
   const verdictAt = (distance: number, numerics: Numerics, lossSum = 100, hasExperts = false) =>
     judgeGradient(at(distance), { gradient: GRADIENT, lossSum }, numerics, hasExperts).verdict;
 
-  // The largest honest distances of `npm run bench verification -- --only calibration`, on real gradients.
+  // The largest honest distances on short rows in `npm run bench verification -- --only calibration`, on real gradients.
   it.each([
     { numerics: FLOAT32, lossSum: 0.07, distance: 0.0004 },
     { numerics: BFLOAT16, lossSum: 120, distance: 0.05 },
@@ -60,6 +60,18 @@ describe('the verdict', () => {
   it('proves an unrelated or missing gradient false in any arithmetic', () => {
     for (const numerics of [FLOAT32, BFLOAT16, EMBEDDED_INT8])
       for (const distance of [1, Math.SQRT2]) expect(verdictAt(distance, numerics, 0.1, true)).toBe('false');
+  });
+
+  it('bans nobody in coarse arithmetic while the upper layers match', () => {
+    // As honest bfloat16 did on a row of 256 tokens: a large gradient in the lower layers, with the opposite sign.
+    const [claimed, gradient] = [at(0.05).fill(-3, 0, 1_536), GRADIENT.slice().fill(5, 0, 1_536)];
+    const verdictFor = (numerics: Numerics) => judgeGradient(claimed, { gradient, lossSum: 900 }, numerics).verdict;
+    expect([BFLOAT16, EMBEDDED_INT8, FLOAT32].map(verdictFor)).toEqual(['inconclusive', 'inconclusive', 'false']);
+  });
+
+  it('gives no credit for a part whose gradient is zero', () => {
+    const [claimed, gradient] = [ORTHOGONAL, GRADIENT].map((values) => values.slice().fill(0, 0, 512));
+    expect(judgeGradient(claimed!, { gradient: gradient!, lossSum: 100 }, BFLOAT16).verdict).toBe('false');
   });
 
   it('judges a tenth of the tokens left out by the declared arithmetic', () => {

@@ -30,6 +30,7 @@ import { rates } from './sft/rates.ts';
 import { tables } from './tables/index.ts';
 import { torch } from './torch/index.ts';
 import { utilization } from './utilization/index.ts';
+import { verification } from './verification/index.ts';
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -77,6 +78,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   tables,
   torch,
   utilization,
+  verification,
 };
 const bench = benches[standardName(positionals[0] ?? '')];
 if (bench === undefined) {
@@ -86,7 +88,7 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a section for community, quality, energy, island, link, network, coordinator, torch, rl, utilization and market, and
+                 hospital, a table for tables, a section for community, quality, energy, island, link, network, coordinator, torch, rl, utilization, verification and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.

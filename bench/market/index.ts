@@ -8,8 +8,8 @@ import type { Command } from '../../src/market/core/model/commands.ts';
 import { newMarket } from '../../src/market/core/model/state.ts';
 import { MarketStore } from '../../src/market/server/market-store.ts';
 import { seededRandom } from '../../src/util/random.ts';
-import { cheaters } from '../cheaters/index.ts';
 import { type Figure, median, publish } from '../common/figures.ts';
+import { roundChecks } from '../verification/round-check/index.ts';
 import { allocation } from './allocation.ts';
 import { surviveCrashes } from './crashes.ts';
 import { earnings, throughput } from './earnings.ts';
@@ -130,7 +130,7 @@ export async function market({
           0,
           false,
         ]),
-        ...(await cheaters(short)),
+        ...(await roundChecks(short)),
       ],
       json,
     );

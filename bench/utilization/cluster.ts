@@ -5,7 +5,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { joinTraces } from '../../src/island/node/storage/trace-file.ts';
+import { NEWCOMER_RELIABILITY } from '../../src/market/core/verification-rate.ts';
 import type { ServeLine } from '../../src/report/records.ts';
+import { invitationTo } from '../../src/run/market/invitations.ts';
+import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { orUndefined } from '../../src/util/attempt.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
@@ -30,6 +33,8 @@ export interface Cluster {
   readonly warmUpS: number;
   /** The run ends with the first merge that makes the measurement this long. */
   readonly minS: number;
+  /** The islands join as new providers. The host's recomputations are emulated like their steps. */
+  readonly isVerified?: boolean;
 }
 
 export interface Merge {
@@ -53,6 +58,7 @@ export interface Recording {
   readonly spans: readonly (readonly RealSpan[])[];
   /** Bytes that the checkpoint at the end of the run wrote, in the order of {@link Merge.writtenBytes}. */
   readonly checkpointBytes: readonly number[];
+  readonly passedChecks: number;
 }
 
 /** Shared by all runs, so that the base model is downloaded once and the engine is tested once. */
@@ -83,7 +89,8 @@ export async function record(cluster: Cluster): Promise<Recording> {
     exits.push(once(child, 'exit'));
     return child;
   };
-  const host = start(['serve', 'bench.yaml', '--jsonl', '--port', '0', '--no-lan']);
+  const device = { PYTHONPATH: path.join(import.meta.dirname, 'device'), BENCH_TOKENS_PER_S: String(tokensPerS ?? 0) };
+  const host = start(['serve', 'bench.yaml', '--jsonl', '--port', '0', '--no-lan'], device);
   const stopAll = (): void => {
     for (const child of children) child.stdin!.end();
   };
@@ -97,7 +104,7 @@ export async function record(cluster: Cluster): Promise<Recording> {
     const own = ['--name', nameOf(island), '--state', nameOf(island), '--trace', traceOf(island), '--quiet'];
     const slowdown = slowdowns[island]!;
     start(['join', url.href, ...own, '--engine', 'pytorch', ...(tokensPerS === undefined ? [] : ['--device', 'cpu'])], {
-      PYTHONPATH: path.join(import.meta.dirname, 'device'),
+      ...device,
       BENCH_TOKENS_PER_S: String((tokensPerS ?? 0) / slowdown),
       BENCH_SLOWDOWN: String(slowdown),
     }).once('exit', stopAll);
@@ -109,11 +116,19 @@ export async function record(cluster: Cluster): Promise<Recording> {
     merges.slice(merges.findLastIndex(({ atMs }) => atMs <= merges[0]!.atMs + 1_000 * warmUpS));
   let [checkpoints, validations, isOver, trainedParameters] = [0, 0, false, Number.NaN];
   let checkpointBytes: readonly number[] = [];
+  let runFolder = '';
   try {
     for await (const text of createInterface({ input: host.stdout! })) {
       const line = JSON.parse(text) as ServeLine;
       if (line.kind === 'error') throw new Error(`${line.code}: ${line.what}`);
-      if (line.kind === 'serving') for (const island of slowdowns.keys()) await join(line.invitation, island);
+      if (line.kind === 'serving') {
+        runFolder = path.resolve(folder, line.folder);
+        const invitation = cluster.isVerified
+          ? await invitationTo(runFolder, slowdowns.length, NEWCOMER_RELIABILITY)
+          : line.invitation;
+        for (const island of slowdowns.keys()) await join(invitation, island);
+      }
+      if (line.kind === 'notice' && cluster.isVerified) console.error(`  ${line.sentence}`);
       if (line.kind === 'result') ({ trainedParameters } = line.summary);
       if (line.kind !== 'record') continue;
       const { record } = line;
@@ -137,7 +152,8 @@ export async function record(cluster: Cluster): Promise<Recording> {
     await Promise.all(exits);
     if (!isOver) throw new Error('The run ended early; see the error above.');
     const spans = slowdowns.map((_, i) => spansIn(traceOf(i)));
-    return { allMerges: merges, merges: measured(), trainedParameters, spans, checkpointBytes };
+    const passedChecks = Object.values(findingsIn(runFolder).islands).reduce((sum, { stood }) => sum + stood, 0);
+    return { allMerges: merges, merges: measured(), trainedParameters, spans, checkpointBytes, passedChecks };
   } finally {
     clearTimeout(timer);
     stopAll();

@@ -41,6 +41,10 @@ def _install(tokens_per_s: float, slowdown: float) -> None:
             return result
         tokens = int(batch.weights.sum())
         learner.steps += 1
+        if (observer := learner._observer) is not None:
+            # The host's emulated recomputation is zero too. The copy of the weights ends before they change.
+            learner._gradients.zero_()
+            observer.before_update(learner._gradients, 1.0)
         parameters = list(learner.parameters.values())
         changed = parameters[learner.steps % len(parameters)].detach().view(-1)[:_CHANGED_VALUES]
         changed.add_(torch.randn_like(changed), alpha=1e-4)

@@ -29,7 +29,7 @@ export interface Judgement {
  * Verified islands train in float32, without TF32 or a quantized base. On CPUs only the summation order then differs:
  * the distance is 10⁻⁶ to 10⁻⁴, also between the two engines. The value for other devices is not measured. No tolerance
  * could admit bfloat16, whose honest rounds (up to 6 %) overlap with skipping one step in 20 (from 4 %); see
- * bench/cheaters.
+ * bench/verification/round-check.
  */
 const TOLERANCE = { processor: 0.002, other: 0.03 };
 

@@ -1,23 +1,23 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { resolveRunFile } from '../../src/config/run-file.ts';
-import type { Batch } from '../../src/data/batches.ts';
-import type { Assignment } from '../../src/island/core/trainer-interface.ts';
-import { NodeTrainerPlatform } from '../../src/island/node/trainer/platform.ts';
-import { LocalTrainer, type RepeatedRound } from '../../src/island/trainer/local-trainer.ts';
-import { parametersOf } from '../../src/ml/models/model.ts';
-import { initializeParameters } from '../../src/ml/tensor/parameters.ts';
-import { packWhole } from '../../src/outer/encoded-fragment.ts';
-import { pack } from '../../src/outer/fragments/fragments.ts';
-import { sketchOf } from '../../src/outer/sketch.ts';
-import { type PreparedRun, prepareRun } from '../../src/run/prepare/prepare-run.ts';
-import { type Judgement, judge, toleranceOf } from '../../src/run/verification/judge.ts';
-import { seededRandom } from '../../src/util/random.ts';
+import { resolveRunFile } from '../../../src/config/run-file.ts';
+import type { Batch } from '../../../src/data/batches.ts';
+import type { Assignment } from '../../../src/island/core/trainer-interface.ts';
+import { NodeTrainerPlatform } from '../../../src/island/node/trainer/platform.ts';
+import { LocalTrainer, type RepeatedRound } from '../../../src/island/trainer/local-trainer.ts';
+import { parametersOf } from '../../../src/ml/models/model.ts';
+import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
+import { packWhole } from '../../../src/outer/encoded-fragment.ts';
+import { pack } from '../../../src/outer/fragments/fragments.ts';
+import { sketchOf } from '../../../src/outer/sketch.ts';
+import { type PreparedRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
+import { type Judgement, judge, toleranceOf } from '../../../src/run/verification/judge.ts';
+import { seededRandom } from '../../../src/util/random.ts';
 
 /** Trains real rounds with honest and cheating islands, and applies the host's spot check to them. */
 
-const ROOT = path.resolve(import.meta.dirname, '../..');
+const ROOT = path.resolve(import.meta.dirname, '../../..');
 const STEPS = 20;
 
 /** A cheating strategy: the update it submits, and the fraction of the honest work that this costs. */

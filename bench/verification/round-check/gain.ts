@@ -3,13 +3,11 @@ import {
   chanceOfCheck,
   NEWCOMER_RELIABILITY,
   PAYMENT_HOLD,
-} from '../../src/market/core/verification-rate.ts';
-import type { Random } from '../../src/util/random.ts';
+} from '../../../src/market/core/verification-rate.ts';
+import type { Random } from '../../../src/util/random.ts';
+import { COST } from '../simulate.ts';
 
 /** Simulates a cheating provider's profit under the market's spot-check rate and payment hold. */
-
-/** Cost of an honest round (electricity and wear) as a fraction of its payment. */
-const COST = 0.6;
 
 export interface CheatingStrategy {
   /** Fraction of the honest work that the provider does when cheating. */

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { gainOf } from '../../bench/cheaters/gain.ts';
-import { CHEATS, checkedRounds } from '../../bench/cheaters/rounds.ts';
+import { gainOf } from '../../bench/verification/round-check/gain.ts';
+import { CHEATS, checkedRounds } from '../../bench/verification/round-check/rounds.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 it('recomputation confirms honest rounds and detects every cheat', async () => {

@@ -1,11 +1,14 @@
-import { type Judgement, toleranceOf } from '../../src/run/verification/judge.ts';
-import { seededRandom } from '../../src/util/random.ts';
-import type { Figure } from '../common/figures.ts';
-import { findPyTorch } from '../common/pytorch.ts';
+import { type Judgement, toleranceOf } from '../../../src/run/verification/judge.ts';
+import { seededRandom } from '../../../src/util/random.ts';
+import type { Figure } from '../../common/figures.ts';
+import { findPyTorch } from '../../common/pytorch.ts';
 import { type CheatingStrategy, gainOf } from './gain.ts';
 import { CHEATS, checkedRounds } from './rounds.ts';
 
-/** Does cheating pay? Detection rates are measured on real training rounds; profit follows from the market's rules. */
+/**
+ * The check of whole rounds, for islands that cannot commit to steps. Detection rates are measured on real training
+ * rounds; profit follows from the market's rules. `npm run bench market` prints these figures too, and gave them their ids.
+ */
 
 const RATES = [0, 0.25, 0.5, 1, 2];
 /** Numbers of spot checks that a cheater passes honestly before it starts cheating. */
@@ -32,7 +35,7 @@ async function engineFigures(): Promise<readonly Figure[]> {
   });
 }
 
-export async function cheaters(short: boolean): Promise<readonly Figure[]> {
+export async function roundChecks(short: boolean): Promise<readonly Figure[]> {
   const { honest, cheats } = await checkedRounds(short ? 2 : 5);
   const contributions = short ? 20_000 : 200_000;
   const gain = (way: CheatingStrategy, rate: number): number => gainOf(way, rate, contributions, seededRandom(1)).gain;

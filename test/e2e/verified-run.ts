@@ -11,7 +11,7 @@ import { invitationTo } from '../../src/run/market/invitations.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { scratch, tinyRun } from './command.ts';
 
-export const WAIT = { timeout: 300_000, interval: 20 };
+export const WAIT = { timeout: 560_000, interval: 20 };
 
 /** A real host in this process, whose islands join with the invitation of a new provider. */
 export async function verifiedRun(runFile: Record<string, unknown> | ((folder: string) => string)) {

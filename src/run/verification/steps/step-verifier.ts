@@ -91,6 +91,8 @@ export class StepVerifier implements StepChecks {
   #host: StepChecksHost | undefined;
   #progressAtS = 0;
   #isFinishing = false;
+  /** From the end of the checks until a new round begins. An island that overlaps still commits to steps then. */
+  #isOver = false;
 
   constructor(options: StepVerifierOptions) {
     this.#options = options;
@@ -152,6 +154,7 @@ export class StepVerifier implements StepChecks {
   }
 
   async onPlace(island: string, place: { version: number; runStep: number; dataLead?: number }): Promise<void> {
+    this.#isOver = false;
     const sampled = await this.#options.model.sampleVersion(place, (indices) => this.#host!.sample(indices));
     this.#members.get(island)?.trail.onPlace(place.version, sampled, place.dataLead ?? 0);
   }
@@ -190,7 +193,8 @@ export class StepVerifier implements StepChecks {
     });
     const chance = isStep ? stepChance : updateChallengeChance(account.updates);
     account[isStep ? 'steps' : 'updates']++;
-    if (this.#isFinishing || random() >= chance || account.open.some((each) => each.id === id)) return false;
+    if (this.#isFinishing || this.#isOver) return false;
+    if (random() >= chance || account.open.some((each) => each.id === id)) return false;
     const start = model.storedOf(trail.versionOf(commitment.version));
     files.write({ id, key, island, shard, commitment, ...(start && { start }) });
     const claimedTokens = isStep && !isEmpty ? commitment.tokens : model.tokensPerStep;
@@ -280,6 +284,7 @@ export class StepVerifier implements StepChecks {
     while (signal?.aborted !== true && (this.#queue.length > 0 || isAnswering())) await sleep(POLL_MS);
     this.#isFinishing = false;
     if (signal?.aborted === true) return;
+    this.#isOver = true;
     // A crash of the host between a merge and the next save would leave that merge uncounted.
     const merged = await this.#host!.mergedTokens();
     for (const key of keys) {

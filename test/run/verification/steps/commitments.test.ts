@@ -7,12 +7,14 @@ import type { SampledModel } from '../../../../src/run/verification/steps/sample
 import { StepTrail } from '../../../../src/run/verification/steps/step-trail.ts';
 import { StepVerifier } from '../../../../src/run/verification/steps/step-verifier.ts';
 
-it('saves findings that can be read again, whatever numbers an island commits to', async () => {
+/** A verifier that challenges every step of its one island. */
+function joined() {
   const sample = new Float32Array(4);
   const model = {
     ...{ terms: { runSteps: 100, answerBytes: 16 }, tokensPerStep: 256 },
     // As after a crash of the host, when a round may have any number of earlier steps.
     newTrail: () => new StepTrail({ isOneStep: () => true, maxTokensPerStep: 256 }, true),
+    sampleVersion: async () => ({ runStep: 0, sample, secret: sample }),
     objectionTo: () => undefined,
     storedOf: () => undefined,
   } as unknown as SampledModel;
@@ -25,16 +27,34 @@ it('saves findings that can be read again, whatever numbers an island commits to
       kept = findings;
     },
   });
-  verifier.attach({ send() {} } as unknown as StepChecksHost);
+  verifier.attach({ send() {}, mergedTokens: async () => new Map() } as unknown as StepChecksHost);
   verifier.onJoined({ island: 'odd', key: 'key', invitation: 'rented', shard: 0 });
-  const [huge, hash] = [Number.MAX_SAFE_INTEGER, '0'.repeat(64)];
-  const step = {
-    ...{ kind: 'step', version: 0, roundSteps: huge, place: 0, dataLead: 0, tokens: huge },
-    ...{ engine: 'embedded', precision: 'float32', base: 'none' },
-    ...{ weights: hash, gradients: hash, sample: encodeSample(sample) },
+  const hash = '0'.repeat(64);
+  const commit = (first: number, fields: object): void => {
+    const step = {
+      ...{ kind: 'step', version: 0, roundSteps: first, place: first, dataLead: 0, tokens: 256, ...fields },
+      ...{ engine: 'embedded', precision: 'float32', base: 'none' },
+      ...{ weights: hash, gradients: hash, sample: encodeSample(sample) },
+    };
+    const message = { kind: 'commitments', log: '0'.repeat(16), first, entries: [step] };
+    verifier.onCommitments('odd', stepChecksIslandSchemas[0].parse(message));
   };
-  const message = { kind: 'commitments', log: '0'.repeat(16), first: 0, entries: [step] };
-  verifier.onCommitments('odd', stepChecksIslandSchemas[0].parse(message));
+  return { verifier, commit, finding: () => findingSchema.parse(kept!.islands.key) };
+}
+
+it('saves findings that can be read again, whatever numbers an island commits to', async () => {
+  const { verifier, commit, finding } = joined();
+  commit(0, { roundSteps: Number.MAX_SAFE_INTEGER, tokens: Number.MAX_SAFE_INTEGER });
   await verifier.close();
-  expect(findingSchema.parse(kept!.islands.key).account!.open).toMatchObject([{ forfeitTokens: 2 * 256 }]);
+  expect(finding().account!.open).toMatchObject([{ forfeitTokens: 2 * 256 }]);
+});
+
+it('challenges no step after its last checks, unless the run trains on', async () => {
+  const { verifier, commit, finding } = joined();
+  await verifier.finish();
+  commit(0, {});
+  expect(finding().pending).toBe(0);
+  await verifier.onPlace('odd', { version: 0, runStep: 0 });
+  commit(1, {});
+  expect(finding().pending).toBe(1);
 });

@@ -1,6 +1,5 @@
 """A verifier that leaves the base on disk computes the gradient of one that holds it in memory."""
 
-# ruff: noqa: E402
 import pytest
 
 pytest.importorskip("transformers", reason="transformers is not installed")

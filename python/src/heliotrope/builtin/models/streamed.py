@@ -25,5 +25,5 @@ class StreamedMatrix(FrozenMatrix):
         if isinstance(rows, slice):
             begin, end, _ = rows.indices(len(self.values))
             return self._load(begin, end).lookup(slice(None), dtype)
-        distinct, places = rows.unique(return_inverse=True)
+        distinct, places = torch.unique(rows, return_inverse=True)
         return torch.cat([self.lookup(slice(row, row + 1), dtype) for row in distinct.tolist()])[places]

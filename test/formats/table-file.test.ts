@@ -214,7 +214,9 @@ it('refuses input past the limits within a heap of 200 MB', () => {
     const { readTableFile } = await import(${JSON.stringify(import.meta.resolve('../../src/formats/table-file.ts'))});
     for (const file of process.argv.slice(1))
       await readTableFile(file, { source: { name: 't', code: 'HELIO-1003' } }).catch((error) => console.log(error.what));
-    console.log(process.resourceUsage().maxRSS < 800_000);`;
+    // Linux keeps the parent's maxRSS across exec, but not VmHWM.
+    const status = (await import('node:fs')).readFileSync('/proc/self/status', 'utf8');
+    console.log(Number.parseInt(status.split('VmHWM:')[1]) < 800_000);`;
   const printed = execFileSync(process.execPath, [
     '--max-old-space-size=200',
     '--input-type=module',

@@ -39,6 +39,8 @@ function changedMs(name) {
 export function isWebCurrent() {
   const built = path.join(folder, 'report.html');
   if (!existsSync(path.join(root, 'web/vite.config.ts'))) return true;
+  // Two builds that start at once can leave only the report.
+  if (!existsSync(path.join(folder, 'index.html'))) return false;
   return existsSync(built) && statSync(built).mtimeMs >= Math.max(...SOURCES.map(changedMs));
 }
 

@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest';
+import { QWEN3_8B, QWEN3_46M } from '../../bench/large/synthetic-model.ts';
 import { resolveRunFile } from '../../src/config/run-file.ts';
 import { exchangeFitsInMemory } from '../../src/island/core/memory-need.ts';
 import { spillThreshold } from '../../src/island/node/storage/spill-threshold.ts';
@@ -22,6 +23,18 @@ it.each([
   ['one of four local islands with 64 GB', 'in memory', LOCAL, undefined, 64, {}],
 ] as const)('%s keeps exchange state %s', (_, place, url, device, spareGB, more) => {
   const threshold = spillThreshold({ job, manifest, ...more }, [{ url }], device, {}, spareGB * 1e9);
+  expect(4 * PARAMETERS < threshold ? 'in memory' : 'on disk').toBe(place);
+});
+
+it.each([
+  ['an 8 B base on a CPU', 'on disk', QWEN3_8B, 'cpu'],
+  ['an 8 B base on a GPU', 'in memory', QWEN3_8B, 'cuda'],
+  ['an 8 B base on a Mac', 'in memory', QWEN3_8B, 'mps'],
+  ['a small base on a CPU', 'in memory', QWEN3_46M, 'cpu'],
+] as const)('with RAM to spare, an island with %s keeps exchange state %s', (_, place, config, device) => {
+  const model = { architecture: 'base', base: 'a/b', config, lora: {}, quantization: 'nf4' };
+  const fineTune = resolveRunFile(JSON.stringify({ data: 'a.txt', model }), 'run.yaml', '.');
+  const threshold = spillThreshold({ job: fineTune, manifest }, [{ url: REMOTE }], device, {}, 128e9);
   expect(4 * PARAMETERS < threshold ? 'in memory' : 'on disk').toBe(place);
 });
 

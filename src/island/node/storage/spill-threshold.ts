@@ -2,9 +2,12 @@ import { spareMemoryBytes } from '../../../ml/engine/machine-memory.ts';
 import { isLoopback } from '../../../net/address.ts';
 import { fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { spillBytes } from '../../../util/float-files.ts';
-import { exchangeFitsInMemory } from '../../core/memory-need.ts';
+import { exchangeFitsInMemory, minParameterCounts } from '../../core/memory-need.ts';
 import type { Welcome } from '../../core/state.ts';
 import type { Route } from '../../transport/route-search.ts';
+
+/** With a larger base, a CPU takes minutes per step. Merges are then too rare to wear a disk or to delay training. */
+const MAX_CPU_BASE_PARAMETERS = 2e9;
 
 /**
  * The size from which an island keeps a fragment's exchange state on disk.
@@ -17,6 +20,8 @@ export function spillThreshold(
   environment: NodeJS.ProcessEnv = process.env,
   spareBytes = spareMemoryBytes(),
 ): number {
+  const frozen = minParameterCounts(job)?.frozen ?? 0;
+  if ((pyTorchDevice ?? 'cpu') === 'cpu' && frozen > MAX_CPU_BASE_PARAMETERS) return spillBytes(environment);
   // If the host is on this machine, all of its islands may be too.
   const hasCoordinator = routes.some(({ url }) => isLoopback(new URL(url).hostname.replace(/^\[|\]$/g, '')));
   const local = {

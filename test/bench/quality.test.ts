@@ -4,6 +4,8 @@ import { runTrial } from '../../bench/quality/run-trial.ts';
 import { auto, base, streaming } from '../../bench/quality/trials.ts';
 import { HOUR_MS, seriesOf } from '../../src/energy/series.ts';
 
+let untrained: ReturnType<typeof runTrial> | undefined;
+
 /**
  * The quality benchmarks drive the real island and coordinator state machines, so they must forward all their messages.
  */
@@ -12,12 +14,12 @@ it.each([
   ['shared momentum', auto('small', 12, 2, { innerSteps: 3, shareMomentumEvery: 2 })],
   ['streaming fragments', streaming('small', 12, 2, { innerSteps: 8 })],
 ])('islands keep merging until the end of a trial: %s', async (_, trial) => {
-  const untrained = await runTrial({ ...base('small', 12, 2, { who: 'untrained' }), seed: 1 });
+  untrained ??= runTrial({ ...base('small', 12, 2, { who: 'untrained' }), seed: 1 });
   const result = await runTrial({ ...trial, seed: 1 });
   expect(result.merges).toBeGreaterThan(1);
   // With streaming fragments, some work of the last steps arrives too late to be merged.
   expect(result.goodput).toBeGreaterThan(0.8);
-  expect(result.test).toBeLessThan(untrained.test - 0.1);
+  expect(result.test).toBeLessThan((await untrained).test - 0.1);
 });
 
 it('a lost update costs one round and does not affect later ones', async () => {

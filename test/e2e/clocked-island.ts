@@ -4,6 +4,7 @@
  * The clock is frozen at SITE_CLOCK_MS. Each IPC message advances it; the island then polls its meters and evcc over
  * HTTP, decides, and replies with the decision. The connection to the host uses real time.
  */
+import '../bundled-entries.ts';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { Evcc } from '../../src/energy/sources/evcc.ts';
 import { Governor } from '../../src/island/features/energy/governor.ts';

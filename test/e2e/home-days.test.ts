@@ -9,6 +9,7 @@ import type { Status } from '../../src/cli/common/host-client.ts';
 import { askCoordinator } from '../../src/cli/common/host-client.ts';
 import type { Decision } from '../../src/energy/policy/index.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { IS_SOAK } from '../soak.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 import { flowsOf, HOMES } from './simulated-homes.ts';
@@ -17,6 +18,8 @@ import { flowsOf, HOMES } from './simulated-homes.ts';
  * One simulated day for each kind of home: `provide` sets it up, `join` trains a real run, and the devices answer over
  * HTTP. The test advances the site's clock, and waits for the host whenever training should start or stop.
  */
+
+slowDownSteps();
 
 const MIDNIGHT_MS = Date.UTC(2026, 2, 20);
 const STEP_MINUTES = 5;

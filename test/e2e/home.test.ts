@@ -11,9 +11,12 @@ import type { EnergyReportMessage } from '../../src/protocol/energy.ts';
 import { FINISH_LINE } from '../../src/provider/last-upload.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { run, scratch, start, tinyRun } from './command.ts';
 
 /** An island in a home: the owner's policy, and its effects as seen by the host. */
+
+slowDownSteps();
 
 interface Status {
   readonly phase: string;

@@ -15,9 +15,12 @@ import { readLink } from '../../src/protocol/invitation.ts';
 import { islandPath } from '../../src/protocol/messages.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 import { type S3Server, startS3 } from '../services/s3.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { ROOT, type Running, scratch, start } from './command.ts';
 
 /** Hosts in separate processes that share only a database and a blob store. */
+
+slowDownSteps();
 
 const RUN = `
 data: { table: ${ROOT}/data/iris/iris.csv, target: species }

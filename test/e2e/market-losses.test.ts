@@ -5,8 +5,11 @@ import { MergedTokens } from '../../src/market/agents/tenant/settlement.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
 import type { Receipt } from '../../src/protocol/receipts.ts';
 import { answersOf, httpDevice } from '../services/http-device.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { run, tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
+
+slowDownSteps();
 
 /** Site file of a home where it is now solar noon, with a grid meter. */
 const sunnySite = (meter: string): string => `name: cellar

@@ -4,6 +4,7 @@ import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync, rmSync, writ
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
+import { firstVariants } from '../soak.ts';
 import { ROOT, scratch, tinyRun } from './command.ts';
 
 /** Tests the systemd units, image and wrappers in deploy/ and bin/, without running systemd or Docker. */
@@ -144,19 +145,32 @@ describe('a service', () => {
     .digest('hex');
   const bin = path.join(ROOT, 'bin/heliotrope.mjs');
   const wrapper = path.join(ROOT, 'scripts/with-node24.mjs');
-  const ways: [string, string[], boolean][] = [
-    ['bin/heliotrope.mjs', [bin], true],
+  type Stop = readonly [send: (serving: Service) => boolean, status: number];
+  const STOPS: readonly Stop[] = [
+    [({ child }) => child.kill('SIGTERM'), 0],
+    [(serving) => toGroup(serving, 'SIGINT'), 130],
+    [(serving) => toGroup(serving, 'SIGTERM'), 0],
+  ];
+  // The first two launchers replace themselves with the program, which is then alone in its process group.
+  const ways: [string, string[], boolean, readonly Stop[]][] = [
+    ['bin/heliotrope.mjs', [bin], true, firstVariants(2, STOPS)],
     // The wrapper would reinstall dependencies if the stamp did not match the lock file.
     [
       'scripts/with-node24.mjs',
       [wrapper, path.join(ROOT, 'src/cli/main.ts')],
       existsSync(stamp) && readFileSync(stamp, 'utf8') === lock,
+      firstVariants(1, STOPS),
     ],
-    ['a process that cannot be replaced', ['--import', 'data:text/javascript,process.execve=undefined', bin], true],
+    [
+      'a process that cannot be replaced',
+      ['--import', 'data:text/javascript,process.execve=undefined', bin],
+      true,
+      STOPS,
+    ],
   ];
   it.for(ways)(
     "started by %s exits with the program's exit code, whichever process receives the signal",
-    async ([, way, possible], { skip }) => {
+    async ([, way, possible, stops], { skip }) => {
       skip(!possible);
       const folder = temporary();
       const file = tinyRun(folder, 'wrapped', { islands: 1 });
@@ -164,18 +178,12 @@ describe('a service', () => {
       const serve = (): Service =>
         service([process.execPath, ...way, 'serve', file, '--continue', '--port', '0'], folder, env);
       const lockFile = path.join(folder, 'runs/wrapped/run.lock');
-      const first = serve();
-      await first.said('heliotrope join');
-      toGroup(first, 'SIGTERM');
-      expect([await first.ended, existsSync(lockFile)]).toEqual([0, false]);
-      const second = serve();
-      await second.said('heliotrope join');
-      second.child.kill('SIGTERM');
-      expect([await second.ended, existsSync(lockFile)]).toEqual([0, false]);
-      const third = serve();
-      await third.said('heliotrope join');
-      toGroup(third, 'SIGINT');
-      expect([await third.ended, existsSync(lockFile)]).toEqual([130, false]);
+      for (const [send, status] of stops) {
+        const serving = serve();
+        await serving.said('heliotrope join');
+        send(serving);
+        expect([await serving.ended, existsSync(lockFile)]).toEqual([status, false]);
+      }
       const wrong = service([process.execPath, ...way, 'serve', 'nowhere.yaml'], folder, env);
       expect(await wrong.ended).toBe(2);
     },

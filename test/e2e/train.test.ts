@@ -5,6 +5,7 @@ import { decodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import type { Curve } from '../../src/api-schemas/history.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { SLOW_STEPS } from '../slow-steps.ts';
 import {
   LEARNING,
   NOVEL,
@@ -119,8 +120,8 @@ describe('heliotrope train', () => {
     const outer = { schedule: 'fixed', innerSteps: 10, upCodec: 'int4', downCodec: 'int8' };
     // Long enough for the signal to arrive mid-run, regardless of machine load.
     const setting = { islands: 2, seed: 7, stop: { steps: 250 }, outer };
-    const straight = start(['train', tinyRun(folder, 'straight', { name: 'straight', ...setting })], folder);
-    expect((await straight.done).status).toBe(0);
+    const straight = await trainInOneProcess(tinyRun(folder, 'straight', { name: 'straight', ...setting }), folder);
+    expect(straight.status).toBe(0);
     const broken = start(['train', tinyRun(folder, 'broken', { name: 'broken', ...setting })], folder);
     await broken.said(/step +[4-9]\d/);
     broken.child.kill('SIGINT');
@@ -171,7 +172,8 @@ describe('heliotrope train', () => {
   it('reports an island crash, continues, and lets the island rejoin at the next merge', async () => {
     const folder = scratch();
     // The step limit is never reached: the test stops the run.
-    const training = start(['train', tinyRun(folder, 'crash', { islands: 3, stop: { steps: 100_000 } })], folder);
+    const file = tinyRun(folder, 'crash', { islands: 3, stop: { steps: 100_000 } });
+    const training = start(['train', file], folder, SLOW_STEPS);
     /** Returns the contributing islands of each merge. */
     const merges = (): readonly string[] =>
       mergesSoFar(path.join(folder, 'runs/crash')).map((merge) => merge.contributions.map((c) => c.island).join(' '));
@@ -201,7 +203,7 @@ describe('heliotrope train', () => {
       checkpoints: { everyMerges: 1_000 },
       outer: { schedule: 'fixed', graceS: 60 },
     };
-    expect((await run(['train', tinyRun(folder, 'undisturbed', settings)], folder)).status).toBe(0);
+    expect((await trainInOneProcess(tinyRun(folder, 'undisturbed', settings), folder)).status).toBe(0);
     const training = start(['train', tinyRun(folder, 'killed', settings)], folder);
     for (const [times, step] of [/step +[2-9]\d/, /step +([6-9]\d|[1-3]\d\d)/].entries()) {
       await training.said(step);
@@ -227,7 +229,7 @@ describe('heliotrope train', () => {
   it('refuses to modify a run that is training', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'busy', { islands: 1, stop: { steps: 100_000 } });
-    const first = start(['train', file], folder);
+    const first = start(['train', file], folder, SLOW_STEPS);
     await first.said('training: 1 island trains');
     for (const args of [
       ['train', file],

@@ -1,3 +1,4 @@
+import '../bundled-entries.ts';
 import { spawnSync } from 'node:child_process';
 import { appendFileSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -7,6 +8,7 @@ import { runIsland } from '../../src/island/node/run-island.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { islandPath } from '../../src/protocol/messages.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { hostOptions } from './host-options.ts';
 
 /**
@@ -15,6 +17,8 @@ import { hostOptions } from './host-options.ts';
  */
 const [fault, folder] = process.argv.slice(2) as [Fault, string];
 export type Fault = 'full disk' | 'store gone' | 'state machine throws' | 'uncaught error' | 'pause';
+
+slowDownSteps();
 
 const DATA = path.resolve(import.meta.dirname, '../../data');
 const RUN = `

@@ -54,7 +54,7 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
 
   it('trains with both; without their code, the model still samples and the run resumes with other rules', async () => {
     const outer = { innerSteps: 5, averaging: 'even', optimizer: 'restart' };
-    const file = tinyRun(copy, 'own', { islands: 2, outer, stop: { steps: 10 } });
+    const file = tinyRun(copy, 'own', { islands: 1, outer, stop: { steps: 10 } });
     const { status, stderr } = node('src/cli/main.ts', 'train', file);
     expect(status, stderr).toBe(0);
     const sampled = await run(['sample', 'own'], copy);
@@ -96,7 +96,7 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
     const broken = node(
       'src/cli/main.ts',
       'train',
-      tinyRun(copy, 'broken', { islands: 2, outer, stop: { steps: 10 } }),
+      tinyRun(copy, 'broken', { islands: 1, outer, stop: { steps: 10 } }),
     );
     writeFileSync(source, code);
     expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(message)]);

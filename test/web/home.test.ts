@@ -5,9 +5,12 @@ import { findChromium } from '../../scripts/install/chromium.mjs';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import { run, scratch, start, tinyRun } from '../e2e/command.ts';
 import { httpDevice } from '../services/http-device.ts';
+import { slowDownSteps } from '../slow-steps.ts';
 import { check, openHomePage, SCREENSHOTS, startProvider, TIMEOUT_MS } from './home-page.ts';
 
 /** The homeowner's path in Chromium, from an empty state folder to merged work in a real run. */
+
+slowDownSteps();
 
 it.skipIf(findChromium() === undefined)(
   'a homeowner sets up a home and joins a run with only a browser',

@@ -4,9 +4,12 @@ import { expect, it, onTestFinished } from 'vitest';
 import type { JobEvents, JobQuote } from '../../../src/api-schemas/community.ts';
 import { quoteLines } from '../../../src/cli/tenant/job-text.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
+import { slowDownSteps } from '../../slow-steps.ts';
 import { runFile, startCommunity, startProvider, TEXT } from './server.ts';
 
 /** A real server, two providers and their islands. The offers state a speed at which the job takes hours. */
+
+slowDownSteps();
 
 const HOUR_S = 3_600;
 const nowS = (): number => Math.floor(Date.now() / 1000);

@@ -7,9 +7,12 @@ import { runIsland } from '../../../src/island/node/run-island.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { readLink } from '../../../src/protocol/invitation.ts';
 import { islandPath } from '../../../src/protocol/messages.ts';
+import { slowDownSteps } from '../../slow-steps.ts';
 import { newRuns } from '../api/fixtures.ts';
 import { hostOptions } from '../host-options.ts';
 import { eventsIn, textOf, writeLanguageRuns } from './models.ts';
+
+slowDownSteps();
 
 it('a live run answers from its base at once, and from its newest checkpoint once it has one', async () => {
   const runs = newRuns();

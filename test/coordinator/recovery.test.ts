@@ -4,6 +4,7 @@ import type { RunSettings } from '../../src/coordinator/core/state.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
 import type { History } from '../../src/coordinator/store/run-store.ts';
 import { seededRandom } from '../../src/util/random.ts';
+import { seeds } from '../soak.ts';
 import { type Chances, settingsFor, World } from './world.ts';
 
 /** Replays logs under other decision rules. The committed merges must hold, whatever those rules would decide. */
@@ -83,7 +84,8 @@ describe('a coordinator that repeatedly crashes and restarts as another version'
   it('merges no step twice, loses no merge, and finishes the run', () => {
     const rules = Object.values(RULES).filter(({ steps }) => steps === BEFORE.steps);
     let [kills, upgrades] = [0, 0];
-    for (let seed = 0; seed < 60; seed++) {
+    const tried = seeds(60);
+    for (const seed of tried) {
       const random = seededRandom(seed);
       const world = new World({
         settings: BEFORE,
@@ -104,8 +106,8 @@ describe('a coordinator that repeatedly crashes and restarts as another version'
       const versions = world.merges.map(({ version }) => version);
       expect([seed, versions]).toEqual([seed, versions.map((_, i) => i + 1)]);
     }
-    expect(kills).toBeGreaterThan(60);
-    expect(upgrades).toBeGreaterThan(10);
+    expect(kills).toBeGreaterThan(tried.length);
+    expect(upgrades).toBeGreaterThan(tried.length / 6);
   });
 });
 

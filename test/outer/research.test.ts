@@ -52,22 +52,6 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
     expect(printed(code)).toEqual([-2, -1.5]);
   });
 
-  it('trains with both; without their code, the model still samples and the run resumes with other rules', async () => {
-    const outer = { innerSteps: 5, averaging: 'even', optimizer: 'restart' };
-    const file = tinyRun(copy, 'own', { islands: 1, outer, stop: { steps: 10 } });
-    const { status, stderr } = node('src/cli/main.ts', 'train', file);
-    expect(status, stderr).toBe(0);
-    const sampled = await run(['sample', 'own'], copy);
-    expect(sampled.status, sampled.stderr).toBe(0);
-    const kept = path.join(copy, 'runs/own/run.yaml');
-    const longer = readFileSync(kept, 'utf8').replace('steps: 10', 'steps: 15');
-    writeFileSync(kept, longer);
-    expect((await run(['train', '--resume', 'own'], copy)).stderr).toContain('outer.optimizer is "restart"');
-    writeFileSync(kept, longer.replace('restart', 'nesterov').replace('averaging: even', 'averaging: mean'));
-    const resumed = await run(['train', '--resume', 'own'], copy);
-    expect(resumed.status, resumed.stderr).toBe(0);
-  });
-
   it.each(
     firstVariants(1, [
       ['averaging', 'even', 'into[i]! += scale', 'into[i]! += NaN', /outer\.averaging even produced NaN or infinity/],
@@ -89,20 +73,28 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
   )('reports the %s %s if `%s` becomes `%s`, and resumes once it is fixed', (key, name, right, wrong, message) => {
     const source = path.join(copy, `src/outer/${key === 'averaging' ? key : 'optimizers'}/${name}.ts`);
     const code = readFileSync(source, 'utf8');
-    rmSync(path.join(copy, 'runs/broken'), { recursive: true, force: true });
+    rmSync(path.join(copy, 'runs/own'), { recursive: true, force: true });
     // With a float32 download, no codec would detect the NaN.
-    const outer = { innerSteps: 5, downCodec: 'f32', [key]: name };
+    const outer = { innerSteps: 5, downCodec: 'f32', averaging: 'even', optimizer: 'restart' };
     writeFileSync(source, code.replace(right, wrong));
-    const broken = node(
-      'src/cli/main.ts',
-      'train',
-      tinyRun(copy, 'broken', { islands: 1, outer, stop: { steps: 10 } }),
-    );
+    const broken = node('src/cli/main.ts', 'train', tinyRun(copy, 'own', { islands: 1, outer, stop: { steps: 10 } }));
     writeFileSync(source, code);
     expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(message)]);
     expect(broken.stderr.match(/HELIO-\d+/g)).toEqual(['HELIO-2004']);
-    const mended = node('src/cli/main.ts', 'train', '--resume', 'broken');
+    const mended = node('src/cli/main.ts', 'train', '--resume', 'own');
     expect(mended.status, mended.stderr).toBe(0);
+  });
+
+  it('leaves a model that samples without their code, and a run that resumes with other rules', async () => {
+    const sampled = await run(['sample', 'own'], copy);
+    expect(sampled.status, sampled.stderr).toBe(0);
+    const kept = path.join(copy, 'runs/own/run.yaml');
+    const longer = readFileSync(kept, 'utf8').replace('steps: 10', 'steps: 15');
+    writeFileSync(kept, longer);
+    expect((await run(['train', '--resume', 'own'], copy)).stderr).toContain('outer.optimizer is "restart"');
+    writeFileSync(kept, longer.replace('restart', 'nesterov').replace('averaging: even', 'averaging: mean'));
+    const resumed = await run(['train', '--resume', 'own'], copy);
+    expect(resumed.status, resumed.stderr).toBe(0);
   });
 });
 

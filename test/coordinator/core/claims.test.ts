@@ -196,7 +196,8 @@ it('a slow first round does not delay later rounds', () => {
     const sinceMs = nowMs;
     nowMs += workMs;
     for (const island of names) tell({ kind: 'due', island, fragment: 0, version, slackMs: 1e6 });
-    for (; state.fragments[0]!.stage.kind !== 'pulling'; nowMs += 250) tell({ kind: 'tick' });
+    for (; state.fragments[0]!.stage.kind !== 'pulling'; nowMs += Math.max(250, (nowMs - sinceMs) / 100))
+      tell({ kind: 'tick' });
     const work = { kind: 'contributed', fragment: 0, version, round: version + 1, steps: 10, tokens: 1_000 } as const;
     for (const island of names) tell({ ...work, island, length: 1 });
     validate();

@@ -12,6 +12,7 @@ import { SessionPool } from '../../../src/coordinator/store/session-pool.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { addRun, makeTables } from '../../../src/host/failover/tables.ts';
 import { type PostgresServer, startPostgres } from '../../services/postgres.ts';
+import { cases } from '../../soak.ts';
 import { settingsFor } from '../world.ts';
 
 /**
@@ -251,7 +252,8 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     await store.close();
   });
 
-  it('stores every event once despite 200 random connection cuts', async () => {
+  it('stores every event once despite random connection cuts', async () => {
+    const wanted = cases(200);
     const child = spawn(
       process.execPath,
       [path.join(import.meta.dirname, '../../services/postgres-writer.ts'), far(), run, '400'],
@@ -269,7 +271,7 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
     });
     let cuts = 0;
     await until(() => acknowledged.length > 3 || over);
-    while (cuts < 200 && !over) {
+    while (cuts < wanted && !over) {
       const before = proxy.sprung;
       proxy.cutAfter(1 + Math.floor(random() * 4_000), random() < 0.6 ? 'up' : 'down');
       await until(() => proxy.sprung > before || over);
@@ -278,9 +280,10 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
       if (random() < 0.7) await sleep(20 + random() * 60);
     }
     proxy.mend();
+    await until(() => acknowledged.length > 20 || over);
     if (!over) child.kill('SIGTERM');
     expect(await ended).toBe(0);
-    expect(cuts).toBe(200);
+    expect(cuts).toBe(wanted);
     const there = await eventsThere();
     expect(new Set(there).size).toBe(there.length);
     expect(there).toEqual(there.map((_, i) => `event-${i}`));

@@ -2,7 +2,7 @@ import { devNull } from 'node:os';
 import path from 'node:path';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { COLLECTS_GARBAGE, REAL, startRank, UNIT } from './scripts/test/test-files.ts';
+import { COLLECTS_GARBAGE, ISOLATED, REAL, startRank, UNIT } from './scripts/test/test-files.ts';
 
 // Tests that use ONNX Runtime without our engine collect no telemetry either.
 process.env.ORT_DISABLE_TELEMETRY ??= '1';
@@ -21,13 +21,18 @@ Object.assign(process.env, {
   AWS_EC2_METADATA_DISABLED: 'true',
 });
 
-/** Vitest orders files by the durations of an earlier run, which a fresh clone does not have. */
+/**
+ * Vitest orders files by the durations of an earlier run, which a fresh clone does not have. A project's files stay
+ * together, because a worker is reused only if the next file in the queue is of the same project.
+ */
 class SlowFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const rankOf = ({ moduleId }: TestSpecification): number =>
       startRank(path.relative(this.ctx.config.root, moduleId));
     const ranks = new Map(files.map((file) => [file, rankOf(file)]));
-    return (await super.sort(files)).toSorted((a, b) => ranks.get(a)! - ranks.get(b)! || 0);
+    return (await super.sort(files)).toSorted(
+      (a, b) => a.project.name.localeCompare(b.project.name) || ranks.get(a)! - ranks.get(b)! || 0,
+    );
   }
 }
 
@@ -50,9 +55,15 @@ export default defineConfig({
       // Node's own modules, so the files that start their own worker go without it.
       { extends: true, test: { name: 'unit', include: [...UNIT], isolate: false, execArgv: ['--expose-gc'] } },
       { extends: true, test: { name: 'gc', include: [COLLECTS_GARBAGE], execArgv: ['--expose-gc'] } },
+      { extends: true, test: { name: 'isolated', include: [...ISOLATED] } },
       {
         extends: true,
-        test: { name: 'system', include: ['test/**/*.test.ts'], exclude: [...UNIT, COLLECTS_GARBAGE, REAL] },
+        test: {
+          name: 'system',
+          include: ['test/**/*.test.ts'],
+          exclude: [...UNIT, ...ISOLATED, COLLECTS_GARBAGE, REAL],
+          isolate: false,
+        },
       },
       { extends: true, test: { name: 'real', include: [REAL], fileParallelism: false } },
     ],

@@ -1,8 +1,10 @@
 /** Runs before each test file. The modules that it imports run once in each worker. */
 import { randomUUID } from 'node:crypto';
 import { rmSync } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import threads from 'node:worker_threads';
 import { afterAll, vi } from 'vitest';
 import './bundled-entries.ts';
 import './equal-bytes.ts';
@@ -15,4 +17,11 @@ process.env[process.platform === 'win32' ? 'HELIOTROPE_HOME' : 'XDG_STATE_HOME']
 afterAll(() => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }));
 
 // The next file may run in the same worker.
-afterAll(() => void vi.useRealTimers().restoreAllMocks().unstubAllEnvs());
+const [variables, { Worker }] = [{ ...process.env }, threads];
+afterAll(() => {
+  vi.useRealTimers().restoreAllMocks().unstubAllEnvs().unstubAllGlobals();
+  for (const name of Object.keys(process.env)) if (!Object.hasOwn(variables, name)) delete process.env[name];
+  Object.assign(process.env, variables);
+  threads.Worker = Worker;
+  syncBuiltinESMExports();
+});

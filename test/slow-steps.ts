@@ -10,7 +10,7 @@ const PRELOAD = `--import=${new URL('./delay-steps.mjs', import.meta.url)}`;
 /** The environment for one command and the islands that it starts. */
 export const SLOW_STEPS = { NODE_OPTIONS: `${process.env.NODE_OPTIONS ?? ''} ${PRELOAD}` } as const;
 
-/** Applies to all islands that this process runs or starts from now on. Not for tests that share a worker. */
+/** Applies to all islands that this process runs or starts until the end of the test file. */
 export function slowDownSteps(): void {
   Object.assign(process.env, SLOW_STEPS);
   threads.Worker = class extends threads.Worker {

@@ -2,7 +2,16 @@
 import { globSync } from 'node:fs';
 import path from 'node:path';
 
-/** Tests that leave no process, timer or global behind. They share workers, so that each module is loaded once. */
+/**
+ * Tests that get a worker of their own: they leave processes to the worker's exit, register plug-ins or signal handlers,
+ * or measure their process. All others share workers, so that each module is loaded once.
+ */
+export const ISOLATED: readonly string[] = [
+  'test/{api,e2e,install,pytorch,cli/deploy}/**/*.test.ts',
+  'test/{net/connection-guard,util/scratch-folder,host/inference/model-runner,run/verification/round-recomputer}.test.ts',
+];
+
+/** Tests of single modules. Their workers have `gc()`, and the fast ones make up the quick suite. */
 export const UNIT: readonly string[] = [
   'test/{accelerator,coordinator,data,energy,island,meters,ml,outer,plan,privacy,protocol,provider,simulate}/**/*.test.ts',
   'test/{config,formats,market,report}/*.test.ts',

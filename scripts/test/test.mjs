@@ -101,7 +101,7 @@ async function testTypeScript(projects, selection = vitestArguments) {
 const soakFiles = () =>
   globSync('test/**/*.test.ts').filter((file) => /\/soak\.ts';$/m.test(readFileSync(file, 'utf8')));
 
-const PROJECTS = ['unit', 'gc', 'system'];
+const PROJECTS = ['isolated', 'system', 'unit', 'gc'];
 
 async function runSuite() {
   if (suite === '--quick')

@@ -38,6 +38,12 @@ it.each([
   expect(4 * PARAMETERS < threshold ? 'in memory' : 'on disk').toBe(place);
 });
 
+it('leaves room for the runtime and activations, which outweigh a small adapter', () => {
+  // `bench memory` measures 1.3 GB for an island with such an adapter in memory, and 1.4 GB for its coordinator.
+  const fitsIn = (bytes: number) => exchangeFitsInMemory(job, 4.3e6, { islands: 1, hasCoordinator: true }, bytes);
+  expect([fitsIn(2.6e9), fitsIn(4e9)]).toEqual([false, true]);
+});
+
 it("a coordinator capped at the memory benchmark's target keeps exchange state on disk", () => {
   const fitsIn = (bytes: number) => exchangeFitsInMemory(job, PARAMETERS, { islands: 1, hasCoordinator: true }, bytes);
   expect([fitsIn(1.8e9), fitsIn(24e9)]).toEqual([false, true]);

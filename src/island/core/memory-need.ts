@@ -115,6 +115,8 @@ const VERIFICATION_COPIES = 4;
 const HOST_BUFFER_COPIES = 3;
 /** The rest of the spare memory is left for activations and the owner's programs. */
 const SPARE_SHARE = 2 / 3;
+/** The minimum that is left for each process. With small adapters, the runtime and activations outweigh the state. */
+const MIN_RESERVE_BYTES = 1.25e9;
 
 /**
  * Whether all of `local` can keep their exchange state in memory. On disk, each merge rewrites three copies of the
@@ -129,5 +131,6 @@ export function exchangeFitsInMemory(job: Job, trained: number, local: LocalProc
     (local.onGpu === true ? gpuIslandBytes(counts) : islandBytes(job, counts)) +
     copyBytes * (EXCHANGE_COPIES + extraCopies);
   const coordinator = local.hasCoordinator ? coordinatorBytes(counts) + copyBytes * EXCHANGE_COPIES : 0;
-  return local.islands * island + coordinator <= SPARE_SHARE * spareBytes;
+  const reserveBytes = MIN_RESERVE_BYTES * (local.islands + Number(local.hasCoordinator));
+  return local.islands * island + coordinator <= Math.min(SPARE_SHARE * spareBytes, spareBytes - reserveBytes);
 }

@@ -20,13 +20,17 @@ function expectLearned(printed: string): void {
 }
 
 /** Uses the `node` on the PATH of `env`. Each example must exit by itself, with nothing on stderr. */
-export async function expectApiExamples(project: string, env: NodeJS.ProcessEnv): Promise<void> {
-  const cwd = copyExamples(project);
-  const run = async (...args: string[]): Promise<string> => {
+function runnerIn(cwd: string, env: NodeJS.ProcessEnv) {
+  return async (...args: string[]): Promise<string> => {
     const { stdout, stderr } = await promisify(execFile)('node', args, { cwd, env });
     expect(stderr).toBe('');
     return stdout;
   };
+}
+
+export async function expectApiExamples(project: string, env: NodeJS.ProcessEnv): Promise<void> {
+  const cwd = copyExamples(project);
+  const run = runnerIn(cwd, env);
   expect(await run('load-run-file.mjs')).toMatch(
     /^irises: 2 islands, outer optimizer \w+\nHELIO-1001 .*missing\.yaml.*\n$/,
   );
@@ -34,10 +38,21 @@ export async function expectApiExamples(project: string, env: NodeJS.ProcessEnv)
   const [slow, fast] = [...(await run('simulate.mjs')).matchAll(/finished after (\d+)/g)].map(([, s]) => Number(s));
   expect(fast).toBeLessThan(slow!);
 
+  expectLearned(await run('train-with-plugins.mjs'));
+
+  writeFileSync(path.join(cwd, 'solar.txt'), '1500\n');
+  const launcher = path.join(project, 'node_modules/heliotrope/bin/heliotrope.mjs');
+  const check = ['node', launcher, 'meters', 'check', 'file-meter', '--set', 'file=solar.txt', '--json'];
+  const checked = await output(check, cwd, { ...env, HELIOTROPE_PLUGINS: 'plugins/file-meter.mjs' });
+  expect(checked).toMatch(/"pv-power".*"value": 1500/s);
+}
+
+export async function expectFurtherApiExamples(project: string, env: NodeJS.ProcessEnv): Promise<void> {
+  const cwd = copyExamples(project);
+  const run = runnerIn(cwd, env);
   const trained = await run('train.mjs');
   expect(trained).toContain('merged step 40\n');
   expectLearned(trained);
-  expectLearned(await run('train-with-plugins.mjs'));
 
   const host = spawn('node', ['serve.mjs'], { cwd, env, stdio: ['ignore', 'pipe', 'inherit'] });
   try {
@@ -50,12 +65,6 @@ export async function expectApiExamples(project: string, env: NodeJS.ProcessEnv)
   } finally {
     host.kill();
   }
-
-  writeFileSync(path.join(cwd, 'solar.txt'), '1500\n');
-  const launcher = path.join(project, 'node_modules/heliotrope/bin/heliotrope.mjs');
-  const check = ['node', launcher, 'meters', 'check', 'file-meter', '--set', 'file=solar.txt', '--json'];
-  const checked = await output(check, cwd, { ...env, HELIOTROPE_PLUGINS: 'plugins/file-meter.mjs' });
-  expect(checked).toMatch(/"pv-power".*"value": 1500/s);
 }
 
 /** Each marked line compiles if a type has degraded to `any`, and then the unused marker is an error. */

@@ -6,7 +6,8 @@ import { pathToFileURL } from 'node:url';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { exportedNames } from '../compat/public-interface.ts';
 import { compiledPath, releasedModules } from '../compat/released-modules.ts';
-import { expectApiExamples, expectApiTypes } from './api-examples.ts';
+import { IS_SOAK } from '../soak.ts';
+import { expectApiExamples, expectApiTypes, expectFurtherApiExamples } from './api-examples.ts';
 import {
   commitSources,
   diskBytes,
@@ -17,6 +18,7 @@ import {
   output,
   userEnvironment,
 } from './installed-copy.ts';
+import { resolvedFiles } from './resolved-files.ts';
 
 /** The package is built and installed once, from a git URL. test/real/install.test.ts has the other combinations. */
 
@@ -52,6 +54,11 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
 
   it("runs the examples of the API on the machine's own Node", () => expectApiExamples(project, env));
 
+  // test/api/api.test.ts has the same calls from source.
+  it.runIf(IS_SOAK)('[soak] runs the examples that follow events, and that serve and join', () =>
+    expectFurtherApiExamples(project, env),
+  );
+
   it.each(['src', 'dist'])('has a package.json without exports in %s, which Node parses for every import', (name) => {
     const scope = findPackageJSON(pathToFileURL(path.join(installed, name, 'util')));
     expect(scope).toBe(path.join(installed, name, 'package.json'));
@@ -74,21 +81,26 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
     const notOffered = /^(node_modules|\.runtime)\/|^(src|dist)\/package\.json$/;
     const files = filesIn(installed).filter((file) => !notOffered.test(file));
     const isFile = (file: string): boolean => statSync(path.join(installed, file)).isFile();
-    // `require.resolve` reads the same exports as `import.meta.resolve`, but parses them only once.
+    const shipped = files.filter(isFile);
+    const resolved = await resolvedFiles(path.join(installed, 'package.json'), shipped, path.join(folder, 'parts'));
+    const isModule = (file: string): boolean => /^(src|dist)\/(?!web\/)/.test(file);
+    expect(resolved.filter(isModule).toSorted()).toEqual(released.toSorted());
+    expect(files).toContain('dist/hub/client.js');
+    expect(resolved).not.toContain('dist/hub/client.js');
+    expect(resolved.filter((file) => !isModule(file))).toEqual(shipped.filter((file) => !isModule(file)));
+
+    // The whole package gives the same answers: for a sample, or for all files in a soak run. `require.resolve` reads
+    // the same exports as `import.meta.resolve`, but parses them only once.
+    const sample = new Set(shipped.filter((_, i) => IS_SOAK || i % 50 === 0));
     const script = `
       import { readFileSync } from 'node:fs';
       import { createRequire } from 'node:module';
       const { resolve } = createRequire(import.meta.url);
       const resolves = (file) => { try { return resolve('heliotrope/' + file).endsWith(file); } catch {} };
       console.log(JSON.stringify(JSON.parse(readFileSync('files.json', 'utf8')).filter(resolves)));`;
-    writeFileSync(path.join(project, 'files.json'), JSON.stringify(files.filter(isFile)));
+    writeFileSync(path.join(project, 'files.json'), JSON.stringify([...sample]));
     const node = [process.execPath, '--input-type=module', '--eval', script];
-    const resolved: string[] = JSON.parse(await output(node, project, env));
-    const isModule = (file: string): boolean => /^(src|dist)\/(?!web\/)/.test(file);
-    expect(resolved.filter(isModule).toSorted()).toEqual(released.toSorted());
-    expect(files).toContain('dist/hub/client.js');
-    expect(resolved).not.toContain('dist/hub/client.js');
-    expect(resolved.filter((file) => !isModule(file))).toEqual(files.filter((file) => !isModule(file) && isFile(file)));
+    expect(JSON.parse(await output(node, project, env))).toEqual(resolved.filter((file) => sample.has(file)));
   });
 
   it('keeps every exported name of the released modules', async () => {
@@ -98,12 +110,10 @@ describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, (
       expect(exportedNames(path.join(installed, file)), file).toEqual(expect.arrayContaining([...names]));
 
     const compiled = modules.flatMap(([file]) => compiledPath(file) ?? []);
-    // Importing an entry point would run it.
+    // Importing an entry point would run it. The test above has resolved these paths through `exports`.
     const importable = compiled.filter((file) => !/-(thread|process)\.js$|cli\/main\.js$/.test(file));
     const script = `
-      import { createRequire } from 'node:module';
-      const { resolve } = createRequire(import.meta.url);
-      for (const name of ${JSON.stringify(importable)}) await import(resolve('heliotrope/' + name));
+      for (const name of ${JSON.stringify(importable)}) await import('./node_modules/heliotrope/' + name);
       await import('heliotrope/sun');
       const { react } = await import('heliotrope/dist/coordinator/run.js');
       const { nodeRuntime } = await import('heliotrope/dist/ml/engine/node-runtime.js');

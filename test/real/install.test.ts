@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { nodePackage } from '../../bin/runtime.mjs';
-import { expectApiExamples } from '../install/api-examples.ts';
+import { expectApiExamples, expectFurtherApiExamples } from '../install/api-examples.ts';
 import {
   commitSources,
   diskBytes,
@@ -87,6 +87,7 @@ it('installs into a project on Node 24, without another Node', { timeout: INSTAL
   await output([heliotrope, 'init', path.join(target, 'node_modules/heliotrope/data/iris')], data, env);
   await expectTraining([heliotrope, 'train', 'run.yaml'], data, env);
   await expectApiExamples(target, env);
+  await expectFurtherApiExamples(target, env);
 });
 
 it('pip installs the Python package from an installed copy', { timeout: INSTALL_TIMEOUT_MS }, async () => {

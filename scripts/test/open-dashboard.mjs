@@ -1,20 +1,17 @@
 /** Starts `heliotrope dashboard` on a runs folder and a signed-in browser, for tests, benchmarks and screenshots. */
 import { spawn } from 'node:child_process';
 import path from 'node:path';
-import { chromium } from 'playwright-core';
 import { buildWeb } from '../build/build-web.mjs';
-import { findChromium } from '../install/chromium.mjs';
+import { launchChromium } from './launch-chromium.mjs';
 
 const root = path.resolve(import.meta.dirname, '../..');
+const cli = process.env.TEST_CLI ?? 'src/cli/main.ts';
 
 /** @throws Error when Chromium is not installed; `npm test` installs it where it can */
 export async function openDashboard(runs) {
-  const executablePath = findChromium();
-  if (executablePath === undefined)
-    throw new Error('Chromium was not found: node scripts/install/chromium.mjs installs it.');
   await buildWeb();
+  const browser = await launchChromium();
   let host = await start(runs, 0);
-  const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] });
   const { origin, hash } = new URL(host.link);
   const signed = await fetch(`${origin}/v1/session`, {
     method: 'POST',
@@ -50,7 +47,7 @@ export async function openDashboard(runs) {
 }
 
 async function start(runs, port) {
-  const child = spawn(process.execPath, ['src/cli/main.ts', '--runs', runs, 'dashboard', '--port', String(port)], {
+  const child = spawn(process.execPath, [cli, '--runs', runs, 'dashboard', '--port', String(port)], {
     cwd: root,
     stdio: ['ignore', 'pipe', 'ignore'],
   });

@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { gzipSync } from 'node:zlib';
@@ -23,44 +23,49 @@ const PAGES = {
   'a comparison': '/compare?runs=first,second',
   'an unknown run': '/runs/nobody',
 } as const;
+const DESKTOP = { width: 1280, height: 720 };
+const PHONE = { width: 360, height: 740 };
 
 describe.skipIf(findChromium() === undefined)('the dashboard', () => {
   let dashboard: OpenDashboard;
+  let page: Page;
+  /** The console errors of the page that is shown. */
+  const errors: string[] = [];
   let summary: EndedSummary;
   let folder: string;
 
   beforeAll(async () => {
     folder = scratch();
-    for (const [name, steps] of [
-      ['first', 20],
-      ['second', 40],
+    for (const [name, islands, steps] of [
+      ['first', 1, 20],
+      ['second', 2, 40],
     ] as const) {
       // Curves have one point per second, so use batches large enough to give several points on a fast machine.
-      const file = tinyRun(folder, name, { name, islands: 2, batch: 32, stop: { steps } });
+      const file = tinyRun(folder, name, { name, islands, batch: name === 'second' ? 32 : 4, stop: { steps } });
       const { status, stderr } = await trainInOneProcess(file, folder);
       expect(status, stderr).toBe(0);
     }
     summary = JSON.parse(readFileSync(path.join(folder, 'runs/second/summary.json'), 'utf8'));
     dashboard = await openDashboard(path.join(folder, 'runs'));
-  });
-  afterAll(() => dashboard?.close());
-
-  /** Opens a page and collects its console errors. */
-  async function show(at: string, options: Parameters<OpenDashboard['open']>[0] = {}): Promise<[Page, string[]]> {
-    const page = await dashboard.open({ reducedMotion: 'reduce', ...options });
-    const errors: string[] = [];
+    page = await dashboard.open({ reducedMotion: 'reduce' });
     page.on('pageerror', (error) => errors.push(String(error)));
     page.on('console', (message) => {
       if (message.type() === 'error' && !message.text().includes('404')) errors.push(message.text());
     });
+  });
+  afterAll(() => dashboard?.close());
+
+  /** Loads a page in the shared tab. A new tab would start a process, and compile the dashboard's scripts again. */
+  async function show(at: string, viewport = DESKTOP): Promise<void> {
+    errors.length = 0;
+    await page.setViewportSize(viewport);
     await page.goto(dashboard.origin + at);
     await page.waitForSelector('main h1, main [role=alert]');
     await page.waitForLoadState('domcontentloaded');
-    return [page, errors];
   }
 
   it('shows the run metrics in the summary, the chart and the table', async () => {
-    const [page] = await show('/runs/second');
+    await show('/runs/second');
     const loss = summary.validationLoss.after!.toFixed(3);
     expect(await page.textContent('[data-figure="Validation loss"]')).toBe(loss);
     const chart = page.getByRole('figure', { name: 'Loss vs. steps' });
@@ -79,7 +84,6 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     expect(curve.step.at(-1)).toBe(40);
     expect(last[0]).toBe('40');
     expect(Number(last.at(-2))).toBeCloseTo(curve.loss.at(-1)!, 2);
-    await page.close();
   });
 
   it("is embedded in the run's report, a single file that makes no requests", async () => {
@@ -116,15 +120,14 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
   });
 
   it('plots the loss against energy and stores that choice in the URL', async () => {
-    const [page] = await show('/runs/second');
+    await show('/runs/second');
     await page.getByRole('radio', { name: 'energy' }).check();
     await page.getByRole('figure', { name: 'Loss vs. energy' }).waitFor();
     expect(page.url()).toContain('against=energy');
-    await page.close();
   });
 
   it('compares two runs and lists the differences between their run files', async () => {
-    const [page] = await show(PAGES['a comparison']);
+    await show(PAGES['a comparison']);
     await page.getByRole('rowheader', { name: 'stop.steps' }).waitFor();
     const row = page.getByRole('row', { name: /stop\.steps/ });
     expect(await row.getByRole('cell').allTextContents()).toEqual(['20', '40']);
@@ -134,11 +137,11 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     );
     await page.reload();
     expect(await page.textContent('h1')).toBe('The losses are not comparable: these runs use different data.');
-    await page.close();
+    await page.unrouteAll();
   });
 
   it('hides routine events until they are asked for', async () => {
-    const [page] = await show(PAGES.events);
+    await show(PAGES.events);
     await page
       .getByRole('listitem')
       .getByText(/finished/i)
@@ -149,11 +152,10 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     expect(await merge.count()).toBe(0);
     await page.getByLabel('Show merges').check();
     await merge.waitFor();
-    await page.close();
   });
 
   it('folds away energy figures that are not known', async () => {
-    const [page] = await show(PAGES.energy);
+    await show(PAGES.energy);
     await page.getByRole('cell', { name: 'Energy used by islands' }).waitFor();
     expect(await page.locator('main table, main dl').allInnerTexts()).not.toContainEqual(
       expect.stringMatching(/not available|unknown|Grid only|Marginal/),
@@ -162,7 +164,6 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     expect(await reason.isVisible()).toBe(false);
     await page.getByText(/quantities are not available/).click();
     expect(await reason.isVisible()).toBe(true);
-    await page.close();
   });
 
   it.each(['/', '/runs/second'])('loads less than 150 kB of scripts for %s', async (at) => {
@@ -182,24 +183,24 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
   });
 
   it('fits a phone when it is noon at the date line', async () => {
-    const [page] = await show(PAGES['an unknown run'], { viewport: { width: 360, height: 740 } });
+    // The clock belongs to the context.
+    const page = await dashboard.open({ viewport: PHONE, reducedMotion: 'reduce' });
     await page.clock.setFixedTime('2026-12-26T00:05:00Z');
-    await page.reload();
+    await page.goto(dashboard.origin + PAGES['an unknown run']);
     await page.getByRole('img', { name: /it is noon at 17\d° east/ }).waitFor();
     expect(await page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360);
     await page.close();
   });
 
   it.each(Object.entries(PAGES))('passes accessibility checks and fits a phone: %s', async (_, at) => {
-    const [page, errors] = await show(at, { colorScheme: 'light', viewport: { width: 360, height: 740 } });
+    await show(at, PHONE);
     await page.waitForTimeout(500);
     await expectAccessible(page);
     expect(errors).toEqual([]);
-    await page.close();
   });
 
   it('can be navigated by keyboard', async () => {
-    const [page] = await show('/runs/second');
+    await show('/runs/second');
     const focused = () => page.evaluate<string>('document.activeElement.textContent.trim()');
     await page.keyboard.press('Tab');
     expect(await focused()).toBe('Skip to content');
@@ -207,28 +208,21 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     await page.keyboard.press('Enter');
     await page.getByRole('table', { name: 'Islands' }).waitFor();
     expect(await page.evaluate('document.activeElement.id')).toBe('main');
-    await page.close();
   });
 
   it('shows a lost connection and reconnects when the host restarts', async () => {
-    const [page] = await show('/runs/second');
+    await show('/runs/second');
     const chip = (words: string) => page.locator('.chip', { hasText: words }).waitFor({ timeout: 30_000 });
     await chip('connected');
     await dashboard.endHost();
     await chip('reconnecting');
     await dashboard.startHost();
     await chip('connected');
-    await page.close();
   });
-});
 
-describe.skipIf(findChromium() === undefined)('the dashboard of a folder without a run', () => {
-  it('suggests the quickstart', async () => {
-    const empty = await openDashboard(scratch());
-    const page = await empty.open();
-    await page.goto(empty.origin);
-    await page.getByRole('heading', { level: 1 }).waitFor();
+  it('suggests the quickstart when no run is left', async () => {
+    for (const name of ['first', 'second', 'latest']) rmSync(path.join(folder, 'runs', name), { recursive: true });
+    await show('/');
     expect(await page.textContent('main')).toContain('heliotrope quickstart');
-    await empty.close();
   });
 });

@@ -1,20 +1,16 @@
 /** Opens the provider's page in Chromium. With HELIOTROPE_SCREENSHOTS=FOLDER, `check` also saves screenshots. */
-import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import path from 'node:path';
-import type { AxeResults } from 'axe-core';
-import { chromium, type Page } from 'playwright-core';
+import type { Page } from 'playwright-core';
 import { expect, onTestFinished } from 'vitest';
-import { findChromium } from '../../scripts/install/chromium.mjs';
+import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
 import { type Running, start } from '../e2e/command.ts';
+import { violationsIn } from './page-checks.ts';
 
-const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 export const SCREENSHOTS = process.env.HELIOTROPE_SCREENSHOTS;
 export const TIMEOUT_MS = 300_000;
 
 /** Checks accessibility and overflow, in the dark on a phone and in the light on a desktop. */
 export async function check(page: Page, name: string): Promise<void> {
-  if (await page.evaluate("typeof axe === 'undefined'")) await page.evaluate(AXE);
   for (const [width, colorScheme, isChecked] of [
     [390, 'light', false],
     [390, 'dark', true],
@@ -27,8 +23,7 @@ export async function check(page: Page, name: string): Promise<void> {
     if (SCREENSHOTS !== undefined)
       await page.screenshot({ path: path.join(SCREENSHOTS, `${name}-${width}-${colorScheme}.png`), fullPage: true });
     if (!isChecked) continue;
-    const { violations } = (await page.evaluate("axe.run({ resultTypes: ['violations'] })")) as AxeResults;
-    expect(violations.map(({ id, nodes }) => `${name}: ${id}: ${nodes.map(({ html }) => html).join(' ')}`)).toEqual([]);
+    expect(await violationsIn(page), name).toEqual([]);
     expect(await page.evaluate('document.documentElement.scrollWidth'), name).toBeLessThanOrEqual(width);
   }
 }
@@ -49,7 +44,7 @@ export async function startProvider(
 }
 
 export async function openHomePage(link: string) {
-  const browser = await chromium.launch({ executablePath: findChromium()!, args: ['--no-sandbox'] });
+  const browser = await launchChromium();
   onTestFinished(() => browser.close());
   const page = await browser.newPage({ reducedMotion: 'reduce' });
   page.setDefaultTimeout(TIMEOUT_MS);

@@ -1,7 +1,7 @@
-import { chromium } from 'playwright-core';
 import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
+import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
 import { RunHost } from '../../src/host/host.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
@@ -20,9 +20,9 @@ it.skipIf(findChromium() === undefined)(
     onTestFinished(() => host.close());
     const provider = await MarketClient.open(host.marketUrl, await newIdentity());
     await provider.send({ kind: 'offer', offer: { ...OFFER, name: 'attic', flopPerS: 6e11 } });
-    const browser = await chromium.launch({ executablePath: findChromium()!, args: ['--no-sandbox'] });
+    const browser = await launchChromium();
     onTestFinished(() => browser.close());
-    const page = await browser.newPage({ viewport: { width: 375, height: 780 } });
+    const page = await browser.newPage({ viewport: { width: 375, height: 780 }, reducedMotion: 'reduce' });
     page.setDefaultTimeout(0);
     const errors: string[] = [];
     page.on('console', (message) => message.type() === 'error' && errors.push(message.text()));
@@ -67,7 +67,7 @@ it.skipIf(findChromium() === undefined)(
     await expectAccessible(page);
     expect(errors).toEqual([]);
     // The market's address leads a visitor who has not signed in to its page, which explains itself.
-    const visitor = await browser.newPage({ viewport: { width: 390, height: 780 } });
+    const visitor = await browser.newPage({ viewport: { width: 390, height: 780 }, reducedMotion: 'reduce' });
     visitor.setDefaultTimeout(0);
     await visitor.goto(origin);
     await visitor.getByText('What is a credit worth?').waitFor();

@@ -1,11 +1,11 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { chromium } from 'playwright-core';
 import { expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
+import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
 import { creditRange, credits } from '../../web/src/pages/market/prices.ts';
 import { normalizeRunName, runNameFor, uploadPaths } from '../../web/src/pages/new-run/names.ts';
 import { start } from '../e2e/command.ts';
@@ -50,14 +50,14 @@ it.skipIf(findChromium() === undefined)(
     const [folder, own] = [0, 1].map(() => mkdtempSync(path.join(tmpdir(), 'tenant-'))) as [string, string];
     const host = start(['serve', '--port', '0'], folder, { HF_HUB_OFFLINE: '1', HF_HOME: path.join(own, 'hub') });
     const link = new Promise<string>((resolve) => host.child.stdout!.once('data', (line) => resolve(`${line}`.trim())));
-    const browser = await chromium.launch({ executablePath: findChromium()!, args: ['--no-sandbox'] });
+    const browser = await launchChromium();
     onTestFinished(async () => {
       await browser.close();
       host.child.kill('SIGINT');
       await host.done;
       for (const each of [folder, own]) rmSync(each, { recursive: true, force: true });
     });
-    const page = await browser.newPage({ viewport: { width: 390, height: 800 } });
+    const page = await browser.newPage({ viewport: { width: 390, height: 800 }, reducedMotion: 'reduce' });
     page.setDefaultTimeout(0);
     const errors: string[] = [];
     page.on('pageerror', (error) => errors.push(error.message));

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { chromium } from 'playwright-core';
 import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
+import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
 import type { HostedJob, Invited, JobList } from '../../src/api-schemas/community.ts';
 import { reasonOf } from '../../web/src/pages/job/text.ts';
 import { Caller, startCommunity, startProvider } from '../host/community/server.ts';
@@ -31,9 +31,9 @@ it.skipIf(findChromium() === undefined).each(
     await buildWeb();
     const server = await startCommunity({ operator: 'The <b>lab</b>, room 4' });
     onTestFinished(() => server.close());
-    const browser = await chromium.launch({ executablePath: findChromium()!, args: ['--no-sandbox'] });
+    const browser = await launchChromium();
     onTestFinished(() => browser.close());
-    const page = await browser.newPage({ viewport: { width: 390, height: 800 } });
+    const page = await browser.newPage({ viewport: { width: 390, height: 800 }, reducedMotion: 'reduce' });
     page.setDefaultTimeout(0);
     const errors: string[] = [];
     page.on('pageerror', (error) => errors.push(error.message));

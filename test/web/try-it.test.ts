@@ -7,6 +7,7 @@ import { findChromium } from '../../scripts/install/chromium.mjs';
 import { type OpenDashboard, openDashboard } from '../../scripts/test/open-dashboard.mjs';
 import { scratch, start, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 import { imageFile, writeImageRun, writeLanguageRuns, writeTableRun } from '../host/inference/models.ts';
+import { SLOW_STEPS } from '../slow-steps.ts';
 import { expectAccessible } from './page-checks.ts';
 
 /** Trying and downloading a model in Chromium. test/host/inference checks the answers themselves. */
@@ -151,7 +152,7 @@ describe.skipIf(findChromium() === undefined)("a run's page", () => {
     const folder = scratch();
     // The run has no end of its own, so the page is open when it ends, however slow the browser is.
     const file = tinyRun(folder, 'brief', { name: 'brief', islands: 1, stop: { steps: 1_000_000 } });
-    const train = start(['train', file], folder);
+    const train = start(['train', file], folder, SLOW_STEPS);
     try {
       await train.said('#open=');
       await page.goto(/http\S+#open=\S+/.exec(train.stderr())![0]);

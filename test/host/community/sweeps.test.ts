@@ -1,10 +1,9 @@
 /** Sweeps through the commands, `connect()` and the app, against a community server in this process. */
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { chromium } from 'playwright-core';
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { buildWeb } from '../../../scripts/build/build-web.mjs';
-import { findChromium } from '../../../scripts/install/chromium.mjs';
+import { launchChromium } from '../../../scripts/test/launch-chromium.mjs';
 import type { Sweep, SweepList } from '../../../src/api-schemas/sweeps.ts';
 import { runCommand } from '../../../src/cli/run-command.ts';
 import { connect } from '../../../src/index.ts';
@@ -124,7 +123,7 @@ it.runIf(IS_SOAK)(
     expect((await provider.client.mine()).funds.availableMicro).toBe(spentMicro);
 
     await buildWeb();
-    const browser = await chromium.launch({ executablePath: findChromium()!, args: ['--no-sandbox'] });
+    const browser = await launchChromium();
     onTestFinished(() => browser.close());
     const page = await browser.newPage();
     page.setDefaultTimeout(0);

@@ -7,6 +7,7 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { afterAll, describe, expect, it } from 'vitest';
 import { HelioError, join, loadRunFile, plan, type RunConfig, serve, simulate, train } from '../../src/index.ts';
+import { processesWith } from '../e2e/command.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const cwd = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-api-')));
@@ -37,7 +38,8 @@ describe('invalid arguments', () => {
     [`run file ${cwd}/a b.yaml`, () => loadRunFile(pathToFileURL(`${cwd}/a b.yaml`) as never), 'HELIO-1001'],
     ['option cwd', () => loadRunFile('run.yaml', { cwd: path.join(cwd, 'missing') }), 'HELIO-1006'],
     ['options.islands.0.count', () => plan('1B', { islands: [{ count: -1 }] }), 'HELIO-1006'],
-    ['batch', () => train({ ...irises, batch: -1 }, here), 'HELIO-1001'],
+    // The key of a run object has no line number.
+    ['run: batch', () => train({ ...irises, batch: -1 }, here), 'HELIO-1001'],
     ['invitation', () => Array.fromAsync(join(undefined as never)), 'HELIO-1006'],
   ])('reject with a HelioError that names %s', async (text, call, code) => {
     const error = await call().catch((caught: unknown) => caught);
@@ -82,46 +84,42 @@ it('rejects when a run fails', async () => {
   await expect(host).rejects.toMatchObject({ code: 'HELIO-5001' });
 });
 
-it('saves a checkpoint when the calling program is killed', async () => {
-  const script = `
-    import { train } from ${JSON.stringify(new URL('../../src/index.ts', import.meta.url))};
-    for await (const { record } of train(${JSON.stringify({ ...irises, name: 'orphan', stop: ENDLESS })}, ${JSON.stringify(here)}))
-      if (record?.kind === 'merge') process.kill(process.pid, 'SIGKILL');`;
-  const caller = spawn(process.execPath, ['--input-type=module', '--eval', script], { stdio: 'inherit' });
-  expect(await once(caller, 'exit')).toEqual([null, 'SIGKILL']);
-  const file = path.join(cwd, 'runs/orphan/summary.json');
-  await expect.poll(() => existsSync(file)).toBe(true);
-  expect(JSON.parse(readFileSync(file, 'utf8')).status).toBe('interrupted');
-});
-
-it("merges with a plug-in's rule, and needs the plug-in to resume", async () => {
+it("saves a checkpoint when the calling program is killed, merges with a plug-in's rule, and needs it to resume", async () => {
   writeFileSync(path.join(cwd, 'frozen.mjs'), 'export default { averaging: { frozen() {} } };');
   const options = { ...here, plugins: ['frozen.mjs'] };
-  const trainOneMerge = async (source: Parameters<typeof train>[0]) => {
-    const stop = new AbortController();
-    const task = train(source, { ...options, signal: stop.signal });
-    for await (const event of task) if (event.kind === 'record' && event.record.kind === 'merge') stop.abort();
-    return task;
-  };
-  const first = await trainOneMerge({
-    ...irises,
-    name: 'frozen',
-    outer: { innerSteps: 5, averaging: 'frozen' },
-    stop: ENDLESS,
+  const run = { ...irises, name: 'frozen', outer: { innerSteps: 5, averaging: 'frozen' }, stop: ENDLESS };
+  const script = `
+    import { train } from ${JSON.stringify(new URL('../../src/index.ts', import.meta.url))};
+    for await (const { record } of train(${JSON.stringify(run)}, ${JSON.stringify(options)}))
+      if (record?.kind === 'merge') process.kill(process.pid, 'SIGKILL');`;
+  const bundledEntries = `--import=${new URL('../bundled-entries.ts', import.meta.url)}`;
+  const caller = spawn(process.execPath, [bundledEntries, '--input-type=module', '--eval', script], {
+    stdio: 'inherit',
   });
+  expect(await once(caller, 'exit')).toEqual([null, 'SIGKILL']);
+  const folder = path.join(cwd, 'runs/frozen');
+  await expect.poll(() => existsSync(path.join(folder, 'summary.json'))).toBe(true);
+  const { status, validationLoss, merges } = JSON.parse(readFileSync(path.join(folder, 'summary.json'), 'utf8'));
   // The rule leaves the average at zero, so the model must not change.
-  const { status, validationLoss } = first.summary;
-  expect([status, validationLoss.after]).toEqual(['interrupted', expect.closeTo(validationLoss.before!, 6)]);
+  expect([status, validationLoss.after]).toEqual(['interrupted', expect.closeTo(validationLoss.before, 6)]);
+  await expect.poll(() => processesWith(cwd), { interval: 250 }).toEqual([]);
+
   await expect(train({ resume: 'frozen' }, here)).rejects.toThrow(/frozen.*HELIOTROPE_PLUGINS/s);
-  expect((await trainOneMerge({ resume: first.folder })).summary.merges).toBeGreaterThan(first.summary.merges);
+  const stop = new AbortController();
+  const resumed = train({ resume: folder }, { ...options, signal: stop.signal });
+  for await (const event of resumed) if (event.kind === 'record' && event.record.kind === 'merge') stop.abort();
+  expect((await resumed).summary).toMatchObject({
+    status: 'interrupted',
+    merges: expect.toSatisfy((count: number) => count > merges),
+  });
 });
 
-it('gives each unnamed run its own folder', async () => {
-  const [first, second] = await Promise.all([train(irises, here), train(irises, here)]);
+it('gives each unnamed run its own folder, and reports the keys that have no effect', async () => {
+  const withIgnoredKeys = { ...irises, context: 64, market: { maxPrice: 1 } };
+  const tasks = [train(withIgnoredKeys, { ...here, device: 'cpu', engine: 'embedded' }), train(irises, here)] as const;
+  const [first, second] = await Promise.all(tasks);
   expect(first.folder).not.toBe(second.folder);
   for (const { folder } of [first, second]) expect(existsSync(path.join(folder, 'model.safetensors'))).toBe(true);
-});
-
-it('names the key, and no line, in an error about a run object', async () => {
-  await expect(train({ ...irises, batch: -1 }, here)).rejects.toThrow(/\brun: batch/);
+  const events = JSON.stringify(await Array.fromAsync(tasks[0]));
+  expect(events.match(/[\w.]+(?= ha(s|ve) no effect)/g)).toEqual(['context', 'market.maxPrice']);
 });

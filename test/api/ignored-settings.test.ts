@@ -1,8 +1,8 @@
-/** Warnings about keys without effect reach the user on each path that starts a run. */
+/** Warnings about keys without effect reach the user on each path that starts a run. api.test.ts checks `train`. */
 import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { type RunConfig, simulate, train } from '../../src/index.ts';
+import { type RunConfig, simulate } from '../../src/index.ts';
 import { ROOT, run, scratch, start } from '../e2e/command.ts';
 
 const cwd = scratch();
@@ -21,11 +21,8 @@ const ANYWHERE = ['context', 'inner.weightDecay.kernel', 'stop.tokens'];
 
 const reportedIn = (text: string) => text.match(/[\w.]+(?= ha(s|ve) no effect)/g);
 
-it.each([
-  ['train', () => train(irises, { ...here, device: 'cpu', engine: 'embedded' })],
-  ['simulate', () => simulate(irises, here)],
-])('%s reports the keys of a run object', async (_, begin) => {
-  const events = await Array.fromAsync<unknown>(begin());
+it('simulate reports the keys of a run object', async () => {
+  const events = await Array.fromAsync(simulate(irises, here));
   expect(reportedIn(JSON.stringify(events))).toEqual([...ANYWHERE, 'market.maxPrice']);
 });
 

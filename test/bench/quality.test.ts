@@ -3,17 +3,20 @@ import { lossesOf } from '../../bench/energy/curtail-training.ts';
 import { runTrial } from '../../bench/quality/run-trial.ts';
 import { auto, base, streaming } from '../../bench/quality/trials.ts';
 import { HOUR_MS, seriesOf } from '../../src/energy/series.ts';
+import { firstVariants } from '../soak.ts';
 
 let untrained: ReturnType<typeof runTrial> | undefined;
 
 /**
  * The quality benchmarks drive the real island and coordinator state machines, so they must forward all their messages.
  */
-it.each([
-  ['rounds', auto('small', 12, 2, { innerSteps: 4 })],
-  ['shared momentum', auto('small', 12, 2, { innerSteps: 3, shareMomentumEvery: 2 })],
-  ['streaming fragments', streaming('small', 12, 2, { innerSteps: 8 })],
-])('islands keep merging until the end of a trial: %s', async (_, trial) => {
+it.each(
+  firstVariants(1, [
+    ['rounds', auto('small', 12, 2, { innerSteps: 4 })],
+    ['shared momentum', auto('small', 12, 2, { innerSteps: 3, shareMomentumEvery: 2 })],
+    ['streaming fragments', streaming('small', 12, 2, { innerSteps: 8 })],
+  ] as const),
+)('islands keep merging until the end of a trial: %s', async (_, trial) => {
   untrained ??= runTrial({ ...base('small', 12, 2, { who: 'untrained' }), seed: 1 });
   const result = await runTrial({ ...trial, seed: 1 });
   expect(result.merges).toBeGreaterThan(1);

@@ -51,7 +51,7 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
 
   it.each([
     ['GPT-2 with AdamW', firstVariants(1, [1, 2]), gpt2],
-    ['Llama with Muon', [1, 2], llama],
+    ['Llama with Muon', firstVariants(1, [2, 1]), llama],
   ])(
     'trains %s in WebAssembly with the same losses as in Node, with the thread counts %j',
     async (_, threadCounts, work) => {

@@ -3,14 +3,11 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { Fault } from './two-runs.ts';
 
-let folder = '';
-beforeEach(() => {
-  folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-host-'));
-});
-afterEach(() => {
+const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-host-'));
+afterAll(() => {
   // A killed process leaves the mount behind.
   spawnSync('umount', ['-l', path.join(folder, 'runs/victim')]);
   rmSync(folder, { recursive: true, force: true });
@@ -34,6 +31,14 @@ interface Outcome {
 const PROGRAM = path.join(import.meta.dirname, 'two-runs.ts');
 
 describe('of two runs on one host, one', () => {
+  const faults: Fault[] = ['pause', 'uncaught error', 'state machine throws', 'store gone'];
+  let outcomes: Readonly<Record<Fault, Outcome>>;
+  beforeAll(async () => {
+    if (mayMount()) faults.push('full disk');
+    const limit = { timeout: 580_000, killSignal: 'SIGKILL' } as const;
+    outcomes = JSON.parse((await promisify(execFile)(process.execPath, [PROGRAM, folder, ...faults], limit)).stdout);
+  });
+
   it.for<[string, Fault, RegExp, RegExp]>([
     ['fills its disk', 'full disk', /No space left/, /Free some space/],
     ['loses its store', 'store gone', /Could not (write|delete) .*victim.blobs/, /Fix the cause/],
@@ -47,11 +52,9 @@ describe('of two runs on one host, one', () => {
     ['is paused', 'pause', /The islands are waiting/, /runs resume victim/],
   ])(
     '%s: it reports the cause and can be resumed, while the other keeps training',
-    async ([, fault, what, fix], { skip }) => {
-      skip(fault === 'full disk' && !mayMount());
-      const limit = { timeout: 280_000, killSignal: 'SIGKILL' } as const;
-      const { stdout } = await promisify(execFile)(process.execPath, [PROGRAM, fault, folder], limit);
-      const outcome = JSON.parse(stdout) as Outcome;
+    ([, fault, what, fix], { skip }) => {
+      skip(!faults.includes(fault));
+      const outcome = outcomes[fault];
       expect(outcome).toMatchObject({ state: fault === 'pause' ? 'suspended' : 'failed', witnessLost: [] });
       expect(outcome.standing.next.what).toMatch(what);
       expect(outcome.standing.fix).toMatch(fix);

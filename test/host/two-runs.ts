@@ -12,10 +12,10 @@ import { slowDownSteps } from '../slow-steps.ts';
 import { hostOptions } from './host-options.ts';
 
 /**
- * Hosts two training runs, injects a fault into one, and prints the outcome of both. It is a separate process because
- * uncaught errors would kill the test runner.
+ * Hosts two training runs, injects the given faults into one in turn, and prints the outcomes. It is a separate process
+ * because uncaught errors would kill the test runner.
  */
-const [fault, folder] = process.argv.slice(2) as [Fault, string];
+const [folder, ...injected] = process.argv.slice(2) as [string, ...Fault[]];
 export type Fault = 'full disk' | 'store gone' | 'state machine throws' | 'uncaught error' | 'pause';
 
 slowDownSteps();
@@ -31,7 +31,7 @@ stop: { steps: 1000000 }
 islands: 1`;
 
 const runs = path.join(folder, 'runs');
-let isBroken = false;
+let hasBug = false;
 const faults: string[] = [];
 const host = await RunHost.open(
   hostOptions(runs, {
@@ -39,8 +39,8 @@ const host = await RunHost.open(
     gatherS: 120,
     emit: (run, line) => {
       if (line.kind === 'fault') faults.push(`${run}: ${line.what}`);
-      if (fault !== 'uncaught error' || run !== 'victim' || !isBroken || line.kind !== 'record') return;
-      isBroken = false;
+      if (run !== 'victim' || !hasBug || line.kind !== 'record') return;
+      hasBug = false;
       setTimeout(() => {
         throw new Error('a bug in a callback');
       });
@@ -89,65 +89,69 @@ const merges = async (run: string, more: number): Promise<void> => {
 };
 const act = async (kind: 'pause' | 'resume'): Promise<void> => (await host.find('victim'))!.act({ kind });
 
-await Promise.all([merges('victim', 3), merges('witness', 3)]);
 const own = path.join(runs, 'victim');
-if (fault === 'full disk') {
-  // Move the run to a small file system.
-  await act('pause');
-  renameSync(own, `${own}.before`);
-  mkdirSync(own);
-  if (spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'tmpfs', own]).status !== 0) throw new Error('no mount');
-  spawnSync('cp', ['-a', `${own}.before/.`, own]);
+
+async function outcomeOf(fault: Fault) {
+  if (fault === 'full disk') {
+    // Move the run to a small file system.
+    await act('pause');
+    renameSync(own, `${own}.before`);
+    mkdirSync(own);
+    if (spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'tmpfs', own]).status !== 0) throw new Error('no mount');
+    spawnSync('cp', ['-a', `${own}.before/.`, own]);
+    await act('resume');
+    await merges('victim', 2);
+  }
+
+  logs.victim.length = 0;
+  hasBug = fault === 'uncaught error';
+  const disk = path.join(own, 'filler');
+  const blobs = path.join(own, 'blobs');
+  const filling = setInterval(() => {
+    if (fault !== 'full disk') return;
+    try {
+      for (;;) appendFileSync(disk, new Uint8Array(4_096));
+    } catch {
+      // The disk is full.
+    }
+  }, 20);
+  if (fault === 'store gone') {
+    renameSync(blobs, `${blobs}.gone`);
+    writeFileSync(blobs, 'no folder');
+  }
+  const stage = host.hosted('victim')?.stage;
+  if (fault === 'state machine throws' && stage?.kind === 'live')
+    Object.defineProperty(stage.life.server.settings, 'stop', { value: undefined });
+  if (fault === 'pause') await act('pause');
+
+  const expected = fault === 'pause' ? 'suspended' : 'failed';
+  await until(`it is ${expected}`, async () => (await now('victim')).state === expected);
+  clearInterval(filling);
+  const { state, standing } = await now('victim');
+  await merges('witness', 5);
+
+  // After the repair, the run resumes and its island reconnects.
+  rmSync(disk, { force: true });
+  if (fault === 'store gone') {
+    rmSync(blobs);
+    renameSync(`${blobs}.gone`, blobs);
+  }
   await act('resume');
   await merges('victim', 2);
-}
-
-isBroken = true;
-const disk = path.join(own, 'filler');
-const blobs = path.join(own, 'blobs');
-const filling = setInterval(() => {
-  if (fault !== 'full disk') return;
-  try {
-    for (;;) appendFileSync(disk, new Uint8Array(4_096));
-  } catch {
-    // The disk is full.
-  }
-}, 20);
-if (fault === 'store gone') {
-  renameSync(blobs, `${blobs}.gone`);
-  writeFileSync(blobs, 'no folder');
-}
-const stage = host.hosted('victim')?.stage;
-if (fault === 'state machine throws' && stage?.kind === 'live')
-  Object.defineProperty(stage.life.server.settings, 'stop', { value: undefined });
-if (fault === 'pause') await act('pause');
-
-const expected = fault === 'pause' ? 'suspended' : 'failed';
-await until(`it is ${expected}`, async () => (await now('victim')).state === expected);
-clearInterval(filling);
-const { state, standing } = await now('victim');
-await merges('witness', 5);
-
-// After the repair, the run resumes and its island reconnects.
-rmSync(disk, { force: true });
-if (fault === 'store gone') {
-  rmSync(blobs);
-  renameSync(`${blobs}.gone`, blobs);
-}
-await act('resume');
-await merges('victim', 2);
-
-process.stdout.write(
-  `${JSON.stringify({
+  return {
     state,
     standing,
     witnessLost: logs.witness.filter((sentence) => /lost|refused/.test(sentence)),
-    victimHeard: logs.victim,
-    faults,
-  })}\n`,
-);
+    victimHeard: [...logs.victim],
+  };
+}
+
+await Promise.all([merges('victim', 3), merges('witness', 3)]);
+const outcomes: Partial<Record<Fault, unknown>> = {};
+for (const fault of injected) outcomes[fault] = await outcomeOf(fault);
+process.stdout.write(`${JSON.stringify(outcomes)}\n`);
 leaving.abort();
 await Promise.all(islands);
 await host.close();
-if (fault === 'full disk') spawnSync('umount', ['-l', own]);
+if (injected.includes('full disk')) spawnSync('umount', ['-l', own]);
 process.exit();

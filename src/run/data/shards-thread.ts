@@ -42,6 +42,7 @@ let opened: Promise<{ readonly key: string; readonly cut: Cutter }> | undefined;
 const calls = {
   begin(given: ThreadOptions): void {
     options = given;
+    opened = undefined;
   },
   async make(part: DataPart): Promise<void> {
     opened ??= open(options);

@@ -13,6 +13,7 @@ import { hostApi } from '../../../src/host/api/api.ts';
 import type { ApiOptions } from '../../../src/host/api/context.ts';
 import { Grants, type GrantTerms } from '../../../src/host/auth/grants.ts';
 import { NO_PROGRESS, type Progress } from '../../../src/protocol/messages.ts';
+import type { Job } from '../../../src/protocol/run-file/run-file.ts';
 import { EndedRuns } from '../../../src/run/views/ended-runs.ts';
 
 /** Test fixtures: the folder of a ten-minute run with two islands, and the API that serves it. */
@@ -45,6 +46,22 @@ export async function writeRun(runs: string, name: string, { stored, summary }: 
     JSON.stringify({ startedAt: new Date(1000 * T).toISOString(), cpuS: 0 }),
   );
 
+  history ??= historyOf(job);
+  const { metrics, records, buckets } = history;
+  writeFileSync(path.join(folder, 'metrics.jsonl'), metrics);
+  if (stored) {
+    const store = await SqlRunStore.open(openSqlite(path.join(folder, 'run.sqlite')), name);
+    await store.keep({ records, buckets });
+    await store.close();
+  }
+  if (summary) writeFileSync(path.join(folder, 'summary.json'), JSON.stringify(summaryOf(name)));
+  return folder;
+}
+
+/** The same for every run, so it is computed once. */
+let history: ReturnType<typeof historyOf> | undefined;
+
+function historyOf(job: Job) {
   const lines: object[] = [];
   const records: { atS: number; record: RunRecord }[] = [];
   const downsampler = new Downsampler();
@@ -75,15 +92,9 @@ export async function writeRun(runs: string, name: string, { stored, summary }: 
     downsampler.addPoints('', runTotals({ islands: workers, runStep, energy, sentBytes: 2_000 * s, wallS: s }), T + s);
   }
   add(WALL_S, { kind: 'left-out', island: 'cellar', fragment: 0, reason: '<script>alert(1)</script> came too late' });
-  writeFileSync(path.join(folder, 'metrics.jsonl'), `${lines.map((line) => JSON.stringify(line)).join('\n')}\n`);
-  if (stored) {
-    const store = await SqlRunStore.open(openSqlite(path.join(folder, 'run.sqlite')), name);
-    downsampler.closeFinest();
-    await store.keep({ records, buckets: downsampler.take(1e6) });
-    await store.close();
-  }
-  if (summary) writeFileSync(path.join(folder, 'summary.json'), JSON.stringify(summaryOf(name)));
-  return folder;
+  downsampler.closeFinest();
+  const metrics = `${lines.map((line) => JSON.stringify(line)).join('\n')}\n`;
+  return { metrics, records, buckets: downsampler.take(1e6) };
 }
 
 const progressAt = (s: number, island: number): Progress => ({

@@ -74,13 +74,16 @@ export class Caller {
 
   /** Waits until the job satisfies the condition, or has ended. */
   async until(id: string, isReached: (job: HostedJob) => boolean = () => false): Promise<HostedJob> {
+    let job: HostedJob | undefined;
     const look = async (): Promise<HostedJob> => {
-      const job = await this.job(id);
+      job = await this.job(id);
       if (isReached(job) || job.endedAtS !== null) return job;
-      const log = await this.ask('GET', `/v1/jobs/${id}/events`);
-      throw new Error(`the job is still at ${JSON.stringify({ job, log }, null, 1)}`);
+      throw new Error('not yet');
     };
-    return vi.waitFor(look, { timeout: 600_000, interval: 250 });
+    return vi.waitFor(look, { timeout: 600_000, interval: 250 }).catch(async (cause: unknown) => {
+      const log = await this.ask('GET', `/v1/jobs/${id}/events`);
+      throw new Error(`the job is still at ${JSON.stringify({ job, log }, null, 1)}`, { cause });
+    });
   }
 }
 

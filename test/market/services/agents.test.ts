@@ -156,9 +156,13 @@ it('pays for a run that ends before the provider has registered its island', asy
 });
 
 it('pays for a merge whose receipt the island missed before it trained on', async () => {
-  const { provide, rent, over, receipts } = await opened(undefined, 2);
+  const noticed = Promise.withResolvers<void>();
+  const { provide, rent, over, receipts } = await opened(noticed.promise, 2);
   const home = await provide('home');
   const rented = rent(1);
+  // The provider's first submission must include a later merge: its next one follows only after a minute.
+  await expect.poll(() => receipts.length).toBeGreaterThan(2);
+  noticed.resolve();
   await expect.poll(async () => leaseOf(await home.mine())?.tokens).toBeGreaterThan(20);
   over.abort();
   expect((await rented).tokens).toBe(20 * receipts.length);

@@ -10,13 +10,16 @@ import { openWebSocket } from '../../../src/island/node/transport/web-socket-wir
 import { CoordinatorSocket } from '../../../src/island/transport/coordinator-socket.ts';
 import { type Tls, tlsOf } from '../../../src/listener/tls.ts';
 import { type Candidate, linkByCode, postJson } from '../../../src/net/lan/join-by-code.ts';
-import { joinerBegins, joinerFinishes } from '../../../src/net/lan/opaque-messages.ts';
-import { type CodeTried, OpaqueServer } from '../../../src/net/lan/opaque-server.ts';
+import { joinerBegins, joinerFinishes, registerCode } from '../../../src/net/lan/opaque-messages.ts';
+import { type CodeTried, OpaqueServer, type OpaqueServerOptions } from '../../../src/net/lan/opaque-server.ts';
 import { unseal } from '../../../src/net/lan/sealed.ts';
 import { type InvitationLink, readLink, writeLink } from '../../../src/protocol/invitation.ts';
 import { type Hosted, hosted, Puppet, RUN } from '../../coordinator/hosted.ts';
+import { reuseThreads } from '../../reused-threads.ts';
 
 /** Join codes with real coordinators and sockets, including man-in-the-middle attacks. */
+
+reuseThreads();
 
 const CODE = 'amber-fox-42';
 const closing: (() => unknown)[] = [];
@@ -34,15 +37,21 @@ interface Coded extends Hosted {
   later(ms: number): void;
 }
 
-async function coded({ code = CODE, encrypted = false } = {}): Promise<Coded> {
+/** Registering a code stretches it with Argon2, which costs more than the rest of a test. */
+const registration = await registerCode(CODE);
+const openRegistered = (options: OpaqueServerOptions): OpaqueServer =>
+  Reflect.construct(OpaqueServer, [options, registration]);
+
+/** @param code is registered anew; without it, the host has {@link CODE} */
+async function coded({ code, encrypted = false }: { code?: string; encrypted?: boolean } = {}): Promise<Coded> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-lan-'));
   closing.push(() => rmSync(folder, { recursive: true }));
   const tls = encrypted ? await tlsOf({ tls: 'self-signed' }, folder) : undefined;
   const tried: CodeTried[] = [];
   let aheadMs = 0;
   let given = 0;
-  const codes = await OpaqueServer.open({
-    code,
+  const codes = await (code === undefined ? openRegistered : OpaqueServer.open)({
+    code: code ?? CODE,
     nowMs: () => performance.now() + aheadMs,
     onTried: (each) => tried.push(each),
     invite: async () => {
@@ -120,7 +129,7 @@ const relay =
 
 describe('a client with the correct join code', () => {
   it('gets its own invitation and is admitted without approval', async () => {
-    const host = await coded();
+    const host = await coded({ code: CODE });
     const { link, said } = await search(CODE, candidate(host.address));
     expect([link?.addresses, link?.secure, said]).toEqual([[host.address], false, []]);
     const island = new Puppet(host.server.port, 'attic');
@@ -197,10 +206,13 @@ describe('a client without the correct code', () => {
 
   it('is rate-limited after ten wrong codes, even with the correct one, and is reported once a minute', async () => {
     const host = await coded();
-    for (let i = 0; i < 10; i++) await search(`wrong-fox-${i}`, candidate(host.address));
+    const begin = (request: string) =>
+      postJson(host.address, false, '/v1/lan/begin', { request }, new AbortController().signal);
+    // This is all that the host sees of a wrong code.
+    for (let i = 0; i < 10; i++) expect((await begin((await joinerBegins(`wrong-fox-${i}`)).request)).status).toBe(200);
     const { request } = await joinerBegins(CODE);
-    const ask = () => postJson(host.address, false, '/v1/lan/begin', { request }, new AbortController().signal);
-    for (let i = 0; i < 5; i++) expect(await ask()).toMatchObject({ status: 429, retryAfterS: expect.any(Number) });
+    for (let i = 0; i < 5; i++)
+      expect(await begin(request)).toMatchObject({ status: 429, retryAfterS: expect.any(Number) });
     expect(host.tried.filter((each) => each.outcome === 'turned away')).toHaveLength(1);
     // Other addresses are not affected.
     expect(host.codes.begin('192.168.1.9', request).kind).toBe('begun');

@@ -19,9 +19,12 @@ import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { prepareData } from '../../../src/run/data/prepare-data.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { type Hosted, hosted, Puppet } from '../../coordinator/hosted.ts';
+import { reuseThreads } from '../../reused-threads.ts';
 import { IS_SOAK } from '../../soak.ts';
 
 /** Data delivery from the host's files to a remote island's batches, with a real coordinator and real HTTP requests. */
+
+reuseThreads();
 
 const ROOT = path.resolve(import.meta.dirname, '../../..');
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-delivery-'));
@@ -124,10 +127,13 @@ async function indexOf(host: Hosted, token: string, part = 'training') {
   }
 }
 
-const NOVEL = { paths: ['data/austen/persuasion.txt'] };
+const WHOLE_NOVEL = { paths: ['data/austen/persuasion.txt'] };
+/** Its first chapters. */
+const NOVEL = { paths: [path.join(home, 'chapters.txt')] };
 const [table, documents] = [path.join(home, 'table.csv'), path.join(home, 'documents.jsonl')];
 const pairs = path.join(home, 'pairs.jsonl');
 beforeAll(() => {
+  writeFileSync(NOVEL.paths[0]!, readFileSync(path.join(ROOT, WHOLE_NOVEL.paths[0]!), 'utf8').slice(0, 30_000));
   const pair = (i: number): string => JSON.stringify({ prompt: `${i}?`, chosen: ' Yes.', rejected: ' No.' });
   writeFileSync(pairs, Array.from({ length: 50 }, (_, i) => pair(i)).join('\n'));
   const lines = Array.from({ length: 400 }, (_, i) =>
@@ -140,7 +146,7 @@ beforeAll(() => {
 
 describe('delivered data', () => {
   it.each<[string, () => Job]>([
-    ['text, end to end', () => jobOf(NOVEL)],
+    ['text, end to end', () => jobOf(WHOLE_NOVEL)],
     [
       'text, a document a row',
       () => jobOf({ paths: [documents], packing: false }, { tokenizer: { vocabularySize: 270 } }),
@@ -214,7 +220,7 @@ describe('delivered data', () => {
   });
 
   it('are downloaded once, and only partly before the first step', async () => {
-    const job = jobOf({ paths: ['data/moby-dick'] }, { islands: 1, batch: 1 });
+    const job = jobOf(WHOLE_NOVEL, { islands: 1, batch: 1, tokenizer: { vocabularySize: 257 } });
     const host = await serve(job);
     const offer = await offerTo(host, 'island-1');
     const island = around(host.server.port);
@@ -263,7 +269,8 @@ describe('access to data', () => {
   it('is rate-limited per island, without affecting the others', async () => {
     // The clock stands still, so that the allowance does not grow with the time that the requests take.
     const host = await serve(jobOf(NOVEL), undefined, { nowMs: () => 0 });
-    const rounds = IS_SOAK ? 500 : 100;
+    // At least 16 requests of a round count against the allowance. The others may exceed the limit on concurrency.
+    const rounds = IS_SOAK ? 500 : 70;
     const [greedy, other] = [await offerTo(host, 'island-1'), await offerTo(host, 'island-2')];
     const { pieces } = (await indexOf(host, greedy.token)).tokens;
     const [own] = (await indexOf(host, other.token)).tokens.pieces;

@@ -13,6 +13,9 @@ import {
   startProvider,
   TEXT,
 } from '../host/community/server.ts';
+import { reuseThreads } from '../reused-threads.ts';
+
+reuseThreads();
 
 let server: CommunityServer;
 let laptop: string;

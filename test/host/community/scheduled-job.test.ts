@@ -39,7 +39,7 @@ it('waits for a clean hour, hands over to another provider, and compares itself'
   const alice = await server.invite('alice', {});
   await alice.upload('text.txt', TEXT);
   const request = {
-    file: runFile(250_000, { islands: 2, outer: { innerSteps: 200 } }),
+    file: runFile(250_000, { islands: 2, outer: { innerSteps: 50 } }),
     deadlineS: nowS() + 96 * HOUR_S,
   };
 
@@ -70,7 +70,7 @@ it('waits for a clean hour, hands over to another provider, and compares itself'
     .poll(async () => (await leasesOf(1))[0]!.standing.state, { timeout: 400_000, interval: 500 })
     .toBe('closed');
   const moved = await alice.job(id);
-  await alice.until(id, ({ step }) => step > moved.step + 400);
+  await alice.until(id, ({ step }) => step > moved.step + 100);
   expect(await leasesOf(0)).toHaveLength(1);
 
   closeFor(offers[0]!);

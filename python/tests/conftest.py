@@ -1,6 +1,35 @@
+import gc
+import multiprocessing.spawn
+import os
 import sys
+from collections.abc import Iterator
 
 import pytest
+
+from tests.forks import FORKED_PYTHON
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """The test modules import libraries with a million lasting objects. The garbage collector skips them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+def pytest_unconfigure() -> None:
+    """Triton reports frozen objects as leaks."""
+    gc.unfreeze()
+
+
+@pytest.fixture
+def forked_children(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Exchange processes and the ranks of `torch.multiprocessing` are forks."""
+    monkeypatch.setattr(sys, "executable", FORKED_PYTHON)
+    monkeypatch.setattr(multiprocessing.spawn, "get_executable", lambda: os.fsencode(FORKED_PYTHON))
 
 
 @pytest.fixture(autouse=True)

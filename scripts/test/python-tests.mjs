@@ -3,13 +3,20 @@
  *
  * Usage: node scripts/test/python-tests.mjs [pytest's arguments]     with arguments, only pytest runs
  */
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { PYTHON } from '../install/python.mjs';
 import { installPyTorch } from '../install/pytorch.mjs';
+import { forksOf } from './fork-server.ts';
 import { check, FAILED, IS_CI, runTests } from './steps.ts';
 import { pytestResults, summarize } from './tally.ts';
 
 const cwd = path.resolve(import.meta.dirname, '../../python');
+
+/** Starts one fork server for vitest and pytest. With HELIOTROPE_PYTHON, they use different Pythons. */
+export function shareForkServer() {
+  if (process.env.HELIOTROPE_PYTHON === undefined && existsSync(PYTHON)) forksOf(PYTHON);
+}
 
 /** @returns {Promise<import('./tally.ts').Results[]>} */
 export async function checkPython() {

@@ -12,7 +12,7 @@
 import { globSync, readFileSync } from 'node:fs';
 import { isatty } from 'node:tty';
 import { BUNDLED_CLI } from './bundle-cli.ts';
-import { checkPython, testPython } from './python-tests.mjs';
+import { checkPython, shareForkServer, testPython } from './python-tests.mjs';
 import { check, FAILED, IS_CI, run, runTests } from './steps.ts';
 import { summarize, vitestResults } from './tally.ts';
 import { quickFiles } from './test-files.ts';
@@ -112,6 +112,7 @@ async function runSuite() {
   await installPrograms();
   await checkInTurn(BUILDS);
   process.env.TEST_CLI = BUNDLED_CLI;
+  shareForkServer();
   if (suite === '--real') return testTypeScript(['real']);
   if (vitestArguments.length > 0) return testTypeScript(PROJECTS);
   if (suite === '--soak') {

@@ -7,7 +7,7 @@ import { pythonEnvironment } from '../../src/accelerator/install/environment.ts'
 import type { FeatureId } from '../../src/combinations/features.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { type DatasetHub, parquetOf } from '../hub/dataset-hub.ts';
-import { PYTHON } from '../pytorch/python.ts';
+import { forkedPython } from '../pytorch/python.ts';
 import { isOn } from './covering.ts';
 import { type ExampleId, isExample, merged, runFileWith } from './examples.ts';
 
@@ -48,7 +48,7 @@ export async function writeTransformersBase(folder: string): Promise<void> {
   const tokenizer = path.join(folder, 'gemma/tokenizer.json');
   if (existsSync(tokenizer)) return;
   const script = path.join(import.meta.dirname, '../real/transformers_islands.py');
-  await promisify(execFile)(PYTHON!, [script, 'bases', folder], { env: pythonEnvironment(process.env) });
+  await promisify(execFile)(forkedPython(), [script, 'bases', folder], { env: pythonEnvironment(process.env) });
   writeFileSync(tokenizer, JSON.stringify(trainBpe(['to be'], 257)));
 }
 

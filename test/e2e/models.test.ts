@@ -7,7 +7,7 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { PYTHON } from '../pytorch/python.ts';
+import { forkedPython, PYTHON } from '../pytorch/python.ts';
 import { LEARNING, ROOT, reportIn, run, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
@@ -271,7 +271,9 @@ describe('base model, adapters and export', () => {
   it.skipIf(PYTHON === undefined)('transformers and PEFT load what was saved, and compute the same loss', async () => {
     const script = path.join(import.meta.dirname, '../fixtures/check_with_transformers.py');
     const measure = (...args: readonly string[]): number => {
-      const { status, stdout, stderr } = spawnSync(PYTHON!, ['-W', 'ignore', script, ...args], { encoding: 'utf8' });
+      const { status, stdout, stderr } = spawnSync(forkedPython(), ['-W', 'ignore', script, ...args], {
+        encoding: 'utf8',
+      });
       expect(status, stderr).toBe(0);
       return Number(stdout.trim().split('\n').at(-1));
     };

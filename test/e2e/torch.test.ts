@@ -3,24 +3,25 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { findPython } from '../../src/launch/local/find-python.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { orUndefined } from '../../src/util/attempt.ts';
+import { forkedPython, PYTHON } from '../pytorch/python.ts';
 import { run, scratch, tinyRun } from './command.ts';
 
-/** `npm run pytorch` installs it. It is passed on by name, because the command runs with an empty state folder. */
-const python = orUndefined(() => findPython(process.env));
-
 describe('Python islands on this machine', () => {
-  it.skipIf(python === undefined)('train next to a full island', async () => {
+  it.skipIf(PYTHON === undefined)('train next to a full island', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'mixed', { islands: 2, stop: { steps: 40 } });
     const { status, stdout, stderr } = await run(['train', file, '--torch', '1', '--json'], folder, {
-      HELIOTROPE_PYTHON: python,
+      HELIOTROPE_PYTHON: forkedPython(),
     });
     expect(status, stderr).toBe(0);
     const { islandDetails } = JSON.parse(stdout) as Summary;
     expect(islandDetails.map(({ island }) => island).sort()).toEqual(['island-1', 'torch-1']);
     const [node, torch] = islandDetails;
     expect(torch!.steps).toBe(node!.steps);
+  });
+
+  it.skipIf(PYTHON === undefined)('find the Python of `npm run pytorch` without a setting', () => {
+    expect(findPython(process.env)).toBe(PYTHON);
   });
 
   it('fail with install instructions if PyTorch is missing', async () => {

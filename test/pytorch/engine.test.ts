@@ -22,15 +22,23 @@ import { childPids, totalCpuS, totalPeakMemoryBytes } from '../../src/util/proce
 import { newFlag, suspendableTrainer } from '../island/suspendable-trainer.ts';
 import { dataOf, jobOf, RUNS, specsOf } from '../island/training-reference.ts';
 import { IS_SOAK } from '../soak.ts';
-import { forkedEngine } from './forked-engine.ts';
-import { cpuSecondsOf, engineProcesses, isRunning, listeningAddressesOf, PYTHON, peakBytesOf } from './python.ts';
+import {
+  cpuSecondsOf,
+  engineProcesses,
+  forkedPython,
+  isRunning,
+  listeningAddressesOf,
+  PYTHON,
+  peakBytesOf,
+} from './python.ts';
 
 /** The embedded engine is the reference: its results are checked against PyTorch and transformers elsewhere. */
 
 const SEED = 5;
 const TINY = { layers: 2, width: 32, heads: 4 };
 const MLP = { data: 'table', model: { architecture: 'mlp', hidden: [8] } };
-const ON_CPU: PyTorchChoice = { kind: 'pytorch', python: PYTHON ?? '', device: 'cpu' };
+const ON_CPU: PyTorchChoice = { kind: 'pytorch', python: forkedPython(), device: 'cpu' };
+const NEW_PROCESS = { python: PYTHON ?? '' };
 const DECODER = {
   vocab_size: 64,
   hidden_size: 16,
@@ -168,12 +176,9 @@ async function expectParity(run: object, choice: Partial<PyTorchChoice> = {}): P
 }
 
 describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
-  const forked = forkedEngine();
-  const withRanks = (gpus: number): Partial<PyTorchChoice> => (gpus === 1 ? forked : { gpus });
-
   it.each(CASES.filter(({ name }) => IS_SOAK || CORE_CASES.test(name)))(
     'matches the embedded engine: $name',
-    ({ run }) => expectParity(run, forked),
+    ({ run }) => expectParity(run),
   );
 
   it('matches the embedded engine with two ranks under torchrun', () =>
@@ -186,7 +191,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
     for (let i = 0; i < 6; i++) await step(reference);
     let engine: TrainingEngine = await embedded();
     for (const [checkpoint, next] of [
-      ['a', () => pytorch(forked)],
+      ['a', pytorch],
       ['b', embedded],
     ] as const) {
       for (let i = 0; i < 2; i++) await step(engine);
@@ -203,7 +208,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
 
   it.each(IS_SOAK ? [1, 2] : [1])('gives the same bits with queued steps and host buffers (%i ranks)', async (gpus) => {
     const { pytorch, step, batchesAt, heldOut, initial } = setUp(CASES.at(-1)!.run);
-    const engine = await pytorch(withRanks(gpus));
+    const engine = await pytorch({ gpus });
     const [names, { buffers }] = [[...initial.keys()], engine];
     const flat = (arrays: ParameterArrays): Buffer =>
       Buffer.concat(names.map((name) => Buffer.from(arrays.get(name)!.slice().buffer)));
@@ -284,7 +289,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
       path.join(folder, 'torch.py'),
       `import time\nopen(${JSON.stringify(marker)}, "w")\ntime.sleep(3600)\n`,
     );
-    const engine = { ...ON_CPU, env: { PYTHONPATH: folder }, fallBack: true };
+    const engine = { ...ON_CPU, ...NEW_PROCESS, env: { PYTHONPATH: folder }, fallBack: true };
     const pauseWhileLoading = async (): Promise<void> => {
       await expect.poll(() => existsSync(marker), { timeout: 60_000 }).toBe(true);
       expect(engineProcesses(process.pid)).toHaveLength(1);
@@ -313,7 +318,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
 
   it('skips a step whose gradient is not finite, and keeps its state when training diverges', async () => {
     const { pytorch, batchesAt, initial } = setUp(MLP);
-    const engine = await pytorch(forked);
+    const engine = await pytorch();
     const [batch] = batchesAt(0);
     const broken = { ...batch!, input: new Float32Array(batch!.input.length).fill(Number.NaN) };
     for (let i = 0; i < 9; i++)
@@ -328,7 +333,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
     const { pytorch, step } = setUp(MLP);
     const childCpuS = (): number => totalCpuS() - (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
     const beforeS = childCpuS();
-    const engine = await pytorch({ env: { PYTHONPATH: folder } });
+    const engine = await pytorch({ ...NEW_PROCESS, env: { PYTHONPATH: folder } });
     const [pid] = engineProcesses(process.pid) as [number];
     expect(childPids()).toEqual([pid]);
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.kill(pid, signal);
@@ -343,7 +348,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
 
   it.each(IS_SOAK ? [1, 2] : [1])('abandons an interrupted step without changing its state: %i ranks', async (gpus) => {
     const { pytorch, step } = setUp(MLP);
-    const engine = await pytorch(withRanks(gpus));
+    const engine = await pytorch({ gpus });
     const state = async () => {
       const { parameters, moments, ...counters } = await engine.save();
       return { ...counters, parameters: [...parameters], moments: [...moments] };
@@ -387,7 +392,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
   });
 
   it('says what is lacking: the device, or memory', async () => {
-    await expect(setUp(MLP).pytorch({ ...forked, device: 'cuda:99' })).rejects.toMatchObject({
+    await expect(setUp(MLP).pytorch({ device: 'cuda:99' })).rejects.toMatchObject({
       code: 'HELIO-2003',
       what: expect.stringMatching(/no cuda device|no device cuda:99/),
     });

@@ -12,11 +12,10 @@ import type { ParameterArrays } from '../../src/ml/tensor/parameters.ts';
 import { folderOf, openBase, withAdapters } from '../ml/models/bases.ts';
 import { decoderContract, errorAgainstTransformers, REQUEST } from '../ml/rl/decoder-contract.ts';
 import { firstVariants } from '../soak.ts';
-import { forkedEngine } from './forked-engine.ts';
-import { PYTHON } from './python.ts';
+import { forkedPython, PYTHON } from './python.ts';
 
 describe.skipIf(PYTHON === undefined)('the PyTorch decoder', () => {
-  const forked = forkedEngine();
+  const forked = { kind: 'pytorch', python: forkedPython(), device: 'cpu' } as const;
 
   async function open(model: LanguageConfig, parameters: ParameterArrays, base: string, quantization?: 'int8') {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-decoder-'));

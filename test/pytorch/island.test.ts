@@ -7,11 +7,11 @@ import type { Findings } from '../../src/run/verification/findings-file.ts';
 import { ROOT, run, scratch, start, tinyRun } from '../e2e/command.ts';
 import { ALWAYS, openedMarket, type Trained } from '../e2e/on-market.ts';
 import { firstVariants, IS_SOAK } from '../soak.ts';
-import { engineProcesses, isRunning, PYTHON } from './python.ts';
+import { engineProcesses, forkedPython, isRunning, PYTHON } from './python.ts';
 
 /** Islands that train with PyTorch, started by the real commands. */
 
-if (PYTHON !== undefined) process.env.HELIOTROPE_PYTHON = PYTHON;
+if (PYTHON !== undefined) process.env.HELIOTROPE_PYTHON = forkedPython();
 const LINK = /heliotrope join '(https?:[^']+)'/;
 const PYTORCH = ['--engine', 'pytorch', '--device', 'cpu'];
 const EMBEDDED = ['--engine', 'embedded', '--device', 'cpu'];

@@ -1,9 +1,9 @@
 import { describe } from 'vitest';
 import { itMatchesTrl } from '../ml/rl/learner-contract.ts';
 import { IS_SOAK } from '../soak.ts';
-import { PYTHON } from './python.ts';
+import { forkedPython, PYTHON } from './python.ts';
 
-const ON_CPU = { kind: 'pytorch', python: PYTHON ?? '', device: 'cpu' } as const;
+const ON_CPU = { kind: 'pytorch', python: forkedPython(), device: 'cpu' } as const;
 
 describe.skipIf(PYTHON === undefined)('a learner on the PyTorch engine', () => {
   itMatchesTrl(ON_CPU, IS_SOAK ? undefined : ['stale']);

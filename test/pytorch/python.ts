@@ -1,6 +1,8 @@
 import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import path from 'node:path';
+import { forksOf } from '../../scripts/test/fork-server.ts';
+import { orUndefined } from '../../src/util/attempt.ts';
 
 const OWN = path.resolve(import.meta.dirname, '../../.heliotrope/python/bin/python');
 const HAS_TORCH = 'import importlib.util as u, sys; sys.exit(not u.find_spec("torch"))';
@@ -10,14 +12,21 @@ export const PYTHON = [process.env.HELIOTROPE_PYTHON, OWN].find(
   (python) => python !== undefined && spawnSync(python, ['-c', HAS_TORCH]).status === 0,
 );
 
+/** Like `PYTHON`, but its processes skip the imports. Tests of how Python starts use `PYTHON` itself. */
+export const forkedPython = (): string => (PYTHON === undefined ? '' : forksOf(PYTHON));
+
+/** The process that runs the Python code of `pid`: its fork, or else itself. */
+const forkOf = (pid: number): number =>
+  Number(orUndefined(() => readlinkSync(path.join(process.env.TEST_PYTHON!, '../forks', String(pid)))) ?? pid);
+
 /** The running engine processes that descend from `pid`, parents first. Linux only. */
 export function engineProcesses(pid: number): readonly number[] {
   const children = readdirSync('/proc').filter((each) => /^\d+$/.test(each) && Number(statOf(Number(each))[1]) === pid);
   return children
     .map(Number)
     .flatMap((child) => [
-      ...(read(child, 'cmdline').includes('heliotrope.engine') ? [child] : []),
-      ...engineProcesses(child),
+      ...(read(child, 'cmdline').includes('heliotrope.engine') ? [forkOf(child)] : []),
+      ...engineProcesses(forkOf(child)),
     ]);
 }
 

@@ -6,7 +6,7 @@ import { writeData, writeTransformersBase } from '../combinations/material.ts';
 import { scratch } from '../e2e/command.ts';
 import { expectVerified, verifiedRun } from '../e2e/verified-run.ts';
 import { startDatasetHub } from '../hub/dataset-hub.ts';
-import { PYTHON } from './python.ts';
+import { forkedPython, PYTHON } from './python.ts';
 
 it.skipIf(PYTHON === undefined)(
   'verifies a transformers model on a 4-bit base in bfloat16, with streamed data and micro-batches',
@@ -18,7 +18,7 @@ it.skipIf(PYTHON === undefined)(
     });
     // The host's threads cannot be given the certificate of this test's Hub.
     vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', '0');
-    const environment = { HF_ENDPOINT: hub.endpoint, HF_HOME: folder, HF_TOKEN: '', HELIOTROPE_PYTHON: PYTHON };
+    const environment = { HF_ENDPOINT: hub.endpoint, HF_HOME: folder, HF_TOKEN: '', HELIOTROPE_PYTHON: forkedPython() };
     for (const [name, value] of Object.entries(environment)) vi.stubEnv(name, value);
     writeData(folder, hub);
     await writeTransformersBase(folder);

@@ -9,6 +9,7 @@ import json
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -27,22 +28,31 @@ RUNS: dict[str, dict[str, Any]] = {run["name"]: run for run in REFERENCE["runs"]
 VOCABULARY = REFERENCE["vocabulary"]
 
 
+@cache
+def _streams(length: int, count: int) -> np.ndarray[Any, Any]:
+    """Generated side by side and only once, because each word costs a step in Python."""
+    return random_words(length, 1, np.arange(count))
+
+
 def first_parameters(run: dict[str, Any]) -> dict[str, torch.Tensor]:
     """Normal values (Box–Muller), with one random stream per parameter."""
+    specs = run["parameters"]
+    streams = _streams(2 * max(math.prod(spec["shape"]) for spec in specs), len(specs))
 
     def values(index: int, spec: dict[str, Any]) -> torch.Tensor:
         count = math.prod(spec["shape"])
         if spec["initial"] == "ones":
             return torch.ones(spec["shape"])
-        u, v = (random_words(2 * count, 1, index) / 2.0**32).reshape(-1, 2).T
+        u, v = (streams[: 2 * count, index] / 2.0**32).reshape(-1, 2).T
         normal = np.sqrt(-2 * np.log(1 - u)) * np.cos(2 * np.pi * v)
         return torch.from_numpy((normal * spec["initial"]["normal"]).astype(np.float32)).reshape(
             spec["shape"]
         )
 
-    return {spec["name"]: values(index, spec) for index, spec in enumerate(run["parameters"])}
+    return {spec["name"]: values(index, spec) for index, spec in enumerate(specs)}
 
 
+@cache
 def tokens(length: int, seed: int) -> np.ndarray[Any, Any]:
     words = iter((random_words(2 * length, seed) / 2.0**32).tolist())
     found = [0]

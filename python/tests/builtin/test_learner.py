@@ -232,6 +232,7 @@ def test_refuses_a_model_that_can_never_fit() -> None:
         Learner(job_of(model={"width": 2**20}), DataShape(VOCABULARY), seed=0, device=CPU)
 
 
+@pytest.mark.usefixtures("forked_children")
 def test_ranks_adopt_the_plan_of_the_rank_with_least_memory(tmp_path: Path) -> None:
     processes.spawn(_run_out_on_rank_1, (tmp_path,), nprocs=2)
 

@@ -130,6 +130,7 @@ def test_evaluation_parts_sum_to_the_whole(tmp_path: Path) -> None:
         assert sum(part.loss_sum for part in parts) == pytest.approx(whole.loss_sum, rel=1e-5)
 
 
+@pytest.mark.usefixtures("forked_children")
 def test_two_ranks_train_like_one(tmp_path: Path) -> None:
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))

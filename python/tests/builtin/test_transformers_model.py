@@ -24,6 +24,11 @@ from heliotrope.builtin.preflight import check_job
 from heliotrope.engine.decoding import GroupedBatch
 from heliotrope.errors import HelioError
 from tests.builtin.tiny_bases import CPU, LORA, RECORDS, all_linear, batch_of, job_of, learner_of, tiny_model
+from tests.hosts import ROOT
+from tests.soak import IS_SOAK
+
+# Shared key-value layers, fused projections, experts, linear attention, convolutions and other tensor names.
+DISTINCT_TYPES = ["gemma4_text", "phi3", "gpt_oss", "qwen3_5_moe_text", "lfm2", "gpt_neox"]
 
 
 def merged(model, trained):
@@ -64,7 +69,7 @@ def test_all_weights(model_type, tmp_path):
     assert_trains_like(learner, model)
 
 
-@pytest.mark.parametrize("model_type", model_types())
+@pytest.mark.parametrize("model_type", model_types() if IS_SOAK else DISTINCT_TYPES)
 def test_lora_with_activation_checkpointing(model_type, tmp_path):
     model = tiny_model(model_type)
     job = job_of(model, lora=all_linear(model))
@@ -236,7 +241,7 @@ def test_no_config_key_imports_or_downloads_anything(tmp_path):
     done = subprocess.run(
         [sys.executable, "-c", BUILD],
         input=json.dumps([plain, loaded]),
-        env={**os.environ, "PYTHONPATH": str(tmp_path)},
+        env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, (tmp_path, ROOT / "python/src")))},
         capture_output=True,
         text=True,
     )

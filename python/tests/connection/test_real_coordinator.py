@@ -9,8 +9,6 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from heliotrope.connection import CoordinatorConnection, InboundMessage, Incoming, Received, routes_of
 from heliotrope.protocol.frames import Contribution
 from heliotrope.protocol.hashes import content_hash
@@ -21,9 +19,7 @@ from heliotrope.protocol.messages import Hello, Welcome
 from heliotrope.protocol.receipts import is_genuine
 from heliotrope.protocol.versions import CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION
 from tests.connection.coordinators import within_time
-
-ROOT = Path(__file__).parents[3]
-NODE = ROOT / "node_modules/.bin/node"
+from tests.hosts import HELIOTROPE, ROOT, needs_host
 
 RUN = {
     "data": str(ROOT / "data/austen/persuasion.txt"),
@@ -42,9 +38,7 @@ async def serving(folder: Path) -> AsyncIterator[str]:
     """Start a host for one run and yield its invitation link."""
     (folder / "tiny.yaml").write_text(json.dumps(RUN))
     process = await asyncio.create_subprocess_exec(
-        NODE,
-        "--disable-warning=ExperimentalWarning",
-        ROOT / "src/cli/main.ts",
+        *HELIOTROPE,
         *("serve", "tiny.yaml", "--port", "0", "--tls", "self-signed", "--no-lan"),
         cwd=folder,
         env={**os.environ, "NO_COLOR": "1", "HELIOTROPE_HOME": str(folder / "home")},
@@ -69,7 +63,7 @@ async def serving(folder: Path) -> AsyncIterator[str]:
         await process.wait()
 
 
-@pytest.mark.skipif(not NODE.exists(), reason="this package stands alone: there is no host beside it")
+@needs_host
 @within_time
 async def test_an_island_joins_is_merged_and_gets_a_receipt(tmp_path: Path) -> None:
     identity = new_identity()

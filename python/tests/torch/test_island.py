@@ -7,7 +7,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,11 +18,12 @@ pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportE
 import torch
 from safetensors.torch import load_file
 
+from tests.forks import FORKED_PYTHON, REAL_PYTHON, fork_of
 from tests.hosts import HANG_TIMEOUT_S, HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
 from tests.slow_link import slow_link
 
 LOOP = Path(__file__).with_name("loop.py")
-TORCHRUN = (sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2")
+TORCHRUN = (FORKED_PYTHON, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2")
 
 
 _started: list[subprocess.Popen[str]] = []
@@ -86,10 +86,10 @@ def require_models_equal(trained: Path, host: Host) -> None:
 def test_resumes_from_the_users_checkpoint_and_finishes_the_run(tmp_path: Path) -> None:
     state, out = tmp_path / "state.pt", tmp_path / "out.pt"
     with hosting(tmp_path) as host:
-        first = ended(start(host, sys.executable, LOOP, "--state", state, "--stop-at", "25"))
+        first = ended(start(host, FORKED_PYTHON, LOOP, "--state", state, "--stop-at", "25"))
         kept = re.search(r"saved at 25 with (\S+)", first)
         assert kept is not None, first
-        second = ended(start(host, sys.executable, LOOP, "--state", state, "--out", out))
+        second = ended(start(host, FORKED_PYTHON, LOOP, "--state", state, "--out", out))
         # The run did not advance meanwhile, so the local parameters are restored exactly.
         assert f"begins at 25 with {kept[1]}" in second, second
         assert "finished after step 60" in second, second
@@ -123,7 +123,7 @@ def test_a_sharded_island_survives_the_kill_of_each_process(tmp_path: Path) -> N
 @needs_host
 def test_no_process_remains_after_a_kill_while_the_host_is_down(tmp_path: Path) -> None:
     with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 100_000}}) as host:
-        island = start(host, sys.executable, LOOP)
+        island = start(host, FORKED_PYTHON, LOOP)
         host.until("· validation loss")
         exchange = processes("heliotrope.island", island.pid)[0]
         host.process.kill()
@@ -140,7 +140,7 @@ def test_no_process_remains_after_a_kill_while_the_host_is_down(tmp_path: Path) 
 def test_uploads_its_model_to_a_run_that_has_none(tmp_path: Path) -> None:
     out = tmp_path / "out.pt"
     with hosting(tmp_path, MODEL_RUN) as host:
-        ours = ended(start(host, sys.executable, "-m", "heliotrope", "join", name="ours"))
+        ours = ended(start(host, FORKED_PYTHON, "-m", "heliotrope", "join", name="ours"))
         assert "error HELIO-4006: This run trains a user-defined model" in ours
         said = ended(start(host, *TORCHRUN, LOOP, "--out", out))
         assert "the run has started with this island's model" in said
@@ -152,7 +152,7 @@ def test_uploads_its_model_to_a_run_that_has_none(tmp_path: Path) -> None:
 @needs_host
 def test_leaves_when_the_training_loop_stalls(tmp_path: Path) -> None:
     with hosting(tmp_path) as host:
-        island = start(host, sys.executable, LOOP, "--stuck-at", "15", "--step-timeout", "3")
+        island = start(host, FORKED_PYTHON, LOOP, "--stuck-at", "15", "--step-timeout", "3")
         host.until("one of its processes hung")
         said = ended(island)
         assert "error HELIO-5001: The training loop has taken no step" in said
@@ -162,7 +162,7 @@ def test_leaves_when_the_training_loop_stalls(tmp_path: Path) -> None:
 @needs_host
 def test_leaves_gracefully_when_interrupted(tmp_path: Path) -> None:
     with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 5_000}}) as host:
-        island = start(host, sys.executable, LOOP)
+        island = start(host, REAL_PYTHON, LOOP)
         host.until("· validation loss")
         begun_s = time.monotonic()
         os.killpg(island.pid, signal.SIGINT)
@@ -188,7 +188,7 @@ print("goes on")
 @needs_host
 def test_an_unreported_error_is_raised_on_exit(tmp_path: Path) -> None:
     with hosting(tmp_path, MODEL_RUN) as host:
-        island = start(host, sys.executable, "-c", RESTS)
+        island = start(host, FORKED_PYTHON, "-c", RESTS)
         said = ended(island)
         assert "error HELIO-5001: The training loop has taken no step" in said
         assert (island.returncode, "goes on" in said) == (1, False)
@@ -203,7 +203,7 @@ def test_follows_the_energy_policy_and_reports_energy_use(tmp_path: Path) -> Non
     )
     with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 400}}) as host:
         join = ("-m", "heliotrope", "join", "--site", site, "--state", tmp_path / "home")
-        island = start(host, sys.executable, *join)
+        island = start(host, FORKED_PYTHON, *join)
         host.until("· validation loss", before=2)
         host.command("pause")
         assert "Paused by you" in host.until("studio is away")
@@ -221,6 +221,6 @@ def test_follows_the_energy_policy_and_reports_energy_use(tmp_path: Path) -> Non
 def processes(name: str, parent: int) -> list[int]:
     """Child processes whose command contains `name`, oldest first."""
     found = subprocess.run(
-        ["pgrep", "-P", str(parent), "-f", name], capture_output=True, text=True, check=True
+        ["pgrep", "-P", str(fork_of(parent)), "-f", name], capture_output=True, text=True, check=True
     )
     return [int(each) for each in found.stdout.split()]

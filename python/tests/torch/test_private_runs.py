@@ -6,7 +6,6 @@ import json
 import math
 import os
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -21,13 +20,14 @@ from safetensors.torch import load_file
 
 import heliotrope
 from heliotrope.errors import HelioError
+from tests.forks import FORKED_PYTHON
 from tests.hosts import HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
 from tests.soak import IS_SOAK, in_soak
 from tests.torch.private_site import train_ones
 
-pytestmark = needs_host
+pytestmark = [needs_host, pytest.mark.usefixtures("forked_children")]
 
-SITE = (sys.executable, Path(__file__).with_name("private_site.py"))
+SITE = (FORKED_PYTHON, Path(__file__).with_name("private_site.py"))
 EXAMPLES = ROOT / "examples/pytorch"
 NAMES = ("north", "west", "east")
 Start = Callable[..., subprocess.Popen[str]]
@@ -208,7 +208,7 @@ def test_python_and_full_islands_share_a_masked_run(tmp_path: Path, start: Start
     with hosting(tmp_path, {**TEXT_RUN, "islands": 3, "outer": outer, "stop": {"steps": 30}}) as host:
         full = ("join", host.link, "--engine", "embedded", "--threads", "1", "--no-listen", "--name")
         sites = [start(host, name, *HELIOTROPE, *full, name) for name in NAMES[1:]]
-        finish(host, start(host, "north", sys.executable, "-m", "heliotrope", "join"), *sites)
+        finish(host, start(host, "north", FORKED_PYTHON, "-m", "heliotrope", "join"), *sites)
     # The shards are about equally large, so both kinds of island must count alike.
     records = map(json.loads, (host.model.parent / "metrics.jsonl").read_text().splitlines())
     counts = [record["examples"] for record in records if record["kind"] == "examples"]
@@ -222,7 +222,7 @@ def test_the_ledger_records_the_steps_of_the_opacus_example(tmp_path: Path, star
     accountants = pytest.importorskip("opacus.accountants")
     run = {**masked_run(), "islands": 1, "outer": {"strategy": "fedavg", "innerSteps": 4}}
     with hosting(tmp_path, {**run, "model": {**run["model"], "tokensPerStep": 128}}) as host:
-        (said,) = finish(host, start(host, "north", sys.executable, EXAMPLES / "dp_sgd.py"))
+        (said,) = finish(host, start(host, "north", FORKED_PYTHON, EXAMPLES / "dp_sgd.py"))
     assert "0.weight" in load_file(host.model)
     steps = ledger(tmp_path / "north", "steps")
     assert [(each["noise"], each["rate"], each["steps"]) for each in steps] == [(1.5, 0.025, 4)] * 2
@@ -241,7 +241,7 @@ if IS_SOAK:
     def test_a_federated_query_is_refused(tmp_path: Path, start: Start) -> None:
         run = {"name": "tested", "analytics": {"columns": {"age": {"range": [0, 120]}}}, "islands": 3}
         with hosting(tmp_path, run) as host:
-            site = start(host, "north", sys.executable, "-m", "heliotrope", "join")
+            site = start(host, "north", FORKED_PYTHON, "-m", "heliotrope", "join")
             assert "federated quer" in site.communicate(timeout=240)[0]
             assert site.returncode == 4
 
@@ -251,9 +251,7 @@ if IS_SOAK:
 
         run = {**yaml.safe_load((EXAMPLES / "resnet.yaml").read_text()), "name": "tested"}
         with hosting(tmp_path, run) as host:
-            said = finish(
-                host, *(start(host, name, sys.executable, EXAMPLES / "resnet.py") for name in NAMES)
-            )
+            said = finish(host, *(start(host, name, FORKED_PYTHON, EXAMPLES / "resnet.py") for name in NAMES))
         assert not any("clipped" in each for each in said)
         losses = json.loads((host.model.parent / "summary.json").read_text())["validationLoss"]
         assert losses["after"] < losses["before"] / 2

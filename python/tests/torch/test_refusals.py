@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ import heliotrope
 from heliotrope.errors import HelioError
 from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.parameters import require_manifest, trained_parameters
+from tests.forks import FORKED_PYTHON
 from tests.hosts import ROOT
 
 NOWHERE = "http://127.0.0.1:9/join/run#invitation=eyJydW4iOiJydW4ifQ.AA"
@@ -114,7 +114,7 @@ def test_a_script_exits_with_a_one_line_error(tmp_path: Path) -> None:
         f"heliotrope.join({NOWHERE!r}, model, torch.optim.SGD(model.parameters()))\n"
     )
     ended = subprocess.run(
-        [sys.executable, script], capture_output=True, text=True, env={"PYTHONPATH": str(ROOT / "python/src")}
+        [FORKED_PYTHON, script], capture_output=True, text=True, env={"PYTHONPATH": str(ROOT / "python/src")}
     )
     assert ended.returncode == 1
     assert ended.stderr.startswith("error HELIO-2003: weight is stored in float16")

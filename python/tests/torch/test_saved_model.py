@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import os
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -26,12 +25,13 @@ from safetensors.torch import load_file
 import heliotrope
 from heliotrope.errors import HelioError
 from heliotrope.hf import HeliotropeCallback
+from tests.forks import FORKED_PYTHON
 from tests.hosts import ROOT, needs_host
 from tests.soak import IS_SOAK, in_soak
 from tests.torch import matrix
 from tests.torch.matrix import check, compiled, lightning_loop, own_loop, result_of, run_of, trainer_loop
 
-pytestmark = needs_host
+pytestmark = [needs_host, pytest.mark.usefixtures("forked_children")]
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ def test_the_result_has_the_names_and_values_that_save_pretrained_writes(tmp_pat
 
 
 def test_the_result_gives_the_logits_of_an_island_of_two_ranks() -> None:
-    torchrun = (sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2")
+    torchrun = (FORKED_PYTHON, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2")
     environment = {
         **os.environ,
         "PYTHONPATH": os.pathsep.join(map(str, (ROOT / "python/src", ROOT / "python"))),

@@ -18,6 +18,8 @@ from torch import nn
 import heliotrope
 from tests.hosts import MODEL_RUN, Host, hosting, needs_host
 
+pytestmark = pytest.mark.usefixtures("forked_children")
+
 RUN = {**MODEL_RUN, "outer": {"innerSteps": 5, "fragments": 2}, "stop": {"steps": 20}}
 # More steps than the run has, so that the run ends the loop.
 MAX_STEPS = 400

@@ -5,7 +5,7 @@ import { parse } from 'yaml';
 import { hostScript, slurmScript } from '../../../src/cli/deploy/host.ts';
 import { asYaml, job } from '../../../src/cli/deploy/kubernetes.ts';
 import { ROOT, scratch, start, tinyRun } from '../../e2e/command.ts';
-import { PYTHON } from '../../pytorch/python.ts';
+import { forkedPython, PYTHON } from '../../pytorch/python.ts';
 import { invitationOf, launch } from './installed.ts';
 import { ISLAND } from './islands.ts';
 
@@ -23,8 +23,11 @@ it.skipIf(PYTHON === undefined)(
     const manifest = parse(asYaml(job(island, { image: 'a:1', namespace: undefined, claim: 'state' })));
     // The kubelet reads `$$` as `$`.
     const inPod = manifest.spec.template.spec.containers[0].command.map((word: string) => word.replaceAll('$$', '$'));
-    const asInImage = { HELIOTROPE_PYTHON: PYTHON! };
-    const activated = { PATH: `${path.dirname(PYTHON!)}:/usr/bin:/bin`, PYTHONPATH: path.join(ROOT, 'python/src') };
+    const asInImage = { HELIOTROPE_PYTHON: forkedPython() };
+    const activated = {
+      PATH: `${path.dirname(forkedPython())}:/usr/bin:/bin`,
+      PYTHONPATH: path.join(ROOT, 'python/src'),
+    };
     const machines = (
       [
         [['sh', '-c', hostScript(island)], activated],

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { hostScript } from '../../../src/cli/deploy/host.ts';
 import { ROOT, scratch, start, tinyRun } from '../../e2e/command.ts';
-import { PYTHON } from '../../pytorch/python.ts';
+import { forkedPython, PYTHON } from '../../pytorch/python.ts';
 import { ISLAND } from './islands.ts';
 
 /** Rank 1 crashes on the first attempt. On the second, all ranks wait to be stopped. */
@@ -46,6 +46,8 @@ describe.skipIf(PYTHON === undefined)('torchrun', () => {
         HOME: folder,
         HELIOTROPE_STATE: folder,
         HELIOTROPE_INVITATION: 'none',
+        // torchrun starts the ranks with this Python.
+        PYTHON_EXEC: forkedPython(),
         OMP_NUM_THREADS: '1',
       },
       stdio: ['ignore', 'pipe', 'ignore'],

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { parametersOf } from '../../../src/ml/models/model.ts';
-import { PYTHON } from '../../pytorch/python.ts';
+import { forkedPython, PYTHON } from '../../pytorch/python.ts';
 import {
   BASE_NAMES,
   expectedOf,
@@ -65,7 +65,9 @@ describe('transformers and PEFT', () => {
       const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-bases-'));
       for (const name of BASE_NAMES) saveForTransformers(name, path.join(folder, name));
       const script = path.join(FIXTURES, 'check_bases.py');
-      const { status, stdout, stderr } = spawnSync(PYTHON!, ['-W', 'ignore', script, folder], { encoding: 'utf8' });
+      const { status, stdout, stderr } = spawnSync(forkedPython(), ['-W', 'ignore', script, folder], {
+        encoding: 'utf8',
+      });
       rmSync(folder, { recursive: true });
       expect(status, stderr).toBe(0);
       const lines = stdout.split('\n').filter((line) => line.startsWith('{'));

@@ -5,7 +5,9 @@ import { extract } from 'tar';
 import { expect, onTestFinished, vi } from 'vitest';
 import { buildProgram } from '../../src/cli/program.ts';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
+import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { startWarm, type WarmCommand } from '../e2e/command.ts';
 import { CliProcess } from './cli-process.ts';
 import { fixturesOf, ROOT } from './releases.ts';
 
@@ -32,6 +34,18 @@ export function unpack<T = Expected>(commit: string, archive = 'data.tar.gz') {
     onTestFinished(() => started.stop());
     return started;
   };
+  const warm = (args: readonly string[], environment: NodeJS.ProcessEnv = {}): WarmCommand => {
+    const started = startWarm(args, folder, environment);
+    onTestFinished(() => started.child.kill('SIGKILL'));
+    return started;
+  };
+  /** Hosts a run. @returns the command, and the line with which it announces the run */
+  const serve = async (args: readonly string[], environment: NodeJS.ProcessEnv = {}) => {
+    const host = warm(['serve', ...args, '--port', '0', '--no-lan', '--jsonl'], environment);
+    const line = /^.*"kind":"serving".*\n/m;
+    await expect.poll(() => host.stdout()).toMatch(line);
+    return { host, ...(JSON.parse(line.exec(host.stdout())![0]) as ServeLine & { readonly kind: 'serving' }) };
+  };
   /** Runs a short command in this process. @returns what it prints with --json */
   const json = async (args: readonly string[], { runs = 'runs', home = 'home' } = {}) => {
     const write = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
@@ -45,9 +59,13 @@ export function unpack<T = Expected>(commit: string, archive = 'data.tar.gz') {
       vi.unstubAllEnvs();
     }
   };
-  return { folder, at, text, start, json, expected: JSON.parse(text('expected.json')) as T };
+  return { folder, at, text, start, warm, serve, json, expected: JSON.parse(text('expected.json')) as T };
 }
 
 /** The old link at a new address, without its invitation, which has expired: the host must know the island's key. */
 export const returningLink = (old: string, address: string): string =>
   writeLink({ ...readLink(old), addresses: [address], invitation: null });
+
+export async function expectSuccess(...commands: readonly WarmCommand[]): Promise<void> {
+  await Promise.all(commands.map(({ done }) => done.then(({ status, stderr }) => expect(status, stderr).toBe(0))));
+}

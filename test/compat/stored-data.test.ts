@@ -10,7 +10,7 @@ import { readLink } from '../../src/protocol/invitation.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { returningLink, unpack } from './release-data.ts';
+import { expectSuccess, returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
 
 /**
@@ -75,17 +75,16 @@ describe.each(RELEASES)('data written by $version', ({ commit, hasServices }) =>
   });
 
   it('has its interrupted run resumed to the end by the same island, and keeps its totals', async () => {
-    const { at, text, start, expected } = unpack(commit);
+    const { at, text, warm, serve, expected } = unpack(commit);
     const before = expected.interrupted;
     const [energyAccount] = globSync('home/site/energy/runs/*.json', { cwd: at('.') });
     const energyBefore = hasServices ? JSON.parse(text(energyAccount!)) : undefined;
-    const tls = ['--tls', 'self-signed'];
-    const host = start(['serve', '--resume', 'interrupted', '--port', '0', '--no-lan', ...tls, '--jsonl']);
-    const link = returningLink(expected.link, readLink(await host.link()).addresses[0]!);
-    expect(Number(await host.prints(/"fromStep":(\d+)/))).toBe(before.steps);
+    const { host, invitation, fromStep } = await serve(['--resume', 'interrupted', '--tls', 'self-signed']);
+    const link = returningLink(expected.link, readLink(invitation).addresses[0]!);
+    expect(fromStep).toBe(before.steps);
     const site = hasServices ? ['--site', 'home/site/site.yaml'] : [];
-    const island = start(['join', link, '--name', 'attic', '--threads', '1', '--state', 'attic', ...site]);
-    await Promise.all([host.succeeds(), island.succeeds()]);
+    const island = warm(['join', link, '--name', 'attic', '--threads', '1', '--state', 'attic', ...site]);
+    await expectSuccess(host, island);
 
     const after = JSON.parse(text('runs/interrupted/summary.json')) as Summary;
     expect(after).toMatchObject({ status: 'finished', steps: 300, merges: 30, startedAt: before.startedAt });
@@ -94,7 +93,7 @@ describe.each(RELEASES)('data written by $version', ({ commit, hasServices }) =>
     expect(after.wallS).toBeGreaterThan(before.wallS);
     expect(after.islandDetails).toMatchObject([{ island: 'attic', joins: 2 }]);
     // The first record after the resume already counts the bytes from before it.
-    const [, sentBytes, receivedBytes] = /"sentBytes":(\d+),"receivedBytes":(\d+)/.exec(host.stdout)!.map(Number);
+    const [, sentBytes, receivedBytes] = /"sentBytes":(\d+),"receivedBytes":(\d+)/.exec(host.stdout())!.map(Number);
     expect(sentBytes).toBeGreaterThanOrEqual(before.islandDetails[0]!.sentBytes);
     expect(receivedBytes).toBeGreaterThanOrEqual(before.islandDetails[0]!.receivedBytes);
     expect(after.islandDetails[0]!.sentBytes).toBeGreaterThan(sentBytes!);

@@ -6,7 +6,7 @@ import { uploadFolderOf } from '../../src/host/new-run/data-folders.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { islandNames, joinCommands, NOVEL, type RunName, STEPS, startNovelHub } from './feature-runs.ts';
-import { returningLink, unpack } from './release-data.ts';
+import { expectSuccess, returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
 
 /** Opens what scripts/generate/write-release-features.ts wrote. Expected values are those that the release reported. */
@@ -14,14 +14,14 @@ import { RELEASES } from './releases.ts';
 const open = (commit: string) => unpack(commit, 'features.tar.gz');
 
 /** Resumes a run with the islands that had joined it. @returns its final summary */
-async function resume({ start, text, expected }: ReturnType<typeof open>, name: RunName, environment = {}) {
-  const host = start(['serve', '--resume', name, '--port', '0', '--no-lan', '--jsonl'], environment);
-  const link = returningLink(expected[name].link, readLink(await host.link()).addresses[0]!);
+async function resume({ warm, serve, text, expected }: ReturnType<typeof open>, name: RunName, environment = {}) {
+  const { host, invitation, fromStep } = await serve(['--resume', name], environment);
+  const link = returningLink(expected[name].link, readLink(invitation).addresses[0]!);
   const { steps, startedAt } = expected[name].summary;
   expect(steps).toBeGreaterThan(0);
-  expect(Number(await host.prints(/"fromStep":(\d+)/))).toBe(steps);
-  const islands = joinCommands(name, link).map((command) => start(command));
-  await Promise.all([host, ...islands].map((each) => each.succeeds()));
+  expect(fromStep).toBe(steps);
+  const islands = joinCommands(name, link).map((command) => warm(command));
+  await expectSuccess(host, ...islands);
   const summary = JSON.parse(text(`runs/${name}/summary.json`));
   expect(summary).toMatchObject({ status: 'finished', steps: STEPS[name], startedAt });
   expect(summary.islandDetails).toMatchObject(islandNames(name).map((island) => ({ island, joins: 2 })));
@@ -60,12 +60,12 @@ describe.each(WITH_FEATURES)('feature data written by $version', ({ commit }) =>
   });
 
   it('has its cached base listed and used', async () => {
-    const { start, json, expected } = open(commit);
+    const { warm, serve, json, expected } = open(commit);
     expect(expected.bases).toHaveLength(1);
     expect((await json(['cache'])).bases).toMatchObject(expected.bases);
-    const host = start(['serve', 'lora.yaml', '--port', '0', '--no-lan', '--jsonl']);
-    const island = start(['join', await host.link(), '--threads', '1', '--state', 'cellar']);
-    await Promise.all([host.succeeds(), island.succeeds()]);
-    expect(island.stderr).toContain('using the cached base model');
+    const { host, invitation } = await serve(['lora.yaml']);
+    const island = warm(['join', invitation, '--threads', '1', '--state', 'cellar']);
+    await expectSuccess(host, island);
+    expect(island.stderr()).toContain('using the cached base model');
   });
 });

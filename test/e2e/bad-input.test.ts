@@ -13,8 +13,9 @@ import {
 import { createServer } from 'node:net';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
-import { beforeAll, describe, expect, it } from 'vitest';
-import { LEARNING, run, scratch, start, tinyRun } from './command.ts';
+import { beforeAll, describe, expect, it, vi } from 'vitest';
+import { SLOW_STEPS } from '../slow-steps.ts';
+import { LEARNING, type Outcome, run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
 
 const asRoot = process.getuid?.() === 0;
 const mayMount =
@@ -29,7 +30,21 @@ const text = (name: string, content: string): string => {
 
 describe('bad input fails with one clear message and leaves no partial output', () => {
   const words = 'A sentence about a house, a garden and a walk to the sea. '.repeat(40);
-  it.each<[string, () => string, number, RegExp]>([
+  type Case = [name: string, file: () => string, status: number, message: RegExp];
+  const refusedBy =
+    (command: (file: string) => Promise<Outcome>) =>
+    async (...[, file, status, message]: Case): Promise<void> => {
+      const runs = (): string[] =>
+        existsSync(path.join(folder, 'runs')) ? readdirSync(path.join(folder, 'runs')) : [];
+      const before = runs();
+      const outcome = await command(file());
+      expect(outcome.stderr).toMatch(message);
+      expect(outcome.stderr).not.toMatch(/\n\s+at /);
+      expect(outcome.status).toBe(status);
+      expect(runs()).toEqual(before);
+    };
+
+  it.each<Case>([
     ['a missing run file', () => path.join(folder, 'none.yaml'), 2, /HELIO-1001.*none\.yaml does not exist/],
     ['YAML that does not parse', () => text('syntax.yaml', 'data: [a\nbatch: 3'), 2, /HELIO-1001.*syntax\.yaml:2:\d/],
     [
@@ -46,12 +61,25 @@ describe('bad input fails with one clear message and leaves no partial output', 
       /range\.yaml:2:\d+: stop\.steps is 0/,
     ],
     ['no data', () => text('nodata.yaml', 'batch: 3\n'), 2, /nodata\.yaml:1:1: data is missing/],
+  ])(
+    '%s',
+    refusedBy((file) => runWarm(['train', file], folder)),
+  );
+
+  // The coordinator finds these errors. `train` passes them on, which this case stands for.
+  it.each<Case>([
     [
       'a missing corpus',
       () => tinyRun(folder, 'missing', { data: 'nowhere/*.txt' }),
       2,
       /HELIO-1003.*nowhere\/\*\.txt.*matches no file/,
     ],
+  ])(
+    '%s',
+    refusedBy((file) => start(['train', file], folder).done),
+  );
+
+  it.each<Case>([
     [
       'an empty corpus',
       () => tinyRun(folder, 'empty', { data: text('empty.txt', '') }),
@@ -107,21 +135,17 @@ describe('bad input fails with one clear message and leaves no partial output', 
       2,
       /outer\.fragments 500 is more than/,
     ],
-  ])('%s', async (_, file, status, message) => {
-    const before = existsSync(path.join(folder, 'runs')) ? readdirSync(path.join(folder, 'runs')) : [];
-    const outcome = await run(['train', file()], folder);
-    expect(outcome.stderr).toMatch(message);
-    expect(outcome.stderr).not.toMatch(/\n\s+at /);
-    expect(outcome.status).toBe(status);
-    expect(existsSync(path.join(folder, 'runs')) ? readdirSync(path.join(folder, 'runs')) : []).toEqual(before);
-  });
+  ])(
+    '%s',
+    refusedBy((file) => runWarm(['serve', file, '--port', '0'], folder)),
+  );
 
   it('reports a port that is in use', async () => {
     const blocker = createServer();
     await new Promise<void>((resolve) => blocker.listen(0, '127.0.0.1', resolve));
     const { port } = blocker.address() as { port: number };
     const runs = scratch();
-    const outcome = await run(['serve', tinyRun(folder, 'port'), '--port', String(port)], runs);
+    const outcome = await runWarm(['serve', tinyRun(folder, 'port'), '--port', String(port)], runs);
     expect([outcome.status, outcome.stderr]).toEqual([
       1,
       expect.stringMatching(/HELIO-4001.*127\.0\.0\.1:\d+.*--port 0/s),
@@ -131,7 +155,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
   });
 
   it('reports an unreachable coordinator', async () => {
-    const outcome = await run(['join', 'http://127.0.0.1:9/join', '--patience', '0'], folder);
+    const outcome = await runWarm(['join', 'http://127.0.0.1:9/join', '--patience', '0'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([
       3,
       expect.stringMatching(/HELIO-4002.*No coordinator answers at 127\.0\.0\.1:9/s),
@@ -139,7 +163,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
   });
 
   it('rejects an invalid invitation link', async () => {
-    const outcome = await run(['join', 'nonsense'], folder);
+    const outcome = await runWarm(['join', 'nonsense'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([
       2,
       expect.stringMatching(/HELIO-1006.*nonsense is not an invitation link/s),
@@ -147,7 +171,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
   });
 
   it('suggests a command for a typo, and reports errors as JSON with --json', async () => {
-    const outcome = await run(['trian'], folder);
+    const outcome = await runWarm(['trian'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([2, expect.stringContaining('train')]);
     const json = await run(['sample', 'nothing', '--json'], folder);
     expect([json.status, JSON.parse(json.stdout)]).toEqual([2, expect.objectContaining({ code: 'HELIO-1005' })]);
@@ -167,13 +191,13 @@ describe('bad input fails with one clear message and leaves no partial output', 
   it.skipIf(asRoot)('reports a folder without write permission', async () => {
     const locked = scratch();
     chmodSync(locked, 0o555);
-    const outcome = await run(['train', tinyRun(folder, 'locked'), '--runs', path.join(locked, 'runs')], folder);
+    const outcome = await runWarm(['train', tinyRun(folder, 'locked'), '--runs', path.join(locked, 'runs')], folder);
     expect([outcome.status, outcome.stderr]).toEqual([4, expect.stringMatching(/HELIO-3003.*create the run folder/s)]);
   });
 
   it.skipIf(!mayMount)('reports a read-only disk', async () => {
     await onDisk('ro', async (disk) => {
-      const outcome = await run(['train', tinyRun(folder, 'locked'), '--runs', path.join(disk, 'runs')], folder);
+      const outcome = await runWarm(['train', tinyRun(folder, 'locked'), '--runs', path.join(disk, 'runs')], folder);
       expect([outcome.status, outcome.stderr]).toEqual([
         4,
         expect.stringMatching(/HELIO-3003.*create the run folder/s),
@@ -184,7 +208,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
   it.skipIf(!mayMount)('reports a full disk and leaves no partial files', async () => {
     await onDisk('size=500k', async (disk) => {
       const file = tinyRun(folder, 'full', { model: LEARNING.model, islands: 1, stop: { steps: 20 } });
-      const outcome = await run(['train', file, '--runs', path.join(disk, 'runs')], folder);
+      const outcome = await runWarm(['train', file, '--runs', path.join(disk, 'runs')], folder);
       expect([outcome.status, outcome.stderr]).toEqual([
         1,
         expect.stringMatching(/HELIO-3002.*No space left.*Free some space/s),
@@ -228,8 +252,10 @@ describe('bad input fails with one clear message and leaves no partial output', 
     let base = '';
     beforeAll(async () => {
       base = scratch();
-      const training = start(['train', tinyRun(base, 'stopped', { islands: 1, stop: { steps: 1_000 } })], base);
-      await training.said(/step +[4-9]\d/);
+      const file = tinyRun(base, 'stopped', { islands: 1, stop: { steps: 100_000 } });
+      const training = startWarm(['train', file], base, SLOW_STEPS);
+      const metrics = path.join(base, 'runs/stopped/metrics.jsonl');
+      await vi.waitFor(() => expect(readFileSync(metrics, 'utf8')).toContain('"kind":"merge"'), { timeout: 300_000 });
       training.child.kill('SIGINT');
       expect((await training.done).status).toBe(130);
     });
@@ -286,7 +312,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
         /HELIO-3001.*has no history of this run/,
       ],
     ])('%s', async (_, damage, message) => {
-      const outcome = await run(['train', '--resume', 'stopped'], damaged(damage));
+      const outcome = await runWarm(['serve', '--resume', 'stopped', '--port', '0'], damaged(damage));
       expect([outcome.status, outcome.stderr]).toEqual([1, expect.stringMatching(message)]);
     });
 
@@ -294,13 +320,16 @@ describe('bad input fails with one clear message and leaves no partial output', 
       const copy = damaged((made, { id }) =>
         truncateSync(path.join(made, 'islands/island-1', `checkpoint-${id}.safetensors`), 100),
       );
-      const outcome = await run(['train', '--resume', 'stopped'], copy);
-      expect([outcome.status, outcome.stderr]).toEqual([
-        0,
-        expect.stringMatching(
-          /island-1: skipping a damaged checkpoint.*checkpoint-.*is not a valid safetensors file.* Continuing from /,
-        ),
-      ]);
+      const metrics = path.join(copy, 'runs/stopped/metrics.jsonl');
+      const merges = (): number => readFileSync(metrics, 'utf8').split('"kind":"merge"').length;
+      const before = merges();
+      const resumed = startWarm(['train', '--resume', 'stopped'], copy, SLOW_STEPS);
+      await resumed.said(
+        /island-1: skipping a damaged checkpoint.*checkpoint-.*is not a valid safetensors file.* Continuing from /,
+      );
+      await expect.poll(merges).toBeGreaterThan(before);
+      resumed.child.kill('SIGINT');
+      expect((await resumed.done).status).toBe(130);
     });
   });
 

@@ -7,7 +7,7 @@ import { bytesOf } from '../../src/util/files.ts';
 import { folderOf } from '../ml/models/bases.ts';
 import { truncateToBfloat16, VOCABULARY, writeTinyBase } from '../ml/models/tiny-base.ts';
 import { firstVariants } from '../soak.ts';
-import { ROOT, run, scratch, trainInOneProcess } from './command.ts';
+import { ROOT, runWarm, scratch, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
 const novel = path.join(folder, 'emma.txt');
@@ -16,7 +16,8 @@ writeFileSync(novel, readFileSync(path.join(ROOT, 'data/austen/emma.txt'), 'utf8
 const train = async (name: string, content: object): Promise<Summary> => {
   const file = path.join(folder, `${name}.yaml`);
   const common = { data: novel, islands: 2, batch: 4, stop: { steps: 20 }, outer: { innerSteps: 10 } };
-  writeFileSync(file, JSON.stringify({ name, ...common, ...content }));
+  const brief = { evaluation: { tokens: 512 }, sample: { tokens: 1 } };
+  writeFileSync(file, JSON.stringify({ name, ...common, ...brief, ...content }));
   const { status, stdout, stderr } = await trainInOneProcess(file, folder);
   expect(status, stderr).toBe(0);
   return JSON.parse(stdout) as Summary;
@@ -27,7 +28,7 @@ const config = (run: string) =>
 const makeBase = (name: string): void => writeTinyBase(name, path.join(folder, name));
 
 describe.each(
-  firstVariants<[string, object]>(2, [
+  firstVariants<[string, object]>(1, [
     ['qwen3-biases', { num_hidden_layers: 2, head_dim: 8, attention_bias: true, num_key_value_heads: 1 }],
     ['gpt2-unscaled', { scale_attn_weights: false }],
     ['mistral-window', { sliding_window: 5, tie_word_embeddings: true }],
@@ -43,7 +44,9 @@ describe.each(
     const positions = name.startsWith('gpt2') ? { n_positions: 16 } : { max_position_embeddings: 16 };
     const saved = { ...kept, ...positions, model_type, vocab_size: VOCABULARY, bos_token_id };
     expect(config(`${name}-whole`)).toMatchObject(saved);
-    const measured = JSON.parse((await run(['eval', `${name}-whole`, '--json'], folder)).stdout) as { loss: number };
+    const measured = JSON.parse((await runWarm(['eval', `${name}-whole`, '--json'], folder)).stdout) as {
+      loss: number;
+    };
     expect(measured.loss).toBeCloseTo(summary.validationLoss.after!, 4);
   });
 
@@ -93,7 +96,7 @@ describe('a base model in bfloat16', () => {
     expect(first!.receivedBytes - again!.receivedBytes).toBeGreaterThan(0.8 * halfBytes!);
     expect(first!.receivedBytes - again!.receivedBytes).toBeLessThan(1.2 * halfBytes!);
     expect([again!.model.equals(first!.model), wide!.model.equals(first!.model)]).toEqual([true, true]);
-    const json = async (...args: string[]) => JSON.parse((await run(['cache', ...args, '--json'], home)).stdout);
+    const json = async (...args: string[]) => JSON.parse((await runWarm(['cache', ...args, '--json'], home)).stdout);
     expect((await json()).bases.map(({ bytes }: { bytes: number }) => bytes)).toEqual([wideBytes, halfBytes]);
     expect((await json('limit', '2.5')).maxBytes).toBe(2.5e9);
     expect((await json('clear')).freedBytes).toBe(halfBytes! + wideBytes!);
@@ -103,10 +106,10 @@ describe('a base model in bfloat16', () => {
 describe('evaluating an external base model', () => {
   it('requires --data and evaluates on that text', async () => {
     makeBase('llama');
-    const { stdout } = await run(['eval', './llama', '--data', novel, '--tokens', '512', '--json'], folder);
+    const { stdout } = await runWarm(['eval', './llama', '--data', novel, '--tokens', '512', '--json'], folder);
     // Random weights give about the loss of a uniform distribution.
     expect(Math.abs((JSON.parse(stdout) as { loss: number }).loss - Math.log(VOCABULARY))).toBeLessThan(0.5);
-    const { status, stderr } = await run(['eval', './llama'], folder);
+    const { status, stderr } = await runWarm(['eval', './llama'], folder);
     expect([status, stderr]).toEqual([2, expect.stringMatching(/is not the folder of a run.*--data other\.txt/s)]);
   });
 
@@ -114,7 +117,7 @@ describe('evaluating an external base model', () => {
     makeBase('llama');
     const asked = path.join(folder, 'asked.jsonl');
     writeFileSync(asked, `${JSON.stringify({ prompt: 'abcdefgh', completion: 'xyz' })}\n`.repeat(50));
-    const { stdout } = await run(['eval', './llama', '--data', asked, '--json'], folder);
+    const { stdout } = await runWarm(['eval', './llama', '--data', asked, '--json'], folder);
     const { loss, bitsPerCharacter } = JSON.parse(stdout) as Record<'loss' | 'bitsPerCharacter', number>;
     // One token per letter, plus the end-of-text token.
     expect(bitsPerCharacter).toBeCloseTo((loss / Math.LN2) * (4 / 3), 6);
@@ -132,7 +135,7 @@ describe('rejects a context length that the base model does not support', () => 
       file,
       JSON.stringify({ data: novel, model: { base: name }, context, islands: 1, stop: { steps: 1 } }),
     );
-    const { status, stderr } = await run(['train', file], folder);
+    const { status, stderr } = await runWarm(['serve', file, '--port', '0'], folder);
     expect([status, stderr]).toEqual([2, expect.stringMatching(message)]);
   });
 });

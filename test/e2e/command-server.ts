@@ -5,10 +5,14 @@
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { ServeLine } from '../../src/report/records.ts';
+import { STOP_SIGNALS } from '../../src/util/platform/processes.ts';
 import type { Outcome } from './command.ts';
 
 export type Task = { readonly args: readonly string[] } | { readonly runFile: string };
-export type CommandRequest = Task & { readonly cwd: string; readonly env: NodeJS.ProcessEnv };
+export type CommandRequest =
+  | (Task & { readonly cwd: string; readonly env: NodeJS.ProcessEnv })
+  | { readonly signal: NodeJS.Signals };
+export type CommandReply = { readonly stream: 'stdout' | 'stderr'; readonly text: string } | Outcome;
 
 const main = process.argv[2]!;
 const program = path.join(path.dirname(main), `run-command${path.extname(main)}`);
@@ -19,7 +23,9 @@ const output = { stdout: '', stderr: '' };
 let onOutput = (): void => {};
 for (const name of ['stdout', 'stderr'] as const)
   process[name].write = (chunk: string | Uint8Array, ...rest: unknown[]) => {
-    output[name] += Buffer.from(chunk).toString();
+    const text = Buffer.from(chunk).toString();
+    output[name] += text;
+    if (process.connected) process.send!({ stream: name, text } satisfies CommandReply);
     onOutput();
     (rest.find((each) => typeof each === 'function') as (() => void) | undefined)?.();
     return true;
@@ -53,15 +59,18 @@ async function train(runFile: string): Promise<Outcome> {
   return { status: Math.max(...statuses), stdout: JSON.stringify(summary ?? null), stderr: output.stderr };
 }
 
-// Some commands never remove their signal listeners.
+// The host and each island of a run add signal listeners.
 process.setMaxListeners(0);
 process.on('disconnect', () => process.exit());
 process.on('message', async (request: CommandRequest) => {
+  if ('signal' in request) return void process.emit(request.signal, request.signal);
   process.chdir(request.cwd);
   for (const name of Object.keys(process.env)) delete process.env[name];
   Object.assign(process.env, request.env);
   Object.assign(output, { stdout: '', stderr: '' });
-  process.send!(
-    'runFile' in request ? await train(request.runFile) : { status: await heliotrope(...request.args), ...output },
-  );
+  const outcome =
+    'runFile' in request ? await train(request.runFile) : { status: await heliotrope(...request.args), ...output };
+  // Commands leave their listeners, which would take the next command's signal for a second Ctrl-C.
+  for (const signal of STOP_SIGNALS) process.removeAllListeners(signal);
+  process.send!(outcome satisfies CommandReply);
 });

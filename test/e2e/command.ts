@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 import type { Saved } from '../../src/run/views/write-report.ts';
-import type { CommandRequest, Task } from './command-server.ts';
+import type { CommandReply, CommandRequest, Task } from './command-server.ts';
 
 /** Helpers that run the real CLI in child processes, as a user would. */
 
@@ -52,74 +52,139 @@ export function start(args: readonly string[], cwd: string, env: NodeJS.ProcessE
   }) as ChildProcessByStdio<Writable | null, Readable, Readable>;
   running.add(child);
   child.once('close', () => running.delete(child));
-  let stdout = '';
-  let stderr = '';
-  const listeners = new Set<() => void>();
-  child.stdout.on('data', (data) => {
-    stdout += data;
-  });
-  child.stderr.on('data', (data) => {
-    stderr += data;
-    for (const listen of listeners) listen();
-  });
-  const done = new Promise<Outcome>((resolve) => child.once('close', (status) => resolve({ status, stdout, stderr })));
-  const said = (text: string | RegExp): Promise<void> =>
-    new Promise((resolve, reject) => {
-      const tired = setTimeout(() => reject(new Error(`has not said ${text}, but:\n${stderr}`)), TIMEOUT_MS);
+  const output = new Output();
+  for (const stream of ['stdout', 'stderr'] as const)
+    child[stream].on('data', (data) => output.add(stream, String(data)));
+  const done = new Promise<Outcome>((resolve) =>
+    child.once('close', (status) => resolve({ status, stdout: output.stdout, stderr: output.stderr })),
+  );
+  return { child, done, said: (text) => output.said(text, done), stderr: () => output.stderr };
+}
+
+/** What a command has printed so far. */
+class Output {
+  stdout = '';
+  stderr = '';
+  readonly #listeners = new Set<() => void>();
+
+  add(stream: 'stdout' | 'stderr', text: string): void {
+    this[stream] += text;
+    for (const listen of this.#listeners) listen();
+  }
+
+  said(text: string | RegExp, done: Promise<Outcome>): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const timer = setTimeout(() => reject(new Error(`has not said ${text}, but:\n${this.stderr}`)), TIMEOUT_MS);
       const listen = (): void => {
-        if (typeof text === 'string' ? stderr.includes(text) : text.test(stderr)) {
-          listeners.delete(listen);
-          clearTimeout(tired);
+        if (typeof text === 'string' ? this.stderr.includes(text) : text.test(this.stderr)) {
+          this.#listeners.delete(listen);
+          clearTimeout(timer);
           resolve();
         }
       };
-      listeners.add(listen);
+      this.#listeners.add(listen);
       listen();
-      void done.then(({ status }) => {
-        clearTimeout(tired);
-        reject(new Error(`ended with ${status} before it said ${text}:\n${stderr}`));
-      });
+      void done
+        .then(({ status }) => reject(new Error(`ended with ${status} before it said ${text}:\n${this.stderr}`)), reject)
+        .finally(() => clearTimeout(timer));
     });
-  return { child, done, said, stderr: () => stderr };
+  }
 }
 
 /** Commands that terminate on their own and do not rely on process exit to release a port, a lock or a child. */
 const SHORT_COMMAND =
   /^(status|runs|run|sample|export|receipts|invite|admit|token|pause|resume|drain|plan|simulate|predict|ledger|deploy|meters|completion|site (audit|approve|revoke|budget)|market (?!serve|order|provide))/;
 
-/** Processes of command-server.ts that wait for a task. */
-const idleServers: ChildProcess[] = [];
-
-function inServer(task: Task, cwd: string, env: NodeJS.ProcessEnv): Promise<Outcome> {
-  const server =
-    idleServers.pop() ??
-    fork(path.join(import.meta.dirname, 'command-server.ts'), [MAIN], {
-      execArgv: NODE_FLAGS,
-      env: environmentIn(cwd),
-      stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
-    });
-  return new Promise((resolve, reject) => {
-    const crashed = (status: number | null): void => reject(new Error(`${JSON.stringify(task)} exited with ${status}`));
-    server.once('exit', crashed).once('message', (outcome: Outcome) => {
-      idleServers.push(server.off('exit', crashed));
-      resolve(outcome);
-    });
-    server.send({ ...task, cwd, env: { ...environmentIn(cwd), ...env } } satisfies CommandRequest);
-  });
+/** A command in a reused process. SIGKILL ends that process; other signals only reach the command's handlers. */
+export interface WarmCommand extends Omit<Running, 'child'> {
+  readonly child: { kill(signal: NodeJS.Signals): void };
+  stdout(): string;
 }
+
+/** A process of command-server.ts. */
+interface Server {
+  readonly process: ChildProcess;
+  /** The variables that it started with, which Node or the program may have read only once. */
+  readonly variables: string;
+  /** The commands whose code it has loaded. */
+  readonly commands: Set<string>;
+}
+const idleServers = new Set<Server>();
+
+function takeServer(command: string, cwd: string, { HELIOTROPE_HOME: _, ...env }: NodeJS.ProcessEnv): Server {
+  const variables = JSON.stringify([process.env.NODE_OPTIONS, env]);
+  const fitting = [...idleServers].filter((server) => server.variables === variables);
+  const server = fitting.findLast(({ commands }) => commands.has(command)) ??
+    fitting.at(-1) ?? {
+      process: fork(path.join(import.meta.dirname, 'command-server.ts'), [MAIN], {
+        execArgv: NODE_FLAGS,
+        env: { ...environmentIn(cwd), ...env },
+        stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+      }),
+      variables,
+      commands: new Set(),
+    };
+  idleServers.delete(server);
+  server.commands.add(command);
+  return server;
+}
+
+function inServer(task: Task, cwd: string, env: NodeJS.ProcessEnv): WarmCommand {
+  const server = takeServer('args' in task ? task.args[0]! : 'serve', cwd, env);
+  const output = new Output();
+  let isRunning = true;
+  const done = new Promise<Outcome>((resolve, reject) => {
+    const exited = (status: number | null): void => {
+      if (isRunning) reject(new Error(`${JSON.stringify(task)} exited with ${status}:\n${output.stderr}`));
+      else resolve({ status, stdout: output.stdout, stderr: output.stderr });
+      isRunning = false;
+    };
+    const receive = (reply: CommandReply): void => {
+      if ('stream' in reply) output.add(reply.stream, reply.text);
+      else if (isRunning) {
+        isRunning = false;
+        server.process.off('exit', exited).off('message', receive);
+        idleServers.add(server);
+        resolve(reply);
+      }
+    };
+    server.process.once('exit', exited).on('message', receive);
+  });
+  server.process.send({ ...task, cwd, env: { ...environmentIn(cwd), ...env } } satisfies CommandRequest);
+  const kill = (signal: NodeJS.Signals): void => {
+    if (!isRunning) return;
+    // As a message, the signal cannot arrive during the process's next command.
+    if (signal !== 'SIGKILL') return void server.process.send({ signal } satisfies CommandRequest);
+    isRunning = false;
+    server.process.kill(signal);
+  };
+  const said = (text: string | RegExp): Promise<void> => output.said(text, done);
+  return { child: { kill }, done, said, stdout: () => output.stdout, stderr: () => output.stderr };
+}
+
+/**
+ * Like {@link start}, in a process that earlier commands of the test file have warmed up, which costs about half as
+ * much. Not for tests of signals, stdin, priority, memory use or `--log json`.
+ */
+export const startWarm = (args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}): WarmCommand =>
+  inServer({ args }, cwd, env);
+
+export const runWarm = (args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}): Promise<Outcome> =>
+  startWarm(args, cwd, env).done;
 
 /** Runs a command to completion: short commands in a reused process, others in a new one. */
 export function run(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}): Promise<Outcome> {
   // Other variables may be read when the program loads.
   const isShort = SHORT_COMMAND.test(args.join(' ')) && Object.keys(env).every((name) => name === 'HELIOTROPE_HOME');
-  return isShort ? inServer({ args }, cwd, env) : start(args, cwd, env).done;
+  return (isShort ? startWarm : start)(args, cwd, env).done;
 }
 
 /**
  * Like `train FILE --json`, with the host and all islands in one reused process. It costs less than half as much. Use it
  * to test what a run learns and writes, and `run(['train', …])` to test processes, signals and terminal output.
  */
-export const trainInOneProcess = (runFile: string, cwd: string): Promise<Outcome> => inServer({ runFile }, cwd, {});
+export const trainInOneProcess = (runFile: string, cwd: string): Promise<Outcome> =>
+  inServer({ runFile }, cwd, {}).done;
 
 export const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-e2e-'));
 

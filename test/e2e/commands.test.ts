@@ -3,7 +3,7 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { Finding } from '../../src/cli/doctor/finding.ts';
 import type { Plan } from '../../src/launch/estimate/dry-run.ts';
-import { ROOT, run, scratch, tinyRun } from './command.ts';
+import { ROOT, run, runWarm, scratch, tinyRun } from './command.ts';
 
 describe('auxiliary commands', () => {
   const folder = scratch();
@@ -15,7 +15,7 @@ describe('auxiliary commands', () => {
       stop: { steps: 105 },
       islands: 9,
     });
-    const { status, stdout } = await run(['train', file, '--dry-run', '--json'], folder);
+    const { status, stdout } = await runWarm(['train', file, '--dry-run', '--json'], folder);
     expect(status).toBe(0);
     const plan = JSON.parse(stdout) as Plan;
     expect(plan).toMatchObject({
@@ -32,7 +32,6 @@ describe('auxiliary commands', () => {
       /not a multiple of outer\.innerSteps 10: the last round has only 5 steps.*9 islands: beyond 8/,
     );
     expect(spawnSync('ls', [path.join(folder, 'runs')]).status).not.toBe(0);
-    expect((await run(['train', file, '--dry-run'], folder)).stdout).toContain('warning: ');
   });
 
   it('doctor finds the CPU execution provider and measures its throughput', async () => {

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { Summary } from '../../src/report/summary.ts';
-import { reportIn, run, scratch, tinyRun, trainInOneProcess } from './command.ts';
+import { reportIn, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
@@ -25,7 +25,7 @@ it('a run that diverges before its first checkpoint fails, keeps its best model,
   const { diverged, validationLoss, lowestLoss, ...summary } = JSON.parse(stdout) as Summary;
   expect([summary.status, diverged?.step, diverged?.keptStep]).toEqual(['failed', 120, lowestLoss!.step]);
   expect(validationLoss.after).toBeLessThan(validationLoss.before!);
-  const { loss } = JSON.parse((await run(['eval', 'unstable', '--json'], folder)).stdout) as { loss: number };
+  const { loss } = JSON.parse((await runWarm(['eval', 'unstable', '--json'], folder)).stdout) as { loss: number };
   expect(loss).toBeCloseTo(lowestLoss!.loss, 3);
   expect(validationLoss.after).toBe(lowestLoss!.loss);
   for (const text of [readFileSync(path.join(made, 'README.md'), 'utf8'), JSON.stringify(reportIn(made))])
@@ -34,7 +34,7 @@ it('a run that diverges before its first checkpoint fails, keeps its best model,
     new RegExp(`"id":"final","atS":[\\d.]+,"runStep":${diverged!.keptStep},`),
   );
 
-  const refused = await run(['train', '--resume', 'unstable', '--engine', 'embedded'], folder);
+  const refused = await runWarm(['train', '--resume', 'unstable', '--engine', 'embedded'], folder);
   expect(refused.status).not.toBe(0);
   expect(refused.stderr).toMatch(/diverged at step 120 of 120, and has nothing left to train.*Raise stop\.steps/s);
   expect(JSON.parse(readFileSync(path.join(made, 'summary.json'), 'utf8')).status).toBe('failed');
@@ -43,7 +43,7 @@ it('a run that diverges before its first checkpoint fails, keeps its best model,
   const stored = path.join(made, 'run.yaml');
   const job = parse(readFileSync(stored, 'utf8'));
   writeFileSync(stored, JSON.stringify({ ...job, stop: { steps: 135 }, outer: { ...job.outer, rate: 1e-4 } }));
-  const resumed = await run(['train', '--resume', 'unstable', '--engine', 'embedded', '--json'], folder);
+  const resumed = await runWarm(['train', '--resume', 'unstable', '--engine', 'embedded', '--json'], folder);
   expect(resumed.status, resumed.stderr).toBe(0);
   const second = JSON.parse(resumed.stdout) as Summary;
   expect([second.status, second.diverged, second.merges]).toEqual(['finished', undefined, summary.merges + 1]);

@@ -5,7 +5,7 @@ import { type Plan, plannedSteps } from '../../src/launch/estimate/dry-run.ts';
 import { ENDLESS_STEPS } from '../../src/protocol/run-file/endless.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { IS_SOAK } from '../soak.ts';
-import { LEARNING, run, scratch, tinyRun } from './command.ts';
+import { LEARNING, run, runWarm, scratch, tinyRun } from './command.ts';
 
 describe('train --dry-run', () => {
   it('counts merge and validation time toward stop.minutes', () => {
@@ -33,9 +33,9 @@ describe('train --dry-run', () => {
       stop: { steps: 100, tokens: 10_000 },
       energy: { plan: { deadline: '2099-01-01T00:00:00Z' } },
     });
-    const { status, stdout, stderr } = await run(['train', file, '--dry-run', '--json'], folder);
+    const { status, stdout, stderr } = await runWarm(['train', file, '--dry-run'], folder);
     expect(status, stderr).toBe(0);
-    expect((JSON.parse(stdout) as Plan).warnings).toContainEqual(expect.stringContaining('may train badly or diverge'));
+    expect(stdout).toMatch(/warning: .*may train badly or diverge/);
   });
 
   it('estimates a run whose masks, noise and sampling need more islands than the trial has', async () => {
@@ -44,7 +44,7 @@ describe('train --dry-run', () => {
       islands: 4,
       outer: { secureAggregation: {}, differentialPrivacy: { epsilon: 8 }, sampling: { sites: 3 } },
     });
-    const { status, stdout, stderr } = await run(['train', file, '--dry-run', '--json'], folder);
+    const { status, stdout, stderr } = await runWarm(['train', file, '--dry-run', '--json'], folder);
     expect(status, stderr).toBe(0);
     expect((JSON.parse(stdout) as Plan).warnings.join('\n')).toMatch(/leaves out the time for masks.*\n.*every round/);
   });

@@ -5,7 +5,7 @@ import { encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { takePart } from '../run/model-upload/scripted-island.ts';
-import { type Running, reportIn, run, scratch, start } from './command.ts';
+import { reportIn, run, runWarm, scratch, startWarm, type WarmCommand } from './command.ts';
 
 /** Formatted differently from JSON.stringify, to check that these files are preserved byte for byte. */
 const CONFIG = '{ "model_type" : "mystery",\r\n  "tie_word_embeddings": true }';
@@ -30,7 +30,7 @@ function writeModel(folder: string): void {
   writeFileSync(path.join(folder, 'tokenizer.model'), TOKENIZER);
 }
 
-const invitationOf = async (serve: Running): Promise<string> => {
+const invitationOf = async (serve: WarmCommand): Promise<string> => {
   await serve.said(/HELIOTROPE_INVITATION='[^']+' python/);
   return /HELIOTROPE_INVITATION='([^']+)'/.exec(serve.stderr())![1]!;
 };
@@ -51,13 +51,13 @@ stop: { steps: 40 }
 islands: 1
 checkpoints: { everyMerges: 2 }\n`,
   );
-  const trained = await run(['train', file], folder);
+  const trained = await runWarm(['train', file], folder);
   expect([trained.status, trained.stderr]).toEqual([
     2,
     expect.stringMatching(/external PyTorch model.*serve ours\.yaml/s),
   ]);
 
-  const serve = start(['serve', file, '--port', '0'], folder);
+  const serve = startWarm(['serve', file, '--port', '0'], folder);
   const identity = await newIdentity();
   const first = await takePart(await invitationOf(serve), { identity, train: half, leavesAfter: 3 });
   expect(first.end).toBe('left');
@@ -65,7 +65,7 @@ checkpoints: { everyMerges: 2 }\n`,
   serve.child.kill('SIGKILL');
   await serve.done;
 
-  const again = start(['serve', '--resume', 'ours'], folder);
+  const again = startWarm(['serve', '--resume', 'ours'], folder);
   const second = await takePart(await invitationOf(again), { identity, train: half });
   expect(second.end).toBe('finished');
   const { status, stdout } = await again.done;
@@ -104,7 +104,7 @@ checkpoints: { everyMerges: 2 }\n`,
     ['export', 'ours', '--format', 'onnx'],
   ];
   for (const args of refused) {
-    const { status: code, stderr } = await run(args, folder);
+    const { status: code, stderr } = await runWarm(args, folder);
     expect([args, code, stderr]).toEqual([
       args,
       2,
@@ -116,7 +116,7 @@ checkpoints: { everyMerges: 2 }\n`,
 it('a run without weights reports that it waits for the first island to upload the model', async () => {
   const folder = scratch();
   writeFileSync(path.join(folder, 'open.yaml'), 'model: { architecture: external }\n');
-  const serve = start(['serve', 'open.yaml', '--port', '0'], folder);
+  const serve = startWarm(['serve', 'open.yaml', '--port', '0'], folder);
   await serve.said(/waiting for the first island, which uploads the model/);
   const { stdout } = await run(['status', 'open'], folder);
   expect(stdout).toMatch(/^open: preparing · The run starts automatically once the first island uploads the model\./);
@@ -124,6 +124,6 @@ it('a run without weights reports that it waits for the first island to upload t
   expect((await serve.done).status).toBe(0);
   const data = path.join(folder, 'data.yaml');
   writeFileSync(data, 'model: { architecture: external }\ndata: x.txt\n');
-  const refused = await run(['serve', data], folder);
+  const refused = await runWarm(['serve', data], folder);
   expect([refused.status, refused.stderr]).toEqual([2, expect.stringMatching(/data\.yaml:2:1: data .*remove it/)]);
 });

@@ -2,7 +2,8 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
-import { run, scratch, start, trainInOneProcess } from './command.ts';
+import { IS_SOAK } from '../soak.ts';
+import { run, runWarm, scratch, startWarm, trainInOneProcess } from './command.ts';
 
 describe('federated learning with heterogeneous sites', () => {
   const records = (label: (x: number, y: number) => boolean): string => {
@@ -26,7 +27,7 @@ describe('federated learning with heterogeneous sites', () => {
       path.join(folder, 'example.csv'),
       records((x, y) => x * y > 0),
     );
-    const serving = start(['serve', 'opposite.yaml', '--port', '0', '--json'], folder);
+    const serving = startWarm(['serve', 'opposite.yaml', '--port', '0', '--json'], folder);
     await serving.said(/heliotrope join '/);
     const [, link] = /heliotrope join '(http[^']+)'/.exec(serving.stderr())!;
     const sites = ['east', 'west'].map((name) => {
@@ -37,7 +38,7 @@ describe('federated learning with heterogeneous sites', () => {
         path.join(own, 'records.csv'),
         records((x, y) => x * y > 0 === (name === 'west')),
       );
-      return start(['join', link!, '--name', name, '--threads', '1', '--data', 'records.csv'], own);
+      return startWarm(['join', link!, '--name', name, '--threads', '1', '--data', 'records.csv'], own);
     });
     const { status, stdout, stderr } = await serving.done;
     expect(status, stderr).toBe(0);
@@ -50,36 +51,37 @@ describe('federated learning with heterogeneous sites', () => {
     // Each site compares its personalized model. The host's last layer would fail at one of them at least.
     for (const site of said) expect(site.stderr).toMatch(/shared +local\n.* AUC +(?:0\.9|1\.0)/);
     const [east, west] = said.map((site) => /personalized model.*?: (\S+)/.exec(site.stderr)![1]!);
-    const [measured, exported, hosts] = await Promise.all([
-      run(['eval', west!, '--json'], folder),
-      run(['export', east!, '--format', 'onnx'], folder),
-      run(['eval', 'opposite'], folder),
-    ]);
-    expect((JSON.parse(measured!.stdout) as { accuracy: number }).accuracy).toBeGreaterThan(0.9);
-    expect(exported!.status, exported!.stderr).toBe(0);
+    const measured = await runWarm(['eval', west!, '--json'], folder);
+    const exported = await run(['export', east!, '--format', 'onnx'], folder);
+    const hosts = await runWarm(['eval', 'opposite'], folder);
+    expect((JSON.parse(measured.stdout) as { accuracy: number }).accuracy).toBeGreaterThan(0.9);
+    expect(exported.status, exported.stderr).toBe(0);
     // The host's model is incomplete, and both the CLI and the model card say so.
-    expect([hosts!.status, hosts!.stderr]).toEqual([2, expect.stringMatching(/last layer of opposite is untrained/)]);
+    expect([hosts.status, hosts.stderr]).toEqual([2, expect.stringMatching(/last layer of opposite is untrained/)]);
     expect(readFileSync(path.join(folder, 'runs/opposite/README.md'), 'utf8')).toMatch(/last layer is untrained/);
   });
 
-  it('trains with control variates that are never transmitted, under secure aggregation', async () => {
-    const folder = scratch();
-    writeFileSync(
-      path.join(folder, 'records.csv'),
-      records((x, y) => x + y > 0),
-    );
-    const file = path.join(folder, 'corrected.yaml');
-    const job = {
-      model: { architecture: 'mlp', hidden: [8] },
-      data: { table: './records.csv', target: 'name' },
-      ...{ islands: 3, outer: { strategy: 'scaffold', secureAggregation: {} }, stop: { steps: 100 } },
-      ...{ batch: 32, inner: { rate: 0.5 } },
-    };
-    writeFileSync(file, JSON.stringify(job));
-    const { status, stdout, stderr } = await trainInOneProcess(file, folder);
-    expect(status, stderr).toBe(0);
-    const { validationLoss, steps } = JSON.parse(stdout) as Summary;
-    expect(steps).toBe(100);
-    expect(validationLoss.after!).toBeLessThan(validationLoss.before! / 3);
-  });
+  it.runIf(IS_SOAK)(
+    '[soak] trains with control variates that are never transmitted, under secure aggregation',
+    async () => {
+      const folder = scratch();
+      writeFileSync(
+        path.join(folder, 'records.csv'),
+        records((x, y) => x + y > 0),
+      );
+      const file = path.join(folder, 'corrected.yaml');
+      const job = {
+        model: { architecture: 'mlp', hidden: [8] },
+        data: { table: './records.csv', target: 'name' },
+        ...{ islands: 3, outer: { strategy: 'scaffold', secureAggregation: {} }, stop: { steps: 100 } },
+        ...{ batch: 32, inner: { rate: 0.5 } },
+      };
+      writeFileSync(file, JSON.stringify(job));
+      const { status, stdout, stderr } = await trainInOneProcess(file, folder);
+      expect(status, stderr).toBe(0);
+      const { validationLoss, steps } = JSON.parse(stdout) as Summary;
+      expect(steps).toBe(100);
+      expect(validationLoss.after!).toBeLessThan(validationLoss.before! / 3);
+    },
+  );
 });

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
 import type { IslandDetail } from '../../src/api-schemas/islands.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { run, scratch, start, tinyRun } from './command.ts';
+import { run, runWarm, scratch, start, tinyRun } from './command.ts';
 
 /** Commands for a home's owner (`provide --mode`, `status` without a run), and the priority of training threads. */
 
@@ -46,12 +46,12 @@ it('applies a mode change immediately, reports its status, and trains at the low
     '--idle-only',
     '--yes',
   ];
-  const made = await run(['provide', ...flags, '--mode', 'sun-sometimes'], folder);
+  const made = await runWarm(['provide', ...flags, '--mode', 'sun-sometimes'], folder);
   expect([made.status, made.stderr]).toEqual([
     2,
     expect.stringContaining('Use one of: off, sun, sun-and-battery, always, waste.'),
   ]);
-  expect((await run(['provide', ...flags, '--mode', 'always'], folder)).status).toBe(0);
+  expect((await runWarm(['provide', ...flags, '--mode', 'always'], folder)).status).toBe(0);
   const site = path.join(folder, 'home/site/site.yaml');
   const written = readFileSync(site, 'utf8');
   // Force training, regardless of other load on this machine.
@@ -110,7 +110,7 @@ it('applies a mode change immediately, reports its status, and trains at the low
   expect((await steer('resume')).status).toBe(204);
   await run(['resume', '--for', '1h'], folder);
 
-  const off = await run(['provide', '--mode', 'off'], folder);
+  const off = await runWarm(['provide', '--mode', 'off'], folder);
   expect([off.status, off.stdout]).toEqual([
     0,
     expect.stringMatching(/^The mode is now off\. A running island that uses .*site\.yaml applies it immediately\./),
@@ -121,9 +121,9 @@ it('applies a mode change immediately, reports its status, and trains at the low
   await expect
     .poll(async () => (await status()).stdout, soon)
     .toMatch(/^home: Training is off\n {2}The energy mode is "off"\.\n {2}heliotrope provide --mode sun\n/);
-  const sunless = await run(['provide', '--mode', 'sun-only'], folder);
+  const sunless = await runWarm(['provide', '--mode', 'sun-only'], folder);
   expect([sunless.status, sunless.stderr]).toEqual([2, expect.stringContaining('has no solar panels and no meter')]);
-  expect((await run(['provide', '--mode', 'always'], folder)).status).toBe(0);
+  expect((await runWarm(['provide', '--mode', 'always'], folder)).status).toBe(0);
   await home.said(/mode is "off"\.[\s\S]*training: Resumed by you/);
   for (const each of [home, serving]) each.child.kill('SIGINT');
   await Promise.all([home.done, serving.done]);

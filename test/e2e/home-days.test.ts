@@ -10,7 +10,7 @@ import { askCoordinator } from '../../src/cli/common/host-client.ts';
 import type { Decision } from '../../src/energy/policy/index.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { IS_SOAK } from '../soak.ts';
+import { firstVariants } from '../soak.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 import { flowsOf, HOMES } from './simulated-homes.ts';
 
@@ -55,8 +55,8 @@ async function device(reply: () => unknown): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-// The balcony home repeats the policy of the home without a battery, with other hardware.
-for (const home of HOMES.filter(({ title }) => IS_SOAK || !title.includes('balcony')))
+// The rules for batteries, cars and silent inverters have tests in test/energy/policy and test/provider.
+for (const home of firstVariants(1, HOMES))
   it(`a home ${home.title}`, async () => {
     const folder = scratch();
     let storedWh = (home.batteryWh ?? 0) / 2;

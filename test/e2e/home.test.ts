@@ -12,7 +12,8 @@ import { FINISH_LINE } from '../../src/provider/last-upload.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { run, scratch, start, tinyRun } from './command.ts';
+import { IS_SOAK } from '../soak.ts';
+import { run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
 
 /** An island in a home: the owner's policy, and its effects as seen by the host. */
 
@@ -71,7 +72,7 @@ describe('an island in a home', () => {
     const site = siteFile(folder, 'policy: { mode: always }\n');
     // The round never ends by itself.
     const outer = { innerSteps: 100_000, handOver: true };
-    const serving = start(
+    const serving = startWarm(
       ['serve', tinyRun(folder, 'leased', { islands: 1, stop: { steps: 200_000 }, outer }), '--port', '0'],
       folder,
     );
@@ -84,7 +85,8 @@ describe('an island in a home', () => {
     await expect.poll(async () => (await shown()).islands[0]?.tokens, { interval: 500 }).toBeGreaterThan(0);
     home.child.stdin!.write(`${FINISH_LINE}\n`);
     const { status, stderr } = await home.done;
-    serving.child.kill('SIGKILL');
+    serving.child.kill('SIGTERM');
+    await serving.done;
     const trained = Number(/trained ([\d,]+) step/.exec(stderr)![1]!.replaceAll(',', ''));
     const receipt = JSON.parse(readFileSync(path.join(folder, 'attic/receipts.jsonl'), 'utf8'));
     expect([status, receipt.steps]).toEqual([130, trained]);
@@ -94,7 +96,7 @@ describe('an island in a home', () => {
     const folder = scratch();
     const site = siteFile(folder, 'policy: { mode: always }\n');
     const file = tinyRun(folder, 'sunny', { islands: 2, stop: { steps: 5_000 }, outer: { quorum: 1 } });
-    const serving = start(['serve', file, '--port', '0'], folder);
+    const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
     const url = link.exec(serving.stderr())![1]!;
@@ -153,12 +155,12 @@ policy: { mode: always }
 `,
     );
     const file = tinyRun(folder, 'counted', { islands: 2, stop: { steps: 100_000 }, outer: { quorum: 1 } });
-    const serving = start(['serve', file, '--port', '0'], folder);
+    const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
     const url = link.exec(serving.stderr())![1]!;
     const join = (name: string, more: readonly string[] = []) =>
-      start(['join', url, '--name', name, '--threads', '1', '--state', path.join(folder, name), ...more], folder);
+      startWarm(['join', url, '--name', name, '--threads', '1', '--state', path.join(folder, name), ...more], folder);
     const lab = join('lab');
     const first = join('attic', ['--site', site]);
     await serving.said('attic is ready');
@@ -242,14 +244,14 @@ policy: { mode: always }
     });
   });
 
-  it('obeys an external power limit signal without losing work', async () => {
+  it.runIf(IS_SOAK)('[soak] obeys an external power limit signal without losing work', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'signals: { port: 0 }\npolicy: { mode: always }\n');
     const file = tinyRun(folder, 'dimmed', { islands: 1, stop: { steps: 5_000 } });
-    const serving = start(['serve', file, '--port', '0'], folder);
+    const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
-    const home = start(
+    const home = startWarm(
       [
         'join',
         link.exec(serving.stderr())![1]!,
@@ -312,10 +314,10 @@ policy: { mode: always }
       stop: { steps: 100_000, tokens: 20_000_000 },
       energy: { plan: { deadline } },
     });
-    const serving = start(['serve', file, '--port', '0'], folder);
+    const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
-    const home = start(
+    const home = startWarm(
       [
         'join',
         link.exec(serving.stderr())![1]!,
@@ -350,12 +352,12 @@ policy: { mode: always }
     const folder = scratch();
     const site = siteFile(folder, 'policy: { mode: always, monthlyDataGB: 0.0001 }\n');
     const file = tinyRun(folder, 'metered', { islands: 1, stop: { steps: 5_000 } });
-    const serving = start(['serve', file, '--port', '0'], folder);
+    const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
     const url = link.exec(serving.stderr())![1]!;
     const join = () =>
-      start(
+      startWarm(
         ['join', url, '--name', 'attic', '--threads', '1', '--site', site, '--state', path.join(folder, 'attic')],
         folder,
       );
@@ -384,19 +386,19 @@ policy: { mode: always }
   it('rejects an energy plan without a token target', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'aimless', { energy: { plan: { deadline: '2030-01-01T00:00:00Z' } } });
-    const outcome = await run(['serve', file, '--port', '0'], folder);
+    const outcome = await runWarm(['serve', file, '--port', '0'], folder);
     expect([outcome.status, outcome.stderr]).toEqual([2, expect.stringContaining('Set stop.tokens')]);
     const wrong = tinyRun(folder, 'wrong', { energy: { plan: { deadline: 'tomorrow' } } });
-    const refused = await run(['serve', wrong, '--port', '0'], folder);
+    const refused = await runWarm(['serve', wrong, '--port', '0'], folder);
     expect([refused.status, refused.stderr]).toEqual([2, expect.stringContaining('energy.plan.deadline')]);
   });
 
   it('reports an invalid site file with its line number before connecting', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'solar:\n  arrays: [{ peakW: 8, tiltDeg: 30, azimuthDeg: 180 }]\n');
-    const outcome = await run(['join', 'http://127.0.0.1:9/join', '--site', site], folder);
+    const outcome = await runWarm(['join', 'http://127.0.0.1:9/join', '--site', site], folder);
     expect([outcome.status, outcome.stderr]).toEqual([2, expect.stringContaining('If you meant 8 kW, write 8000.')]);
-    const none = await run(['join', 'http://127.0.0.1:9/join', '--site', 'nowhere.yaml'], folder);
+    const none = await runWarm(['join', 'http://127.0.0.1:9/join', '--site', 'nowhere.yaml'], folder);
     expect([none.status, none.stderr]).toEqual([2, expect.stringContaining('nowhere.yaml cannot be read (ENOENT)')]);
   });
 

@@ -10,7 +10,7 @@ import type { Preparation } from '../../src/data-loading/preparation.ts';
 import { writeLink } from '../../src/protocol/invitation.ts';
 import { explainedStatus } from '../../src/protocol/status.ts';
 import { type Hosted, hosted } from '../coordinator/hosted.ts';
-import { run, scratch } from './command.ts';
+import { runWarm, scratch } from './command.ts';
 
 /**
  * A malicious host whose run file refers to files on the islands' disks. Each canary is a FIFO: opening it blocks
@@ -60,7 +60,7 @@ describe('an island that joins without --data, given a malicious run file', () =
         fingerprint: undefined,
         invitation: await host.invite(),
       });
-      const joined = await run(['join', link, '--name', 'attic', '--threads', '1'], folder);
+      const joined = await runWarm(['join', link, '--name', 'attic', '--threads', '1'], folder);
       expect([joined.status, joined.stderr]).toEqual([
         2,
         expect.stringMatching(/HELIO-1007.*does not distribute data.*--data \.\/my-texts/s),
@@ -84,7 +84,7 @@ describe('a host that sends terminal escape sequences', () => {
       say({ kind: 'refused', code: 'HELIO-4003', what: nasty, remedy: nasty });
     });
     const link = `http://127.0.0.1:${(sockets.address() as AddressInfo).port}/join`;
-    const { status, stderr } = await run(['join', link, '--name', 'attic'], folder);
+    const { status, stderr } = await runWarm(['join', link, '--name', 'attic'], folder);
     sockets.close();
     expect([status, stderr.match(/no \[2J {2}entry/g)?.length]).toEqual([4, 3]);
     for (const character of ['\u0007', '\u001b']) expect(stderr).not.toContain(character);

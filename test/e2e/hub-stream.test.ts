@@ -5,6 +5,7 @@ import path from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
 import { type DatasetHub, parquetOf, startDatasetHub } from '../hub/dataset-hub.ts';
+import { IS_SOAK } from '../soak.ts';
 import { NOVEL, type Running, scratch, start, tinyRun } from './command.ts';
 
 /** Runs that stream a novel from a local Hub through a cache of a fifth of its size. */
@@ -12,6 +13,7 @@ import { NOVEL, type Running, scratch, start, tinyRun } from './command.ts';
 const CACHE_BYTES = 90_000;
 const SETTINGS = {
   data: `hf://datasets/sun/novel?cacheGB=${CACHE_BYTES / 1e9}&shuffleTokens=5600`,
+  model: { layers: 1, width: 16, heads: 1 },
   islands: 2,
   batch: 8,
   stop: { steps: 240 },
@@ -53,21 +55,31 @@ const weightsOf = (folder: string): string =>
     .digest('hex');
 
 describe('a run on a streamed data set', () => {
-  it('keeps within its cache, and gives the same bits after a Hub outage and a resume', async () => {
-    const [straight, broken] = [scratch(), scratch()];
+  it('keeps within its cache, and waits out a Hub outage', async () => {
+    const folder = scratch();
     let peakBytes = 0;
-    // Sample the size at each download, just before the cache grows.
-    hub.intercept = () => {
-      peakBytes = Math.max(peakBytes, dataBytes(straight));
-      return false;
+    let isOutageOver = false;
+    hub.intercept = (_, response) => {
+      // Sample the size at each download, just before the cache grows.
+      peakBytes = Math.max(peakBytes, dataBytes(folder));
+      return !isOutageOver && hub.requests.length > 70 && !!response.writeHead(503).end();
     };
-    const first = await heliotrope(straight, 'train', tinyRun(straight, 'novel', SETTINGS), '--json').done;
-    expect(first.status, first.stderr).toBe(0);
-    const { validationLoss } = JSON.parse(first.stdout) as Summary;
+    const training = heliotrope(folder, 'train', tinyRun(folder, 'novel', SETTINGS), '--json');
+    await training.said('the Hub is unavailable');
+    isOutageOver = true;
+    const { status, stdout, stderr } = await training.done;
+    expect([status, stderr]).toEqual([0, expect.stringContaining('streaming continues')]);
+    const { validationLoss } = JSON.parse(stdout) as Summary;
     expect(validationLoss.after!).toBeLessThan(validationLoss.before! - 1);
     expect(hub.cdnBytes).toBeGreaterThan(4 * CACHE_BYTES);
     expect(peakBytes).toBeGreaterThan(CACHE_BYTES / 2);
     expect(peakBytes).toBeLessThan(CACHE_BYTES);
+  });
+
+  it.runIf(IS_SOAK)('[soak] gives the same bits after a Hub outage and a resume', async () => {
+    const [straight, broken] = [scratch(), scratch()];
+    const first = await heliotrope(straight, 'train', tinyRun(straight, 'novel', SETTINGS)).done;
+    expect(first.status, first.stderr).toBe(0);
 
     // The outage begins at a fixed request, about a third of the way through the run.
     hub.requests = [];

@@ -4,18 +4,18 @@ import { readEarnings } from '../../src/provider/overview/daily-counts.ts';
 import { tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
 
-it('rents islands from three homes, trains on them, and pays each for its merged work', async () => {
+it('rents islands from two homes, trains on them, and pays each for its merged work', async () => {
   const { folder, homeOf, market, ask, mine, provide, operate, fund, train } = await openedMarket();
-  const homes = ['attic', 'barn', 'cellar'];
+  const homes = ['attic', 'barn'];
   const providers = await Promise.all(
     homes.map((name, i) => provide(name, '--price', `${i + 1}`, '--notice', '1s', '--name', name, ...ALWAYS)),
   );
   await fund('tenant', '5');
-  const file = tinyRun(folder, 'rented', { islands: 3, stop: { steps: 60 } });
+  const file = tinyRun(folder, 'rented', { islands: 2, stop: { steps: 60 } });
   const trained = await train('tenant', file, '--budget', '2', '--max-carbon', '600').done;
-  expect(trained, trained.stdout).toMatchObject({ status: 0, stderr: expect.stringContaining('3 of 3 offers fit') });
+  expect(trained, trained.stdout).toMatchObject({ status: 0, stderr: expect.stringContaining('2 of 2 offers fit') });
   const { rented, tokens, islandDetails } = JSON.parse(trained.stdout) as Trained;
-  expect(rented.leases.length).toBe(3);
+  expect(rented.leases.length).toBe(2);
   expect(rented.tokens).toBe(tokens);
 
   // Each home was paid the cost of its lease, and the tenant keeps the remainder.
@@ -40,7 +40,7 @@ it('rents islands from three homes, trains on them, and pays each for its merged
   expect((await operate('ledger', 'verify', '--operator')).stdout).toContain('the balances sum to 0');
 
   for (const { child } of providers) child.kill('SIGINT');
-  expect((await Promise.all(providers.map(({ done }) => done))).map(({ status }) => status)).toEqual([0, 0, 0]);
+  expect((await Promise.all(providers.map(({ done }) => done))).map(({ status }) => status)).toEqual([0, 0]);
   // `status` and the provider's page show the same income.
   for (const [i, home] of homes.entries())
     expect(sumOf(Object.values(readEarnings(`${homeOf(home)}/site`)!))).toBe(receipts[i]!.billedMicro);

@@ -4,11 +4,11 @@ import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { sunPosition } from '../../src/energy/sun/index.ts';
 import { answersOf, type HttpDevice, httpDevice } from '../services/http-device.ts';
-import { type Outcome, start } from './command.ts';
+import { type Outcome, run } from './command.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-meters-'));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
-const meters = (...args: readonly string[]): Promise<Outcome> => start(['meters', ...args], folder).done;
+const meters = (...args: readonly string[]): Promise<Outcome> => run(['meters', ...args], folder);
 
 const OWN = `name: My inverter
 about: the one in the cellar

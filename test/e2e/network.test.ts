@@ -3,19 +3,19 @@ import { type AddressInfo, connect } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, describe, expect, it } from 'vitest';
-import { type Running, run, scratch, start, tinyRun } from './command.ts';
+import { run, runWarm, scratch, startWarm, tinyRun, type WarmCommand } from './command.ts';
 
 /** Connecting to a coordinator: TLS, IPv6, fallback addresses, proxies, and invitations with limits. */
 
 const tiny = (folder: string, name: string, steps = 20): string =>
   tinyRun(folder, name, { islands: 1, stop: { steps } });
-async function invited(serving: Running): Promise<string> {
+async function invited(serving: WarmCommand): Promise<string> {
   const link = /heliotrope join '(https?:[^']+)'/;
   await serving.said(link);
   return link.exec(serving.stderr())![1]!;
 }
 const join = (link: string, folder: string, env: NodeJS.ProcessEnv = {}, ...more: readonly string[]) =>
-  start(['join', link, '--name', 'attic', '--threads', '1', '--reconnect-timeout', '300', ...more], folder, env);
+  startWarm(['join', link, '--name', 'attic', '--threads', '1', '--reconnect-timeout', '300', ...more], folder, env);
 
 interface Listed {
   readonly invitation: string;
@@ -29,7 +29,7 @@ describe('over the network', () => {
     const folder = scratch();
     // Nothing listens on port 9 (discard).
     const args = ['--host', '::1', '--port', '0', '--tls', 'self-signed', '--announce', '[::1]:9', '--json'];
-    const serving = start(['serve', tiny(folder, 'six'), ...args], folder);
+    const serving = startWarm(['serve', tiny(folder, 'six'), ...args], folder);
     const link = await invited(serving);
     expect(link).toMatch(/^https:\/\/\[::1\]:9\/join\/[a-z0-9-]+#.*fingerprint=[0-9a-f]{64}/);
     const port = /listening on \S*:(\d+)/.exec(serving.stderr())![1]!;
@@ -47,11 +47,11 @@ describe('over the network', () => {
 
   it('resuming a plaintext run with TLS warns that earlier links no longer work', async () => {
     const folder = scratch();
-    const first = start(['serve', tiny(folder, 'plain'), '--port', '0'], folder);
+    const first = startWarm(['serve', tiny(folder, 'plain'), '--port', '0'], folder);
     await invited(first);
     first.child.kill('SIGTERM');
     expect((await first.done).stderr).not.toContain('no longer work');
-    const second = start(['serve', '--resume', 'plain', '--tls', 'self-signed'], folder);
+    const second = startWarm(['serve', '--resume', 'plain', '--tls', 'self-signed'], folder);
     await second.said(/now uses TLS: existing invitations no longer work.*invite plain/);
     second.child.kill('SIGTERM');
     expect((await second.done).status).toBe(0);
@@ -72,7 +72,7 @@ describe('over the network', () => {
       for (const socket of [client, server]) socket.on('error', () => {});
     });
     await new Promise<void>((resolve) => proxy!.listen(0, '127.0.0.1', resolve));
-    const serving = start(['serve', tiny(folder, 'proxied'), '--port', '0', '--json'], folder);
+    const serving = startWarm(['serve', tiny(folder, 'proxied'), '--port', '0', '--json'], folder);
     const link = await invited(serving);
     const HTTP_PROXY = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
     const attic = await join(link, folder, { HTTP_PROXY, http_proxy: HTTP_PROXY, NO_PROXY: '', no_proxy: '' }).done;
@@ -83,7 +83,7 @@ describe('over the network', () => {
 
   it('an invitation enforces its use limit and expiry', async () => {
     const folder = scratch();
-    const serving = start(['serve', tiny(folder, 'asked', 100_000), '--port', '0', '--islands', '2'], folder);
+    const serving = startWarm(['serve', tiny(folder, 'asked', 100_000), '--port', '0', '--islands', '2'], folder);
     await invited(serving);
     const make = async (...args: string[]): Promise<string> => {
       const { stdout } = await run(['invite', 'asked', ...args, '--json'], folder);
@@ -97,7 +97,7 @@ describe('over the network', () => {
     const attic = join(once, folder);
     await serving.said('attic is ready');
     await attic.said('connected and ready');
-    const second = await run(['join', once, '--name', 'lab', '--state', path.join(folder, 'lab')], folder);
+    const second = await runWarm(['join', once, '--name', 'lab', '--state', path.join(folder, 'lab')], folder);
     expect([second.status, second.stderr]).toEqual([4, expect.stringContaining('is used up: its limit was 1')]);
     // Unused invitations are listed so that they can be revoked. Expired ones are not listed.
     const listed = JSON.parse((await run(['invite', 'asked', '--list', '--json'], folder)).stdout) as Listed[];
@@ -117,7 +117,7 @@ describe('over the network', () => {
     const interrupted = await serving.done;
     expect([interrupted.status, interrupted.stderr]).toEqual([130, expect.stringContaining('serve --resume asked')]);
     expect(interrupted.stderr).toContain('the islands wait until it is resumed');
-    const resumed = start(['serve', '--resume', 'asked'], folder);
+    const resumed = startWarm(['serve', '--resume', 'asked'], folder);
     await attic.said('reconnected');
     await resumed.said('attic is ready');
     expect((await run(['run', 'stop', 'asked'], folder)).status).toBe(0);

@@ -4,20 +4,28 @@ import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
 import { readSecret } from '../run-folder/secrets.ts';
-import { run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
+import { slowDownSteps } from '../slow-steps.ts';
+import { run, runWarm, scratch, start, startWarm, tinyRun, trainInOneProcess } from './command.ts';
 
 /** Operating a long-running coordinator. */
+
+slowDownSteps();
+
+/** Long enough, with slow steps, to interrupt a run after its first merge. */
+const STEPS = 200;
 
 const summaryIn = (folder: string, name: string): Summary =>
   JSON.parse(readFileSync(path.join(folder, 'runs', name, 'summary.json'), 'utf8')) as Summary;
 const linkIn = (stderr: string): string => /heliotrope join '(http:[^']+)'/.exec(stderr)![1]!;
+const hasMerged = (folder: string, name: string): Promise<void> =>
+  expect.poll(() => readFileSync(path.join(folder, 'runs', name, 'metrics.jsonl'), 'utf8')).toContain('"kind":"merge"');
 
 describe('a coordinator as a service', () => {
   it('applies --islands on resume, and warns about run file changes that it ignores', async () => {
     const folder = scratch();
     /** Returns the stderr of a `serve` that is stopped once it waits for islands. */
     const waits = async (...args: readonly string[]): Promise<string> => {
-      const serving = start(['serve', ...args, '--port', '0'], folder);
+      const serving = startWarm(['serve', ...args, '--port', '0'], folder);
       await serving.said(/waiting for \d islands?/);
       serving.child.kill('SIGTERM');
       return (await serving.done).stderr;
@@ -48,7 +56,7 @@ describe('a coordinator as a service', () => {
     const folder = scratch();
     const file = tinyRun(folder, 'service', {
       islands: 1,
-      stop: { steps: 600 },
+      stop: { steps: STEPS },
       outer: { innerSteps: 10, graceS: 60 },
       // A checkpoint prunes the merges before it, which this test looks for.
       checkpoints: { everyMerges: 1_000 },
@@ -57,7 +65,7 @@ describe('a coordinator as a service', () => {
       path.join(folder, 'serve.yaml'),
       'port: 0\nlease: 9\ncontinue: true\nno-lan: true\nannounce: [a.example, b.example:7]\n',
     );
-    const first = start(['serve', file, '--config', 'serve.yaml'], folder, { HELIOTROPE_PORT: '0' });
+    const first = startWarm(['serve', file, '--config', 'serve.yaml'], folder);
     await first.said(/heliotrope join '/);
     const announced = linkIn(first.stderr());
     expect([new URL(announced).hostname, announced]).toEqual([
@@ -66,8 +74,8 @@ describe('a coordinator as a service', () => {
     ]);
     const port = /listening on 127\.0\.0\.1:(\d+)/.exec(first.stderr())![1]!;
     const link = announced.replace(/a\.example:\d+/, `127.0.0.1:${port}`).replace('&at=b.example%3A7', '');
-    const attic = start(['join', link, '--name', 'attic', '--threads', '1'], folder);
-    await first.said(/step +[4-9]\d/);
+    const attic = startWarm(['join', link, '--name', 'attic', '--threads', '1'], folder);
+    await hasMerged(folder, 'service');
     const status = JSON.parse((await run(['status', 'service', '--json'], folder)).stdout) as object;
     expect(status).toMatchObject({ phase: 'training', islands: [{ island: 'attic', status: 'training' }] });
 
@@ -92,7 +100,7 @@ describe('a coordinator as a service', () => {
     const second = start(['serve', file, '--config', 'serve.yaml', '--log', 'json'], folder, { HELIOTROPE_PORT: port });
     const { status: code, stderr } = await second.done;
     expect([code, (await attic.done).status]).toEqual([0, 0]);
-    expect(summaryIn(folder, 'service')).toMatchObject({ status: 'finished', merges: 60, islands: 1 });
+    expect(summaryIn(folder, 'service')).toMatchObject({ status: 'finished', merges: STEPS / 10, islands: 1 });
 
     const lines = stderr
       .trim()
@@ -106,7 +114,7 @@ describe('a coordinator as a service', () => {
       readSecret(path.join(folder, 'runs/service'), 'run.admin'),
     ])
       expect(stderr).not.toContain(secret);
-    const again = await run(['serve', file, '--config', 'serve.yaml'], folder);
+    const again = await runWarm(['serve', file, '--config', 'serve.yaml'], folder);
     expect([again.status, again.stderr]).toEqual([0, expect.stringContaining('is finished; nothing to do')]);
   });
 
@@ -114,12 +122,10 @@ describe('a coordinator as a service', () => {
     const folder = scratch();
     const evaluation = { tokens: 1024, everyMerges: 1_000_000 };
     const file = tinyRun(folder, 'early', { islands: 1, stop: { steps: 100_000 }, evaluation });
-    const serving = start(['serve', file, '--port', '0', '--lease', '120'], folder);
+    const serving = startWarm(['serve', file, '--port', '0', '--lease', '120'], folder);
     await serving.said(/heliotrope join '/);
-    const attic = start(['join', linkIn(serving.stderr()), '--name', 'attic', '--threads', '1'], folder);
-    const metrics = path.join(folder, 'runs/early/metrics.jsonl');
-    await attic.said('training from step');
-    await expect.poll(() => readFileSync(metrics, 'utf8'), { timeout: 120_000 }).toContain('"kind":"merge"');
+    const attic = startWarm(['join', linkIn(serving.stderr()), '--name', 'attic', '--threads', '1'], folder);
+    await hasMerged(folder, 'early');
     serving.child.kill('SIGINT');
     expect((await serving.done).status).toBe(130);
     attic.child.kill('SIGKILL');
@@ -133,23 +139,23 @@ describe('a coordinator as a service', () => {
     expect((await trainInOneProcess(file, folder)).status).toBe(0);
     const { validationLoss } = summaryIn(folder, 'late');
     for (const name of ['summary.json', 'model.safetensors']) rmSync(path.join(folder, 'runs/late', name));
-    const { status, stderr } = await run(['serve', '--resume', 'late', '--port', '0'], folder);
+    const { status, stderr } = await runWarm(['serve', '--resume', 'late', '--port', '0'], folder);
     expect(status, stderr).toBe(0);
     expect(summaryIn(folder, 'late')).toMatchObject({ status: 'finished', validationLoss });
   });
 
   it('fails over to a standby at the same address when killed', async () => {
     const folder = scratch();
-    const file = tinyRun(folder, 'standby', { islands: 1, stop: { steps: 400 } });
-    const first = start(['serve', file, '--port', '0', '--no-lan'], folder);
+    const file = tinyRun(folder, 'standby', { islands: 1, stop: { steps: STEPS } });
+    const first = startWarm(['serve', file, '--port', '0', '--no-lan'], folder);
     await first.said(/heliotrope join '/);
-    const second = start(['serve', file, '--standby', '--no-lan'], folder);
+    const second = startWarm(['serve', file, '--standby', '--no-lan'], folder);
     await second.said('another process hosts standby');
-    const attic = start(['join', linkIn(first.stderr()), '--name', 'attic', '--threads', '1'], folder);
-    await first.said(/step +[4-9]\d/);
+    const attic = startWarm(['join', linkIn(first.stderr()), '--name', 'attic', '--threads', '1'], folder);
+    await hasMerged(folder, 'standby');
     first.child.kill('SIGKILL');
     expect([(await second.done).status, (await attic.done).status]).toEqual([0, 0]);
-    expect(summaryIn(folder, 'standby')).toMatchObject({ status: 'finished', merges: 40, islands: 1 });
+    expect(summaryIn(folder, 'standby')).toMatchObject({ status: 'finished', merges: STEPS / 10, islands: 1 });
   });
 
   it.each<[string, string, NodeJS.ProcessEnv, RegExp]>([
@@ -157,26 +163,26 @@ describe('a coordinator as a service', () => {
     ['a wrong value in its file', 'lease: soon', {}, /serve\.yaml: lease is "soon".*from 1 to 3600 seconds/s],
     ['a wrong value in its environment', 'lease: 9', { HELIOTROPE_PORT: 'x' }, /HELIOTROPE_PORT is "x".*whole number/s],
     ['a file that is not YAML', 'a: [', {}, /serve\.yaml is not YAML/],
-    ['an unknown kind of store', 'store: mysql://x', {}, /--store mysql:\/\/x is not a database URL/],
-    ['an unreachable database', 'store: postgres://x@127.0.0.1:9/x', {}, /HELIO-3006.*127\.0\.0\.1:9/s],
+    ['an unknown kind of store', 'port: 0\nstore: mysql://x', {}, /--store mysql:\/\/x is not a database URL/],
+    ['an unreachable database', 'port: 0\nstore: postgres://x@127.0.0.1:9/x', {}, /HELIO-3006.*127\.0\.0\.1:9/s],
   ])('reports %s', async (_, config, env, message) => {
     const folder = scratch();
     writeFileSync(path.join(folder, 'serve.yaml'), config);
     const file = tinyRun(folder, 'bad', { islands: 1 });
-    const outcome = await run(['serve', file, '--config', 'serve.yaml'], folder, { HELIOTROPE_PORT: '0', ...env });
+    const outcome = await runWarm(['serve', file, '--config', 'serve.yaml'], folder, env);
     expect([outcome.status === 0, outcome.stderr]).toEqual([false, expect.stringMatching(message)]);
   });
 
   it('lets the operator admit or decline islands that have no invitation', async () => {
     const folder = scratch();
-    const serving = start(
+    const serving = startWarm(
       ['serve', tinyRun(folder, 'asked', { islands: 1, stop: { steps: 20 } }), '--port', '0'],
       folder,
     );
     await serving.said(/heliotrope join '/);
     const bareLink = linkIn(serving.stderr()).replace(/#.*/, '');
     const [attic, thief] = ['attic', 'thief'].map((name) =>
-      start(['join', bareLink, '--name', name, '--threads', '1', '--state', path.join(folder, name)], folder),
+      startWarm(['join', bareLink, '--name', name, '--threads', '1', '--state', path.join(folder, name)], folder),
     );
     await attic!.said('Waiting for the host to approve attic');
     await thief!.said('Waiting for the host to approve');
@@ -199,14 +205,14 @@ describe('a coordinator as a service', () => {
 describe('moving a run', () => {
   it('exports a run and resumes it elsewhere, and rejects a corrupt archive without leaving files', async () => {
     const [here, there] = [scratch(), scratch()];
-    const training = start(['train', tinyRun(here, 'moving', { islands: 1, stop: { steps: 500 } })], here);
-    await training.said(/step +[5-9]\d/);
+    const training = startWarm(['train', tinyRun(here, 'moving', { islands: 1, stop: { steps: STEPS } })], here);
+    await hasMerged(here, 'moving');
     training.child.kill('SIGINT');
     expect((await training.done).status).toBe(130);
     const file = path.join(there, 'run.tar.gz');
     expect((await run(['runs', 'export', 'moving', '--out', file], here)).status).toBe(0);
     const account = (await run(['receipts', 'moving'], here)).stdout;
-    expect(account).toMatch(/^island-1 +\d+ merges +[\d,]+ tokens .*\nAll are signed by the host \S+\.\n$/);
+    expect(account).toMatch(/^island-1 +\d+ merges? +[\d,]+ tokens .*\nAll are signed by the host \S+\.\n$/);
     const own = path.join(there, 'own.tar.gz');
     expect((await run(['runs', 'export', 'moving', '--with-keys', '--out', own], here)).status).toBe(0);
     rmSync(path.join(here, 'runs'), { recursive: true });
@@ -215,10 +221,10 @@ describe('moving a run', () => {
       expect((await run(['runs', 'import', ...args], there)).stdout).toContain('train --resume moving');
       expect((await run(['receipts', 'moving'], there)).stdout).toBe(account);
     }
-    const resumed = await run(['train', '--resume', 'moving', '--json'], there);
-    expect(JSON.parse(resumed.stdout)).toMatchObject({ status: 'finished', steps: 500, merges: 50 });
+    const resumed = await runWarm(['train', '--resume', 'moving', '--json'], there);
+    expect(JSON.parse(resumed.stdout)).toMatchObject({ status: 'finished', steps: STEPS, merges: STEPS / 10 });
     expect((await run(['receipts', 'moving'], there)).stdout).toMatch(
-      /^island-1 +50 merges .*\nAll are signed by the hosts \S+ and \S+\.\n$/,
+      /^island-1 +20 merges .*\nAll are signed by the hosts \S+ and \S+\.\n$/,
     );
     expect((await run(['status', 'moving'], there)).stdout).toMatch(/moving: finished .*validation loss/s);
     truncateSync(file, 20_000);

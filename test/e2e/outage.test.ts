@@ -4,6 +4,7 @@ import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { httpDevice } from '../services/http-device.ts';
 import { slowDownSteps } from '../slow-steps.ts';
+import { IS_SOAK } from '../soak.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
 /** Outages at a home: the grid fails and recovers; the primary uplink fails over to the secondary. */
@@ -122,78 +123,81 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
 });
 
 describe('an uplink failure', () => {
-  it('is detected by the coordinator and fails over to the second uplink, with no token lost or counted twice', async () => {
-    const folder = scratch();
-    const { serving, link, status } = await served(folder, 'uplinks');
-    const port = Number(new URL(link).port);
-    // A TCP proxy in front of the host distinguishes the uplinks by source address.
-    const open = new Map<Socket, string>();
-    const down = new Set<string>();
-    const router = createServer((socket) => {
-      const from = socket.remoteAddress!.replace(/^::ffff:/, '');
-      if (down.has(from)) return void socket.destroy();
-      const server = connect(port, '127.0.0.1');
-      open.set(socket, from);
-      socket.on('error', () => {}).on('close', () => server.destroy());
-      server.on('error', () => {}).on('close', () => socket.destroy());
-      socket.pipe(server).pipe(socket);
-    });
-    await new Promise<void>((resolve) => router.listen(0, '0.0.0.0', resolve));
-    ends.push(() => {
-      router.close();
-      for (const socket of open.keys()) socket.destroy();
-    });
-    const cut = (from: string): void => {
-      down.add(from);
-      for (const [socket, address] of open) if (address === from) socket.destroy();
-    };
-    const address = `127.0.0.1:${(router.address() as AddressInfo).port}`;
-    const site = path.join(folder, 'site.yaml');
-    writeFileSync(site, 'location: { latitudeDeg: 48, longitudeDeg: 7.85 }\npolicy: { mode: always }\n');
-    const through = link.replace(new URL(link).host, address);
-    const uplinks = ['--uplink', '127.0.0.2', '--uplink', '127.0.0.3'];
-    const island = start(
-      [
-        'join',
-        through,
-        '--name',
-        'attic',
-        '--threads',
-        '1',
-        '--site',
-        site,
-        '--state',
-        path.join(folder, 'attic'),
-        ...uplinks,
-      ],
-      folder,
-    );
-    ends.push(() => island.child.kill('SIGKILL'));
-    const attic = async (): Promise<Island> => (await status()).islands[0]!;
-    await serving.said('attic is ready');
-    await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(0);
-    // Data downloads use separate connections over the same uplink.
-    expect([...new Set(open.values())]).toEqual(['127.0.0.2']);
+  it.runIf(IS_SOAK)(
+    '[soak] is detected by the coordinator and fails over to the second uplink, with no token lost or counted twice',
+    async () => {
+      const folder = scratch();
+      const { serving, link, status } = await served(folder, 'uplinks');
+      const port = Number(new URL(link).port);
+      // A TCP proxy in front of the host distinguishes the uplinks by source address.
+      const open = new Map<Socket, string>();
+      const down = new Set<string>();
+      const router = createServer((socket) => {
+        const from = socket.remoteAddress!.replace(/^::ffff:/, '');
+        if (down.has(from)) return void socket.destroy();
+        const server = connect(port, '127.0.0.1');
+        open.set(socket, from);
+        socket.on('error', () => {}).on('close', () => server.destroy());
+        server.on('error', () => {}).on('close', () => socket.destroy());
+        socket.pipe(server).pipe(socket);
+      });
+      await new Promise<void>((resolve) => router.listen(0, '0.0.0.0', resolve));
+      ends.push(() => {
+        router.close();
+        for (const socket of open.keys()) socket.destroy();
+      });
+      const cut = (from: string): void => {
+        down.add(from);
+        for (const [socket, address] of open) if (address === from) socket.destroy();
+      };
+      const address = `127.0.0.1:${(router.address() as AddressInfo).port}`;
+      const site = path.join(folder, 'site.yaml');
+      writeFileSync(site, 'location: { latitudeDeg: 48, longitudeDeg: 7.85 }\npolicy: { mode: always }\n');
+      const through = link.replace(new URL(link).host, address);
+      const uplinks = ['--uplink', '127.0.0.2', '--uplink', '127.0.0.3'];
+      const island = start(
+        [
+          'join',
+          through,
+          '--name',
+          'attic',
+          '--threads',
+          '1',
+          '--site',
+          site,
+          '--state',
+          path.join(folder, 'attic'),
+          ...uplinks,
+        ],
+        folder,
+      );
+      ends.push(() => island.child.kill('SIGKILL'));
+      const attic = async (): Promise<Island> => (await status()).islands[0]!;
+      await serving.said('attic is ready');
+      await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(0);
+      // Data downloads use separate connections over the same uplink.
+      expect([...new Set(open.values())]).toEqual(['127.0.0.2']);
 
-    cut('127.0.0.2');
-    await serving.said(/attic is gone/);
-    const before = (await attic()).tokens;
-    await island.said(`connected via ${address} from 127.0.0.3`);
-    await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(before);
-    expect((await attic()).status).toBe('training');
+      cut('127.0.0.2');
+      await serving.said(/attic is gone/);
+      const before = (await attic()).tokens;
+      await island.said(`connected via ${address} from 127.0.0.3`);
+      await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(before);
+      expect((await attic()).status).toBe('training');
 
-    // Both uplinks are down. The island keeps retrying, and the coordinator keeps its slot.
-    cut('127.0.0.3');
-    await expect.poll(async () => (await attic()).status, soon).toBe('gone');
-    expect((await attic()).standing.reason).toBe('connection-lost');
-    down.clear();
-    const lost = (await attic()).tokens;
-    await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(lost);
-    // After the owner pauses the island, every token that it trained is merged exactly once.
-    await run(['pause'], folder);
-    await expect.poll(async () => (await attic()).status, soon).toBe('away');
-    await expect.poll(async () => (await status()).mergedTokens - (await attic()).tokens, soon).toBe(0);
-    for (const each of [island, serving]) each.child.kill('SIGINT');
-    await Promise.all([island.done, serving.done]);
-  });
+      // Both uplinks are down. The island keeps retrying, and the coordinator keeps its slot.
+      cut('127.0.0.3');
+      await expect.poll(async () => (await attic()).status, soon).toBe('gone');
+      expect((await attic()).standing.reason).toBe('connection-lost');
+      down.clear();
+      const lost = (await attic()).tokens;
+      await expect.poll(async () => (await attic()).tokens, soon).toBeGreaterThan(lost);
+      // After the owner pauses the island, every token that it trained is merged exactly once.
+      await run(['pause'], folder);
+      await expect.poll(async () => (await attic()).status, soon).toBe('away');
+      await expect.poll(async () => (await status()).mergedTokens - (await attic()).tokens, soon).toBe(0);
+      for (const each of [island, serving]) each.child.kill('SIGINT');
+      await Promise.all([island.done, serving.done]);
+    },
+  );
 });

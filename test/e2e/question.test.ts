@@ -3,9 +3,9 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import type { CategoriesAnswer, NumbersAnswer } from '../../src/privacy/federated-analytics/answer.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { ROOT, type Running, run, scratch, start } from './command.ts';
+import { ROOT, run, runWarm, scratch, startWarm, type WarmCommand } from './command.ts';
 
-const running: Running[] = [];
+const running: WarmCommand[] = [];
 afterAll(() => {
   for (const { child } of running) child.kill('SIGKILL');
 });
@@ -23,17 +23,17 @@ it('a query over three sites matches the pooled table, and each site can review 
       [header, ...irises.slice(40 * i, i === 2 ? 150 : 40 * i + 40)].join('\n'),
     );
   writeFileSync(path.join(folder, 'other.csv'), 'length,species\n3,setosa\n');
-  const serving = start(['serve', path.join(ROOT, 'examples/question.yaml'), '--port', '0', '--json'], folder);
+  const serving = startWarm(['serve', path.join(ROOT, 'examples/question.yaml'), '--port', '0', '--json'], folder);
   running.push(serving);
   await serving.said(/heliotrope join '/);
   const link = /heliotrope join '(http[^']+)'/.exec(serving.stderr())![1]!;
-  const join = (name: string, data: string, ...more: string[]): Running =>
-    start(
+  const join = (name: string, data: string, ...more: string[]): WarmCommand =>
+    startWarm(
       ['join', link, '--name', name, '--data', data, '--threads', '1', '--state', path.join(folder, name), ...more],
       folder,
     );
 
-  const reviewing = run(
+  const reviewing = runWarm(
     ['site', 'review', link, '--name', 'north', '--data', 'north.csv', '--state', path.join(folder, 'north')],
     folder,
   );

@@ -3,7 +3,8 @@ import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { Summary } from '../../src/report/summary.ts';
-import { ROOT, type Running, run, scratch, start, tinyRun, trainInOneProcess } from './command.ts';
+import { IS_SOAK } from '../soak.ts';
+import { ROOT, run, runWarm, scratch, startWarm, tinyRun, trainInOneProcess, type WarmCommand } from './command.ts';
 
 describe('secure aggregation between real islands', () => {
   const folder = scratch();
@@ -58,43 +59,46 @@ it('a run with differential privacy stops before it exceeds its ε budget', asyn
   expect([merges, steps, privacy]).toEqual([4, 20, { epsilon: expect.closeTo(4.7285, 3), delta: 1e-5, sums: 4 }]);
 });
 
-it('with site sampling, ε is computed for the site that took part in the most rounds', async () => {
-  const folder = scratch();
-  const job = {
-    model: { architecture: 'mlp', hidden: [8] },
-    data: { table: path.join(ROOT, 'data/iris/iris.csv'), target: 'species' },
-    islands: 5,
-    inner: { optimizer: 'adamw' },
-    stop: { steps: 30 },
-    outer: {
-      strategy: 'fedavg',
-      innerSteps: 5,
-      sampling: { sites: 3 },
-      secureAggregation: {},
-      differentialPrivacy: { epsilon: 50, delta: 1e-5, clip: 0.05, noise: 1 },
-    },
-  };
-  writeFileSync(path.join(folder, 'sampled.yaml'), JSON.stringify(job));
-  const { status, stdout, stderr } = await trainInOneProcess('sampled.yaml', folder);
-  expect(status, stderr).toBe(0);
-  const { merges, privacy } = JSON.parse(stdout) as Summary;
-  // Six merges sample three of five sites each, so the most sampled site is in at least four.
-  expect(merges).toBe(6);
-  expect(privacy!.sums).toBeGreaterThanOrEqual(4);
-  expect(privacy!.sums).toBeLessThanOrEqual(6);
-  const log = readFileSync(path.join(folder, 'runs/sampled/metrics.jsonl'), 'utf8').trim().split('\n');
-  const times = new Map<string, number>();
-  for (const line of log) {
-    const record = JSON.parse(line) as { kind: string; contributions?: { island: string }[] };
-    if (record.kind !== 'merge') continue;
-    expect(record.contributions).toHaveLength(3);
-    for (const { island } of record.contributions!) times.set(island, (times.get(island) ?? 0) + 1);
-  }
-  expect(Math.max(...times.values())).toBe(privacy!.sums);
-});
+it.runIf(IS_SOAK)(
+  '[soak] with site sampling, ε is computed for the site that took part in the most rounds',
+  async () => {
+    const folder = scratch();
+    const job = {
+      model: { architecture: 'mlp', hidden: [8] },
+      data: { table: path.join(ROOT, 'data/iris/iris.csv'), target: 'species' },
+      islands: 5,
+      inner: { optimizer: 'adamw' },
+      stop: { steps: 30 },
+      outer: {
+        strategy: 'fedavg',
+        innerSteps: 5,
+        sampling: { sites: 3 },
+        secureAggregation: {},
+        differentialPrivacy: { epsilon: 50, delta: 1e-5, clip: 0.05, noise: 1 },
+      },
+    };
+    writeFileSync(path.join(folder, 'sampled.yaml'), JSON.stringify(job));
+    const { status, stdout, stderr } = await trainInOneProcess('sampled.yaml', folder);
+    expect(status, stderr).toBe(0);
+    const { merges, privacy } = JSON.parse(stdout) as Summary;
+    // Six merges sample three of five sites each, so the most sampled site is in at least four.
+    expect(merges).toBe(6);
+    expect(privacy!.sums).toBeGreaterThanOrEqual(4);
+    expect(privacy!.sums).toBeLessThanOrEqual(6);
+    const log = readFileSync(path.join(folder, 'runs/sampled/metrics.jsonl'), 'utf8').trim().split('\n');
+    const times = new Map<string, number>();
+    for (const line of log) {
+      const record = JSON.parse(line) as { kind: string; contributions?: { island: string }[] };
+      if (record.kind !== 'merge') continue;
+      expect(record.contributions).toHaveLength(3);
+      for (const { island } of record.contributions!) times.set(island, (times.get(island) ?? 0) + 1);
+    }
+    expect(Math.max(...times.values())).toBe(privacy!.sums);
+  },
+);
 
 describe('a federation of sites with private data', () => {
-  const running: Running[] = [];
+  const running: WarmCommand[] = [];
   afterAll(() => {
     for (const { child } of running) child.kill('SIGKILL');
   });
@@ -109,7 +113,7 @@ describe('a federation of sites with private data', () => {
       JSON.stringify({ ...parse(file!), stop: { steps: 300 }, inner: { optimizer: 'adamw' } }),
     );
     writeFileSync(path.join(folder, 'example-records.csv'), records(0));
-    const serving = start(['serve', 'federation.yaml', '--port', '0', '--json'], folder);
+    const serving = startWarm(['serve', 'federation.yaml', '--port', '0', '--json'], folder);
     running.push(serving);
     await serving.said(/heliotrope join '/);
     const link = /heliotrope join '(http[^']+)'/.exec(serving.stderr())![1]!;
@@ -121,7 +125,7 @@ describe('a federation of sites with private data', () => {
     }
     // One site requires a review of what it will send.
     const data = ['--data', './records.csv'];
-    const reviewed = await run(['site', 'review', link, '--name', 'north', ...data], folderOf('north'));
+    const reviewed = await runWarm(['site', 'review', link, '--name', 'north', ...data], folderOf('north'));
     expect(reviewed.stdout).toMatch(/reads +age, value\npredicts +outcome/);
     expect(reviewed.stdout).toMatch(/the host sees +the mean of at least 3 sites/);
     expect(reviewed.stdout).toMatch(
@@ -129,16 +133,16 @@ describe('a federation of sites with private data', () => {
     );
     expect(reviewed.stdout).toMatch(/age +26 to 89, 57\.5 on average\n/);
     expect(reviewed.stdout).toMatch(/your data +400 examples/);
-    const tried = await run(['site', 'dry-run', link, '--name', 'north', ...data], folderOf('north'));
+    const tried = await runWarm(['site', 'dry-run', link, '--name', 'north', ...data], folderOf('north'));
     expect(tried.stdout).toMatch(/hidden by masks.*Nothing was sent|Nothing was sent.*hidden by masks/s);
-    const unsigned = await run(
+    const unsigned = await runWarm(
       ['join', link, '--name', 'north', ...data, '--contract', 'contract.json'],
       folderOf('north'),
     );
     expect(unsigned.stderr).toMatch(/HELIO-4011.*This contract has not been approved/);
     expect((await run(['site', 'approve', 'contract.json'], folderOf('north'))).status).toBe(0);
     const sites = names.map((name) =>
-      start(
+      startWarm(
         [
           'join',
           link,
@@ -179,16 +183,16 @@ it('a site leaves when its approval is revoked, and can audit what it sent', asy
   const file = { ...data, model: { architecture: 'mlp', hidden: [8] }, islands: 1, stop: { steps: 1_000_000 } };
   writeFileSync(path.join(folder, 'open.yaml'), JSON.stringify(file));
   writeFileSync(path.join(folder, 'records.csv'), records(0));
-  const serving = start(['serve', 'open.yaml', '--port', '0'], folder);
+  const serving = startWarm(['serve', 'open.yaml', '--port', '0'], folder);
   await serving.said(/heliotrope join '/);
   const link = /heliotrope join '(http[^']+)'/.exec(serving.stderr())![1]!;
   const own = ['--name', 'north', '--data', './records.csv'];
-  expect((await run(['site', 'review', link, ...own], folder)).status).toBe(0);
+  expect((await runWarm(['site', 'review', link, ...own], folder)).status).toBe(0);
   expect((await run(['site', 'approve', 'contract.json'], folder)).status).toBe(0);
-  const tried = await run(['site', 'dry-run', link, ...own, '--threads', '1'], folder);
+  const tried = await runWarm(['site', 'dry-run', link, ...own, '--threads', '1'], folder);
   expect(tried.stdout).toMatch(/WHAT THE HOST CAN READ/);
   const [shown] = JSON.parse(readFileSync(path.join(folder, 'dry-run/messages.json'), 'utf8')) as [{ sha256: string }];
-  const site = start(['join', link, ...own, '--threads', '1', '--contract', 'contract.json'], folder);
+  const site = startWarm(['join', link, ...own, '--threads', '1', '--contract', 'contract.json'], folder);
   const metrics = path.join(folder, 'runs/open/metrics.jsonl');
   await expect.poll(() => readFileSync(metrics, 'utf8')).toContain('"kind":"merge"');
   expect((await run(['site', 'revoke', 'contract.json'], folder)).status).toBe(0);

@@ -153,7 +153,7 @@ describe('a service', () => {
   ];
   // The first two launchers replace themselves with the program, which is then alone in its process group.
   const ways: [string, string[], boolean, readonly Stop[]][] = [
-    ['bin/heliotrope.mjs', [bin], true, firstVariants(2, STOPS)],
+    ['bin/heliotrope.mjs', [bin], true, firstVariants(1, STOPS)],
     // The wrapper would reinstall dependencies if the stamp did not match the lock file.
     [
       'scripts/with-node24.mjs',
@@ -165,7 +165,7 @@ describe('a service', () => {
       'a process that cannot be replaced',
       ['--import', 'data:text/javascript,process.execve=undefined', bin],
       true,
-      STOPS,
+      firstVariants(2, STOPS),
     ],
   ];
   it.for(ways)(

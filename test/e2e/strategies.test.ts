@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
+import type { WorldOutcome } from '../../src/simulate/world/description.ts';
 import { IS_SOAK } from '../soak.ts';
-import { run, scratch, tinyRun, trainInOneProcess } from './command.ts';
+import { run, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 type Case = [name: string, outer: object];
 
@@ -49,26 +50,31 @@ describe('every strategy and rule trains a real model', () => {
     // Three fragments of whole layers need two layers.
     const model = { layers: 'fragments' in outer ? 2 : 1, width: 32, heads: 2 };
     const file = tinyRun(folder, name, { outer, islands, model, stop: { steps: 60 } });
-    const { status, stdout, stderr } = await trainInOneProcess(file, folder);
+    // A simulation trains the same model as real islands (test/simulate/learning.test.ts), without their threads.
+    const { status, stdout, stderr } = await run(['simulate', file, '--json'], folder);
     expect(status, stderr).toBe(0);
-    const { validationLoss, steps } = JSON.parse(stdout) as Summary;
-    expect(steps).toBe(60);
-    expect(validationLoss.after!).toBeLessThan(validationLoss.before! - 0.5);
+    const outcome = JSON.parse(stdout) as WorldOutcome;
+    const [first, last] = [outcome.curve![0]!, outcome.curve!.at(-1)!];
+    expect([outcome.status, first.runStep, last.runStep]).toEqual(['finished', 0, 60]);
+    expect(last.loss).toBeLessThan(first.loss - 0.5);
   });
 
   it('with asynchronous merges and a lossy download codec, islands validate the model that is saved', async () => {
     const outer = { strategy: 'async', innerSteps: 10, momentum: 0.5, downCodec: 'int8' };
-    const file = tinyRun(folder, 'one-by-one', { outer, stop: { steps: 60 } });
+    const file = tinyRun(folder, 'one-by-one', { outer, islands: 2, stop: { steps: 60 } });
     const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     const { validationLoss } = JSON.parse(stdout) as Summary;
-    const { loss } = JSON.parse((await run(['eval', 'one-by-one', '--json'], folder)).stdout) as { loss: number };
+    const { loss } = JSON.parse((await runWarm(['eval', 'one-by-one', '--json'], folder)).stdout) as { loss: number };
     expect(validationLoss.after).toBeCloseTo(loss, 3);
     expect(loss).toBeLessThan(validationLoss.before! - 0.5);
   });
 
   it('rejects an unknown averaging rule and lists the valid ones', async () => {
-    const { status, stderr } = await run(['train', tinyRun(folder, 'bad', { outer: { averaging: 'mode' } })], folder);
+    const { status, stderr } = await runWarm(
+      ['train', tinyRun(folder, 'bad', { outer: { averaging: 'mode' } })],
+      folder,
+    );
     expect([status, stderr]).toEqual([2, expect.stringMatching(/outer\.averaging is "mode".*trimmed-mean/s)]);
   });
 });

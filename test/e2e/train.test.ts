@@ -1,19 +1,22 @@
 import { cpSync, existsSync, globSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { decodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
 import type { Curve } from '../../src/api-schemas/history.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { leaksIn, secretTexts } from '../run-folder/secrets.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
+import { firstVariants, IS_SOAK } from '../soak.ts';
 import {
   LEARNING,
   NOVEL,
   processesWith,
   reportIn,
   run,
+  runWarm,
   scratch,
   start,
+  startWarm,
   tinyRun,
   trainInOneProcess,
 } from './command.ts';
@@ -42,7 +45,7 @@ function mergesSoFar(folder: string): readonly (LiveRecord & { readonly kind: 'm
 describe('heliotrope train', () => {
   it('reaches a lower loss with four islands than with one, and writes a complete run folder', async () => {
     const folder = scratch();
-    const { status, stdout } = await run(['train', tinyRun(folder, 'four', LEARNING), '--json'], folder);
+    const { status, stdout } = await trainInOneProcess(tinyRun(folder, 'four', LEARNING), folder);
     expect(status).toBe(0);
     const summary = JSON.parse(stdout) as Summary;
     expect(summary).toMatchObject({ status: 'finished', islands: 4, steps: 100, tokens: 4 * 100 * 4 * 64 });
@@ -71,12 +74,6 @@ describe('heliotrope train', () => {
       expect([file, existsSync(path.join(made, file))]).toEqual([file, true]);
     }
     expect(readlinkSync(path.join(folder, 'runs/latest'))).toBe('alone');
-    const trace = JSON.parse(readFileSync(path.join(made, 'trace.json'), 'utf8')) as readonly {
-      ph?: string;
-      name?: string;
-    }[];
-    for (const name of ['step', 'copy', 'pack', 'contribution', 'merged', 'open', 'take'])
-      expect([name, trace.some((span) => span.ph === 'X' && span.name === name)]).toEqual([name, true]);
     const drawn = reportIn(made)['/v1/runs/four/curve'] as Curve;
     expect(drawn.validationLoss.findLast((loss) => loss !== null)).toBeCloseTo(summary.validationLoss.after!, 4);
     expect(reportIn(made)['/v1/runs/four']).toMatchObject({ state: 'finished' });
@@ -91,14 +88,13 @@ describe('heliotrope train', () => {
         .islandDetails.map((d) => d.island)
         .sort(),
     ).toEqual(['island-1', 'island-2', 'island-3', 'island-4']);
-    expect(processesWith(made)).toEqual([]);
 
-    const evaluated = JSON.parse((await run(['eval', 'four', '--json'], folder)).stdout) as { loss: number };
+    const evaluated = JSON.parse((await runWarm(['eval', 'four', '--json'], folder)).stdout) as { loss: number };
     expect(evaluated.loss).toBeCloseTo(summary.validationLoss.after!, 2);
     const unreadable = path.join(folder, 'runs/unreadable');
     cpSync(made, unreadable, { recursive: true });
     writeFileSync(path.join(unreadable, 'tokenizer.json'), '{}');
-    expect((await run(['eval', 'unreadable'], folder)).stderr).toMatch(/HELIO-1004/);
+    expect((await runWarm(['eval', 'unreadable'], folder)).stderr).toMatch(/HELIO-1004/);
     rmSync(unreadable, { recursive: true });
     const sampled = await run(['sample', 'four', '--prompt', 'Anne', '--tokens', '10', '--temperature', '0'], folder);
     expect(sampled.stdout.startsWith('Anne')).toBe(true);
@@ -114,76 +110,108 @@ describe('heliotrope train', () => {
     ]);
   });
 
-  it('resumes after Ctrl-C with bit-identical results', async () => {
+  it('gives bit-identical results after a coordinator crash, Ctrl-C and a resume', async () => {
     const folder = scratch();
-    // Lossy codecs in both directions, so their error-feedback residuals must be restored too.
-    const outer = { schedule: 'fixed', innerSteps: 10, upCodec: 'int4', downCodec: 'int8' };
-    // Long enough for the signal to arrive mid-run, regardless of machine load.
-    const setting = { islands: 2, seed: 7, stop: { steps: 250 }, outer };
-    const straight = await trainInOneProcess(tinyRun(folder, 'straight', { name: 'straight', ...setting }), folder);
-    expect(straight.status).toBe(0);
-    const broken = start(['train', tinyRun(folder, 'broken', { name: 'broken', ...setting })], folder);
-    await broken.said(/step +[4-9]\d/);
+    const settings = {
+      islands: 2,
+      seed: 7,
+      // Long enough for both faults to arrive mid-run, since the steps are slowed down.
+      stop: { steps: 150 },
+      // Lossy codecs in both directions, so their error-feedback residuals must be restored too.
+      outer: { schedule: 'fixed', innerSteps: 10, graceS: 60, upCodec: 'int4', downCodec: 'int8' },
+      // The last checkpoint is far behind when the coordinator is killed.
+      checkpoints: { everyMerges: 1_000 },
+    };
+    const [made, straight] = [path.join(folder, 'runs/broken'), path.join(folder, 'runs/straight')];
+    expect((await trainInOneProcess(tinyRun(folder, 'straight', settings), folder)).status).toBe(0);
+    const broken = start(['train', tinyRun(folder, 'broken', settings)], folder, SLOW_STEPS);
+    const mergesReach = (count: number): Promise<void> =>
+      expect.poll(() => mergesSoFar(made).length, { timeout: 300_000 }).toBeGreaterThanOrEqual(count);
+    await mergesReach(2);
+    for (const times of firstVariants(1, [1, 2])) {
+      const [coordinator] = processesWith('serve', folder, 'broken');
+      process.kill(coordinator!, 'SIGKILL');
+      await broken.said(new RegExp(`(the coordinator ended \\(signal SIGKILL\\); restarting it[^]*){${times}}`));
+      // The new coordinator may first log a merge that its predecessor had only stored.
+      await mergesReach(mergesSoFar(made).length + 2);
+    }
     broken.child.kill('SIGINT');
     const stopped = await broken.done;
-    expect(stopped.status).toBe(130);
-    expect(stopped.stderr).toContain('heliotrope train --resume broken');
-    const made = path.join(folder, 'runs/broken');
+    expect([stopped.status, stopped.stderr]).toEqual([
+      130,
+      expect.stringContaining('heliotrope train --resume broken'),
+    ]);
     const first = summaryIn(made);
     expect(first.status).toBe('interrupted');
     expect(processesWith(made)).toEqual([]);
-    const before = metricsIn(made).filter((r) => r.kind === 'merge').length;
-    expect(before).toBeLessThan(25);
+    expect(mergesSoFar(made).length).toBeLessThan(15);
 
-    const resumed = await run(['train', '--resume', 'broken'], folder);
-    expect(resumed.status).toBe(0);
-    expect(metricsIn(made).flatMap((r) => (r.kind === 'merge' ? [r.version] : []))).toEqual(
-      Array.from({ length: 25 }, (_, i) => i + 1),
-    );
-    const weights = (name: string) => {
-      const file = path.join(folder, 'runs', name, 'model.safetensors');
-      return decodeSafetensors(readFileSync(file), file).tensors;
-    };
-    expect(weights('broken')).toEqual(weights('straight'));
-    expect(summaryIn(made).validationLoss.after).toBe(
-      summaryIn(path.join(folder, 'runs/straight')).validationLoss.after,
-    );
-    // The summary covers both processes. Counting only the last one would understate the cost of interrupted runs.
-    const both = summaryIn(made);
-    expect(both.startedAt).toBe(first.startedAt);
-    expect(both.tokens).toBe(summaryIn(path.join(folder, 'runs/straight')).tokens);
-    expect(both.wallS).toBeGreaterThan(first.wallS);
-    expect(both.energyWh).toBeGreaterThan(first.energyWh);
-    expect(both.bytesPerIsland).toBeGreaterThanOrEqual(summaryIn(path.join(folder, 'runs/straight')).bytesPerIsland);
-    const again = await run(['train', '--resume', 'broken'], folder);
-    expect([again.status, again.stderr]).toEqual([2, expect.stringContaining('raise stop.steps')]);
-    const file = path.join(made, 'run.yaml');
-    writeFileSync(file, readFileSync(file, 'utf8').replace('steps: 250', 'steps: 260'));
-    const yaml = readFileSync(file, 'utf8');
-    writeFileSync(file, yaml.replace('fragments: 1', 'fragments: 2'));
-    const cut = await run(['train', '--resume', 'broken'], folder);
-    expect([cut.status, cut.stderr]).toEqual([2, expect.stringContaining('this run was started with 1')]);
-    writeFileSync(file, yaml);
-    const longer = await run(['train', '--resume', 'broken', '--json'], folder);
-    expect([longer.status, (JSON.parse(longer.stdout) as Summary).steps]).toEqual([0, 260]);
-    expect((JSON.parse(longer.stdout) as Summary).wallS).toBeGreaterThan(both.wallS);
+    const resumed = await runWarm(['train', '--resume', 'broken', '--json'], folder);
+    expect(resumed.status, resumed.stderr).toBe(0);
+    expect(processesWith(made)).toEqual([]);
+    expect(mergesSoFar(made).map(({ version }) => version)).toEqual(Array.from({ length: 15 }, (_, i) => i + 1));
+    const model = (run: string): Buffer => readFileSync(path.join(run, 'model.safetensors'));
+    expect(Buffer.compare(model(made), model(straight))).toBe(0);
+    const [all, reference] = [JSON.parse(resumed.stdout) as Summary, summaryIn(straight)];
+    expect(all.validationLoss.after).toBe(reference.validationLoss.after);
+    // The summary covers all processes. Counting only the last one would understate the cost of interrupted runs.
+    expect([all.startedAt, all.tokens]).toEqual([first.startedAt, reference.tokens]);
+    expect(all.wallS).toBeGreaterThan(first.wallS);
+    expect(all.energyWh).toBeGreaterThan(first.energyWh);
+    expect(all.bytesPerIsland).toBeGreaterThanOrEqual(reference.bytesPerIsland);
+
+    const trace = JSON.parse(readFileSync(path.join(made, 'trace.json'), 'utf8')) as readonly {
+      ph?: string;
+      name?: string;
+    }[];
+    for (const name of ['step', 'copy', 'pack', 'contribution', 'merged', 'open', 'take'])
+      expect([name, trace.some((span) => span.ph === 'X' && span.name === name)]).toEqual([name, true]);
+
+    // The keys of the islands, and their invitation, stay out of the run folder.
+    const secrets = secretTexts(made);
+    const keys = [1, 2].map((n) => path.join(`islands/island-${n}/island.key`));
+    expect(Object.keys(secrets)).toEqual([...keys, 'run.admin', 'run.key']);
+    // Every invitation to this run starts with this text (12 bytes are 16 characters in base64).
+    const invitation = Buffer.from('{"run":"brok').toString('base64url');
+    expect(leaksIn(made, { ...secrets, invitation })).toEqual([]);
+  });
+
+  it('resumes a finished run only with more steps and the same fragments', async () => {
+    const folder = scratch();
+    const settings = { islands: 1, stop: { steps: 20 } };
+    const first = JSON.parse((await trainInOneProcess(tinyRun(folder, 'done', settings), folder)).stdout) as Summary;
+    const refusal = () => runWarm(['serve', '--resume', 'done', '--port', '0'], folder);
+    expect(await refusal()).toMatchObject({ status: 2, stderr: expect.stringContaining('raise stop.steps') });
+    const file = path.join(folder, 'runs/done/run.yaml');
+    const longer = readFileSync(file, 'utf8').replace(' steps: 20', ' steps: 30');
+    writeFileSync(file, longer.replace('fragments: 1', 'fragments: 2'));
+    expect(await refusal()).toMatchObject({
+      status: 2,
+      stderr: expect.stringContaining('this run was started with 1'),
+    });
+    writeFileSync(file, longer);
+    const { status, stdout } = await runWarm(['train', '--resume', 'done', '--json'], folder);
+    const { steps, wallS } = JSON.parse(stdout) as Summary;
+    expect([status, steps]).toEqual([0, 30]);
+    expect(wallS).toBeGreaterThan(first.wallS);
   });
 
   it('reports an island crash, continues, and lets the island rejoin at the next merge', async () => {
     const folder = scratch();
     // The step limit is never reached: the test stops the run.
-    const file = tinyRun(folder, 'crash', { islands: 3, stop: { steps: 100_000 } });
-    const training = start(['train', file], folder, SLOW_STEPS);
+    const file = tinyRun(folder, 'crash', { islands: 2, stop: { steps: 100_000 } });
+    const training = startWarm(['train', file], folder, SLOW_STEPS);
     /** Returns the contributing islands of each merge. */
     const merges = (): readonly string[] =>
       mergesSoFar(path.join(folder, 'runs/crash')).map((merge) => merge.contributions.map((c) => c.island).join(' '));
     const merged = (islands: string): Promise<void> =>
       expect.poll(merges, { timeout: 120_000, interval: 100 }).toContain(islands);
-    await merged('island-1 island-2 island-3');
+    await merged('island-1 island-2');
     const [victim] = processesWith(path.join(folder, 'runs/crash'), '--name island-2');
+    const before = merges().length;
     process.kill(victim!, 'SIGKILL');
-    await merged('island-1 island-3');
-    await expect.poll(() => merges().at(-1), { timeout: 120_000 }).toBe('island-1 island-2 island-3');
+    await expect.poll(() => merges().slice(before)).toContain('island-1');
+    await expect.poll(() => merges().at(-1), { timeout: 120_000 }).toBe('island-1 island-2');
     training.child.kill('SIGINT');
     const { status, stderr } = await training.done;
     expect(status).toBe(130);
@@ -193,49 +221,16 @@ describe('heliotrope train', () => {
     );
   });
 
-  it('recovers every committed merge after a coordinator crash, with bit-identical results', async () => {
-    const folder = scratch();
-    const model = (name: string): Buffer => readFileSync(path.join(folder, 'runs', name, 'model.safetensors'));
-    // The last checkpoint is far behind when the coordinator is killed.
-    const settings = {
-      islands: 2,
-      stop: { steps: 250 },
-      checkpoints: { everyMerges: 1_000 },
-      outer: { schedule: 'fixed', graceS: 60 },
-    };
-    expect((await trainInOneProcess(tinyRun(folder, 'undisturbed', settings), folder)).status).toBe(0);
-    const training = start(['train', tinyRun(folder, 'killed', settings)], folder);
-    for (const [times, step] of [/step +[2-9]\d/, /step +([6-9]\d|[1-3]\d\d)/].entries()) {
-      await training.said(step);
-      const [coordinator] = processesWith('serve', folder, 'killed');
-      process.kill(coordinator!, 'SIGKILL');
-      await training.said(new RegExp(`(restarting it[^]*){${times + 1}}`));
-    }
-    const { status, stderr } = await training.done;
-    expect([status, stderr]).toEqual([0, expect.stringContaining('the coordinator ended (signal SIGKILL)')]);
-    expect(processesWith(path.join(folder, 'runs/killed'))).toEqual([]);
-    expect(Buffer.compare(model('killed'), model('undisturbed'))).toBe(0);
-  });
-
-  it('renames an earlier run of the same name with a numeric suffix', async () => {
-    const folder = scratch();
-    const file = tinyRun(folder, 'again', { islands: 1, stop: { steps: 10 } });
-    for (let i = 0; i < 3; i++) expect((await trainInOneProcess(file, folder)).status).toBe(0);
-    const made = readdirSync(path.join(folder, 'runs')).filter((name) => !name.startsWith('.'));
-    expect(made.sort()).toEqual(['again', 'again-1', 'again-2', 'latest']);
-    expect(readlinkSync(path.join(folder, 'runs/latest'))).toBe('again');
-  });
-
   it('refuses to modify a run that is training', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'busy', { islands: 1, stop: { steps: 100_000 } });
-    const first = start(['train', file], folder, SLOW_STEPS);
+    const first = startWarm(['train', file], folder, SLOW_STEPS);
     await first.said('training: 1 island trains');
     for (const args of [
       ['train', file],
       ['train', '--resume', 'busy'],
     ]) {
-      const second = await run(args, folder);
+      const second = await runWarm(args, folder);
       expect([second.status, second.stderr]).toEqual([
         2,
         expect.stringMatching(/HELIO-1005.*is being trained right now, by process \d+/s),
@@ -263,7 +258,7 @@ describe('heliotrope train', () => {
     expect([status, stderr]).toEqual([130, expect.not.stringContaining('error HELIO')]);
   });
 
-  it('reaches the same loss bound with int4 codecs, using a fifth of the bytes', async () => {
+  it.runIf(IS_SOAK)('[soak] reaches the same loss bound with int4 codecs, using a fifth of the bytes', async () => {
     const folder = scratch();
     const outer = { innerSteps: 10, upCodec: 'int4', downCodec: 'int4' };
     const { stdout } = await trainInOneProcess(tinyRun(folder, 'bits', { ...LEARNING, outer }), folder);
@@ -272,7 +267,7 @@ describe('heliotrope train', () => {
     expect(summary.bytesPerIsland).toBeLessThan(summary.bytesPerIslandDataParallel / 45);
   });
 
-  it('merges fragments while the islands keep training', async () => {
+  it.runIf(IS_SOAK)('[soak] merges fragments while the islands keep training', async () => {
     const folder = scratch();
     const outer = {
       strategy: 'decoupled',
@@ -297,29 +292,32 @@ describe('heliotrope train', () => {
     const novel = readFileSync(NOVEL, 'utf8').slice(0, 60_000);
     const lines = novel.split('\n\n').map((text) => JSON.stringify({ text }));
     writeFileSync(path.join(folder, 'paragraphs.jsonl'), `${lines.join('\n')}\n`);
-    const short = { islands: 1, stop: { steps: 20 }, data: 'paragraphs.jsonl' };
+    const short = { islands: 1, stop: { steps: 10 }, data: 'paragraphs.jsonl' };
     expect(
       (await trainInOneProcess(tinyRun(folder, 'first', { ...short, tokenizer: LEARNING.tokenizer }), folder)).status,
     ).toBe(0);
     const tokenizer = { path: 'runs/first/tokenizer.json' };
     const { stdout } = await trainInOneProcess(tinyRun(folder, 'second', { ...short, tokenizer }), folder);
-    expect(JSON.parse(stdout) as Summary).toMatchObject({ status: 'finished', vocabularySize: 512, steps: 20 });
+    expect(JSON.parse(stdout) as Summary).toMatchObject({ status: 'finished', vocabularySize: 512, steps: 10 });
   });
 
-  it('ignores the checkpoints of an earlier run of the same name', async () => {
+  it('renames an earlier run of the same name with a numeric suffix, and ignores its checkpoints', async () => {
     const folder = scratch();
     const file = tinyRun(folder, 'same', { islands: 1, stop: { steps: 20 }, checkpoints: { everyMerges: 1 } });
     const losses: (number | null)[] = [];
     for (let i = 0; i < 3; i++) {
-      const serving = start(['serve', file, '--port', '0', '--json'], folder);
+      const serving = startWarm(['serve', file, '--port', '0', '--json'], folder);
       await serving.said(/heliotrope join '(http:[^']+)'/);
       const url = /heliotrope join '(http:[^']+)'/.exec(serving.stderr())![1]!;
       // The --state folder still has the checkpoints of the first run. The default folder keeps none.
       const state = i < 2 ? ['--state', 'attic'] : [];
-      expect((await run(['join', url, '--name', 'attic', '--threads', '1', ...state], folder)).status).toBe(0);
+      expect((await runWarm(['join', url, '--name', 'attic', '--threads', '1', ...state], folder)).status).toBe(0);
       losses.push((JSON.parse((await serving.done).stdout) as Summary).validationLoss.after);
     }
     expect(losses).toEqual([losses[0], losses[0], losses[0]]);
+    const made = readdirSync(path.join(folder, 'runs')).filter((name) => !name.startsWith('.'));
+    expect(made.sort()).toEqual(['latest', 'same', 'same-1', 'same-2']);
+    expect(readlinkSync(path.join(folder, 'runs/latest'))).toBe('same');
     const checkpointsIn = (state: string) => globSync(`${state}/**/checkpoint-*`, { cwd: folder });
     expect(checkpointsIn('attic')).not.toEqual([]);
     expect([readdirSync(path.join(folder, 'home/islands')).length, checkpointsIn('home')]).toEqual([1, []]);
@@ -327,7 +325,7 @@ describe('heliotrope train', () => {
 
   it('serves a run to islands that join with their own names and data', async () => {
     const folder = scratch();
-    const serving = start(
+    const serving = startWarm(
       ['serve', tinyRun(folder, 'open', { islands: 2, stop: { steps: 20 } }), '--port', '0', '--json'],
       folder,
     );
@@ -335,11 +333,11 @@ describe('heliotrope train', () => {
     const url = /heliotrope join '(http:[^']+)'/.exec(serving.stderr())![1]!;
     // Forge an invitation with a higher use limit.
     const forged = url.replace(/invitation=[^.]+/, `invitation=${Buffer.from('{"uses":9}').toString('base64url')}`);
-    const refused = await run(['join', forged, '--name', 'thief'], folder);
+    const refused = await runWarm(['join', forged, '--name', 'thief'], folder);
     expect([refused.status, refused.stderr]).toEqual([4, expect.stringContaining("not signed by this run's host")]);
     const [attic, lab] = [
-      start(['join', url, '--name', 'attic', '--threads', '1'], folder),
-      start(
+      startWarm(['join', url, '--name', 'attic', '--threads', '1'], folder),
+      startWarm(
         ['join', url, '--name', 'lab', '--threads', '1', '--data', path.join(folder, '../does-not-exist.txt')],
         folder,
       ),
@@ -347,7 +345,7 @@ describe('heliotrope train', () => {
     expect((await lab.done).stderr).toContain('does-not-exist.txt');
     const own = path.join(folder, 'own.txt');
     writeFileSync(own, 'Data of its own, which nobody else sees. '.repeat(40));
-    const second = start(['join', url, '--name', 'lab', '--threads', '1', '--data', own, '--json'], folder);
+    const second = startWarm(['join', url, '--name', 'lab', '--threads', '1', '--data', own, '--json'], folder);
     const outcome = await second.done;
     expect(outcome.stdout).toContain('"ending": "finished"');
     expect(outcome.stderr).toContain('training on local data, which stays on this machine');

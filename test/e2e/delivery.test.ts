@@ -2,7 +2,6 @@ import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
-import { IS_SOAK } from '../soak.ts';
 import { type Running, run, scratch, start, tinyRun } from './command.ts';
 
 /** Islands that have only an invitation link, and no data files. */
@@ -31,7 +30,7 @@ function machine(name: string): { readonly folder: string; join(link: string): R
   return { folder, join: (link) => started(['join', link, '--name', name, '--threads', '1'], folder) };
 }
 
-describe.runIf(IS_SOAK)('[soak] an island that joins by link', () => {
+describe('an island that joins by link', () => {
   it('trains, and reuses its cached pieces after it is killed', async () => {
     const { serving, link } = await serve({ islands: 2, stop: { steps: 300 }, outer: { innerSteps: 20, graceS: 60 } });
     const [attic, lab] = [machine('attic'), machine('lab')];

@@ -12,7 +12,6 @@ import { FINISH_LINE } from '../../src/provider/last-upload.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { IS_SOAK } from '../soak.ts';
 import { run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
 
 /** An island in a home: the owner's policy, and its effects as seen by the host. */
@@ -244,7 +243,7 @@ policy: { mode: always }
     });
   });
 
-  it.runIf(IS_SOAK)('[soak] obeys an external power limit signal without losing work', async () => {
+  it('obeys an external power limit signal without losing work', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'signals: { port: 0 }\npolicy: { mode: always }\n');
     const file = tinyRun(folder, 'dimmed', { islands: 1, stop: { steps: 5_000 } });

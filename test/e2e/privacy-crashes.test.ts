@@ -174,10 +174,8 @@ async function throughCrashes(seed: number, crashes: number, steps: number): Pro
 
 const seed = Number(ONE_SEED ?? 1);
 
-it.runIf(IS_SOAK)(
-  'ε holds when a site and the host of a masked DP-SGD run are killed [soak]',
-  { timeout: 600_000 },
-  () => throughCrashes(seed, 2, 200),
+it('ε holds when a site and the host of a masked DP-SGD run are killed', { timeout: 600_000 }, () =>
+  throughCrashes(seed, 2, 200),
 );
 
 it.runIf(IS_SOAK)('ε holds through five crashes [soak]', { timeout: 1_200_000 }, () =>

@@ -1,23 +1,20 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { IS_SOAK } from '../soak.ts';
 import { ROOT, run, scratch } from './command.ts';
 
 const MODEL = 'HuggingFaceTB/SmolLM2-135M';
 /** Computed by transformers 5 in float32: the mean loss over the 1,024 tokens after the first. */
 const LOSS = 3.055145740509033;
-const answers =
-  IS_SOAK &&
-  (await fetch(`https://huggingface.co/${MODEL}/resolve/main/config.json`, {
-    signal: AbortSignal.timeout(10_000),
-  }).then(
-    ({ ok }) => ok,
-    () => false,
-  ));
+const answers = await fetch(`https://huggingface.co/${MODEL}/resolve/main/config.json`, {
+  signal: AbortSignal.timeout(10_000),
+}).then(
+  ({ ok }) => ok,
+  () => false,
+);
 
 it.skipIf(!answers)(
-  '[soak] a model from the Hub gives the same loss as in transformers',
+  'a model from the Hub gives the same loss as in transformers',
   async () => {
     const folder = scratch();
     const text = readFileSync(path.join(ROOT, 'data/austen/persuasion.txt')).subarray(0, 6_000);

@@ -82,6 +82,6 @@ export class Counters {
       return this.#platform.say(`generated ${tokens} tokens · ${(tokens / computeS).toFixed(0)} tokens/s`);
     const { loss } = this.#counters;
     const learned = this.#epsilon === undefined ? `loss ${loss.toFixed(4)}` : `ε ${epsilonText(this.#epsilon)}`;
-    this.#platform.say(`step ${step} · ${learned} · ${tokensPerS.toFixed(0)} ${this.unit}/s`);
+    this.#platform.say(`step ${step} · ${learned} · ${tokensPerS.toFixed(tokensPerS < 10 ? 1 : 0)} ${this.unit}/s`);
   }
 }

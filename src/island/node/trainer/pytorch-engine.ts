@@ -6,8 +6,9 @@ import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { type DataSizes, modelOf, trainingOf } from '../../core/layout.ts';
+import { minParameterCounts } from '../../core/memory-need.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';
-import type { EngineRequest } from '../../trainer/local-trainer.ts';
+import type { EngineRequest } from '../../trainer/prepare-work.ts';
 import type { DecoderRequest } from '../../trainer/rollout-trainer.ts';
 
 /** Why only the embedded engine can train this job, as a clause; undefined if PyTorch can too. */
@@ -49,6 +50,9 @@ export async function createPyTorchEngine(
   );
 }
 
+/** A smaller base loads within seconds. */
+const MIN_SLOW_BASE_PARAMETERS = 1e9;
+
 /** {@link createPyTorchEngine} for an island's assignment. */
 export async function pyTorchEngineFor(
   choice: PyTorchChoice,
@@ -61,6 +65,8 @@ export async function pyTorchEngineFor(
   say: (sentence: string) => void,
   mustYield?: () => boolean,
 ): Promise<PyTorchTrainer> {
+  if ((minParameterCounts(job)?.frozen ?? 0) >= MIN_SLOW_BASE_PARAMETERS)
+    say('loading the base model, which can take a few minutes');
   // The host recomputes verified rounds in float32, and its tolerance does not cover a lower precision.
   const exact = checked === true;
   const options = { job, sizes, threads, seed, baseFile: fileOf(base), exact, recording, say, mustYield };

@@ -78,3 +78,12 @@ it('says where the energy figure comes from', () => {
   const findings = trainingFindings({ ...run, ...rates, energy: { joulesPerToken: 0.01, watts: 300, ...LIMIT } });
   expect(findings.at(-1)?.found).toBe('0.0100 J/token at 300 W (assumed: limit of GPU 0)');
 });
+
+it('names HELIOTROPE_PYTHON as the cause if its file does not exist', async () => {
+  const environment = { ...process.env, HELIOTROPE_PYTHON: '/missing/python' };
+  const { findings } = await checkEngines(environment, AbortSignal.abort());
+  expect(findings.find(({ name }) => name === 'PyTorch')).toMatchObject({
+    ok: false,
+    fix: expect.stringContaining('HELIOTROPE_PYTHON'),
+  });
+});

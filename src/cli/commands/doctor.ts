@@ -57,12 +57,13 @@ export function registerDoctor({ command, finish, context }: Registrar): void {
     '  heliotrope doctor\n  heliotrope doctor --benchmark',
   )
     .option('--site <file>', "site file to check; default: this provider's")
-    .option('--benchmark', 'also train for a minute and a half, and write a report on speed and energy')
+    .option('--benchmark', 'also train, and write a report on speed and energy; takes up to five minutes')
     .action(async (options: DoctorOptions) => finish(await doctor(options, context())));
 }
 
 /** Checks this machine's resources for training, and suggests a fix for each problem. */
 export async function doctor({ site, benchmark }: DoctorOptions, context: CommandContext): Promise<number> {
+  if (benchmark === true) requireReportFolder();
   const deadline = AbortSignal.timeout(BENCHMARK_TIMEOUT_MS);
   const energy = await energyFindings({
     siteFile: path.resolve(site ?? path.join(siteFolder(context.environment), 'site.yaml')),
@@ -96,6 +97,19 @@ export async function doctor({ site, benchmark }: DoctorOptions, context: Comman
   return findings.every((f) => f.ok) ? 0 : 1;
 }
 
+function requireReportFolder(): void {
+  try {
+    accessSync('.', constants.W_OK);
+  } catch (cause) {
+    throw new HelioError(
+      'HELIO-3003',
+      `The benchmark writes its report to the current folder, but ${process.cwd()} is not writable.`,
+      'Run the command in another folder.',
+      { cause },
+    );
+  }
+}
+
 /** A failure becomes a finding, because the report of a GPU that does not train is useful too. */
 async function tryBenchmark(
   selection: Selection | undefined,
@@ -103,7 +117,7 @@ async function tryBenchmark(
 ): Promise<{ readonly findings: readonly Finding[]; readonly figures: TrainingBenchmark | null }> {
   // Another finding says why no engine was chosen.
   if (selection === undefined) return { findings: [], figures: null };
-  tell(`training with ${describeSelection(selection)}; this takes about two minutes`);
+  tell(`training with ${describeSelection(selection)}; this takes two to four minutes`);
   try {
     const signal = AbortSignal.any([deadline, stopSignal()]);
     const figures = await benchmarkTraining(selection, {

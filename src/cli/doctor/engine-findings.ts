@@ -1,4 +1,6 @@
+import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
+import path from 'node:path';
 import { describeGpu } from '../../accelerator/gpus/gpu.ts';
 import { MACHINE, selectEngine } from '../../engine-choice/select-engine.ts';
 import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
@@ -6,6 +8,7 @@ import type { Finding } from './finding.ts';
 
 const FIX =
   'Update the graphics driver. For PyTorch, run `heliotrope pytorch install`, or `repair` if it is installed. Until then, islands use the engine below.';
+const MISSING_PYTHON_FIX = 'Correct or unset HELIOTROPE_PYTHON.';
 const TIMEOUT_FIX = 'Close other programs, and run `heliotrope doctor` without --benchmark, which waits longer.';
 
 /**
@@ -26,9 +29,16 @@ export async function checkEngines(
   if (gpus.length === 0) findings.push({ name: 'GPU', ok: true, found: 'none found' });
   const build = pytorch?.installed?.build;
   const found = build === undefined ? pytorch?.python : `${build.version}, ${build.label}`;
-  findings.push({ name: 'PyTorch', ok: true, found: found ?? 'not installed' });
+  // A name without a folder is looked up on the PATH, by the self-test.
+  const isMissing = pytorch?.source === 'own' && path.isAbsolute(pytorch.python) && !existsSync(pytorch.python);
+  const fix = isMissing ? MISSING_PYTHON_FIX : FIX;
+  findings.push(
+    isMissing
+      ? { name: 'PyTorch', ok: false, found: `${found} does not exist`, fix }
+      : { name: 'PyTorch', ok: true, found: found ?? 'not installed' },
+  );
   const note = (sentence: string, ok = true): void =>
-    void findings.push({ name: 'Engine choice', ok, found: sentence, ...(ok ? {} : { fix: FIX }) });
+    void findings.push({ name: 'Engine choice', ok, found: sentence, ...(ok ? {} : { fix }) });
   const [selection] = await selectEngine(
     {},
     {

@@ -96,6 +96,10 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   meters.start();
   await meters.poll();
   let { policy } = site;
+  if (policy.maxTemperatureC !== undefined && !opened.some(({ quantities }) => quantities.includes('temperature')))
+    options.say(
+      'policy.maxTemperatureC has no effect, because no meter measures a temperature; for the GPU or CPU, set policy.maxDeviceTemperatureC',
+    );
   const idle = new IdleWatch(systemSources(options.folder), options.say);
   if (policy.idleOnly) await idle.ready();
   const machine = new MachineWatch(options.say);

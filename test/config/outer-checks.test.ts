@@ -237,3 +237,12 @@ it.each([
   const file = { data: 'x.txt', model, outer: { strategy: 'streaming', ...outer } };
   expect(resolveJob(parseRunFile(JSON.stringify(file), 'x.yaml'), 'x').outer.fragments).toBe(fragments);
 });
+
+it.each([
+  ['strategy: sparseloco, secureAggregation: {}', 1],
+  ['strategy: sparseloco', 0],
+  ['strategy: fedavg, secureAggregation: {}', 0],
+])('{ %s } has %i notices that upload compression is off', (outer, count) => {
+  const notices = outerNotices(job(outer, innerFor('sparseloco')));
+  expect(notices.filter((notice) => /upload compression .* is off/.test(notice))).toHaveLength(count);
+});

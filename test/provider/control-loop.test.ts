@@ -16,9 +16,12 @@ const scratch = (): string => {
   return folder;
 };
 
-async function opened(folder: string, said: string[]): Promise<OpenSite & { readonly url: string }> {
-  const yaml =
-    'location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: Europe/Berlin }\nsignals: { port: 0 }\npolicy: { mode: always }\n';
+async function opened(
+  folder: string,
+  said: string[],
+  policy = 'mode: always',
+): Promise<OpenSite & { readonly url: string }> {
+  const yaml = `location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: Europe/Berlin }\nsignals: { port: 0 }\npolicy: { ${policy} }\n`;
   const site = await openSite({ site: parseSite(yaml, 'site.yaml'), folder, say: (sentence) => said.push(sentence) });
   cleanUp.push(() => site.close());
   return {
@@ -26,6 +29,12 @@ async function opened(folder: string, said: string[]): Promise<OpenSite & { read
     url: /http:\S+/.exec(said.find((sentence) => sentence.startsWith('listening for power limit signals'))!)![0],
   };
 }
+
+it('says that a temperature limit has no effect without a meter for it', async () => {
+  const said: string[] = [];
+  await opened(scratch(), said, 'mode: always, maxTemperatureC: 30');
+  expect(said).toContainEqual(expect.stringMatching(/maxTemperatureC has no effect.*maxDeviceTemperatureC/));
+});
 
 describe('a site whose files cannot be written', () => {
   it('still applies its signals and policy, and warns once', async () => {

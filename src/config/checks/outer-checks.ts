@@ -2,6 +2,7 @@ import { dueStepOf } from '../../coordinator/core/schedule.ts';
 import { MAX_WEIGHT_RATIO } from '../../outer/example-weights.ts';
 import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
+import { STRATEGIES } from '../../outer/strategies.ts';
 import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
@@ -239,11 +240,16 @@ export function outerNotices(job: Job): readonly string[] {
   const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
   const dueSteps = Array.from({ length: fragments }, (_, p) => dueStepOf(outer, p));
   const faulty = Math.ceil(faultyShare * islands);
+  const usualCodec = STRATEGIES[strategy]({ islands, steps, inner: inner.optimizer }).upCodec;
   return [
     ...stabilityNotices(job),
     ...when(
       outer.secureAggregation !== undefined,
       'outer.secureAggregation hides individual updates, so a malicious island can corrupt a merge undetected. Invite only islands that you trust.',
+    ),
+    ...when(
+      outer.secureAggregation !== undefined && strategy !== 'auto' && usualCodec !== 'f32',
+      `The ${usualCodec} upload compression of outer.strategy ${strategy} is off, because outer.secureAggregation sums updates without decoding them. Islands upload 4 bytes per parameter.`,
     ),
     ...when(
       model.personal !== undefined,

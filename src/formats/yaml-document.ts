@@ -185,6 +185,9 @@ const isMissing = ({ message }: Issue): boolean => message.endsWith('received un
 
 const BOUNDS = { '>=': 'at least', '>': 'more than', '<=': 'at most', '<': 'less than' } as const;
 
+const WITHOUT_UNIT = 'it must be a plain number, in the unit that the key or its reference names';
+const hasUnit = (value: unknown): boolean => typeof value === 'string' && /^[\d.]+\s*°?[a-z/]+$/i.test(value);
+
 /** One sentence without a final period. @param value the offending value, if it is a scalar */
 export function describeFault({ key, issue }: Fault, value?: unknown): string {
   const name = key.join('.') || 'the file';
@@ -195,6 +198,8 @@ export function describeFault({ key, issue }: Fault, value?: unknown): string {
     .replace(/^Invalid [a-z ]+[:.] [Ee]xpected/, 'expected')
     .replace(/^Too/, 'too')
     .replace(/^expected number, received (NaN|-?Infinity|number)$/, 'it must be a finite number')
+    .replace(/^expected int, received number$/, 'it must be a whole number')
+    .replace(/^expected (number|int), received string$/, (plain) => (hasUnit(value) ? WITHOUT_UNIT : plain))
     .replace(/expected number to be ([<>]=?)/, (_, sign: keyof typeof BOUNDS) => `it must be ${BOUNDS[sign]} `);
   return `${name}${shown}: ${message}`;
 }

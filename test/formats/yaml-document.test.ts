@@ -63,6 +63,11 @@ describe('in a list', () => {
       '    tiltDeg: steep',
       'a.yaml:5:5: arrays.1.tiltDeg is "steep": expected number, received string.',
     ],
+    [
+      'a number with a unit',
+      '    tiltDeg: 30deg',
+      'a.yaml:5:5: arrays.1.tiltDeg is "30deg": it must be a plain number',
+    ],
     ['a list for a number', '    tiltDeg: [30]', 'a.yaml:5:5: arrays.1.tiltDeg: expected number, received array.'],
     ['a key that is missing', '    # none', 'a.yaml:4:5: arrays.1.tiltDeg is missing.'],
     ['a key that is misspelt', '    titlDeg: 3', 'a.yaml:5:5: unknown key arrays.1.titlDeg. Did you mean tiltDeg?'],

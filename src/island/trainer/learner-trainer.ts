@@ -64,6 +64,11 @@ export class LearnerTrainer extends LocalTrainer {
     await super.prepare(assignment, fragments);
   }
 
+  /** A staged merge would bypass {@link take}, and rollouts would be checked against an outdated policy. */
+  override async canStage(): Promise<boolean> {
+    return false;
+  }
+
   override async take(fragment: number, parameters: Floats, kept: KeptProgress, place: number): Promise<void> {
     await super.take(fragment, parameters, kept, place);
     if (fragment !== 0) return;

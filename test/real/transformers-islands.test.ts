@@ -154,7 +154,7 @@ describe.skipIf(PYTHON === undefined)('a run that needs PyTorch', { timeout: 900
     await fund('tenant', '5');
     const tenant = train('tenant', 'tune.yaml', '--budget', '2');
     await succeeds(tenant);
-    expect(tenant.stderr()).toMatch(/not verified.*transformers/);
+    expect(tenant.stderr()).toMatch(/cannot verify.*paid unchecked.*transformers/);
     expect(expectLearned().islandDetails[0]!.energy?.coveredS).toBeGreaterThan(0);
     expect((await mine('attic')).leases[0]!.billedMicro).toBeGreaterThan(0);
     expect(await mine('bare')).toMatchObject({ bids: [], leases: [] });

@@ -34,7 +34,8 @@ const hybrid = (chargeW: number, dischargeW: number) =>
     { ID: 124, WChaMax: 5_000, WChaMax_SF: 0, ChaState: 4_750, ChaState_SF: -2 },
   );
 
-const HUAWEI = { input_power: 3_456, active_power: 1_400, accumulated_yield_energy: 81.23 };
+/** `total_dc_input_power` is an energy, despite its name. The two AC values include the battery. */
+const HUAWEI = { input_power: 3_456, active_power: 1_400, total_dc_input_power: 81.23, accumulated_yield_energy: 75 };
 
 const CASES: readonly Case[] = [
   ...[101, 102, 103].map(

@@ -352,6 +352,19 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     ),
   ],
 
+  'example-weights': [
+    refuses(
+      ['site-dp', 'dp-sgd'],
+      "outer.weightByExamples sends the host each site's number of examples, which {setting} does not cover",
+      'Remove outer.weightByExamples.',
+    ),
+    refuses(
+      'robust-averaging',
+      'outer.weightByExamples trusts the number of examples that a site reports, but {setting} is meant for sites that may lie',
+      'Remove outer.weightByExamples.',
+    ),
+  ],
+
   'shared-momentum': [
     refuses(
       'secure-aggregation',
@@ -460,6 +473,13 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     offWith('relay', 'the host cannot measure the link of an island behind a relay', JOIN_DIRECTLY),
   ],
   'adaptive-rates': [NOT_IN_PLAIN_ROUNDS],
+  'strategy-compression': [
+    offWith(
+      'secure-aggregation',
+      '{key} sums the updates without decoding them, so islands upload 4 bytes per parameter',
+      NONE,
+    ),
+  ],
   'adaptive-compression': [
     offWith('secure-aggregation', '{key} sums the updates without decoding them', NONE),
     offWith('robust-averaging', '{setting} would take a coarser update for an outlier', NONE),

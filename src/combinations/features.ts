@@ -169,6 +169,11 @@ export const RUN_FEATURES = {
     values: 'radial-directional, onwards or heloco',
     valueIn: ({ outer }) => outer.averaging !== 'mean' && NON_ROBUST_RULES.has(outer.averaging) && outer.averaging,
   },
+  'example-weights': flag(
+    'weights by examples',
+    'outer.weightByExamples',
+    ({ outer }) => outer.weightByExamples === true,
+  ),
   'upload-compression': compression('upload compression', 'upCodec'),
   'download-compression': compression('download compression', 'downCodec'),
   'sparse-upload': sparseCodec('sparse uploads', 'upCodec'),
@@ -208,6 +213,10 @@ export const CIRCUMSTANCES = {
   },
   'large-model': { name: 'large model', when: 'More than 150 million trained parameters' },
   'large-base': { name: 'large base', when: 'A frozen base of more than 2 billion parameters' },
+  'strategy-compression': {
+    name: "the strategy's upload compression",
+    when: 'An `outer.strategy` that compresses uploads, such as `streaming`',
+  },
   'adaptive-compression': { name: 'adaptive compression', when: 'Automatic for an island with a slow uplink' },
   'slow-downlinks': { name: 'slow-downlink handling', when: 'Automatic for an island with a slow downlink' },
   'automatic-precision': { name: 'automatic bf16 and TF32', when: 'Automatic in the PyTorch engine' },

@@ -51,6 +51,7 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
   butterfly: { outer: { topology: 'butterfly' } },
   'robust-averaging': { outer: { averaging: 'median' } },
   'directional-averaging': { outer: { averaging: 'radial-directional' } },
+  'example-weights': { outer: { weightByExamples: true } },
   'upload-compression': { outer: { upCodec: 'int4' } },
   'download-compression': { outer: { downCodec: 'int4' } },
   'sparse-upload': { outer: { upCodec: 'top-1/4+int4' } },
@@ -107,7 +108,8 @@ export function runFileWith(features: readonly ExampleId[]): Mapping {
     ...(has('classifier') && { inner: { dropout: 0 } }),
     islands: 3,
     batchSize: 8,
-    outer: { strategy: 'fedavg', innerSteps: 2 },
+    // Federations weight sites by their examples by default.
+    outer: { strategy: 'fedavg', innerSteps: 2, weightByExamples: false },
     stop: { steps: 6 },
     evaluation: { everyMerges: 1, tokens: 128 },
   };

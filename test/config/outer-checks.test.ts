@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { combinationNotices } from '../../src/config/checks/combination-checks.ts';
 import { checkOuter, checkResumedSettings, outerNotices } from '../../src/config/checks/outer-checks.ts';
 import { divergenceRemedy } from '../../src/config/checks/stability-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
@@ -243,6 +244,8 @@ it.each([
   ['strategy: sparseloco', 0],
   ['strategy: fedavg, secureAggregation: {}', 0],
 ])('{ %s } has %i notices that upload compression is off', (outer, count) => {
-  const notices = outerNotices(job(outer, innerFor('sparseloco')));
-  expect(notices.filter((notice) => /upload compression .* is off/.test(notice))).toHaveLength(count);
+  const notices = combinationNotices(job(outer, innerFor('sparseloco')));
+  expect(notices.filter((notice) => /upload compression is off: .*4 bytes per parameter/.test(notice))).toHaveLength(
+    count,
+  );
 });

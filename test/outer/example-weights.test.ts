@@ -57,5 +57,5 @@ it.each([
 
 it('refuses weights by examples under a privacy budget', () => {
   const job = jobOf({ weightByExamples: true }, { differentialPrivacy: { epsilon: 4 } });
-  expect(() => checkOuter(job)).toThrow('which differential privacy does not cover');
+  expect(() => checkOuter(job)).toThrow('which inner.differentialPrivacy does not cover');
 });

@@ -9,10 +9,23 @@ import {
   restrictionsAmong,
 } from '../../combinations/lookup.ts';
 import { isHubDataset } from '../../data-loading/hub-dataset-files.ts';
+import { STRATEGIES } from '../../outer/strategies.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
-const circumstancesOf = ({ data }: Job): readonly CircumstanceId[] =>
-  'paths' in data && data.paths.some(isHubDataset) ? ['hub-data'] : [];
+function circumstancesOf({
+  data,
+  outer: { strategy },
+  inner,
+  islands,
+  stop: { steps },
+}: Job): readonly CircumstanceId[] {
+  const compresses =
+    strategy !== 'auto' && STRATEGIES[strategy]({ islands, steps, inner: inner.optimizer }).upCodec !== 'f32';
+  return [
+    ...('paths' in data && data.paths.some(isHubDataset) ? (['hub-data'] as const) : []),
+    ...(compresses ? (['strategy-compression'] as const) : []),
+  ];
+}
 
 /**
  * Checks a new or a stored run.

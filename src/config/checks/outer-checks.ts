@@ -2,8 +2,6 @@ import { dueStepOf } from '../../coordinator/core/schedule.ts';
 import { MAX_WEIGHT_RATIO } from '../../outer/example-weights.ts';
 import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
-import { STRATEGIES } from '../../outer/strategies.ts';
-import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -89,8 +87,12 @@ export function checkOuter(job: Job): void {
       what: `The codec ${sparse} holds most of an update back for later, but with outer.errorFeedback false that part is never sent.`,
       remedy: 'Remove outer.errorFeedback, or choose a dense codec such as int2.',
     },
+    {
+      broken: outer.weightByExamples === true && (outer.siteWeights !== undefined || outer.weighting !== 'tokens'),
+      what: `outer.weightByExamples and outer.${outer.siteWeights === undefined ? 'weighting' : 'siteWeights'} both set the weights of the sites.`,
+      remedy: 'Remove one of them.',
+    },
     ...samplingLimits(job),
-    ...exampleWeightRules(job),
     ...secureRules(job),
     ...privacyRules(job),
     ...scaffoldRequirements(job),
@@ -99,29 +101,6 @@ export function checkOuter(job: Job): void {
   ];
   const broken = rules.find((rule) => rule.broken);
   if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
-}
-
-/** The settings that rule out weights by examples. */
-function exampleWeightRules({ inner, outer }: Job): readonly Rule[] {
-  if (!outer.weightByExamples) return [];
-  const remedy = 'Remove outer.weightByExamples.';
-  return [
-    {
-      broken: (outer.differentialPrivacy ?? inner.differentialPrivacy) !== undefined,
-      what: "outer.weightByExamples sends the host each site's number of examples, which differential privacy does not cover.",
-      remedy,
-    },
-    {
-      broken: !NON_ROBUST_RULES.has(outer.averaging),
-      what: `outer.weightByExamples trusts the number of examples that a site reports, but outer.averaging ${outer.averaging} is meant for sites that may lie.`,
-      remedy,
-    },
-    {
-      broken: outer.siteWeights !== undefined || outer.weighting !== 'tokens',
-      what: `outer.weightByExamples and outer.${outer.siteWeights === undefined ? 'weighting' : 'siteWeights'} both set the weights of the sites.`,
-      remedy: 'Remove one of them.',
-    },
-  ];
 }
 
 const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => {
@@ -240,16 +219,11 @@ export function outerNotices(job: Job): readonly string[] {
   const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
   const dueSteps = Array.from({ length: fragments }, (_, p) => dueStepOf(outer, p));
   const faulty = Math.ceil(faultyShare * islands);
-  const usualCodec = STRATEGIES[strategy]({ islands, steps, inner: inner.optimizer }).upCodec;
   return [
     ...stabilityNotices(job),
     ...when(
       outer.secureAggregation !== undefined,
       'outer.secureAggregation hides individual updates, so a malicious island can corrupt a merge undetected. Invite only islands that you trust.',
-    ),
-    ...when(
-      outer.secureAggregation !== undefined && strategy !== 'auto' && usualCodec !== 'f32',
-      `The ${usualCodec} upload compression of outer.strategy ${strategy} is off, because outer.secureAggregation sums updates without decoding them. Islands upload 4 bytes per parameter.`,
     ),
     ...when(
       model.personal !== undefined,

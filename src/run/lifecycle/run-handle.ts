@@ -1,14 +1,13 @@
 /**
  * Starts one session of a run. It opens the stores, restores the state, and connects the coordinator to the journal,
- * checkpoints, data shards, verification and cost counter. When the session ends, it closes them in order.
+ * checkpoints, data shards, verification and cost counter. `end-session.ts` closes them.
  */
 
 import path from 'node:path';
-import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
 import { runStepOf } from '../../coordinator/core/state.ts';
-import { type Ending, RunServer } from '../../coordinator/run-server.ts';
+import { RunServer } from '../../coordinator/run-server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { AssignedRun } from '../../coordinator/store/postgres.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
@@ -25,12 +24,11 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
-import { type OpenRlTask, openRlTask } from '../../rl/task.ts';
+import { openRlTask } from '../../rl/task.ts';
 import { adminTokenOf, isAdminToken, removeLocalToken, writeLocalToken } from '../../run-folder/admin-token.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import { openStores } from '../../run-folder/stores.ts';
-import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { VERSION } from '../../util/package.ts';
 import { BestModel } from '../checkpoints/best-model.ts';
 import { Checkpoints } from '../checkpoints/live-checkpoints.ts';
@@ -42,11 +40,10 @@ import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
 import { frozenFile } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
-import { writeRecipients } from '../result/result-downloads.ts';
-import { startVerification, type Verification } from '../verification/start-verification.ts';
+import { startVerification } from '../verification/start-verification.ts';
 import type { Verifiers } from '../verification/trusted/verifiers.ts';
-import { conclude } from './conclude.ts';
 import { CostCounter, type CostOrigin, earlierCosts, hasCosts, InitialTraffic } from './costs.ts';
+import { runUntilEnded, type SessionEnd, type SessionResources } from './end-session.ts';
 import { Journal } from './journal.ts';
 import { loadRunState } from './load-state.ts';
 import type { OpenedRun } from './open-run.ts';
@@ -112,19 +109,7 @@ export interface RunHandle {
   discard(): void;
 }
 
-/** Resources that outlive the coordinator or must be closed after it. */
-interface Parts extends Omit<RunHandle, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause' | 'discard'> {
-  readonly journal: Journal;
-  readonly aggregation: WorkerAggregation;
-  readonly bestModel: BestModel;
-  readonly shards: DeliveredShards | undefined;
-  readonly checks: Verification | undefined;
-  /** Cancels the hashing of the base. */
-  readonly hashing: AbortController;
-  readonly rl: OpenRlTask | undefined;
-  readonly hide: (() => Promise<void>) | undefined;
-  readonly say: (sentence: string) => void;
-}
+type Parts = SessionResources & Omit<RunHandle, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause' | 'discard'>;
 
 /** If another host has capacity, an unavailable store is retried only this long before the run is released. */
 const STORE_FAILOVER_MS = 60_000;
@@ -370,78 +355,4 @@ async function openParts(
 function webFiles(job: Job): readonly WebFile[] | undefined {
   const named = namedData(job);
   return named.every(isWebFile) ? named.map(webFileOf) : undefined;
-}
-
-/** WebSocket close code after which islands reconnect (RFC 6455 registry). */
-const SERVICE_RESTART = 1012;
-
-/** Ways in which a session ends while the run continues elsewhere or later. */
-type SessionEnd = 'handed-over' | 'interrupted' | 'discarded';
-
-async function runUntilEnded(
-  parts: Parts,
-  left: Promise<SessionEnd>,
-  skipScoring: AbortSignal,
-): Promise<Summary | undefined> {
-  const { opened, server, store, costs, journal, aggregation, shards, checks, hide, checkpoints } = parts;
-  let isOver = false;
-  const concluded = async (ending: Ending): Promise<Summary> => {
-    const kept = await parts.bestModel.result(opened.prepared, server.state);
-    await store.flush();
-    const summary = await conclude(
-      opened,
-      server,
-      kept ?? (await aggregation.takeResult()),
-      ending,
-      costs,
-      parts.say,
-      () => store.close(),
-      skipScoring,
-    );
-    if (opened.prepared.job.data.private)
-      await tryOptionalOutput('the list of sites that may download the result', parts.say, () =>
-        writeRecipients(opened.folder, server.state),
-      );
-    return summary;
-  };
-  try {
-    const ending = await Promise.race([server.ended, left]).finally(() => checkpoints.close());
-    isOver = typeof ending !== 'string';
-    if (typeof ending === 'string') {
-      if (ending === 'interrupted') await server.validateNewest();
-      await (ending === 'discarded' ? server.close(SERVICE_RESTART) : server.suspend());
-      costs.close();
-      await journal.close();
-      if (ending !== 'interrupted') return await store.close().then(() => undefined);
-      return await concluded({ kind: 'end', status: 'interrupted', reason: 'its host was stopped' });
-    }
-    // A run that was stopped or has failed still verifies, because the findings decide who is paid. Ending the session,
-    // or stopping a run that already waits for the checks, leaves them to the resumed run.
-    const leaving = new AbortController();
-    void left.then(() => leaving.abort());
-    if (server.state.verification === 'running') leaving.abort();
-    await checks?.checks.finish(leaving.signal);
-    isOver = !leaving.signal.aborted;
-    if (server.state.phase === 'finished') parts.restorePoints.dropAll();
-    await server.awaitFinalReports();
-    await server.close();
-    await journal.close();
-    const isUndone = ending.status === 'finished' && server.state.phase !== 'finished';
-    return await concluded(isUndone ? { kind: 'end', status: 'interrupted', reason: 'false work was undone' } : ending);
-  } catch (error) {
-    await server.close();
-    await journal.close();
-    // The store itself may be the cause of the failure.
-    await store.close().catch(() => {});
-    throw error;
-  } finally {
-    parts.hashing.abort();
-    removeLocalToken(opened.folder);
-    costs.close();
-    await shards?.close(isOver);
-    await checks?.close(isOver);
-    await parts.rl?.close();
-    await hide?.();
-    await aggregation.close();
-  }
 }

@@ -83,6 +83,14 @@ export function checkLocalTraining(file: string, options: LocalTraining): void {
       '--torch is given with --homes.',
       'Remove one of them: simulated homes cannot run Python islands.',
     );
+  // The islands would report it only after the run's folder has been created.
+  const priority = process.env.HELIOTROPE_PRIORITY ?? '';
+  if (!['', 'low', 'normal'].includes(priority))
+    throw new HelioError(
+      'HELIO-1006',
+      `HELIOTROPE_PRIORITY is "${priority}".`,
+      'Set it to low or normal, or unset it.',
+    );
   if (existsSync(file)) readRunFile(file, options.islands);
 }
 

@@ -60,6 +60,12 @@ describe('bad input fails with one clear message and leaves no partial output', 
       2,
       /range\.yaml:2:\d+: stop\.steps is 0/,
     ],
+    [
+      'a fraction for a count',
+      () => text('fraction.yaml', 'data: x.txt\nbatch: 2.5\n'),
+      2,
+      /fraction\.yaml:2:1: batch is 2\.5.*must be a whole number/s,
+    ],
     ['no data', () => text('nodata.yaml', 'batch: 3\n'), 2, /nodata\.yaml:1:1: data is missing/],
   ])(
     '%s',
@@ -139,6 +145,14 @@ describe('bad input fails with one clear message and leaves no partial output', 
     '%s',
     refusedBy((file) => runWarm(['serve', file, '--port', '0'], folder)),
   );
+
+  it.each([
+    ['train', 'HELIOTROPE_PRIORITY', /HELIO-1006 HELIOTROPE_PRIORITY is "high".*low or normal/s],
+    ['serve', 'HELIOTROPE_SPILL_MB', /HELIO-1001 HELIOTROPE_SPILL_MB is "high"/],
+  ])('%s with a wrong value in %s', (command, variable, message) => {
+    const refused = refusedBy((file) => runWarm([command, file, '--port', '0'], folder, { [variable]: 'high' }));
+    return refused(variable, () => tinyRun(folder, 'variable'), 2, message);
+  });
 
   it('reports a port that is in use', async () => {
     const blocker = createServer();

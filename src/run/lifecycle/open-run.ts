@@ -15,6 +15,7 @@ import { lockRun } from '../../run-folder/run-lock.ts';
 import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { spillBytes } from '../../util/float-files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import { requireSpaceForModel, savePreparation } from '../checkpoints/save-model.ts';
 import {
@@ -68,6 +69,8 @@ export interface OpenedRun extends NewRunFolder {
  * @param islands overrides the run file's number of islands; for a resumed run, only the number to wait for
  */
 export async function openRun(origin: RunOrigin, islands?: number): Promise<OpenedRun | AwaitedRun> {
+  // A wrong value must fail before an earlier run of this name is renamed.
+  spillBytes(process.env);
   if (origin.kind === 'resume') return reopen(origin.folder, islands);
   const { job, folder: dataFolder } =
     origin.kind === 'file'

@@ -15,9 +15,13 @@ export interface MaskingKeys {
   readonly agreed: Map<string, Uint8Array>;
 }
 
+/** The u-coordinate of the base point (RFC 7748, section 4.1). */
+const BASE_POINT = Uint8Array.from({ length: 32 }, (_, i) => (i === 0 ? 9 : 0));
+
 export function newMaskingKeys(random: Random): MaskingKeys {
   const secret = random(32);
-  return { secret, public: base64url(x25519.getPublicKey(secret)), agreed: new Map() };
+  // `getPublicKey` would first build a table, which costs as much as a dozen keys. Every island makes one at its start.
+  return { secret, public: base64url(x25519.scalarMult(secret, BASE_POINT)), agreed: new Map() };
 }
 
 /** Whether a public key is usable. A low-order point would make key agreement fail at every other site. */

@@ -117,8 +117,7 @@ async function runSuite() {
   if (vitestArguments.length > 0) return testTypeScript(PROJECTS);
   if (suite === '--soak') {
     await checkInTurn(CHAOS);
-    await testTypeScript(PROJECTS, soakFiles());
-    return results.push(await testPython([], true));
+    return Promise.all([testTypeScript(PROJECTS, soakFiles()), testPython().then((each) => results.push(each))]);
   }
   // Many end-to-end tests wait for timers; the other checks use that time.
   const checkTheRest = async () => {

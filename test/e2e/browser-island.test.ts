@@ -2,11 +2,13 @@ import type { ChildProcess } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { type Browser, chromium, type Page } from 'playwright-core';
+import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
+import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
+import { SLOW_STEPS } from '../slow-steps.ts';
 import { start as startCommand } from './command.ts';
 
 /** A browser joins by link and trains next to a full island. The run continues when the tab is closed. */
@@ -17,11 +19,7 @@ let browser: Browser;
 
 beforeAll(async () => {
   await buildWeb();
-  const executablePath = findChromium()!;
-  browser = await chromium.launch({
-    executablePath,
-    args: ['--no-sandbox', '--disable-background-networking', '--disable-component-update'],
-  });
+  browser = await launchChromium();
 });
 afterAll(async () => {
   await browser?.close();
@@ -30,7 +28,7 @@ afterAll(async () => {
 });
 
 const start = (...args: readonly string[]): ChildProcess => {
-  const { child } = startCommand(['--runs', path.join(home, 'runs'), ...args], home);
+  const { child } = startCommand(['--runs', path.join(home, 'runs'), ...args], home, SLOW_STEPS);
   processes.push(child);
   return child;
 };
@@ -85,7 +83,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     const { invitation } = await lines.first((line) => (line.kind === 'serving' ? line : undefined));
     start('join', invitation, '--name', 'node', '--threads', '1', '--quiet');
 
-    const page = await browser.newPage();
+    const page = await browser.newPage({ reducedMotion: 'reduce' });
     const faults: string[] = [];
     page.on('pageerror', (error) => faults.push(String(error)));
     await page.goto(invitation);
@@ -125,7 +123,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
   });
 
   it('shows an error for a truncated link', async () => {
-    const page = await browser.newPage();
+    const page = await browser.newPage({ reducedMotion: 'reduce' });
     writeFileSync(path.join(home, 'words2.txt'), 'one two three four five six seven '.repeat(800));
     const run = { data: './words2.txt', model: { layers: 1, width: 16, heads: 1 }, context: 16, batch: 2, islands: 1 };
     writeFileSync(path.join(home, 'cut.yaml'), JSON.stringify(run));

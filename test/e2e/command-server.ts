@@ -2,13 +2,15 @@
  * A worker process that runs CLI commands sequentially, to avoid the startup cost of Node and the program for each one.
  * Its argument is the CLI's `main` file. `command.ts` decides which commands run here.
  */
+import { copyFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { ServeLine } from '../../src/report/records.ts';
+import { secretFile } from '../../src/run-folder/run-secrets.ts';
 import { STOP_SIGNALS } from '../../src/util/platform/processes.ts';
 import type { Outcome } from './command.ts';
 
-export type Task = { readonly args: readonly string[] } | { readonly runFile: string };
+export type Task = { readonly args: readonly string[] } | { readonly serve: readonly string[] };
 export type CommandRequest =
   | (Task & { readonly cwd: string; readonly env: NodeJS.ProcessEnv })
   | { readonly signal: NodeJS.Signals };
@@ -38,13 +40,13 @@ const serveLines = (): readonly ServeLine[] =>
     .map((line) => JSON.parse(line) as ServeLine);
 
 /** `serve` and one `join` for each island, with the arguments that `train` gives them. Stdout is the summary. */
-async function train(runFile: string): Promise<Outcome> {
+async function train(source: readonly string[]): Promise<Outcome> {
   const serving = Promise.withResolvers<ServeLine & { readonly kind: 'serving' }>();
   onOutput = () => {
     const line = serveLines().find((each) => each.kind === 'serving');
     if (line !== undefined) serving.resolve(line);
   };
-  const host = heliotrope('serve', runFile, '--host', '127.0.0.1', '--port', '0', '--jsonl');
+  const host = heliotrope('serve', ...source, '--host', '127.0.0.1', '--port', '0', '--jsonl');
   const served = await Promise.race([serving.promise, host]);
   onOutput = () => {};
   if (typeof served === 'number') return { status: served, ...output };
@@ -52,6 +54,9 @@ async function train(runFile: string): Promise<Outcome> {
   const islands = Array.from({ length: served.islands }, (_, i) => {
     const name = `island-${i + 1}`;
     const places = ['--state', path.join(folder, 'islands', name), '--run-folder', folder];
+    // A resume moves the keys out of the run folder, and one process cannot name a key file for each island.
+    const key = `islands/${name}/island.key`;
+    if (source[0] === '--resume') copyFileSync(secretFile(folder, key), path.join(folder, key));
     return heliotrope('join', invitation, '--name', name, '--threads', '1', '--quiet', ...places);
   });
   const statuses = await Promise.all([host, ...islands]);
@@ -69,7 +74,7 @@ process.on('message', async (request: CommandRequest) => {
   Object.assign(process.env, request.env);
   Object.assign(output, { stdout: '', stderr: '' });
   const outcome =
-    'runFile' in request ? await train(request.runFile) : { status: await heliotrope(...request.args), ...output };
+    'serve' in request ? await train(request.serve) : { status: await heliotrope(...request.args), ...output };
   // Commands leave their listeners, which would take the next command's signal for a second Ctrl-C.
   for (const signal of STOP_SIGNALS) process.removeAllListeners(signal);
   process.send!(outcome satisfies CommandReply);

@@ -184,7 +184,11 @@ export function run(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv
  * to test what a run learns and writes, and `run(['train', …])` to test processes, signals and terminal output.
  */
 export const trainInOneProcess = (runFile: string, cwd: string): Promise<Outcome> =>
-  inServer({ runFile }, cwd, {}).done;
+  inServer({ serve: [runFile] }, cwd, {}).done;
+
+/** Like {@link trainInOneProcess}, for `train --resume RUN --json`. */
+export const resumeInOneProcess = (run: string, cwd: string): Promise<Outcome> =>
+  inServer({ serve: ['--resume', run] }, cwd, {}).done;
 
 export const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-e2e-'));
 

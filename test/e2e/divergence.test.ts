@@ -3,7 +3,7 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { Summary } from '../../src/report/summary.ts';
-import { reportIn, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
+import { reportIn, resumeInOneProcess, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
@@ -34,7 +34,7 @@ it('a run that diverges before its first checkpoint fails, keeps its best model,
     new RegExp(`"id":"final","atS":[\\d.]+,"runStep":${diverged!.keptStep},`),
   );
 
-  const refused = await runWarm(['train', '--resume', 'unstable', '--engine', 'embedded'], folder);
+  const refused = await runWarm(['serve', '--resume', 'unstable', '--port', '0'], folder);
   expect(refused.status).not.toBe(0);
   expect(refused.stderr).toMatch(/diverged at step 120 of 120, and has nothing left to train.*Raise stop\.steps/s);
   expect(JSON.parse(readFileSync(path.join(made, 'summary.json'), 'utf8')).status).toBe('failed');
@@ -43,7 +43,7 @@ it('a run that diverges before its first checkpoint fails, keeps its best model,
   const stored = path.join(made, 'run.yaml');
   const job = parse(readFileSync(stored, 'utf8'));
   writeFileSync(stored, JSON.stringify({ ...job, stop: { steps: 135 }, outer: { ...job.outer, rate: 1e-4 } }));
-  const resumed = await runWarm(['train', '--resume', 'unstable', '--engine', 'embedded', '--json'], folder);
+  const resumed = await resumeInOneProcess('unstable', folder);
   expect(resumed.status, resumed.stderr).toBe(0);
   const second = JSON.parse(resumed.stdout) as Summary;
   expect([second.status, second.diverged, second.merges]).toEqual(['finished', undefined, summary.merges + 1]);

@@ -8,7 +8,7 @@ import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { forkedPython, PYTHON } from '../pytorch/python.ts';
-import { LEARNING, ROOT, reportIn, run, scratch, tinyRun, trainInOneProcess } from './command.ts';
+import { LEARNING, ROOT, reportIn, run, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
 const train = async (file: string): Promise<Summary> => {
@@ -33,17 +33,17 @@ describe('other model types', () => {
       inputs: 4,
       outputs: 3,
     });
-    const { stdout } = await run(['eval', 'irises', '--json'], folder);
+    const { stdout } = await runWarm(['eval', 'irises', '--json'], folder);
     const result = JSON.parse(stdout) as { loss: number; accuracy: number };
     expect(result.accuracy).toBeCloseTo(summary.accuracy!.after!, 5);
     expect(result.loss).toBeCloseTo(summary.validationLoss.after!, 4);
     const iris = path.join(ROOT, 'data/iris/iris.csv');
-    const all = JSON.parse((await run(['eval', 'irises', '--data', iris, '--json'], folder)).stdout);
+    const all = JSON.parse((await runWarm(['eval', 'irises', '--data', iris, '--json'], folder)).stdout);
     expect(all).toMatchObject({ tokens: 150, accuracy: expect.closeTo(0.97, 1) });
     // Multiple tables may come from different sites, so each gets its own output line.
     const [header, ...flowers] = readFileSync(iris, 'utf8').trimEnd().split('\n');
     writeFileSync(path.join(folder, 'few.csv'), [header, ...flowers.slice(0, 30)].join('\n'));
-    const each = await run(['eval', 'irises', '--data', iris, '--data', 'few.csv'], folder);
+    const each = await runWarm(['eval', 'irises', '--data', iris, '--data', 'few.csv'], folder);
     expect(each.stdout).toMatch(
       /180 examples\n.*iris\.csv: loss .* accuracy · 150 examples\n {2}few\.csv: .* 30 examples\n/,
     );
@@ -55,7 +55,7 @@ describe('other model types', () => {
     const summary = await train(path.join(ROOT, 'examples/images.yaml'));
     expect(summary.accuracy!.before!).toBeLessThan(0.3);
     expect(summary.accuracy!.after!).toBeGreaterThan(0.9);
-    const { stdout } = await run(['eval', 'digits'], folder);
+    const { stdout } = await runWarm(['eval', 'digits'], folder);
     expect(stdout).toMatch(/nats per example · 9\d\.\d\d % accuracy/);
   });
 
@@ -88,7 +88,7 @@ describe('other model types', () => {
     const summary = await train(file);
     expect(summary.validationLoss.before!).toBeGreaterThan(0.5);
     expect(summary.validationLoss.after!).toBeLessThan(0.01);
-    expect((await run(['eval', 'plane'], folder)).stdout).toMatch(/^mean squared error 0\.0\d+ .*R² 0\.99/);
+    expect((await runWarm(['eval', 'plane'], folder)).stdout).toMatch(/^mean squared error 0\.0\d+ .*R² 0\.99/);
   });
 
   it('validates on a 40-row table whose held-out set is a single batch', async () => {
@@ -124,7 +124,10 @@ describe('other model types', () => {
     );
     // The training loss weights all three targets equally. In original units, the largest one dominates the error.
     expect(validationLoss.after!).toBeLessThan(0.02);
-    const { loss, r2 } = JSON.parse((await run(['eval', 'units', '--json'], folder)).stdout) as Record<string, number>;
+    const { loss, r2 } = JSON.parse((await runWarm(['eval', 'units', '--json'], folder)).stdout) as Record<
+      string,
+      number
+    >;
     expect(r2).toBeGreaterThan(0.98);
     expect(loss).toBeGreaterThan(1e5);
     const card = readFileSync(path.join(folder, 'runs/units/README.md'), 'utf8');
@@ -188,7 +191,7 @@ describe('base model, adapters and export', () => {
     expect(summary.bytesPerIslandDataParallel).toBe(8 * summary.trainedParameters * 60);
     expect(readFileSync(path.join(folder, 'runs/base/model.safetensors'))).toEqual(before);
     // The saved full model has the adapters merged in and gives the same loss.
-    const { stdout } = await run(['eval', 'adapted', '--json', '--tokens', '8192'], folder);
+    const { stdout } = await runWarm(['eval', 'adapted', '--json', '--tokens', '8192'], folder);
     expect((JSON.parse(stdout) as { loss: number }).loss).toBeCloseTo(summary.validationLoss.after!, 2);
     expect(base.parameters).toBe(summary.parameters - summary.trainedParameters);
   });
@@ -280,7 +283,7 @@ describe('base model, adapters and export', () => {
     const text = path.join(folder, 'excerpt.txt');
     writeFileSync(text, readFileSync(path.join(ROOT, 'data/austen/emma.txt'), 'utf8').slice(100_000, 115_000));
     const ours = async (name: string): Promise<number> =>
-      (JSON.parse((await run(['eval', name, '--data', text, '--json'], folder)).stdout) as { loss: number }).loss;
+      (JSON.parse((await runWarm(['eval', name, '--data', text, '--json'], folder)).stdout) as { loss: number }).loss;
     expect(measure(path.join(folder, 'runs/base'), text)).toBeCloseTo(await ours('base'), 3);
     const adapter = path.join(folder, 'runs/adapted/adapter');
     expect(measure(path.join(folder, 'runs/base'), text, adapter)).toBeCloseTo(await ours('adapted'), 3);
@@ -288,8 +291,9 @@ describe('base model, adapters and export', () => {
 });
 
 describe('invalid model configurations', () => {
-  const refused = async (content: object, ...more: readonly string[]) => {
-    const { status, stderr } = await run(['train', write('refused', content), ...more], folder);
+  // test/e2e/bad-input.test.ts shows that `train` passes on the errors of `serve`.
+  const refused = async (content: object) => {
+    const { status, stderr } = await runWarm(['serve', write('refused', content), '--port', '0'], folder);
     return [status, stderr] as const;
   };
   const novel = path.join(ROOT, 'data/austen/persuasion.txt');
@@ -339,11 +343,8 @@ describe('invalid model configurations', () => {
   });
 
   it('rejects an unavailable device', async () => {
-    const [status, stderr] = await refused(
-      { data: novel },
-      '--device',
-      process.platform === 'darwin' ? 'cuda' : 'coreml',
-    );
+    const device = process.platform === 'darwin' ? 'cuda' : 'coreml';
+    const { status, stderr } = await run(['train', write('refused', { data: novel }), '--device', device], folder);
     expect([status, stderr]).toEqual([
       2,
       expect.stringMatching(/HELIO-2003 --device (coreml|cuda) needs an (Apple|NVIDIA) GPU, but this machine has none/),
@@ -367,7 +368,7 @@ describe('invalid model configurations', () => {
     const config = JSON.parse(readFileSync(path.join(broken, 'config.json'), 'utf8')) as Record<string, unknown>;
     writeFileSync(path.join(broken, 'config.json'), JSON.stringify({ ...config, num_hidden_layers: 3 }));
     const file = write('too-few', { data: novel, model: { base: 'broken-base' } });
-    const { status, stderr } = await run(['train', file], folder);
+    const { status, stderr } = await runWarm(['serve', file, '--port', '0'], folder);
     expect([status, stderr]).toEqual([
       1,
       expect.stringMatching(/model\.layers\.2\.input_layernorm\.weight is missing; .*/),

@@ -12,6 +12,7 @@ import {
   NOVEL,
   processesWith,
   reportIn,
+  resumeInOneProcess,
   run,
   runWarm,
   scratch,
@@ -190,7 +191,7 @@ describe('heliotrope train', () => {
       stderr: expect.stringContaining('this run was started with 1'),
     });
     writeFileSync(file, longer);
-    const { status, stdout } = await runWarm(['train', '--resume', 'done', '--json'], folder);
+    const { status, stdout } = await resumeInOneProcess('done', folder);
     const { steps, wallS } = JSON.parse(stdout) as Summary;
     expect([status, steps]).toEqual([0, 30]);
     expect(wallS).toBeGreaterThan(first.wallS);

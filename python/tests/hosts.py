@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 
 ROOT = Path(__file__).parents[2]
+NOVEL = ROOT / "data/austen/persuasion.txt"
 NODE = ROOT / "node_modules/.bin/node"
 # `npm test` names a bundle of the CLI, which starts faster than the source.
 MAIN = os.environ.get("TEST_CLI", str(ROOT / "src/cli/main.ts"))
@@ -30,7 +31,7 @@ needs_host = pytest.mark.skipif(
 
 TEXT_RUN: Mapping[str, Any] = {
     "name": "tested",
-    "data": str(ROOT / "data/austen/persuasion.txt"),
+    "data": "excerpt.txt",
     "model": {"layers": 2, "width": 32, "heads": 2, "hiddenWidth": 64},
     "tokenizer": {"vocabularySize": 512},
     "context": 64,
@@ -98,6 +99,8 @@ class Host:
 @contextmanager
 def hosting(folder: Path, run: Mapping[str, Any] = TEXT_RUN, *options: str) -> Iterator[Host]:
     (folder / "run.yaml").write_text(json.dumps(run))
+    # The host tokenizes all of its text, and each validation covers a tenth of it.
+    (folder / "excerpt.txt").write_text(NOVEL.read_text("utf-8")[:30_000], "utf-8")
     process = subprocess.Popen(
         [
             *HELIOTROPE,

@@ -201,7 +201,7 @@ def test_follows_the_energy_policy_and_reports_energy_use(tmp_path: Path) -> Non
         "location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: Europe/Berlin }\n"
         "policy: { mode: always }\nmachine: { idleW: 20, trainW: 200 }\n"
     )
-    with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 400}}) as host:
+    with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 100_000}}) as host:
         join = ("-m", "heliotrope", "join", "--site", site, "--state", tmp_path / "home")
         island = start(host, FORKED_PYTHON, *join)
         host.until("· validation loss", before=2)
@@ -209,13 +209,16 @@ def test_follows_the_energy_policy_and_reports_energy_use(tmp_path: Path) -> Non
         assert "Paused by you" in host.until("studio is away")
         host.command("resume")
         host.until("studio is training: resumed by its owner's policy")
-        said = ended(island)
-        assert "the run is over for this island: finished" in said
-        host.until("finished: validation loss")
-    energy = json.loads((host.model.parent / "summary.json").read_text())["energy"]
-    # 200 W comes from the site's energy log, not from the host's estimate.
-    assert energy["withBooks"] == 1
-    assert energy["totalWh"] > 0.2
+        host.until("· validation loss", before=host.count("· validation loss"))
+        host.command("runs", "stop", "tested")
+        assert "the run is over for this island: interrupted" in ended(island)
+        host.process.wait(HANG_TIMEOUT_S)
+    summary = json.loads((host.model.parent / "summary.json").read_text())
+    assert summary["energy"]["withBooks"] == 1
+    # The site's energy log has 200 W during steps. The host's own estimate would be 10 W per core.
+    (studio,) = summary["islandDetails"]
+    assert studio["computeS"] > 0
+    assert studio["energy"]["totalWh"] > 100 * studio["computeS"] / 3600
 
 
 def processes(name: str, parent: int) -> list[int]:

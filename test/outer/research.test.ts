@@ -6,7 +6,8 @@ import { checkOuter } from '../../src/config/checks/outer-checks.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { named } from '../../src/outer/registry.ts';
 import { jobSchema } from '../../src/protocol/run-file/run-file.ts';
-import { ROOT, run, scratch, tinyRun } from '../e2e/command.ts';
+import { invitationOf } from '../cli/deploy/installed.ts';
+import { type Outcome, ROOT, run, runWarm, scratch, start, startWarm, tinyRun } from '../e2e/command.ts';
 import { firstVariants } from '../soak.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
@@ -52,6 +53,18 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
     expect(printed(code)).toEqual([-2, -1.5]);
   });
 
+  /** Hosts a run from the copy, with one island that does not have the copy's code. */
+  async function hosted(...source: readonly string[]): Promise<Outcome> {
+    const host = start(['serve', ...source, '--port', '0'], copy, { TEST_CLI: path.join(copy, 'src/cli/main.ts') });
+    const options = ['--name', 'attic', '--state', 'attic', '--threads', '1'];
+    const island = startWarm(['join', await invitationOf(host), ...options], copy);
+    await host.done;
+    // It would wait for a host that has failed.
+    island.child.kill('SIGINT');
+    await island.done;
+    return host.done;
+  }
+
   it.each(
     firstVariants(1, [
       ['averaging', 'even', 'into[i]! += scale', 'into[i]! += NaN', /outer\.averaging even produced NaN or infinity/],
@@ -70,20 +83,23 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
         /outer\.optimizer restart produced NaN or infinity/,
       ],
     ] as const),
-  )('reports the %s %s if `%s` becomes `%s`, and resumes once it is fixed', (key, name, right, wrong, message) => {
-    const source = path.join(copy, `src/outer/${key === 'averaging' ? key : 'optimizers'}/${name}.ts`);
-    const code = readFileSync(source, 'utf8');
-    rmSync(path.join(copy, 'runs/own'), { recursive: true, force: true });
-    // With a float32 download, no codec would detect the NaN.
-    const outer = { innerSteps: 5, downCodec: 'f32', averaging: 'even', optimizer: 'restart' };
-    writeFileSync(source, code.replace(right, wrong));
-    const broken = node('src/cli/main.ts', 'train', tinyRun(copy, 'own', { islands: 1, outer, stop: { steps: 10 } }));
-    writeFileSync(source, code);
-    expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(message)]);
-    expect(broken.stderr.match(/HELIO-\d+/g)).toEqual(['HELIO-2004']);
-    const mended = node('src/cli/main.ts', 'train', '--resume', 'own');
-    expect(mended.status, mended.stderr).toBe(0);
-  });
+  )(
+    'reports the %s %s if `%s` becomes `%s`, and resumes once it is fixed',
+    async (key, name, right, wrong, message) => {
+      const source = path.join(copy, `src/outer/${key === 'averaging' ? key : 'optimizers'}/${name}.ts`);
+      const code = readFileSync(source, 'utf8');
+      rmSync(path.join(copy, 'runs/own'), { recursive: true, force: true });
+      // With a float32 download, no codec would detect the NaN.
+      const outer = { innerSteps: 5, downCodec: 'f32', averaging: 'even', optimizer: 'restart' };
+      writeFileSync(source, code.replace(right, wrong));
+      const broken = await hosted(tinyRun(copy, 'own', { islands: 1, outer, stop: { steps: 10 } }));
+      writeFileSync(source, code);
+      expect([broken.status, broken.stderr]).toEqual([1, expect.stringMatching(message)]);
+      expect(broken.stderr.match(/HELIO-\d+/g)).toEqual(['HELIO-2004']);
+      const mended = await hosted('--resume', 'own');
+      expect(mended.status, mended.stderr).toBe(0);
+    },
+  );
 
   it('leaves a model that samples without their code, and a run that resumes with other rules', async () => {
     const sampled = await run(['sample', 'own'], copy);
@@ -91,9 +107,9 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
     const kept = path.join(copy, 'runs/own/run.yaml');
     const longer = readFileSync(kept, 'utf8').replace('steps: 10', 'steps: 15');
     writeFileSync(kept, longer);
-    expect((await run(['train', '--resume', 'own'], copy)).stderr).toContain('outer.optimizer is "restart"');
+    expect((await runWarm(['serve', '--resume', 'own'], copy)).stderr).toContain('outer.optimizer is "restart"');
     writeFileSync(kept, longer.replace('restart', 'nesterov').replace('averaging: even', 'averaging: mean'));
-    const resumed = await run(['train', '--resume', 'own'], copy);
+    const resumed = await runWarm(['train', '--resume', 'own'], copy);
     expect(resumed.status, resumed.stderr).toBe(0);
   });
 });

@@ -48,7 +48,7 @@ it.each([
   ]);
 });
 
-it('a run that is stopped before two merges gives an error, not a figure', async () => {
+it('a benchmark without time left gives an error, not a figure', async () => {
   const options = { trainingMinutes: 1, signal: AbortSignal.abort(), say: () => {} };
   await expect(benchmarkTraining(EMBEDDED_CPU, options)).rejects.toMatchObject({ code: 'HELIO-5002' });
 });

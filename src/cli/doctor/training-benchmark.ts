@@ -93,9 +93,18 @@ async function samplePower(meter: Meter, signal: AbortSignal): Promise<readonly 
   return samples;
 }
 
+const notMeasured = (reason: string | undefined): HelioError =>
+  new HelioError(
+    'HELIO-5002',
+    `The benchmark could not measure two rounds of training${reason === undefined ? '' : `: ${reason}`}.`,
+    'Close other programs that use the CPU or the GPU, and run it again.',
+  );
+
 /** @throws HelioError the run's error, or HELIO-5002 if it ends before its second merge */
 export async function benchmarkTraining(selection: Selection, options: BenchmarkOptions): Promise<TrainingBenchmark> {
   const { trainingMinutes, signal, say, meter = machineMeter() } = options;
+  // The run would first train its tokenizer, and only then stop.
+  if (signal.aborted) throw notMeasured('it was stopped before it started');
   const { model, ...batch } = MODELS[selection.gpus === undefined ? 'cpu' : 'gpu'];
   const folder = scratchFolder(tmpdir(), 'heliotrope-benchmark');
   const file = path.join(folder, 'benchmark.yaml');
@@ -124,12 +133,7 @@ export async function benchmarkTraining(selection: Selection, options: Benchmark
     rmSync(folder, { recursive: true, force: true });
   });
   const rates = trainingRates(atMerges, await power);
-  if (summary === undefined || summary.status === 'failed' || rates === undefined)
-    throw new HelioError(
-      'HELIO-5002',
-      `The benchmark could not measure two rounds of training${summary === undefined ? '' : `: ${summary.reason}`}.`,
-      'Close other programs that use the CPU or the GPU, and run it again.',
-    );
+  if (summary === undefined || summary.status === 'failed' || rates === undefined) throw notMeasured(summary?.reason);
   const { before, after } = summary.validationLoss;
   return { parameters: summary.parameters, ...batch, validationLoss: { before, after }, ...rates };
 }
